@@ -1,6 +1,5 @@
-# What to add to a Prometheus server's configuration: one target per manager, its admin address, and one per agent that
-# has an admin address (`admin` in agent.toml).
-# Alerts: alerts.yml beside this file.
+# Scrape configuration for Prometheus. List the admin address of every manager, and of every agent that has one (`admin`
+# in agent.toml). Alerting rules are in alerts.yml.
 scrape_configs:
   - job_name: quorate
     scrape_interval: 15s

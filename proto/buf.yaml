@@ -1,5 +1,5 @@
-# What chaos/proto.sh checks. Clients of others see api and common alone: only these need a comment on everything. None must
-# break: programs of two releases work together while a cluster is upgraded, and the new one reads the disks of the old.
+# Rules for chaos/proto.sh. Only the public packages, api and common, require a comment on every element. No package may
+# break: two releases run side by side during an upgrade, and the new one reads the data of the old.
 version: v2
 lint:
   use:
@@ -17,7 +17,7 @@ lint:
     RPC_RESPONSE_STANDARD_NAME: [quorate/raft]
 breaking:
   use:
-    # Field names matter: they are the JSON.
+    # Field names are part of the JSON API.
     - WIRE_JSON
     - PACKAGE_SERVICE_NO_DELETE
     - RPC_NO_DELETE

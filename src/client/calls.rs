@@ -11,7 +11,7 @@ use crate::client::Kind;
 use crate::{Client, ClientError};
 
 /// Most bytes of an answer: a full page of jobs with long specifications.
-const MAX_ANSWER: usize = 16 << 20;
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 macro_rules! calls {
     ($($(#[$doc:meta])* $kind:ident $name:ident($request:ident) -> $response:ident, $service:ident;)+) => {
@@ -23,8 +23,9 @@ macro_rules! calls {
                 /// [`ClientError`], after all retries that make sense within the deadline.
                 pub async fn $name(&self, request: api::$request) -> Result<api::$response, ClientError> {
                     let request = calls!(@prepare $kind self request);
-                    self.call(stringify!($name), Kind::$kind, request, |channel, request| async move {
-                        $service::new(channel).max_decoding_message_size(MAX_ANSWER).$name(request).await
+                    let checked = calls!(@check $request self request);
+                    checked.as_ref().unwrap_or(self).call(stringify!($name), Kind::$kind, request, |channel, request| async move {
+                        $service::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).$name(request).await
                     })
                     .await
                 }
@@ -33,6 +34,9 @@ macro_rules! calls {
 
         $(calls!(@request $kind $request);)+
     };
+    (@check ApplyJobRequest $client:ident $request:ident) => { $client.check_support($request.spec.as_ref()).await? };
+    (@check PlanJobRequest $client:ident $request:ident) => { $client.check_support($request.spec.as_ref()).await? };
+    (@check $other:ident $client:ident $request:ident) => { None::<Client> };
     (@prepare Write $client:ident $request:ident) => {{
         let mut request = $request;
         request.request_id = $client.request_id(&request.request_id)?;

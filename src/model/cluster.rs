@@ -32,9 +32,16 @@ pub struct ClusterVersion(pub u32);
 impl ClusterVersion {
     /// The first one.
     pub const V1: Self = Self(1);
-    /// The newest that this binary knows.
-    pub const NEWEST: Self = Self::V1;
+    /// Adds the shared spec fields and agent capabilities.
+    pub const V2: Self = Self(2);
+    /// The newest version that this binary supports.
+    pub const NEWEST: Self = Self::V2;
 }
+
+const _: () = assert!(
+    quorate_proto::fields::NEWEST_VERSION <= ClusterVersion::NEWEST.0,
+    "a field of options.proto needs a newer ClusterVersion::NEWEST"
+);
 
 impl fmt::Display for ClusterVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{InvalidList, Limits, Name, Resources, quantity};
+pub use crate::port::Port;
+use crate::{ContainerOptions, InvalidList, Limits, Name, Resources, VolumeOptions, quantity};
 
 /// Who executes a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -80,6 +81,8 @@ pub enum Volume {
     Named {
         /// Name in the runtime.
         source: String,
+        /// The fields defined in `options.proto`.
+        options: VolumeOptions,
     },
     /// Memory, gone with the container.
     Tmpfs {
@@ -122,17 +125,6 @@ pub struct Mount {
     pub read_only: bool,
 }
 
-/// A port that a container listens on, published on the host.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Port {
-    /// Port inside the container, 1–65535.
-    pub container: u16,
-    /// Port on the node, 1–65535; `None` = not published.
-    pub host: Option<u16>,
-    /// Whether it is UDP instead of TCP.
-    pub udp: bool,
-}
-
 /// One container of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerSpec {
@@ -163,6 +155,8 @@ pub struct ContainerSpec {
     pub limit: Limits,
     /// How it is stopped.
     pub stop: StopPolicy,
+    /// The fields defined in `options.proto`.
+    pub options: ContainerOptions,
 }
 
 impl ContainerSpec {

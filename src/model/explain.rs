@@ -9,6 +9,8 @@ pub enum Filter {
     Ready,
     /// The node lacks the runtime that the task needs.
     Runtime,
+    /// The node's agent does not support a field of the spec.
+    Capability,
     /// A constraint does not hold.
     Constraint,
     /// Not enough processor.
@@ -58,6 +60,15 @@ impl fmt::Display for Explanation {
             write!(f, "{} of {} {nodes}: {}", reason.nodes, self.total, reason.detail)?;
         }
         Ok(())
+    }
+}
+
+/// Lists the first few items and counts the rest: `a, b, c and 2 more`.
+#[must_use]
+pub fn abbreviate(items: &[String]) -> String {
+    match items.split_at_checked(3) {
+        Some((shown, rest)) if !rest.is_empty() => format!("{} and {} more", shown.join(", "), rest.len()),
+        _ => items.join(", "),
     }
 }
 

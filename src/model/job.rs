@@ -6,7 +6,7 @@ use quorate_base::time::Timestamp;
 
 use crate::{
     Constraint, ContainerSpec, ImagePull, InvalidList, JobId, JobVersion, Name, Port, ReschedulePolicy,
-    Resources, RestartPolicy, Revision, RuntimeKind, Strategy, Task, TraceContext, Volume,
+    Resources, RestartPolicy, Revision, Strategy, Task, TaskOptions, TraceContext, Volume,
     node::check_labels, policy,
 };
 
@@ -98,6 +98,8 @@ pub struct JobSpec {
     pub volumes: BTreeMap<Name, Volume>,
     /// Containers by name; this version runs exactly one. In boxes: a map has room for eleven values at once.
     pub containers: BTreeMap<Name, Box<ContainerSpec>>,
+    /// The task-level fields defined in `options.proto`.
+    pub task_options: TaskOptions,
 }
 
 impl JobSpec {
@@ -135,10 +137,12 @@ impl JobSpec {
         for (name, container) in &self.containers {
             container.check(&format!("containers.{name}"), &self.volumes, &mut out);
         }
+        self.check_options(&mut out);
         out.into_result()
     }
 
     fn check_kind(&self, out: &mut InvalidList) {
+        // A rejected `ScaleJob` stores this message in the replicated state, so it must not change.
         let mut bound = |path: &str, value: u32, least: u32| {
             if !(least..=MAX_TASKS_PER_JOB).contains(&value) {
                 out.push(path, format!("{value} is out of range: {least} to {MAX_TASKS_PER_JOB}"));
@@ -153,32 +157,6 @@ impl JobSpec {
         }
     }
 
-    fn check_ports(&self, out: &mut InvalidList) {
-        let mut taken = BTreeMap::new();
-        let process = self.containers.values().any(|c| c.runtime == RuntimeKind::Process);
-        for (name, port) in &self.ports {
-            if port.container == 0 {
-                out.push(format!("ports.{name}.container"), "must be 1 to 65535");
-            }
-            let Some(host) = port.host else { continue };
-            if host == 0 {
-                out.push(format!("ports.{name}.publish.port"), "must be 1 to 65535");
-            }
-            if process && host != port.container {
-                out.push(
-                    format!("ports.{name}.publish.port"),
-                    "the process runtime cannot map ports: publish the same port that the process listens on",
-                );
-            }
-            if let Some(other) = taken.insert((host, port.udp), name) {
-                out.push(
-                    format!("ports.{name}.publish.port"),
-                    format!("{host} is also published by ports.{other}"),
-                );
-            }
-        }
-    }
-
     fn check_volumes(&self, out: &mut InvalidList) {
         for (name, volume) in &self.volumes {
             match volume {
@@ -188,7 +166,7 @@ impl JobSpec {
                         format!("{source:?} must be an absolute path"),
                     );
                 }
-                Volume::Named { source } if source.is_empty() || source.contains('/') => {
+                Volume::Named { source, .. } if source.is_empty() || source.contains('/') => {
                     out.push(format!("volumes.{name}.source"), format!("{source:?} is no volume name"));
                 }
                 Volume::Bind { .. } | Volume::Named { .. } | Volume::Tmpfs { .. } => {}
@@ -200,11 +178,6 @@ impl JobSpec {
     #[must_use]
     pub fn reserve(&self) -> Resources {
         self.containers.values().fold(Resources::default(), |sum, c| sum.plus(c.reserve))
-    }
-
-    /// Ports that one task takes on its node, with whether they are UDP.
-    pub fn host_ports(&self) -> impl Iterator<Item = (u16, bool)> + '_ {
-        self.ports.values().filter_map(|p| p.host.map(|host| (host, p.udp)))
     }
 
     /// Whether a user wrote the same: digests that managers filled in do not count, except where the image is pulled
@@ -226,11 +199,27 @@ impl JobSpec {
     /// Where it holds, an update replaces no task.
     #[must_use]
     pub fn runs_like(&self, other: &Self) -> bool {
-        self.containers == other.containers
-            && self.ports == other.ports
-            && self.volumes == other.volumes
-            && self.restart == other.restart
-            && self.placement.constraints == other.placement.constraints
+        // No `..` here: a new field does not compile until it is compared or explicitly ignored.
+        let Self {
+            namespace: _,
+            name: _,
+            kind: _,
+            priority: _,
+            labels: _,
+            reschedule: _,
+            placement: Placement { constraints, max_per_node: _, strategy: _ },
+            restart,
+            ports,
+            volumes,
+            containers,
+            task_options,
+        } = self;
+        *containers == other.containers
+            && *ports == other.ports
+            && *volumes == other.volumes
+            && *restart == other.restart
+            && *constraints == other.placement.constraints
+            && *task_options == other.task_options
     }
 }
 
@@ -342,9 +331,9 @@ impl Job {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
-    use crate::{Limits, RestartCondition};
+    use crate::{Limits, RestartCondition, RuntimeKind};
 
     pub(crate) fn service(replicas: u32) -> JobSpec {
         let container = ContainerSpec {
@@ -364,10 +353,11 @@ mod tests {
             ports: BTreeMap::new(),
             volumes: BTreeMap::new(),
             containers: [("app".parse().unwrap(), Box::new(container))].into(),
+            task_options: TaskOptions::default(),
         }
     }
 
-    fn paths(spec: &JobSpec) -> Vec<String> {
+    pub(crate) fn paths(spec: &JobSpec) -> Vec<String> {
         spec.validate().err().map(|l| l.0.into_iter().map(|i| i.path).collect()).unwrap_or_default()
     }
 
@@ -382,7 +372,7 @@ mod tests {
         spec.priority = 0;
         spec.restart.delay = std::time::Duration::from_secs(120);
         spec.restart.condition = RestartCondition::Never;
-        let port = Port { container: 80, host: Some(8080), udp: false };
+        let port = Port { container: 80, host: Some(8080), udp: false, options: Default::default() };
         spec.ports = [("a".parse().unwrap(), port.clone()), ("b".parse().unwrap(), port)].into();
         spec.volumes = [("v".parse().unwrap(), Volume::Bind { source: "rel".into() })].into();
         let app = spec.containers.values_mut().next().unwrap();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
 
-use crate::{Invalid, InvalidList, Name, NodeId, Resources, Revision, RuntimeKind};
+use crate::{ClusterVersion, Invalid, InvalidList, Name, NodeId, Resources, Revision, RuntimeKind};
 
 /// What the leader thinks of a node. Written by managers only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -92,9 +92,26 @@ pub struct NodeFacts {
     pub conditions: BTreeMap<NodeCondition, String>,
     /// The most living tasks that the node takes; 0 = any number.
     pub max_tasks: u32,
+    /// What the agent supports; see [`crate::capability`].
+    pub capabilities: BTreeSet<String>,
 }
 
 impl NodeFacts {
+    /// The cluster version needed to store these facts.
+    #[must_use]
+    pub fn required_version(&self) -> ClusterVersion {
+        if self.capabilities.is_empty() { ClusterVersion::V1 } else { ClusterVersion::V2 }
+    }
+
+    /// These facts without what a cluster of `version` cannot store.
+    #[must_use]
+    pub fn limited_to(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V2 {
+            self.capabilities.clear();
+        }
+        self
+    }
+
     /// What tasks may reserve: capacity minus what is kept back.
     #[must_use]
     pub fn allocatable(&self) -> Resources {
@@ -123,6 +140,9 @@ impl NodeFacts {
                 out.push(path, format!("longer than {MAX_CONDITION} bytes"));
             }
         }
+        if self.capabilities.len() > 256 || self.capabilities.iter().any(|name| name.len() > 64) {
+            out.push("capabilities", "at most 256 names of up to 64 bytes are allowed");
+        }
         check_labels("labels", &self.labels, &mut out);
         out.into_result()
     }
@@ -143,7 +163,6 @@ pub(crate) fn check_labels(path: &str, labels: &BTreeMap<String, String>, out: &
     if labels.len() > MAX_LABELS {
         out.push(path, format!("{} labels are too many: at most {MAX_LABELS}", labels.len()));
     }
-    let mut seen = BTreeSet::new();
     for (key, value) in labels {
         if !legal_label_key(key) {
             out.0
@@ -152,7 +171,6 @@ pub(crate) fn check_labels(path: &str, labels: &BTreeMap<String, String>, out: &
         if value.len() > 256 || value.chars().any(char::is_control) {
             out.push(format!("{path}.{key}"), "a value has at most 256 bytes and no control characters");
         }
-        seen.insert(key);
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, quantity};
+use quorate_model::{
+    Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate, quantity,
+};
 
 use crate::{group::Need, ledger::Ledger};
 
@@ -18,6 +20,8 @@ struct Tally {
     missing: BTreeSet<&'static str>,
     constraint: u32,
     broken: BTreeSet<usize>,
+    /// The nodes whose agent is too old.
+    outdated: Vec<String>,
     cpu: u32,
     best_cpu: u64,
     memory: u32,
@@ -57,6 +61,8 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
     } else if let Some(first) = need.class.constraints.iter().position(|c| !c.holds(node)) {
         tally.constraint += 1;
         tally.broken.insert(first);
+    } else if !node.facts.supports(need.class.version) {
+        tally.outdated.push(node.name.to_string());
     } else {
         judge_room(ledger, need, at, tally);
     }
@@ -95,6 +101,15 @@ impl Tally {
                 ),
             ),
             (Filter::Constraint, self.constraint, self.constraints(need)),
+            (
+                Filter::Capability,
+                u32::try_from(self.outdated.len()).unwrap_or(u32::MAX),
+                format!(
+                    "the agent does not support {}: upgrade {}",
+                    need.newest_fields,
+                    abbreviate(&self.outdated)
+                ),
+            ),
             (
                 Filter::Cpu,
                 self.cpu,

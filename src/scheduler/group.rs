@@ -6,7 +6,9 @@ use std::{
 };
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Constraint, JobId, JobSpec, JobVersion, Resources, RuntimeKind, Strategy, TaskId};
+use quorate_model::{
+    ClusterVersion, Constraint, JobId, JobSpec, JobVersion, Resources, RuntimeKind, Strategy, TaskId,
+};
 use quorate_state::State;
 
 /// Tasks of one job and version: what holds for one holds for all.
@@ -49,6 +51,8 @@ pub(crate) fn collect<'a>(view: &'a State, pending: &[TaskId], now: Timestamp) -
 pub(crate) struct Class {
     pub(crate) runtimes: BTreeSet<RuntimeKind>,
     pub(crate) constraints: Vec<Constraint>,
+    /// The spec version that the agent must support.
+    pub(crate) version: ClusterVersion,
 }
 
 /// A bound on tasks of one job per node.
@@ -62,6 +66,8 @@ pub(crate) struct Most {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Need {
     pub(crate) class: Class,
+    /// The fields that require `class.version`, for the explanation.
+    pub(crate) newest_fields: String,
     cpu_millis: u64,
     memory_bytes: u64,
     pub(crate) ports: BTreeSet<(u16, bool)>,
@@ -78,7 +84,9 @@ impl Need {
             class: Class {
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
                 constraints: spec.placement.constraints.clone(),
+                version: spec.required_version(),
             },
+            newest_fields: spec.newest_fields(),
             cpu_millis: reserve.cpu_millis,
             memory_bytes: reserve.memory_bytes,
             ports: spec.host_ports().collect(),

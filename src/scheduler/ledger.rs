@@ -70,6 +70,7 @@ impl<'a> Ledger<'a> {
             node.takes_tasks()
                 && class.runtimes.iter().all(|kind| node.facts.runtimes.contains_key(kind))
                 && class.constraints.iter().all(|c| c.holds(node))
+                && node.facts.supports(class.version)
         };
         let found: Rc<[u32]> =
             (0..).zip(&self.nodes).filter(|(_, node)| passes(node)).map(|(at, _)| at).collect();

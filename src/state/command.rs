@@ -360,11 +360,21 @@ impl Command {
         }
     }
 
-    /// The cluster version that a manager has to follow to apply it: a log entry says so, and who does not follow it stops
-    /// there.
+    /// The cluster version from which it may be proposed, given its kind and the fields that it sets.
+    #[must_use]
+    pub fn since(&self) -> ClusterVersion {
+        self.kind().since().max(match self {
+            Self::ApplyJob { spec, .. } => spec.required_version(),
+            Self::RegisterNode { facts, .. } => facts.required_version(),
+            _ => ClusterVersion::V1,
+        })
+    }
+
+    /// The cluster version that a manager must support to apply it. The log entry records it, and an older manager stops
+    /// at that entry.
     #[must_use]
     pub fn needs(&self) -> ClusterVersion {
-        let since = self.kind().since();
+        let since = self.since();
         if let Self::RaiseVersion { version } = self { since.max(*version) } else { since }
     }
 }

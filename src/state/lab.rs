@@ -161,6 +161,7 @@ pub fn spec(name: &str, kind: JobKind) -> Result<JobSpec, Invalid> {
         ports: [].into(),
         volumes: [].into(),
         containers: [(Name::parse("container", "app")?, Box::new(container))].into(),
+        task_options: Default::default(),
     })
 }
 

@@ -21,8 +21,9 @@ pub mod lab;
 pub mod outcome;
 pub mod record;
 mod renewal;
+pub mod replacement;
+mod report;
 pub mod request;
-pub mod sequel;
 pub mod tables;
 mod touched;
 mod words;
@@ -32,6 +33,6 @@ pub use command::{Actor, Command, CommandKind, Envelope, NewTasks, Report, Reque
 pub use event::{Change, Event, Object};
 pub use outcome::{Halt, Receipt, Rejection};
 pub use record::{Builder, Meta, Record};
+pub use replacement::Replacement;
 pub use request::{RequestKey, RequestRecord};
-pub use sequel::Sequel;
 pub use tables::{Position, State};

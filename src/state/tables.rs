@@ -9,7 +9,7 @@ use quorate_model::{
     Task, TaskId, Term,
 };
 
-use crate::{Change, CommandKind, Event, Meta, Object, Rejection, RequestKey, RequestRecord};
+use crate::{Change, Command, Event, Meta, Object, Rejection, RequestKey, RequestRecord};
 
 /// Place of an entry in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -85,12 +85,12 @@ impl State {
         &self.meta.settings
     }
 
-    /// Whether commands of that kind may be used yet: every manager follows the cluster's version, and no more is certain.
+    /// Checks that the cluster version, which every manager supports, covers the command and all its fields.
     ///
     /// # Errors
     /// [`Rejection::NeedsVersion`]
-    pub fn allows(&self, kind: CommandKind) -> Result<(), Rejection> {
-        let (needs, version) = (kind.since(), self.meta.settings.version);
+    pub fn allows(&self, command: &Command) -> Result<(), Rejection> {
+        let (needs, version) = (command.since(), self.meta.settings.version);
         if needs <= version { Ok(()) } else { Err(Rejection::NeedsVersion { needs, version }) }
     }
 

@@ -5,14 +5,16 @@ mod etag;
 mod spec;
 mod tally;
 mod token;
+mod version;
 mod view;
 
 pub use crate::generated::api::*;
 pub use diff::{merge_spec, spec_diff};
-pub use etag::{SeenJob, etag, image_mark, is_image, parse_etag, parse_task_etag, plan_etag, task_etag};
+pub use etag::{SeenJob, digest_prefix, etag, is_image, parse_etag, parse_task_etag, plan_etag, task_etag};
 pub use spec::{accept_spec, namespace};
 pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};
+pub use version::check_managers_support;
 pub use view::{
     TaskSetting, counted_job, failure, job, job_status, manager, node, node_status, node_with, raft_id, task,
     task_in, task_state,

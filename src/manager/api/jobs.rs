@@ -16,11 +16,11 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     api::{
-        MAX_ANSWER, Relays, invalid, mark, mark_of, name,
+        MAX_RESPONSE_BYTES, Relays, dry_run, invalid, mark, name,
         pages::choices,
-        principal, rehearse,
+        principal,
         relays::{Unpinned, as_planned, drop_stale},
-        replayed,
+        replayed, request_hash_of, version_gate,
         written::{self, WrittenJob, named},
     },
     core::Core,
@@ -144,7 +144,7 @@ impl JobApi {
     /// The answer to `validate_only`.
     fn checked(&self, command: Command, key: (&Name, &Name)) -> Result<pb::ApplyJobResponse, ApiError> {
         let meta = Some(self.core.meta(&self.core.node.view()));
-        let (copy, receipt) = rehearse(&self.core, command)?;
+        let (copy, receipt) = dry_run(&self.core, command)?;
         let (created, unchanged) = told(&receipt);
         let job = Some(stored(&copy, key));
         Ok(pb::ApplyJobResponse { meta, job, created, unchanged, revision: 0, warnings: Vec::new() })
@@ -160,7 +160,7 @@ impl JobApi {
     ) -> Result<(pb::Job, u64), ApiError> {
         let mark = mark(request_id, &command)?;
         if validate_only {
-            let (copy, _) = rehearse(&self.core, command)?;
+            let (copy, _) = dry_run(&self.core, command)?;
             return Ok((stored(&copy, key), 0));
         }
         let committed = self.write(command, mark, SMALL).await.map_err(|e| self.core.write_failed(e))?;
@@ -228,7 +228,7 @@ fn apply_mark(
 ) -> Result<Option<quorate_state::Request>, ApiError> {
     let id = attempt_id(request, attempt);
     (request.request_id, request.etag) = Default::default();
-    mark_of(&id, || pb::fingerprint("ApplyJob", request))
+    request_hash_of(&id, || pb::fingerprint("ApplyJob", request))
 }
 
 /// The refusal, unless it was given to a first try with another etag: who mends the etag makes a new write.
@@ -316,9 +316,13 @@ impl JobService for JobApi {
         &self,
         request: Request<pb::PlanJobRequest>,
     ) -> Result<Response<pb::PlanJobResponse>, Status> {
+        version_gate::check(&self.core, request.get_ref().spec.as_ref()).await?;
         let local = |body| self.plan(body);
         let forward = async |channel, request| {
-            JobServiceClient::new(channel).max_decoding_message_size(MAX_ANSWER).plan_job(request).await
+            JobServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .plan_job(request)
+                .await
         };
         self.router.write(request, local, forward).await
     }
@@ -327,6 +331,7 @@ impl JobService for JobApi {
         &self,
         request: Request<pb::ApplyJobRequest>,
     ) -> Result<Response<pb::ApplyJobResponse>, Status> {
+        version_gate::check(&self.core, request.get_ref().spec.as_ref()).await?;
         let local = |body| self.apply(body);
         let forward = async |channel, request| JobServiceClient::new(channel).apply_job(request).await;
         let id = request.get_ref().request_id.clone();
@@ -355,7 +360,10 @@ impl JobService for JobApi {
         let page = Page::of(&by, asked.page_size, &asked.page_token)?;
         if let Some(keeper) = self.router.keeper(&request, &page)? {
             let forward = async |channel, request| {
-                JobServiceClient::new(channel).max_decoding_message_size(MAX_ANSWER).list_jobs(request).await
+                JobServiceClient::new(channel)
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                    .list_jobs(request)
+                    .await
             };
             return self.router.ask(&keeper, request.into_inner(), forward).await;
         }

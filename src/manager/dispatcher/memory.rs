@@ -13,7 +13,7 @@ use quorate_wire::{
 /// Tasks, starts and orphans that are kept of one node.
 const MOST: usize = 100;
 /// Bytes of an address: a name and a port.
-const MOST_ADDRESS: usize = 260;
+const MAX_ADDRESS: usize = 260;
 
 /// What one agent told last.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -42,7 +42,7 @@ impl Memory {
             told.usage = Some(usage);
         }
         (told.progress, told.orphans) = (beat.progress, beat.orphans);
-        let address = cut(&beat.admin_address, MOST_ADDRESS);
+        let address = cut(&beat.admin_address, MAX_ADDRESS);
         if told.admin_address != address {
             address.clone_into(&mut told.admin_address);
         }

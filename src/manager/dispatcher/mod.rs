@@ -229,7 +229,9 @@ async fn wake(
                                 handle.superseded.cancel();
                             }
                         }
-                        Object::Node(_) | Object::Job(_) | Object::Manager(_) | Object::Settings(_) => {}
+                        // The cluster version may have risen, which lets sessions store deferred facts.
+                        Object::Settings(_) => sessions.values().for_each(|handle| handle.dirty.notify_one()),
+                        Object::Node(_) | Object::Job(_) | Object::Manager(_) => {}
                     }
                 }
             }

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Relays that may wait for their agents at once.
-const MOST_WAITING: usize = 1024;
+const MAX_WAITING: usize = 1024;
 /// How long an agent may take to come to a new leader, or to come back.
 const SESSION_DEADLINE: Duration = Duration::from_secs(5);
 /// How long an agent may take to dial back.
@@ -98,7 +98,7 @@ impl Dispatcher {
         let order = pb::RelayOrder { order: Some(order) };
         {
             let mut waiting = lock(&self.relays.waiting);
-            if waiting.len() >= MOST_WAITING {
+            if waiting.len() >= MAX_WAITING {
                 let error =
                     ApiError::new(Reason::Overloaded, "too many agents are being asked at the moment");
                 return Err(error.after(RETRY_AFTER));

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use quorate_base::time::Mono;
-use quorate_model::{InvalidList, Name, NodeFacts, NodeId, NodeStatus};
-use quorate_state::{Actor, Command, Receipt, Rejection};
+use quorate_model::{Name, NodeId, NodeStatus};
 use quorate_telemetry::metrics;
 use quorate_wire::{
     agent::{self as pb, session_request, session_response},
@@ -31,9 +30,9 @@ const QUIET: Duration = Duration::from_millis(1);
 const REPORTS_IN_FLIGHT: usize = 8;
 /// Leases for which an agent that is heard may read nothing: it reads on when it has done what it was told, and that may be
 /// to look at thousands of containers.
-const MOST_FULL: u32 = 6;
+const MAX_FULL: u32 = 6;
 /// Messages of an agent that are still looked at after a newer session has taken over, for the count.
-const MOST_LATE: usize = 64;
+const MAX_LATE: usize = 64;
 /// Heartbeats per lease.
 const BEATS_PER_LEASE: u32 = 5;
 /// Heartbeats per answer: with thousands of agents, answers cost more than the heartbeats.
@@ -70,6 +69,7 @@ pub(super) struct Session {
     inbound: Streaming<pb::SessionRequest>,
     /// That of the settings when the session began: what an agent was told holds for its session.
     lease: Duration,
+    deferred: Option<Box<registration::DeferredFacts>>,
 }
 
 /// Whom the session is with.
@@ -114,7 +114,7 @@ impl Session {
         inbound: Streaming<pb::SessionRequest>,
     ) -> Self {
         let lease = dispatcher.core.node.view().settings().node_lease;
-        Self { dispatcher, leading, outbox, inbound, lease }
+        Self { dispatcher, leading, outbox, inbound, lease, deferred: None }
     }
 
     pub(super) async fn run(mut self, hello: pb::Hello) -> Result<(), SessionError> {
@@ -144,57 +144,6 @@ impl Session {
         ended
     }
 
-    /// Checks who dials and writes it to the log when it is news.
-    async fn register(&self, hello: &pb::Hello) -> Result<(NodeId, Name), SessionError> {
-        let view = self.dispatcher.core.node.view();
-        let cluster = view.cluster().map(|c| c.to_string()).unwrap_or_default();
-        if !hello.cluster_id.is_empty() && hello.cluster_id != cluster {
-            let text = format!(
-                "this agent belongs to cluster {}, these managers to cluster {cluster}: point it at its own managers, \
-                 or give it an empty data directory to join this cluster",
-                hello.cluster_id
-            );
-            return self.refuse(Reason::WrongCluster, text).await;
-        }
-        let name = match Name::parse("node", &hello.node) {
-            Ok(name) => name,
-            Err(invalid) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
-        };
-        let facts = match hello.facts.clone().map(NodeFacts::try_from) {
-            Some(Ok(facts)) => facts,
-            Some(Err(invalid)) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
-            None => return self.refuse(Reason::InvalidFacts, "facts: required".to_owned()).await,
-        };
-        if let Some(known) = view.node_named(&name)
-            && known.agent == hello.agent_id
-            && known.status == NodeStatus::Ready
-            && known.facts == facts
-        {
-            return Ok((known.id, name));
-        }
-        // Until the answer is here it counts as heard. Another agent that asks for the name renews nothing.
-        let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
-        let _unread = known.map(|known| self.leading.liveness.unread(known.id));
-        let command =
-            Command::RegisterNode { name: name.clone(), agent: hello.agent_id.clone(), facts: facts.into() };
-        let actor = Actor::Agent(name.clone());
-        let written =
-            self.dispatcher.core.proposer.submit_fenced(actor, self.leading.fence.term, command).await;
-        match written {
-            Ok(committed) => match committed.receipt {
-                Receipt::Node { id } => Ok((id, name)),
-                other => self.refuse(Reason::Internal, format!("unexpected receipt {other:?}")).await,
-            },
-            Err(WriteError::Rejected(rejection @ Rejection::NodeNameTaken { .. })) => {
-                self.refuse(Reason::NodeNameTaken, rejection.to_string()).await
-            }
-            Err(WriteError::Rejected(Rejection::Invalid(InvalidList(list)))) => {
-                self.refuse(Reason::InvalidFacts, InvalidList(list).to_string()).await
-            }
-            Err(error) => Err(error.into()),
-        }
-    }
-
     async fn serve(&mut self, who: Who, handle: &Handle) -> Result<(), SessionError> {
         // What is done now and then has its memory only meanwhile: thousands of sessions do nothing at the moment.
         let mut stage = Box::pin(self.open(who)).await?;
@@ -205,6 +154,7 @@ impl Session {
         let resync = clock.sleep(self.until_resync());
         tokio::pin!(resync);
         loop {
+            self.retry_deferred(&stage).await?;
             let room = Box::pin(self.has_room(&mut stage)).await?;
             // Else the log is slow, or the agent.
             let reading = reports.len() < REPORTS_IN_FLIGHT && stage.owed.len() < statuses::MAX_BATCH;
@@ -246,7 +196,7 @@ impl Session {
                             Box::pin(self.complete(&mut stage, "asked")).await?;
                         }
                         Some(session_request::Body::Facts(facts)) => {
-                            Box::pin(self.changed(&stage, facts)).await?;
+                            Box::pin(self.update_facts(&stage, facts)).await?;
                             silence.as_mut().reset(self.silent_at());
                         }
                         // A second hello says nothing new, and kinds that only newer agents know say nothing at all.
@@ -280,7 +230,7 @@ impl Session {
             return Ok(self.outbox.capacity() > 0);
         }
         let now = self.dispatcher.core.clock.monotonic();
-        if now.since(*stage.full.get_or_insert(now)) >= self.lease * MOST_FULL {
+        if now.since(*stage.full.get_or_insert(now)) >= self.lease * MAX_FULL {
             return Err(SessionError::NotReading);
         }
         Ok(false)
@@ -391,17 +341,6 @@ impl Session {
         }
     }
 
-    /// A node's machine changed.
-    async fn changed(&self, stage: &Stage, facts: pb::NodeFacts) -> Result<(), SessionError> {
-        let hello = pb::Hello {
-            node: stage.name.to_string(),
-            agent_id: stage.agent.clone(),
-            facts: Some(facts),
-            ..pb::Hello::default()
-        };
-        self.register(&hello).await.map(|_| ())
-    }
-
     fn fence(&self) -> pb::Fence {
         let fence = self.leading.fence;
         pb::Fence { epoch: fence.epoch.0, term: fence.term.0 }
@@ -423,7 +362,7 @@ impl Session {
 
 /// The words of a session that a newer one has replaced have no effect; statuses among them are counted.
 fn discard(inbound: &mut Streaming<pb::SessionRequest>) {
-    for _ in 0..MOST_LATE {
+    for _ in 0..MAX_LATE {
         let Some(Ok(Some(message))) = inbound.message().now_or_never() else { return };
         if let Some(session_request::Body::Status(batch)) = message.body {
             metrics::agent_statuses_refused("superseded", batch.statuses.len() as u64);
@@ -435,6 +374,7 @@ fn redirect_body(dispatcher: &Dispatcher) -> session_response::Body {
     dispatcher.redirect().body.unwrap_or(session_response::Body::Redirect(pb::Redirect::default()))
 }
 
-mod orders;
+mod assignments;
+mod registration;
 #[cfg(test)]
 mod tests;

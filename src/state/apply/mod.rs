@@ -7,7 +7,6 @@ mod task;
 
 use std::sync::Arc;
 
-use quorate_base::Bug;
 use quorate_model::{Job, Revision, TaskEdit, TraceContext};
 
 use crate::{Command, Envelope, Event, Position, Receipt, Rejection, State};
@@ -34,7 +33,6 @@ pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     state.meta.now = state.meta.now.max(envelope.proposed_at);
     if let Some(planned) = envelope.fence
         && planned != at.term
-        && !Bug::FenceIgnored.is_planted()
     {
         return refused(at.index, Rejection::StaleFence { planned, term: at.term });
     }
@@ -94,7 +92,7 @@ fn run(
     envelope: &Envelope,
     events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
-    state.allows(envelope.command.kind())?;
+    state.allows(&envelope.command)?;
     match &envelope.command {
         Command::ApplyJob { spec, expect } => {
             job::apply_job(state, &Edit::of(at, envelope), spec, *expect, events)

@@ -110,10 +110,12 @@ pub(super) fn assign(
 fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
     let task = state.task(id).filter(|t| t.is_unplaced())?;
     let node = state.node(node).filter(|n| n.takes_tasks())?;
-    let spec = state.spec_of(task)?;
+    let spec = state.spec_of(task).filter(|spec| node.facts.supports(spec.required_version()))?;
     let free = node.facts.allocatable().minus(state.usage(node.id));
-    (spec.reserve().fits(free) && ports_free(state, node, spec) && below_most(state, node, task, spec))
-        .then(|| task.clone())
+    (spec.reserve().fits(free)
+        && ports_free(state, node, spec)
+        && below_max_per_node(state, node, task, spec))
+    .then(|| task.clone())
 }
 
 fn ports_free(state: &State, node: &Node, spec: &JobSpec) -> bool {
@@ -126,7 +128,7 @@ fn ports_free(state: &State, node: &Node, spec: &JobSpec) -> bool {
             .any(|other| other.host_ports().any(|port| wanted.contains(&port)))
 }
 
-fn below_most(state: &State, node: &Node, task: &Task, spec: &JobSpec) -> bool {
+fn below_max_per_node(state: &State, node: &Node, task: &Task, spec: &JobSpec) -> bool {
     let most = spec.placement.max_per_node as usize;
     most == 0 || state.tasks_on(node.id).filter(|t| t.job == task.job && t.holds_resources()).count() < most
 }

@@ -3,16 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
-    ContainerSpec, InvalidList, JobSpec, JobVersion, Name, Port, RestartCondition, RestartPolicy, Slot, Task,
-    TaskId, TaskState, TraceContext, Volume,
+    ContainerSpec, InvalidList, JobVersion, Name, Port, RestartCondition, RestartPolicy, Slot, Task, TaskId,
+    TaskOptions, TaskState, TraceContext, Volume,
+    proto::{containers, ports, restart, volumes},
 };
 use quorate_state::State;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{
-    common::{by_text, containers, ports, restart, volumes},
-    generated::agent as pb,
-};
+use crate::generated::agent as pb;
 
 /// The part of a job's specification that an agent needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,6 +23,8 @@ pub struct Workload {
     pub ports: BTreeMap<Name, Port>,
     /// Restarts in place.
     pub restart: RestartPolicy,
+    /// Settings of the task as a whole.
+    pub options: TaskOptions,
 }
 
 /// A task as an agent receives it.
@@ -74,17 +74,6 @@ pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
     })
 }
 
-impl From<&JobSpec> for pb::TaskSpec {
-    fn from(value: &JobSpec) -> Self {
-        Self {
-            containers: by_text(&value.containers),
-            volumes: by_text(&value.volumes),
-            ports: by_text(&value.ports),
-            restart: Some((&value.restart).into()),
-        }
-    }
-}
-
 impl TryFrom<pb::TaskSpec> for Workload {
     type Error = InvalidList;
 
@@ -95,6 +84,7 @@ impl TryFrom<pb::TaskSpec> for Workload {
             volumes: volumes(value.volumes, &mut out),
             ports: ports(value.ports, &mut out),
             restart: restart(value.restart, RestartCondition::Any, &mut out),
+            options: value.options.unwrap_or_default(),
         };
         out.into_result().map(|()| workload)
     }

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Invalid, JobSpec};
+use quorate_model::{
+    ContainerOptions, Invalid, JobSpec, PortOptions, TaskOptions, VolumeOptions,
+    options::{Kind, Options},
+};
 use serde_json::{Map, Value, json};
 
 use crate::{
@@ -11,7 +14,7 @@ use crate::{
 };
 
 /// Most fields that one mask names.
-const MOST_PATHS: usize = 256;
+const MAX_PATHS: usize = 256;
 
 /// What differs between the stored specification and a new one, by path.
 ///
@@ -105,8 +108,8 @@ fn runs_like(old: &JobSpec, mixed: Map<String, Value>) -> bool {
 /// `ARGUMENT_INVALID` with each path that names no field.
 pub fn merge_spec(stored: &JobSpec, sent: &pb::JobSpec, paths: &[String]) -> Result<pb::JobSpec, ApiError> {
     let refuse = |why: Invalid| ApiError::invalid(Reason::ArgumentInvalid, "the request", why.into());
-    if paths.len() > MOST_PATHS {
-        return Err(refuse(Invalid::new("update_mask", format!("more than {MOST_PATHS} paths"))));
+    if paths.len() > MAX_PATHS {
+        return Err(refuse(Invalid::new("update_mask", format!("more than {MAX_PATHS} paths"))));
     }
     let mut merged = Value::Object(tree(stored)?);
     let sent = object(sent)?;
@@ -119,8 +122,15 @@ pub fn merge_spec(stored: &JobSpec, sent: &pb::JobSpec, paths: &[String]) -> Res
         let value = keys.iter().try_fold(&sent, |tree, key| tree.get(key)).cloned();
         replace(&mut merged, &keys, value);
     }
-    serde_json::from_value(merged)
-        .map_err(|error| refuse(Invalid::new("update_mask", format!("gives no job: {error}"))))
+    let merged: pb::JobSpec = serde_json::from_value(merged).map_err(|error| {
+        refuse(Invalid::new("update_mask", format!("the result is not a valid job: {error}")))
+    })?;
+    // The default kind would scale the job to one replica.
+    if merged.kind.is_none() {
+        let missing = Invalid::new("type", "required: service or batch");
+        return Err(ApiError::invalid(Reason::JobInvalid, "the job", missing.into()));
+    }
+    Ok(merged)
 }
 
 /// Whether the keys lead to a field: some value of the kinds that JSON has is read there.
@@ -162,10 +172,33 @@ fn keys(path: &str) -> Result<Vec<String>, String> {
                 "{path:?} is no path: fields are separated by dots, and lists are replaced whole"
             ));
         }
+        if is_option_map(&keys) {
+            // Keys of labels and sysctls contain dots.
+            keys.push(path.split('.').skip(keys.len()).collect::<Vec<_>>().join("."));
+            break;
+        }
         let in_map = keys.last().is_some_and(|before| maps.contains(&before.as_str()));
         keys.push(if in_map { part.to_owned() } else { camel(part) });
     }
     Ok(keys)
+}
+
+/// Whether the keys lead to a mapping defined in `options.proto`.
+fn is_option_map(keys: &[String]) -> bool {
+    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+    let (fields, rest) = match keys.as_slice() {
+        ["taskOptions", rest @ ..] => (TaskOptions::FIELDS, rest),
+        ["containers", _, "options", rest @ ..] => (ContainerOptions::FIELDS, rest),
+        ["ports", _, "options", rest @ ..] => (PortOptions::FIELDS, rest),
+        ["volumes", _, "named", "options", rest @ ..] => (VolumeOptions::FIELDS, rest),
+        _ => return false,
+    };
+    let root = Kind::Group(fields);
+    let kind = rest.iter().try_fold(&root, |kind, key| match kind {
+        Kind::Group(fields) => fields.iter().find(|field| field.name == *key).map(|field| &field.kind),
+        _ => None,
+    });
+    kind == Some(&Kind::Map)
 }
 
 fn camel(snake: &str) -> String {

@@ -16,7 +16,7 @@ const UNKNOWN: &str = "........";
 pub struct SeenJob {
     /// Revision of its last edit by a user; 0 = there was none.
     pub edited: Revision,
-    /// What the images of a plan stood for, by their [`image_mark`]s in the order of the containers; empty = whatever
+    /// What the images of a plan stood for, by their [`digest_prefix`]s in the order of the containers; empty = whatever
     /// they stand for.
     pub images: Vec<String>,
 }
@@ -40,7 +40,7 @@ pub fn plan_etag(seen: &SeenJob) -> String {
 
 /// What a reference to an image stands for, in a few characters.
 #[must_use]
-pub fn image_mark(image: &str, digest: Option<&str>) -> String {
+pub fn digest_prefix(image: &str, digest: Option<&str>) -> String {
     let hash = |digest: &str| format!("{:08x}", seal(&[image.to_owned()], digest.as_bytes()) >> 32);
     digest.map_or_else(|| UNKNOWN.to_owned(), hash)
 }
@@ -48,7 +48,7 @@ pub fn image_mark(image: &str, digest: Option<&str>) -> String {
 /// Whether an image stands for what its mark was made of, as far as that was known.
 #[must_use]
 pub fn is_image(mark: &str, image: &str, digest: Option<&str>) -> bool {
-    mark == UNKNOWN || mark == image_mark(image, digest)
+    mark == UNKNOWN || mark == digest_prefix(image, digest)
 }
 
 /// Reads the etag of a job or a plan: empty = do not check; `0` = the job must not exist.

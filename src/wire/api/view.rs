@@ -161,6 +161,7 @@ fn filter(filter: Filter) -> &'static str {
     match filter {
         Filter::Ready => "ready",
         Filter::Runtime => "runtime",
+        Filter::Capability => "capability",
         Filter::Constraint => "constraint",
         Filter::Cpu => "cpu",
         Filter::Memory => "memory",
@@ -208,6 +209,7 @@ pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
         orphans: 0,
         etag: etag(node.changed),
         max_tasks: facts.max_tasks,
+        capabilities: facts.capabilities.iter().cloned().collect(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{ContainerSpec, Limits, Mount, Port, Resources, StopPolicy, Volume};
+use quorate_model::{ContainerSpec, Limits, Mount, Port, Resources, StopPolicy, Volume, options};
 use quorate_state::Halt;
 
 use super::{
@@ -51,12 +51,14 @@ impl From<pb::StopPolicy> for StopPolicy {
 
 impl From<&Volume> for pb::Volume {
     fn from(value: &Volume) -> Self {
-        let kind = match value {
-            Volume::Bind { source } => Kind::BindSource(source.clone()),
-            Volume::Named { source } => Kind::NamedSource(source.clone()),
-            Volume::Tmpfs { size_bytes } => Kind::TmpfsBytes(*size_bytes),
+        let (kind, options) = match value {
+            Volume::Bind { source } => (Kind::BindSource(source.clone()), None),
+            Volume::Named { source, options } => {
+                (Kind::NamedSource(source.clone()), options::if_set(options))
+            }
+            Volume::Tmpfs { size_bytes } => (Kind::TmpfsBytes(*size_bytes), None),
         };
-        Self { kind: Some(kind) }
+        Self { kind: Some(kind), options }
     }
 }
 
@@ -66,7 +68,7 @@ impl TryFrom<pb::Volume> for Volume {
     fn try_from(value: pb::Volume) -> Result<Self, Halt> {
         Ok(match required("volume", value.kind)? {
             Kind::BindSource(source) => Self::Bind { source },
-            Kind::NamedSource(source) => Self::Named { source },
+            Kind::NamedSource(source) => Self::Named { source, options: value.options.unwrap_or_default() },
             Kind::TmpfsBytes(size_bytes) => Self::Tmpfs { size_bytes },
         })
     }
@@ -96,7 +98,12 @@ impl TryFrom<pb::Mount> for Mount {
 
 impl From<&Port> for pb::Port {
     fn from(value: &Port) -> Self {
-        Self { container: value.container.into(), host: value.host.map(Into::into), udp: value.udp }
+        Self {
+            container: value.container.into(),
+            host: value.host.map(Into::into),
+            udp: value.udp,
+            options: options::if_set(&value.options),
+        }
     }
 }
 
@@ -108,6 +115,7 @@ impl TryFrom<pb::Port> for Port {
             container: narrow("container port", value.container)?,
             host: value.host.map(|port| narrow("host port", port)).transpose()?,
             udp: value.udp,
+            options: value.options.unwrap_or_default(),
         })
     }
 }
@@ -128,6 +136,7 @@ impl From<&ContainerSpec> for pb::ContainerSpec {
             reserve: Some(value.reserve.into()),
             limit: Some(value.limit.into()),
             stop: Some((&value.stop).into()),
+            options: options::if_set(&value.options),
         }
     }
 }
@@ -150,6 +159,7 @@ impl TryFrom<pb::ContainerSpec> for ContainerSpec {
             reserve: required("reservation", value.reserve)?.into(),
             limit: required("limit", value.limit)?.into(),
             stop: required("stop policy", value.stop)?.into(),
+            options: value.options.unwrap_or_default(),
         })
     }
 }

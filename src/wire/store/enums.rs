@@ -39,7 +39,18 @@ same!("job status", JobStatus = model::JobStatus { Active, Complete, Failed, Sto
 same!("node status", NodeStatus = model::NodeStatus { Ready, Down });
 same!(
     "filter",
-    Filter = model::Filter { Ready, Runtime, Constraint, Cpu, Memory, Port, MaxPerNode, Pressure, Tasks }
+    Filter = model::Filter {
+        Ready,
+        Runtime,
+        Constraint,
+        Cpu,
+        Memory,
+        Port,
+        MaxPerNode,
+        Pressure,
+        Tasks,
+        Capability
+    }
 );
 
 /// Reads an enumeration that must be set.

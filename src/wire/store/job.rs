@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Revision};
+use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Revision, options};
 use quorate_state::Halt;
 
 use super::{
@@ -33,6 +33,7 @@ impl From<&JobSpec> for pb::JobSpec {
             ports: by_text(&value.ports),
             volumes: by_text(&value.volumes),
             containers: by_text(&value.containers),
+            task_options: options::if_set(&value.task_options),
         }
     }
 }
@@ -59,6 +60,7 @@ impl TryFrom<pb::JobSpec> for JobSpec {
             ports: by_name("name of a port", value.ports)?,
             volumes: by_name("name of a volume", value.volumes)?,
             containers: by_name("name of a container", value.containers)?,
+            task_options: value.task_options.unwrap_or_default(),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The encoding of log entries and images: `quorate.store.v1`.
+//! The encoding of log entries and snapshots: `quorate.store.v1`.
 //!
 //! Unknown fields are skipped; an unknown kind or format of a command is a
 //! [`Halt::NeedsVersion`], everything else that cannot be read is a
@@ -8,7 +8,6 @@ mod batch;
 mod command;
 mod container;
 mod enums;
-mod image;
 mod job;
 mod manager;
 mod node;
@@ -18,13 +17,14 @@ mod policy;
 mod receipt;
 mod refusal;
 mod request;
+mod snapshot;
 mod task;
 
 use quorate_model::Name;
 use quorate_state::Halt;
 
 pub use batch::{MAX_ENTRY_BYTES, decode_batch, encode_batch, fingerprint};
-pub use image::{
+pub use snapshot::{
     DIGEST_FORMAT, MAX_RECORD_BYTES, ReadError, RecordReader, decode_record, digest, encode_record,
     write_record,
 };

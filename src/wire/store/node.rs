@@ -33,6 +33,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
                 .map(|(kind, text)| pb::NodeCondition { kind: kind.number().into(), message: text.clone() })
                 .collect(),
             max_tasks: value.max_tasks,
+            capabilities: value.capabilities.iter().cloned().collect(),
         }
     }
 }
@@ -63,6 +64,7 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
                 })
                 .collect::<Result<_, Halt>>()?,
             max_tasks: value.max_tasks,
+            capabilities: value.capabilities.into_iter().collect(),
         })
     }
 }

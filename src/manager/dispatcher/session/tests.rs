@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use quorate_base::tasks::TaskGroup;
-use quorate_model::{Epoch, Term};
+use quorate_model::{ClusterVersion, Epoch, Term, capability};
+use quorate_state::{Actor, Command};
 use quorate_telemetry::recorder;
 use quorate_wire::common;
 use tokio::sync::{mpsc, watch};
@@ -189,4 +190,32 @@ fn an_idle_session_takes_little_memory() {
     }
     let bytes = size(Session::run);
     assert!(bytes <= 5 << 10, "{bytes} B for each of thousands of agents");
+}
+
+#[tokio::test]
+async fn capabilities_are_stored_once_the_cluster_version_allows_them() {
+    let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+    let core = alone(&group).await;
+    let term = core.node.leadership().borrow().term;
+    let (dispatcher, leading) = leader(&core, term, &group);
+    dispatcher.start_term(&core, &group);
+    let mut hello = hello();
+    hello.facts.as_mut().unwrap().capabilities = capability::supported().into_iter().collect();
+    let (outbox, mut responses) = mpsc::channel(8);
+    let session = Session::new(dispatcher, leading, outbox, inbound(Vec::new()));
+    let stored = || core.node.view().nodes().next().unwrap().facts.capabilities.clone();
+    let upgrade = async {
+        responses.recv().await.unwrap();
+        assert!(stored().is_empty(), "a version 1 follower would drop them and diverge");
+        let mut applied = core.node.applied();
+        let raise = Command::RaiseVersion { version: ClusterVersion::V2 };
+        core.proposer.submit_fenced(Actor::Manager(core.name.clone()), term, raise).await.unwrap();
+        while stored() != capability::supported() {
+            applied.changed().await.unwrap();
+        }
+    };
+    tokio::select! {
+        ended = session.run(hello) => panic!("the session ended: {ended:?}"),
+        () = upgrade => {}
+    }
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorate_base::{id::ClusterId, time::Timestamp};
-use quorate_model::{ClusterVersion, Epoch, Manager, RaftId, Revision, Settings, Term};
+use quorate_model::{
+    ClusterVersion, Epoch, Manager, NodeFacts, RaftId, Revision, Settings, Term, capability,
+};
 use quorate_state::{Actor, Builder, Command, Envelope, Halt, Meta, Record, Rejection, lab::Lab};
 
 use crate::{name, refusal, service, truth};
@@ -134,4 +136,24 @@ fn replicated_time_never_goes_back() {
     lab.now = Timestamp::from_millis(5);
     lab.job(service(2)).unwrap();
     assert_eq!(lab.state.now(), before);
+}
+
+#[test]
+fn new_fields_are_refused_until_the_cluster_version_covers_them() {
+    let mut spec = service(1);
+    spec.containers.values_mut().for_each(|container| container.options.tty = true);
+    let facts = NodeFacts { capabilities: capability::supported(), ..NodeFacts::default() };
+    for command in [
+        Command::ApplyJob { spec: spec.into(), expect: None },
+        Command::RegisterNode { name: name("n1"), agent: "a1".into(), facts: facts.into() },
+    ] {
+        let (mut lab, needs) = (Lab::new(), ClusterVersion::V2);
+        assert_eq!(command.needs(), needs, "an older manager stops at the entry");
+        assert_eq!(
+            refusal(&mut lab, command.clone()),
+            Rejection::NeedsVersion { needs, version: ClusterVersion::V1 }
+        );
+        lab.done(Command::RaiseVersion { version: needs }).unwrap();
+        lab.done(command).unwrap();
+    }
 }

@@ -45,7 +45,9 @@ fn on_jobs() -> impl Strategy<Value = Command> {
             let mut spec = lab::with_image(lab::spec(job, kind).unwrap(), &format!("app:{image}"));
             spec.placement.max_per_node = most * 2;
             if port {
-                spec.ports = [(name("p"), Port { container: 1, host: Some(80), udp: false })].into();
+                spec.ports =
+                    [(name("p"), Port { container: 1, host: Some(80), udp: false, ..Default::default() })]
+                        .into();
             }
             Command::ApplyJob { spec: Arc::new(spec), expect: None }
         },

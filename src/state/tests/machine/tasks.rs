@@ -79,7 +79,9 @@ fn ports_and_bounds_per_node_are_checked_again() {
     let mut lab = Lab::new();
     let node = lab.node(1, Resources { cpu_millis: 9000, memory_bytes: 1 << 40 }).unwrap();
     let mut spec = service(2);
-    spec.ports = [(crate::name("http"), Port { container: 80, host: Some(8080), udp: false })].into();
+    spec.ports =
+        [(crate::name("http"), Port { container: 80, host: Some(8080), udp: false, ..Default::default() })]
+            .into();
     let mut bounded = service(2);
     bounded.name = crate::name("bounded");
     bounded.placement.max_per_node = 1;

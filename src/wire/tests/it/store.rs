@@ -1,11 +1,8 @@
 //! Log entries and images: what is written reads back, what is damaged is refused, and it stays small.
 
-#[cfg(test)]
-mod common;
-
 use std::io;
 
-use common::{
+use crate::common::{
     bytes::{encoded, entry, image},
     story, values,
 };

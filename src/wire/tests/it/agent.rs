@@ -1,11 +1,8 @@
 //! The agents' protocol: what agents say is checked, and what they are told says all that they need.
 
-#[cfg(test)]
-mod common;
-
 use std::collections::BTreeMap;
 
-use common::{
+use crate::common::{
     story::{facts, rich_service, seen},
     values,
     world::World,

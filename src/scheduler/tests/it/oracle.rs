@@ -1,7 +1,5 @@
 //! The scheduler against a brute-force reading of its rules.
 
-#![cfg(test)]
-
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use proptest::{prelude::*, strategy::Strategy as Generator};
@@ -97,7 +95,11 @@ fn add_job(lab: &mut Lab, number: usize, case: &JobCase) {
         spec.placement.constraints = vec![Constraint::parse("c", &text).unwrap()];
     }
     if let Some(port) = case.port {
-        spec.ports = [("p".parse().unwrap(), Port { container: 80, host: Some(port), udp: false })].into();
+        spec.ports = [(
+            "p".parse().unwrap(),
+            Port { container: 80, host: Some(port), udp: false, ..Default::default() },
+        )]
+        .into();
     }
     let job = lab.job(spec).unwrap();
     let version = lab.job_record(job).unwrap().version;

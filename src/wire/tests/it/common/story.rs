@@ -42,14 +42,16 @@ pub(crate) fn rich_service() -> JobSpec {
         },
         restart: RestartPolicy { condition: RestartCondition::OnFailure, ..RestartPolicy::default() },
         reschedule: ReschedulePolicy { attempts: Some(7), ..ReschedulePolicy::default() },
-        ports: [(name("http"), Port { container: 8080, host: Some(80), udp: false })].into(),
+        ports: [(name("http"), Port { container: 8080, host: Some(80), udp: false, ..Default::default() })]
+            .into(),
         volumes: [
             (name("assets"), Volume::Bind { source: "/srv/assets".into() }),
             (name("cache"), Volume::Tmpfs { size_bytes: 64 << 20 }),
-            (name("data"), Volume::Named { source: "shop-data".into() }),
+            (name("data"), Volume::Named { source: "shop-data".into(), options: Default::default() }),
         ]
         .into(),
         containers: [(name("app"), Box::new(rich_container()))].into(),
+        task_options: Default::default(),
     }
 }
 
@@ -71,6 +73,7 @@ fn rich_container() -> ContainerSpec {
         reserve: Resources { cpu_millis: 250, memory_bytes: 128 << 20 },
         limit: Limits { cpu_millis: 1000, memory_bytes: 256 << 20, pids: 512 },
         stop: StopPolicy { signal: "SIGINT".into(), grace: Duration::from_millis(1500) },
+        options: Default::default(),
     }
 }
 
@@ -93,6 +96,7 @@ pub(crate) fn plain_batch(text: &str) -> JobSpec {
         ports: BTreeMap::new(),
         volumes: BTreeMap::new(),
         containers: [(name("main"), Box::new(container))].into(),
+        task_options: Default::default(),
     }
 }
 
@@ -109,6 +113,7 @@ pub(crate) fn facts(zone: &str) -> NodeFacts {
         reserved: Resources { cpu_millis: 500, memory_bytes: 1 << 30 },
         conditions: BTreeMap::new(),
         max_tasks: 0,
+        capabilities: [].into(),
     }
 }
 
@@ -222,9 +227,36 @@ fn work() -> Vec<Command> {
     ]
 }
 
+/// A service that sets a field of each options message.
+pub(crate) fn service_with_options() -> JobSpec {
+    let spec = serde_json::json!({
+        "name": "options",
+        "taskOptions": {"network": {"mode": "host"}},
+        "ports": {"rtp": {"container": 5000, "options": {"count": 4}}},
+        "volumes": {"data": {"named": {"source": "data", "options": {"driver": "local"}}}},
+        "containers": {"app": {"image": "web:1", "options": {
+            "init": false, "security": {"capDrop": ["ALL"]}, "sysctls": {"kernel.shm_rmid_forced": "1"},
+        }}},
+    });
+    quorate_wire::api::accept_spec(Some(serde_json::from_value(spec).unwrap())).unwrap()
+}
+
+fn version_2() -> Vec<Command> {
+    let version = ClusterVersion::V2;
+    let facts = Arc::new(NodeFacts { capabilities: ["spec/2".to_owned()].into(), ..facts("a") });
+    vec![
+        Command::UpsertManager {
+            manager: Manager { can_follow: version, ..manager(0x1122_3344_5566_7788, "m1") },
+        },
+        Command::RaiseVersion { version },
+        Command::RegisterNode { name: name("n1"), agent: "agent-1".into(), facts },
+        Command::ApplyJob { spec: Arc::new(service_with_options()), expect: None },
+    ]
+}
+
 /// Every kind of command, some from users with a request id, some from controllers with a fence.
 pub(crate) fn story() -> Vec<Envelope> {
-    let commands = members().into_iter().chain(work());
+    let commands = members().into_iter().chain(work()).chain(version_2());
     commands
         .enumerate()
         .map(|(i, command)| {

@@ -20,7 +20,7 @@ fn read(folder: &Path, product: &mut String, tests: &mut String) -> io::Result<(
             read(&path, product, tests)?;
             continue;
         }
-        if path.extension().is_none_or(|end| end != "rs") || path.ends_with("wire/tests/catalogue.rs") {
+        if path.extension().is_none_or(|end| end != "rs") || path.ends_with("wire/tests/it/catalogue.rs") {
             continue;
         }
         let text = fs::read_to_string(&path)?;

@@ -1,7 +1,5 @@
 //! What several tests of this crate share.
 
-#![allow(dead_code, reason = "every test binary compiles this module and uses its own part of it")]
-
 pub(crate) mod bytes;
 pub(crate) mod history;
 pub(crate) mod story;

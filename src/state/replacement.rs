@@ -10,7 +10,7 @@ use crate::State;
 
 /// What a slot without a live task gets next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sequel {
+pub enum Replacement {
     /// Nothing yet: what ran there still stops where it can be heard, and two must not run at once.
     Wait,
     /// A task that need not wait, with this number of bad ends in a row before it.
@@ -36,32 +36,32 @@ impl State {
 
     /// What follows on `newest`, the newest of a slot's tasks, none of which is live.
     #[must_use]
-    pub fn sequel(&self, job: &Job, spec: &JobSpec, newest: &Task) -> Sequel {
+    pub fn sequel(&self, job: &Job, spec: &JobSpec, newest: &Task) -> Replacement {
         let tasks = self.tasks_of_slot(job.id, newest.slot);
         if self.is_stopping(tasks.map(AsRef::as_ref)) {
-            return Sequel::Wait;
+            return Replacement::Wait;
         }
         if !job.is_current(newest.version) {
-            return Sequel::AtOnce(0);
+            return Replacement::AtOnce(0);
         }
         // The loss of a node is not the task's fault: no wait, and its row of failures neither grows nor ends.
         if self.is_lost_work(newest) {
-            return Sequel::AtOnce(newest.attempt);
+            return Replacement::AtOnce(newest.attempt);
         }
         // The leader stopped it, and wants one again.
         if newest.desired >= TaskState::Shutdown {
-            return Sequel::AtOnce(0);
+            return Replacement::AtOnce(0);
         }
         let batch = matches!(spec.kind, JobKind::Batch { .. });
         if batch && newest.status.state == TaskState::Complete {
-            return Sequel::AtOnce(0);
+            return Replacement::AtOnce(0);
         }
         let failure = batch || newest.status.state.is_failure();
         let attempt = if ran_long(newest, spec) { 1 } else { newest.attempt.saturating_add(1) };
         if spec.restart.covers(failure) && spec.reschedule.allows(attempt) {
-            Sequel::Replace(attempt, spec.reschedule.wait(attempt))
+            Replacement::Replace(attempt, spec.reschedule.wait(attempt))
         } else {
-            Sequel::GivenUp
+            Replacement::GivenUp
         }
     }
 
@@ -74,7 +74,7 @@ impl State {
             JobKind::Service { .. } => true,
             JobKind::Batch { .. } => newest.slot.0 < spec.kind.width(),
         };
-        wanted && self.sequel(job, spec, newest) == Sequel::GivenUp
+        wanted && self.sequel(job, spec, newest) == Replacement::GivenUp
     }
 
     fn is_lost_work(&self, task: &Task) -> bool {

@@ -1,20 +1,16 @@
-//! What agents say: facts of their machines, statuses of their tasks.
+//! What agents report: node facts and task statuses.
 
 use std::sync::Arc;
 
-use quorate_model::{
-    InvalidList, NodeCondition, NodeFacts, RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState,
-    TaskStatus,
+use quorate_proto::agent as pb;
+
+use super::{moment, timestamp};
+use crate::{
+    InvalidList, NodeCondition, NodeFacts, RuntimeKind, TaskEvent, TaskEventKind, TaskState, TaskStatus,
     task::{MAX_DETAIL, MAX_EVENTS, MAX_REASON, cut},
 };
-use quorate_state::Report;
 
-use crate::{
-    common::{moment, timestamp},
-    generated::agent as pb,
-};
-
-/// Most bytes of the name of what runs a task, or of a runtime's version.
+/// The maximum length of an instance name or a runtime version, in bytes.
 const MAX_TEXT: usize = 255;
 
 impl From<&NodeFacts> for pb::NodeFacts {
@@ -35,6 +31,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
                 .map(|(kind, text)| (kind.as_str().to_owned(), text.clone()))
                 .collect(),
             max_tasks: value.max_tasks,
+            capabilities: value.capabilities.iter().cloned().collect(),
         }
     }
 }
@@ -42,7 +39,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
 impl TryFrom<pb::NodeFacts> for NodeFacts {
     type Error = InvalidList;
 
-    /// Converts and checks. A runtime or condition that only newer managers know is left out: nothing hangs on it here.
+    /// Converts and checks. A runtime or condition that only newer managers know is left out.
     fn try_from(value: pb::NodeFacts) -> Result<Self, InvalidList> {
         let mut out = InvalidList::default();
         let runtimes: Vec<(RuntimeKind, String)> = value
@@ -70,29 +67,12 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
                 .filter_map(|(word, text)| Some((NodeCondition::from_word(&word)?, text)))
                 .collect(),
             max_tasks: value.max_tasks,
+            capabilities: value.capabilities.into_iter().collect(),
         };
         if let Err(list) = facts.validate() {
             out.0.extend(list.0);
         }
         out.into_result().map(|()| facts)
-    }
-}
-
-impl From<&Report> for pb::TaskStatus {
-    fn from(value: &Report) -> Self {
-        let status = &value.status;
-        Self {
-            task_id: value.task.0,
-            state: status.state.number().into(),
-            seq: status.seq,
-            time: Some(timestamp(status.at)),
-            running_since: status.running_since.map(timestamp),
-            exit_code: status.exit_code,
-            restarts: status.restarts,
-            instance: status.instance.to_string(),
-            reason: status.reason.to_string(),
-            events: status.events.iter().map(Into::into).collect(),
-        }
     }
 }
 
@@ -122,7 +102,7 @@ fn events(sent: Vec<pb::TaskEvent>) -> Arc<[TaskEvent]> {
     known.collect()
 }
 
-impl TryFrom<pb::TaskStatus> for Report {
+impl TryFrom<pb::TaskStatus> for TaskStatus {
     type Error = InvalidList;
 
     /// Converts and checks; a long reason is cut.
@@ -131,13 +111,13 @@ impl TryFrom<pb::TaskStatus> for Report {
         let known = u16::try_from(value.state).ok().and_then(TaskState::from_number);
         let state = known.filter(|state| state.may_be_reported());
         if state.is_none() {
-            out.push("state", format!("{} is no state that an agent may report", value.state));
+            out.push("state", format!("{} is not a state that an agent may report", value.state));
         }
         if value.instance.len() > MAX_TEXT {
             out.push("instance", format!("longer than {MAX_TEXT} bytes"));
         }
         let (Some(state), []) = (state, out.0.as_slice()) else { return Err(out) };
-        let status = TaskStatus {
+        Ok(Self {
             state,
             seq: value.seq,
             at: value.time.as_ref().map(moment).unwrap_or_default(),
@@ -147,7 +127,6 @@ impl TryFrom<pb::TaskStatus> for Report {
             instance: value.instance.into(),
             reason: cut(&value.reason, MAX_REASON).into(),
             events: events(value.events),
-        };
-        Ok(Self { task: TaskId(value.task_id), status })
+        })
     }
 }

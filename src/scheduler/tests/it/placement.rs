@@ -1,13 +1,11 @@
 //! What the scheduler decides, case by case.
 
-#![cfg(test)]
-
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Constraint, JobId, JobKind, JobSpec, NodeCondition, NodeFacts, NodeId, NodeStatus, Port, Resources,
-    RuntimeKind, Slot, Strategy, TaskId,
+    ClusterVersion, Constraint, JobId, JobKind, JobSpec, NodeCondition, NodeFacts, NodeId, NodeStatus, Port,
+    Resources, RuntimeKind, Slot, Strategy, TaskId, capability,
 };
 use quorate_scheduler::{Scheduled, schedule};
 use quorate_state::{
@@ -26,7 +24,11 @@ fn service(name: &str, reserve: Resources) -> JobSpec {
 }
 
 fn publish(mut spec: JobSpec, host: u16) -> JobSpec {
-    spec.ports = [("http".parse().unwrap(), Port { container: 80, host: Some(host), udp: false })].into();
+    spec.ports = [(
+        "http".parse().unwrap(),
+        Port { container: 80, host: Some(host), udp: false, ..Default::default() },
+    )]
+    .into();
     spec
 }
 
@@ -273,4 +275,21 @@ fn what_does_not_fit_leaves_room_for_what_does() {
     settle(&mut lab);
     assert_eq!((copies(&lab, big).len(), copies(&lab, small).len()), (0, 1));
     assert_eq!(reasons(&lab), ["1 of 1 node: need 0.8 CPU, best free 0.1"], "as things stand after the plan");
+}
+
+#[test]
+fn a_task_with_new_fields_waits_for_an_agent_that_supports_them() {
+    let mut lab = Lab::new();
+    lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
+    let old = lab.node(1, room(1000, 1024)).unwrap();
+    let mut spec = service("web", room(0, 0));
+    spec.containers.values_mut().for_each(|container| container.options.tty = true);
+    submit(&mut lab, spec, 1);
+    assert_eq!(reasons(&lab), ["1 of 1 node: the agent does not support containers.app.tty: upgrade n1"]);
+    let task = plan(&lab).unplaced[0].1[0];
+    let stale_plan = lab.done(Command::AssignTasks { placements: vec![(task, old)] }).unwrap();
+    assert!(!stale_plan.is_whole(), "the state machine checks the capability too");
+    let upgraded = NodeFacts { capabilities: capability::supported(), ..facts(room(1000, 1024)) };
+    let new = lab.node_with(2, upgraded).unwrap();
+    assert_eq!(plan(&lab).placed, [(task, new)]);
 }

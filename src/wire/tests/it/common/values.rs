@@ -62,7 +62,7 @@ pub(crate) fn task_id() -> impl Strategy<Value = TaskId> {
 fn volume() -> impl Strategy<Value = Volume> {
     prop_oneof![
         text().prop_map(|source| Volume::Bind { source }),
-        text().prop_map(|source| Volume::Named { source }),
+        text().prop_map(|source| Volume::Named { source, options: Default::default() }),
         any::<u64>().prop_map(|size_bytes| Volume::Tmpfs { size_bytes }),
     ]
 }
@@ -72,6 +72,7 @@ fn port() -> impl Strategy<Value = Port> {
         container,
         host,
         udp,
+        options: Default::default(),
     })
 }
 
@@ -113,6 +114,7 @@ fn container() -> impl Strategy<Value = ContainerSpec> {
             reserve,
             limit,
             stop,
+            options: Default::default(),
         }
     })
 }
@@ -158,8 +160,7 @@ fn reschedule() -> impl Strategy<Value = ReschedulePolicy> {
 pub(crate) fn job_spec() -> impl Strategy<Value = JobSpec> {
     let kind = prop_oneof![
         any::<u32>().prop_map(|replicas| JobKind::Service { replicas }),
-        any::<(u32, u32)>()
-            .prop_map(|(completions, parallelism)| JobKind::Batch { completions, parallelism }),
+        (1_u32.., 1_u32..).prop_map(|(completions, parallelism)| JobKind::Batch { completions, parallelism }),
     ];
     let head = (name(), name(), kind, 1_u8.., texts());
     let parts = (btree_map(name(), port(), 0..3), btree_map(name(), volume(), 0..3));
@@ -179,6 +180,7 @@ pub(crate) fn job_spec() -> impl Strategy<Value = JobSpec> {
                 ports,
                 volumes,
                 containers,
+                task_options: Default::default(),
             }
         },
     )
@@ -244,7 +246,8 @@ pub(crate) fn report() -> impl Strategy<Value = Report> {
 
 fn explanation() -> impl Strategy<Value = Explanation> {
     use Filter::{Constraint, Cpu, MaxPerNode, Memory, Port, Pressure, Ready, Runtime, Tasks};
-    let filter = of(&[Ready, Runtime, Constraint, Cpu, Memory, Port, MaxPerNode, Pressure, Tasks]);
+    let filter =
+        of(&[Ready, Runtime, Constraint, Cpu, Memory, Port, MaxPerNode, Pressure, Tasks, Filter::Capability]);
     let reason =
         (filter, any::<u32>(), text()).prop_map(|(filter, nodes, detail)| Reason { filter, nodes, detail });
     (any::<u32>(), vec(reason, 0..4)).prop_map(|(total, reasons)| Explanation { total, reasons })
@@ -287,21 +290,25 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
     let conditions = btree_map(of(&NodeCondition::ALL), text(), 0..2);
     let words = (text(), text(), text(), text());
     let room = (resources(), resources(), any::<u32>());
-    (words, texts(), runtimes, room, conditions).prop_map(|(words, labels, runtimes, room, conditions)| {
-        let ((hostname, os, arch, agent_version), (capacity, reserved, max_tasks)) = (words, room);
-        NodeFacts {
-            hostname,
-            os,
-            arch,
-            agent_version,
-            labels,
-            runtimes,
-            capacity,
-            reserved,
-            conditions,
-            max_tasks,
-        }
-    })
+    let capabilities = prop::collection::btree_set(filled(), 0..3);
+    (words, texts(), runtimes, room, conditions, capabilities).prop_map(
+        |(words, labels, runtimes, room, conditions, capabilities)| {
+            let ((hostname, os, arch, agent_version), (capacity, reserved, max_tasks)) = (words, room);
+            NodeFacts {
+                hostname,
+                os,
+                arch,
+                agent_version,
+                labels,
+                runtimes,
+                capacity,
+                reserved,
+                conditions,
+                max_tasks,
+                capabilities,
+            }
+        },
+    )
 }
 
 fn node() -> impl Strategy<Value = Node> {

@@ -7,7 +7,7 @@ use serde::{
     de::{MapAccess, Visitor, value::MapAccessDeserializer},
 };
 
-/// The fields that a partial update means.
+/// The fields that a partial update replaces.
 #[derive(Clone, PartialEq, Eq, ::prost::Message)]
 pub struct FieldMask {
     /// Names of fields, those within messages and maps joined by dots.
@@ -27,7 +27,7 @@ impl<'de> Deserialize<'de> for FieldMask {
     }
 }
 
-/// The object is no form of proto3 JSON, but what people write who know the message alone.
+/// Not valid proto3 JSON, but a common guess from the message definition.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Object {
@@ -41,7 +41,7 @@ impl<'de> Visitor<'de> for Paths {
     type Value = FieldMask;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a string of paths with commas between them, such as \"priority,labels.team\"")
+        f.write_str("a string of comma-separated paths, such as \"priority,labels.team\"")
     }
 
     fn visit_str<E>(self, text: &str) -> Result<FieldMask, E> {

@@ -1,4 +1,4 @@
-//! How messages are put into the streams of gRPC.
+//! The gRPC message codec.
 
 use std::marker::PhantomData;
 
@@ -6,14 +6,16 @@ use prost::Message;
 use tonic::codec::{self, BufferSettings};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
-/// What each direction of a call has room for at first; it grows with its messages. Tonic's own 8 KiB are the larger part
-/// of what a stream takes that says little for days, and managers hold thousands of those.
-const ROOM: usize = 512;
-/// Bytes of messages that go out as one.
-const TOGETHER: usize = 32 << 10;
+/// The initial buffer size of each direction of a call. Tonic's default of 8 KiB would dominate the memory of an idle
+/// stream, and managers hold thousands of those.
+const INITIAL_BYTES: usize = 512;
+/// Messages are coalesced into writes of up to this size.
+const YIELD_BYTES: usize = 32 << 10;
 
-pub(crate) fn room() -> BufferSettings {
-    BufferSettings::new(ROOM, TOGETHER)
+/// The buffer settings of all calls.
+#[must_use]
+pub fn room() -> BufferSettings {
+    BufferSettings::new(INITIAL_BYTES, YIELD_BYTES)
 }
 
 /// Prost's encoding with little memory. Sends `T`, receives `U`.

@@ -1,39 +1,42 @@
-//! What runs and how it is restarted. Defaults are those of the `.proto` comments.
+//! Containers, ports, volumes and restart policies. Defaults are those of the `.proto` comments.
 
 use std::collections::BTreeMap;
 
-use quorate_model::{
+use quorate_proto::common::{self as pb, volume::Source};
+
+use crate::{
     ContainerSpec, ImagePull, InvalidList, Limits, Mount, Name, Port, ReschedulePolicy, Resources,
-    RestartCondition, RestartPolicy, RuntimeKind, StopPolicy, Volume,
+    RestartCondition, RestartPolicy, RuntimeKind, StopPolicy, Volume, options,
 };
 
 use super::{by_name, choice, duration, span};
-use crate::generated::common::{self as pb, volume::Source};
 
-/// Containers by name, in.
-pub(crate) fn containers(
+/// Decodes containers.
+pub fn containers(
     map: BTreeMap<String, pb::ContainerSpec>,
     out: &mut InvalidList,
 ) -> BTreeMap<Name, Box<ContainerSpec>> {
     by_name("containers", map, out, |path, value, out| Some(Box::new(container(path, value, out))))
 }
 
-/// Volumes by name, in.
-pub(crate) fn volumes(map: BTreeMap<String, pb::Volume>, out: &mut InvalidList) -> BTreeMap<Name, Volume> {
+/// Decodes volumes.
+pub fn volumes(map: BTreeMap<String, pb::Volume>, out: &mut InvalidList) -> BTreeMap<Name, Volume> {
     by_name("volumes", map, out, |path, value, out| {
         if value.source.is_none() {
             out.push(format!("{path}.type"), "required: bind, volume or tmpfs");
         }
         Some(match value.source? {
             Source::Bind(bind) => Volume::Bind { source: bind.source },
-            Source::Named(named) => Volume::Named { source: named.source },
+            Source::Named(named) => {
+                Volume::Named { source: named.source, options: named.options.unwrap_or_default() }
+            }
             Source::Tmpfs(tmpfs) => Volume::Tmpfs { size_bytes: tmpfs.size_bytes },
         })
     })
 }
 
-/// Ports by name, in.
-pub(crate) fn ports(map: BTreeMap<String, pb::Port>, out: &mut InvalidList) -> BTreeMap<Name, Port> {
+/// Decodes ports.
+pub fn ports(map: BTreeMap<String, pb::Port>, out: &mut InvalidList) -> BTreeMap<Name, Port> {
     by_name("ports", map, out, |path, value, out| {
         let mut number = |field: &str, number: u32| {
             u16::try_from(number)
@@ -42,7 +45,12 @@ pub(crate) fn ports(map: BTreeMap<String, pb::Port>, out: &mut InvalidList) -> B
         };
         let container = number("container", value.container);
         let host = number("publish.port", value.host);
-        Some(Port { container: container?, host: Some(host?).filter(|port| *port != 0), udp: value.udp })
+        Some(Port {
+            container: container?,
+            host: Some(host?).filter(|port| *port != 0),
+            udp: value.udp,
+            options: value.options.unwrap_or_default(),
+        })
     })
 }
 
@@ -79,6 +87,7 @@ fn container(path: &str, value: pb::ContainerSpec, out: &mut InvalidList) -> Con
         reserve: value.reserve.unwrap_or_default().into(),
         limit: Limits { cpu_millis: limit.cpu_millis, memory_bytes: limit.memory_bytes, pids: limit.pids },
         stop: stop(&format!("{path}.stop"), value.stop.unwrap_or_default(), out),
+        options: value.options.unwrap_or_default(),
     }
 }
 
@@ -90,8 +99,8 @@ fn stop(path: &str, value: pb::StopPolicy, out: &mut InvalidList) -> StopPolicy 
     }
 }
 
-/// Restarts on the node, in; `unspecified` is which ends count when the sender does not say.
-pub(crate) fn restart(
+/// Decodes a restart policy; `unspecified` is the default condition.
+pub fn restart(
     value: Option<pb::RestartPolicy>,
     unspecified: RestartCondition,
     out: &mut InvalidList,
@@ -112,8 +121,8 @@ pub(crate) fn restart(
     }
 }
 
-/// Replacement by the leader, in.
-pub(crate) fn reschedule(value: Option<pb::ReschedulePolicy>, out: &mut InvalidList) -> ReschedulePolicy {
+/// Decodes a reschedule policy.
+pub(super) fn reschedule(value: Option<pb::ReschedulePolicy>, out: &mut InvalidList) -> ReschedulePolicy {
     let (value, default) = (value.unwrap_or_default(), ReschedulePolicy::default());
     ReschedulePolicy {
         attempts: value.attempts,
@@ -122,7 +131,7 @@ pub(crate) fn reschedule(value: Option<pb::ReschedulePolicy>, out: &mut InvalidL
     }
 }
 
-/// An empty text is an unset one.
+/// An empty string means unset.
 fn given(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
@@ -174,6 +183,7 @@ impl From<&ContainerSpec> for pb::ContainerSpec {
                 signal: value.stop.signal.clone(),
                 grace: Some(duration(value.stop.grace)),
             }),
+            options: options::if_set(&value.options),
         }
     }
 }
@@ -188,7 +198,9 @@ impl From<&Volume> for pb::Volume {
     fn from(value: &Volume) -> Self {
         let source = match value {
             Volume::Bind { source } => Source::Bind(pb::BindVolume { source: source.clone() }),
-            Volume::Named { source } => Source::Named(pb::NamedVolume { source: source.clone() }),
+            Volume::Named { source, options } => {
+                Source::Named(pb::NamedVolume { source: source.clone(), options: options::if_set(options) })
+            }
             Volume::Tmpfs { size_bytes } => Source::Tmpfs(pb::TmpfsVolume { size_bytes: *size_bytes }),
         };
         Self { source: Some(source) }
@@ -197,7 +209,12 @@ impl From<&Volume> for pb::Volume {
 
 impl From<&Port> for pb::Port {
     fn from(value: &Port) -> Self {
-        Self { container: value.container.into(), host: value.host.unwrap_or(0).into(), udp: value.udp }
+        Self {
+            container: value.container.into(),
+            host: value.host.unwrap_or(0).into(),
+            udp: value.udp,
+            options: options::if_set(&value.options),
+        }
     }
 }
 

@@ -1,9 +1,6 @@
 //! The API's messages: what clients send becomes a specification or a list of faults, and what they read is true.
 
-#[cfg(test)]
-mod common;
-
-use common::{
+use crate::common::{
     name,
     story::{plain_batch, rich_service},
     values,
@@ -19,7 +16,7 @@ use quorate_state::{Command, SeenTask};
 use quorate_wire::{
     PUBLIC_DESCRIPTORS, Reason,
     api::{
-        self, Page, SeenJob, accept_spec, etag, image_mark, is_image, job_spec::Kind, parse_etag,
+        self, Page, SeenJob, accept_spec, digest_prefix, etag, is_image, job_spec::Kind, parse_etag,
         parse_session_token, parse_task_etag, plan_etag, session_token, task_etag,
     },
     common::{self as shared, Consistency, ReadOptions},
@@ -100,7 +97,6 @@ fn all_faults_of_a_specification_are_reported_at_once_where_they_are() {
     let mut sent = least();
     sent.namespace = "Shop".into();
     sent.name = String::new();
-    sent.kind = None;
     sent.priority = 300;
     sent.placement = Some(api::Placement {
         constraints: vec!["node.os == linux".into(), "zone".into()],
@@ -111,7 +107,9 @@ fn all_faults_of_a_specification_are_reported_at_once_where_they_are() {
     sent.restart = Some(shared::RestartPolicy { delay, ..Default::default() });
     let max_delay = Some(pbjson_types::Duration { seconds: 1, nanos: 5 });
     sent.reschedule = Some(shared::ReschedulePolicy { max_delay, ..Default::default() });
-    sent.ports = [("http".to_owned(), shared::Port { container: 70_000, host: 80, udp: false })].into();
+    sent.ports =
+        [("http".to_owned(), shared::Port { container: 70_000, host: 80, udp: false, ..Default::default() })]
+            .into();
     sent.volumes = [("data".to_owned(), shared::Volume { source: None })].into();
     let app = sent.containers.get_mut("app").unwrap();
     app.runtime = 77;
@@ -125,7 +123,6 @@ fn all_faults_of_a_specification_are_reported_at_once_where_they_are() {
         [
             "namespace",
             "name",
-            "type",
             "priority",
             "placement.constraints[1]",
             "placement.strategy",
@@ -188,11 +185,11 @@ fn etags_are_opaque_and_strict() {
 
 #[test]
 fn a_plans_etag_binds_the_images_that_are_known() {
-    let (old, new) = (image_mark("web:1", Some("sha256:aa")), image_mark("web:1", Some("sha256:bb")));
+    let (old, new) = (digest_prefix("web:1", Some("sha256:aa")), digest_prefix("web:1", Some("sha256:bb")));
     assert_ne!(old, new);
     assert!(is_image(&old, "web:1", Some("sha256:aa")) && !is_image(&old, "web:1", Some("sha256:bb")));
     assert!(!is_image(&old, "web:1", None), "nobody can tell that it is the same");
-    let unknown = image_mark("web:1", None);
+    let unknown = digest_prefix("web:1", None);
     assert!(is_image(&unknown, "web:1", Some("sha256:aa")), "nothing was promised");
     let plan = |edited, images: &[&String]| {
         let images = images.iter().map(|mark| (*mark).clone()).collect();

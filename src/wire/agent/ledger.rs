@@ -1,7 +1,9 @@
-//! What an agent writes down of its tasks, in the protocol's own words.
+//! Encodes assignments for the agent's ledger.
+
+use quorate_model::{options, proto::by_text};
 
 use super::{AssignedTask, Workload};
-use crate::{common::by_text, generated::agent as pb};
+use crate::generated::agent as pb;
 
 impl From<&Workload> for pb::TaskSpec {
     fn from(value: &Workload) -> Self {
@@ -10,6 +12,7 @@ impl From<&Workload> for pb::TaskSpec {
             volumes: by_text(&value.volumes),
             ports: by_text(&value.ports),
             restart: Some((&value.restart).into()),
+            options: options::if_set(&value.options),
         }
     }
 }
@@ -55,9 +58,16 @@ mod tests {
         };
         let workload = Workload {
             containers: BTreeMap::from([(name("main"), Box::new(container))]),
-            volumes: BTreeMap::from([(name("data"), Volume::Named { source: "data".to_owned() })]),
-            ports: BTreeMap::from([(name("http"), Port { container: 80, host: Some(8080), udp: false })]),
+            volumes: BTreeMap::from([(
+                name("data"),
+                Volume::Named { source: "data".to_owned(), options: Default::default() },
+            )]),
+            ports: BTreeMap::from([(
+                name("http"),
+                Port { container: 80, host: Some(8080), udp: false, options: Default::default() },
+            )]),
             restart: RestartPolicy { attempts: 0, ..RestartPolicy::default() },
+            options: serde_json::from_str(r#"{"network": {"mode": "host"}}"#).unwrap(),
         };
         let task = AssignedTask {
             id: TaskId(7),

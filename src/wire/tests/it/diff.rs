@@ -1,9 +1,6 @@
 //! How specifications differ, and how a mask merges them.
 
-#[cfg(test)]
-mod common;
-
-use common::story::rich_service;
+use crate::common::story::rich_service;
 use quorate_model::JobKind;
 use quorate_wire::{
     Reason,

@@ -2,9 +2,6 @@
 //! The files are in `raft-tests/golden`, a folder for each release; its README says how they are written.
 
 #[cfg(test)]
-mod common;
-
-#[cfg(test)]
 mod tests {
     use std::{
         collections::BTreeSet,
@@ -129,7 +126,7 @@ mod tests {
              If quorate {release} is released: managers of two versions would not understand each other's log and images, \
              or hold different states. Leave the format as it was, and add a field, a kind of command or a format beside \
              it that begins with a newer cluster version (CommandKind::since).\n\
-             If it is not released yet: QUORATE_GOLDEN=write cargo test -p quorate-wire --test golden"
+             If it is not released yet: QUORATE_GOLDEN=write cargo nextest run -p quorate-wire golden"
             )
         };
         for (stored, now) in stored.iter().zip(now) {

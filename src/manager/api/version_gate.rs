@@ -1,0 +1,42 @@
+//! Refuses a spec with fields that some manager does not support.
+//!
+//! The proposer and the state machine enforce the cluster version too. This check runs first, on the manager that receives
+//! the request, because an older leader would drop the fields of a forwarded request without noticing.
+
+use std::time::Duration;
+
+use quorate_model::{ClusterVersion, JobSpec};
+use quorate_state::Rejection;
+use quorate_wire::{ApiError, api as pb};
+
+use crate::core::Core;
+
+/// How long to wait for the leader to raise the cluster version once every manager supports it.
+const RAISE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// # Errors
+/// `CLUSTER_TOO_OLD`, or the error of a linearizable read.
+pub(super) async fn check(core: &Core, sent: Option<&pb::JobSpec>) -> Result<(), ApiError> {
+    let current = || core.node.view().settings().version;
+    if current() >= ClusterVersion::NEWEST {
+        return Ok(());
+    }
+    // The leader reports a malformed spec.
+    let Some(Ok(spec)) = sent.cloned().map(JobSpec::try_from) else { return Ok(()) };
+    let needs = spec.required_version();
+    if needs <= current() {
+        return Ok(());
+    }
+    // This manager may only be lagging.
+    let version = Box::pin(core.view(None)).await?.settings().version;
+    let members = core.node.status().members;
+    pb::check_managers_support(
+        &spec,
+        version,
+        members.iter().map(|member| (member.name.as_str(), member.supports)),
+    )?;
+    let mut applied = core.node.applied();
+    let raised = async { while current() < needs && applied.changed().await.is_ok() {} };
+    let _timed_out = tokio::time::timeout(RAISE_TIMEOUT, raised).await;
+    if needs <= current() { Ok(()) } else { Err(Rejection::NeedsVersion { needs, version }.into()) }
+}

@@ -1,0 +1,111 @@
+//! Admits an agent and keeps its node's facts up to date.
+
+use quorate_model::{ClusterVersion, InvalidList, Name, NodeFacts, NodeId, NodeStatus};
+use quorate_state::{Actor, Command, Receipt, Rejection, State};
+use quorate_wire::{agent as pb, status::Reason};
+
+use super::{Session, SessionError, Stage};
+use crate::proposer::WriteError;
+
+/// Facts that the cluster version did not allow to be stored in full.
+pub(super) struct DeferredFacts {
+    version: ClusterVersion,
+    facts: pb::NodeFacts,
+}
+
+impl Session {
+    /// Validates the agent and writes its facts to the log if they changed.
+    pub(super) async fn register(&mut self, hello: &pb::Hello) -> Result<(NodeId, Name), SessionError> {
+        let view = self.dispatcher.core.node.view();
+        let cluster = view.cluster().map(|c| c.to_string()).unwrap_or_default();
+        if !hello.cluster_id.is_empty() && hello.cluster_id != cluster {
+            let text = format!(
+                "this agent belongs to cluster {}, these managers to cluster {cluster}: point it at its own managers, \
+                 or give it an empty data directory to join this cluster",
+                hello.cluster_id
+            );
+            return self.refuse(Reason::WrongCluster, text).await;
+        }
+        let name = match Name::parse("node", &hello.node) {
+            Ok(name) => name,
+            Err(invalid) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
+        };
+        let facts = match hello.facts.clone().map(NodeFacts::try_from) {
+            Some(Ok(facts)) => facts,
+            Some(Err(invalid)) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
+            None => return self.refuse(Reason::InvalidFacts, "facts: required".to_owned()).await,
+        };
+        let version = view.settings().version;
+        self.deferred = (facts.required_version() > version)
+            .then(|| Box::new(DeferredFacts { version, facts: (&facts).into() }));
+        let facts = facts.limited_to(version);
+        if let Some(known) = view.node_named(&name)
+            && known.agent == hello.agent_id
+            && known.status == NodeStatus::Ready
+            && known.facts == facts
+        {
+            return Ok((known.id, name));
+        }
+        let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
+        if let Some(message) = known.and_then(|known| unsupported_task(&view, known.id, &facts)) {
+            return self.refuse(Reason::InvalidFacts, message).await;
+        }
+        // The lease does not expire during the write. Another agent that claims the name does not renew it.
+        let _unread = known.map(|known| self.leading.liveness.unread(known.id));
+        let command =
+            Command::RegisterNode { name: name.clone(), agent: hello.agent_id.clone(), facts: facts.into() };
+        let actor = Actor::Agent(name.clone());
+        let written =
+            self.dispatcher.core.proposer.submit_fenced(actor, self.leading.fence.term, command).await;
+        match written {
+            Ok(committed) => match committed.receipt {
+                Receipt::Node { id } => Ok((id, name)),
+                other => self.refuse(Reason::Internal, format!("unexpected receipt {other:?}")).await,
+            },
+            Err(WriteError::Rejected(rejection @ Rejection::NodeNameTaken { .. })) => {
+                self.refuse(Reason::NodeNameTaken, rejection.to_string()).await
+            }
+            Err(WriteError::Rejected(Rejection::Invalid(InvalidList(list)))) => {
+                self.refuse(Reason::InvalidFacts, InvalidList(list).to_string()).await
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Registers facts that changed during the session.
+    pub(super) async fn update_facts(
+        &mut self,
+        stage: &Stage,
+        facts: pb::NodeFacts,
+    ) -> Result<(), SessionError> {
+        let hello = pb::Hello {
+            node: stage.name.to_string(),
+            agent_id: stage.agent.clone(),
+            facts: Some(facts),
+            ..pb::Hello::default()
+        };
+        self.register(&hello).await.map(|_| ())
+    }
+
+    /// Registers the deferred facts if the cluster version has risen.
+    pub(super) async fn retry_deferred(&mut self, stage: &Stage) -> Result<(), SessionError> {
+        let node = &self.dispatcher.core.node;
+        match self.deferred.take_if(|deferred| deferred.version < node.view().settings().version) {
+            Some(deferred) => Box::pin(self.update_facts(stage, deferred.facts)).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Why a downgraded agent must not get the node's tasks: it would start them without the fields that it does not know.
+fn unsupported_task(view: &State, node: NodeId, facts: &NodeFacts) -> Option<String> {
+    let mut specs = view.tasks_on(node).filter(|task| task.is_live()).filter_map(|task| view.spec_of(task));
+    let spec = specs.find(|spec| !facts.supports(spec.required_version()))?;
+    Some(format!(
+        "this agent does not support {}, which job {}/{} uses on this node: upgrade the agent, or wait until the node is \
+         marked down and its tasks are replaced",
+        spec.newest_fields(),
+        spec.namespace,
+        spec.name,
+    ))
+}

@@ -1,0 +1,23 @@
+//! Agent capabilities. `spec/N` stands for the spec fields introduced in cluster version N.
+
+use std::collections::BTreeSet;
+
+use crate::{ClusterVersion, NodeFacts};
+
+fn spec_capability(version: u32) -> String {
+    format!("spec/{version}")
+}
+
+/// The capabilities of this build's agent.
+#[must_use]
+pub fn supported() -> BTreeSet<String> {
+    (ClusterVersion::V2.0..=ClusterVersion::NEWEST.0).map(spec_capability).collect()
+}
+
+impl NodeFacts {
+    /// Whether the agent supports the spec fields of `version`. One that does not would silently ignore them.
+    #[must_use]
+    pub fn supports(&self, version: ClusterVersion) -> bool {
+        version <= ClusterVersion::V1 || self.capabilities.contains(&spec_capability(version.0))
+    }
+}

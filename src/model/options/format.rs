@@ -1,0 +1,138 @@
+//! Parsers for the formats of option values.
+
+use std::net::IpAddr;
+
+use super::Format;
+
+/// The capabilities of capabilities(7), without their prefix.
+const CAPABILITIES: &str = "ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN \
+    DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE \
+    MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST NET_RAW PERFMON SETFCAP SETGID SETPCAP SETUID SYS_ADMIN SYS_BOOT \
+    SYS_CHROOT SYS_MODULE SYS_NICE SYS_PACCT SYS_PTRACE SYS_RAWIO SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG SYSLOG WAKE_ALARM";
+
+/// The canonical spelling of a value, which is what gets stored and sent to agents.
+///
+/// # Errors
+/// A message that says what the format expects.
+pub fn canonical(format: Format, text: &str) -> Result<String, String> {
+    let keep = |valid: bool| valid.then(|| text.to_owned());
+    let (parsed, what, expected) = match format {
+        Format::Unspecified | Format::Size => return Ok(text.to_owned()),
+        Format::Hostname => (
+            keep(text.len() <= 64 && is_dns_name(text)),
+            "host name",
+            "up to 64 letters, digits, hyphens and dots",
+        ),
+        Format::SearchDomain => {
+            (keep(text == "." || is_dns_name(text)), "domain", "a name such as example.com")
+        }
+        Format::Ip => (ip(text), "IP address", "an address such as 192.0.2.1 or ::1"),
+        Format::Path => (keep(text.starts_with('/')), "path", "an absolute path"),
+        Format::Word => (keep(is_word(text)), "value", "a name without spaces"),
+        Format::Capability => (capability(text), "capability", "a name such as NET_ADMIN, or ALL"),
+        Format::HostEntry => (host_entry(text), "host entry", "HOST:ADDRESS, such as db:192.0.2.10"),
+        Format::Device => (
+            device(text).map(|device| format!("{}:{}:{}", device.host, device.container, device.permissions)),
+            "device",
+            "HOST_PATH[:CONTAINER_PATH][:PERMISSIONS], such as /dev/fuse or /dev/sda:/dev/disk:r",
+        ),
+        Format::SecurityOption => (
+            security_option(text),
+            "security option",
+            "apparmor=PROFILE, label=VALUE, systempaths=unconfined, no-new-privileges, writable-cgroups, or seccomp= \
+             followed by unconfined, builtin or an inline JSON profile",
+        ),
+        Format::Ulimit => (
+            ulimit(text).map(|(soft, hard)| format!("{soft}:{hard}")),
+            "limit",
+            "a number, or SOFT:HARD with SOFT at most HARD; -1 is unlimited",
+        ),
+    };
+    parsed.ok_or_else(|| format!("invalid {what} {:?}: expected {expected}", crate::task::cut(text, 100)))
+}
+
+/// A device of the node, mapped into a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Device<'a> {
+    /// The path on the node.
+    pub host: &'a str,
+    /// The path in the container.
+    pub container: &'a str,
+    /// Some of `r` (read), `w` (write) and `m` (mknod).
+    pub permissions: &'a str,
+}
+
+/// Parses `HOST_PATH[:CONTAINER_PATH][:PERMISSIONS]`.
+#[must_use]
+pub fn device(text: &str) -> Option<Device<'_>> {
+    let (host, container, permissions) = match text.splitn(4, ':').collect::<Vec<_>>()[..] {
+        [host] => (host, host, "rwm"),
+        [host, container] if container.starts_with('/') => (host, container, "rwm"),
+        [host, permissions] => (host, host, permissions),
+        [host, container, permissions] => (host, container, permissions),
+        _ => return None,
+    };
+    let known = "rwm".chars().filter(|letter| permissions.contains(*letter)).count();
+    (host.starts_with('/') && container.starts_with('/') && known > 0 && known == permissions.len())
+        .then_some(Device { host, container, permissions })
+}
+
+/// Parses `LIMIT` or `SOFT:HARD` into the soft and the hard limit; -1 is unlimited.
+#[must_use]
+pub fn ulimit(text: &str) -> Option<(i64, i64)> {
+    let limit = |text: &str| match text.trim() {
+        "unlimited" => Some(-1),
+        number => number.parse::<i64>().ok().filter(|number| *number >= -1),
+    };
+    let (soft, hard) = text.split_once(':').unwrap_or((text, text));
+    let (soft, hard) = (limit(soft)?, limit(hard)?);
+    // As an unsigned number, -1 is the largest.
+    (soft.cast_unsigned() <= hard.cast_unsigned()).then_some((soft, hard))
+}
+
+pub(super) fn is_word(text: &str) -> bool {
+    !text.is_empty() && !text.chars().any(|c| c.is_whitespace() || c.is_control())
+}
+
+/// Allows underscores, as Docker does.
+fn is_dns_name(text: &str) -> bool {
+    let is_label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    };
+    text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
+}
+
+fn ip(text: &str) -> Option<String> {
+    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    bare.parse::<IpAddr>().ok().map(|address| address.to_string())
+}
+
+fn capability(text: &str) -> Option<String> {
+    let upper = text.to_ascii_uppercase();
+    let name = upper.strip_prefix("CAP_").unwrap_or(&upper);
+    CAPABILITIES.split(' ').find(|known| *known == name).map(str::to_owned)
+}
+
+fn host_entry(text: &str) -> Option<String> {
+    let (host, address) = text.split_once(['=', ':'])?;
+    let (host, address) = (host.trim(), address.trim());
+    let address = if address == "host-gateway" { address.to_owned() } else { ip(address)? };
+    is_dns_name(host).then(|| format!("{host}:{address}"))
+}
+
+fn security_option(text: &str) -> Option<String> {
+    let (key, value) = text.split_once(['=', ':']).unwrap_or((text, ""));
+    let valid = match (key, value) {
+        ("no-new-privileges" | "writable-cgroups", "") => return Some(format!("{key}=true")),
+        ("no-new-privileges" | "writable-cgroups", "true" | "false")
+        | ("systempaths", "unconfined")
+        | ("seccomp", "unconfined" | "builtin") => true,
+        ("seccomp", profile) => {
+            serde_json::from_str::<serde_json::Value>(profile).is_ok_and(|json| json.is_object())
+        }
+        ("apparmor" | "label", value) => is_word(value),
+        _ => false,
+    };
+    valid.then(|| format!("{key}={value}"))
+}

@@ -1,0 +1,28 @@
+//! Generated protobuf and gRPC code, and the definitions of spec fields.
+//!
+//! This crate depends on no other Quorate crate, so it is rebuilt only when a `.proto` file changes. The storage format,
+//! `quorate.store.v1`, is private to `quorate-wire` and generated there.
+
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::all,
+    clippy::pedantic,
+    clippy::nursery,
+    clippy::large_futures,
+    rustdoc::all,
+    reason = "generated code, with the comments of the .proto files"
+)]
+mod generated {
+    include!(concat!(env!("OUT_DIR"), "/modules.rs"));
+}
+
+pub mod codec;
+pub mod fields;
+mod impls;
+pub mod mask;
+
+pub use generated::*;
+
+/// The public packages as an encoded `FileDescriptorSet`, for the reflection service.
+pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.fds"));

@@ -1,0 +1,6 @@
+//! Integration tests of `quorate-scheduler`.
+
+#![cfg(test)]
+
+mod oracle;
+mod placement;

@@ -1,0 +1,12 @@
+//! Integration tests of `quorate-wire`.
+
+#![cfg(test)]
+
+mod agent;
+mod api;
+mod catalogue;
+mod common;
+mod diff;
+mod golden;
+mod options;
+mod store;

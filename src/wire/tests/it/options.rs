@@ -1,0 +1,66 @@
+//! The shared spec fields in each encoding, and the API's defaults.
+
+use quorate_model::{ClusterVersion, JobKind, JobSpec};
+use quorate_wire::{
+    Reason,
+    agent::{TaskSpec, Workload},
+    api::{self, accept_spec, check_managers_support, merge_spec, spec_diff},
+};
+use serde_json::{from_value, json};
+
+use crate::common::story::{rich_service, service_with_options};
+
+#[test]
+fn options_survive_the_api_and_reach_the_agent() {
+    let spec = service_with_options();
+    assert_eq!(spec.set_fields().len(), 6);
+    assert_eq!(JobSpec::try_from(api::JobSpec::from(&spec)).unwrap(), spec);
+    let Workload { containers, volumes, ports, restart, options } = TaskSpec::from(&spec).try_into().unwrap();
+    assert_eq!(JobSpec { containers, volumes, ports, restart, task_options: options, ..spec.clone() }, spec);
+}
+
+#[test]
+fn a_mask_replaces_one_dotted_key_and_the_plan_says_that_tasks_are_replaced() {
+    let stored = service_with_options();
+    let sent = json!({"containers": {"app": {"options": {"sysctls": {"kernel.shm_rmid_forced": "0"}}}}});
+    let path = "containers.app.options.sysctls.kernel.shm_rmid_forced";
+    let merged = merge_spec(&stored, &from_value(sent).unwrap(), &[path.into()]).unwrap();
+    let diff = spec_diff(Some(&stored), &accept_spec(Some(merged)).unwrap()).unwrap();
+    let diff: Vec<_> =
+        diff.iter().map(|one| (one.path.as_str(), one.new.as_str(), one.replaces_tasks)).collect();
+    assert_eq!(diff, [(path, "\"0\"", true)]);
+}
+
+#[test]
+fn a_mask_cannot_clear_the_kind() {
+    let error = merge_spec(&rich_service(), &api::JobSpec::default(), &["service".into()]).unwrap_err();
+    assert_eq!(error.reason, Reason::JobInvalid);
+}
+
+#[test]
+fn the_api_has_the_defaults_of_job_files() {
+    for (mut spec, kind) in [
+        (json!({}), JobKind::Service { replicas: 1 }),
+        (json!({"service": {"replicas": 0}}), JobKind::Service { replicas: 0 }),
+        (json!({"batch": {}}), JobKind::Batch { completions: 1, parallelism: 1 }),
+        (json!({"batch": {"completions": 3}}), JobKind::Batch { completions: 3, parallelism: 3 }),
+    ] {
+        spec["name"] = json!("web");
+        spec["containers"] = json!({"app": {"image": "web:1"}});
+        assert_eq!(accept_spec(Some(from_value(spec).unwrap())).unwrap().kind, kind);
+    }
+}
+
+#[test]
+fn the_version_error_names_the_fields_and_the_managers_to_upgrade() {
+    let (v1, v2) = (ClusterVersion::V1, ClusterVersion::V2);
+    let managers = [("m3", v1), ("m2", v2), ("m1", v1)];
+    check_managers_support(&rich_service(), v1, managers).unwrap();
+    let error = check_managers_support(&service_with_options(), v1, managers).unwrap_err();
+    assert_eq!(error.reason, Reason::ClusterTooOld);
+    assert_eq!(
+        error.message,
+        "job default/options needs cluster version 2 for network.mode, containers.app.security.capDrop, \
+         containers.app.init and 3 more, but the cluster is at version 1: upgrade managers m1, m3"
+    );
+}

@@ -10,7 +10,7 @@ use quorate_wire::api::task_service_client::TaskServiceClient;
 use crate::client::Kind;
 use crate::{Client, ClientError};
 
-/// Most bytes of an answer: a full page of jobs with long specifications.
+/// The maximum size of a response: a full page of jobs with large specs.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 macro_rules! calls {
@@ -49,7 +49,7 @@ macro_rules! calls {
     }};
     (@prepare Ask $client:ident $request:ident) => { $request };
     (@request Write ApplyJobRequest) => {
-        impl Question for api::ApplyJobRequest {
+        impl ApiRequest for api::ApplyJobRequest {
             fn request_id(&self) -> Option<&str> {
                 Some(&self.request_id)
             }
@@ -60,41 +60,41 @@ macro_rules! calls {
         }
     };
     (@request Read PlanJobRequest) => {
-        impl Question for api::PlanJobRequest {
+        impl ApiRequest for api::PlanJobRequest {
             fn asks_registry(&self) -> bool {
                 self.spec.as_ref().is_some_and(names_tags)
             }
         }
     };
     (@request Write $request:ident) => {
-        impl Question for api::$request {
+        impl ApiRequest for api::$request {
             fn request_id(&self) -> Option<&str> {
                 Some(&self.request_id)
             }
         }
     };
     (@request Read $request:ident) => {
-        impl Question for api::$request {}
+        impl ApiRequest for api::$request {}
     };
     (@request Ask $request:ident) => {
-        impl Question for api::$request {}
+        impl ApiRequest for api::$request {}
     };
 }
 
 /// What all requests have in common.
-pub(crate) trait Question: Clone {
+pub(crate) trait ApiRequest: Clone {
     /// The request id of a write.
     fn request_id(&self) -> Option<&str> {
         None
     }
 
-    /// Whether the managers may have to wait for a registry of images before they answer.
+    /// Whether the managers may have to query an image registry before responding.
     fn asks_registry(&self) -> bool {
         false
     }
 }
 
-/// Whether the job has images whose digests are to be found out.
+/// Whether the job has image tags that must be resolved to digests.
 fn names_tags(spec: &api::JobSpec) -> bool {
     spec.containers
         .values()
@@ -110,9 +110,9 @@ calls! {
     Read list_jobs(ListJobsRequest) -> ListJobsResponse, JobServiceClient;
     /// Sets the replicas of a service. An empty `request_id` is filled in.
     Write scale_job(ScaleJobRequest) -> ScaleJobResponse, JobServiceClient;
-    /// Stops a job, or with `purge` forgets it. An empty `request_id` is filled in.
+    /// Stops a job and, with `purge`, deletes it. An empty `request_id` is filled in.
     Write delete_job(DeleteJobRequest) -> DeleteJobResponse, JobServiceClient;
-    /// Says what applying a specification would do.
+    /// Previews the effect of applying a spec.
     Read plan_job(PlanJobRequest) -> PlanJobResponse, JobServiceClient;
     /// Returns one task.
     Read get_task(GetTaskRequest) -> GetTaskResponse, TaskServiceClient;
@@ -128,23 +128,23 @@ calls! {
     Read get_node(GetNodeRequest) -> GetNodeResponse, NodeServiceClient;
     /// Returns a page of nodes.
     Read list_nodes(ListNodesRequest) -> ListNodesResponse, NodeServiceClient;
-    /// Returns what nodes and their tasks use at the moment.
+    /// Returns the current resource usage of nodes and their tasks.
     Ask list_usage(ListUsageRequest) -> ListUsageResponse, NodeServiceClient;
     /// Returns what one manager knows of the cluster. [`Client::cluster_status_each`] asks all of them.
     Ask get_cluster_status(GetClusterStatusRequest) -> GetClusterStatusResponse, ClusterServiceClient;
     /// Returns a part of one manager's log.
     Ask list_log_entries(ListLogEntriesRequest) -> ListLogEntriesResponse, RaftServiceClient;
-    /// Has every manager take the digest of its state. Done twice, it changes nothing.
+    /// Makes every manager compute its state digest. Safe to repeat.
     Ask mark_state(MarkStateRequest) -> MarkStateResponse, RaftServiceClient;
     /// Returns the managers.
     Read list_managers(ListManagersRequest) -> ListManagersResponse, ClusterServiceClient;
-    /// Lets a manager in. An empty `request_id` is filled in.
+    /// Adds a manager to the cluster. An empty `request_id` is filled in.
     Write add_manager(AddManagerRequest) -> AddManagerResponse, ClusterServiceClient;
     /// Makes managers voters or learners. An empty `request_id` is filled in.
     Write set_manager_role(SetManagerRoleRequest) -> SetManagerRoleResponse, ClusterServiceClient;
-    /// Takes managers out of the cluster. An empty `request_id` is filled in.
+    /// Removes managers from the cluster. An empty `request_id` is filled in.
     Write remove_managers(RemoveManagersRequest) -> RemoveManagersResponse, ClusterServiceClient;
-    /// Has a new manager take the place of another one. An empty `request_id` is filled in.
+    /// Replaces a manager with a new one. An empty `request_id` is filled in.
     Write replace_manager(ReplaceManagerRequest) -> ReplaceManagerResponse, ClusterServiceClient;
     /// Hands leadership to another manager. An empty `request_id` is filled in.
     Write transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse, ClusterServiceClient;

@@ -1,13 +1,13 @@
-//! Managers and what holds for the whole cluster.
+//! Managers and cluster-wide settings.
 
 use std::{fmt, time::Duration};
 
 use crate::{InvalidList, Name, RaftId, Revision, Term};
 
-/// How the scheduler prefers nodes that all could take a task.
+/// How the scheduler ranks feasible nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Strategy {
-    /// Even numbers of tasks: least of this job first, then least loaded.
+    /// Prefers nodes with the fewest tasks of this job, then the least loaded.
     #[default]
     Spread,
     /// Fill nodes up: most loaded first.
@@ -15,7 +15,7 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// The word of the job file.
+    /// The spelling used in job files.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -25,12 +25,12 @@ impl Strategy {
     }
 }
 
-/// The version that the whole cluster can follow; gates commands, formats and features.
+/// A version that all managers support; gates commands, formats and features.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// The first one.
+    /// The initial version.
     pub const V1: Self = Self(1);
     /// Adds the shared spec fields and agent capabilities.
     pub const V2: Self = Self(2);
@@ -58,7 +58,7 @@ impl Default for ClusterVersion {
 /// A member of the control plane.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manager {
-    /// Identity of its disk.
+    /// The id of its data directory.
     pub id: RaftId,
     /// The operator's name for it.
     pub name: Name,
@@ -70,22 +70,22 @@ pub struct Manager {
     pub raft_addr: String,
     /// Version of its binary.
     pub binary_version: String,
-    /// Newest cluster version that its binary can follow.
+    /// The newest cluster version that its binary supports.
     pub can_follow: ClusterVersion,
-    /// Whether it votes, or only learns.
+    /// Whether it is a voter rather than a learner.
     pub voter: bool,
-    /// The last time that it gave up its leadership because it could not do its work.
+    /// The last time it stepped down because it could not perform the leader's duties.
     pub gave_up: Option<GaveUp>,
     /// Revision of the last change.
     pub changed: Revision,
 }
 
-/// That a leader gave up.
+/// A leader's voluntary step-down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GaveUp {
-    /// In which term it led.
+    /// The term in which it was leader.
     pub term: Term,
-    /// What it could not do, for people.
+    /// A human-readable cause.
     pub reason: String,
 }
 
@@ -95,8 +95,8 @@ impl fmt::Display for GaveUp {
     }
 }
 
-/// An agent asks another manager who leads after four fifths of a lease without an answer, and has to reach
-/// the next leader before the lease runs out: with less a change of the leader would move tasks.
+/// The minimum node lease. An agent looks for a new leader after four fifths of a lease without a response, and must
+/// reach it before the lease expires. With a shorter lease, a leader change would reschedule tasks.
 const MIN_LEASE: Duration = Duration::from_secs(3);
 
 /// Settings of the whole cluster, replicated.
@@ -104,13 +104,13 @@ const MIN_LEASE: Duration = Duration::from_secs(3);
 pub struct Settings {
     /// Default placement strategy.
     pub strategy: Strategy,
-    /// How long an unheard agent counts as there.
+    /// How long an agent may be silent before its node is marked down.
     pub node_lease: Duration,
-    /// How long a down node may come back before its tasks count as gone.
+    /// How long a node may be down before its tasks are orphaned.
     pub orphan_after: Duration,
     /// Ended tasks kept per slot, as history.
     pub task_history: u32,
-    /// What the cluster as a whole can follow. Only grows, and never by hand.
+    /// The cluster version. The leader raises it automatically; it never decreases.
     pub version: ClusterVersion,
 }
 

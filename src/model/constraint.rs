@@ -37,9 +37,9 @@ pub enum Operator {
 pub struct Constraint {
     /// What is compared.
     pub attribute: Attribute,
-    /// How.
+    /// The comparison.
     pub operator: Operator,
-    /// With what; compared byte by byte.
+    /// The expected value; compared byte by byte.
     pub value: String,
 }
 
@@ -99,12 +99,12 @@ impl Attribute {
         }
         let Some(key) = text.strip_prefix("node.labels.") else {
             return Err(format!(
-                "unknown attribute {text:?}: there are node.name, node.os, node.arch and node.labels.KEY"
+                "unknown attribute {text:?}: expected node.name, node.os, node.arch or node.labels.KEY"
             ));
         };
         let legal = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
         if key.is_empty() || !key.chars().all(legal) {
-            return Err(format!("{key:?} is no label key: letters, digits and -_./ are allowed"));
+            return Err(format!("invalid label key {key:?}: letters, digits and -_./ are allowed"));
         }
         Ok(Self::Label(key.to_owned()))
     }
@@ -140,7 +140,7 @@ impl fmt::Display for Constraint {
             Operator::Equal => "==",
             Operator::NotEqual => "!=",
         };
-        // What reading would strip is quoted, so that a constraint reads back as it prints.
+        // Quote anything that parsing would strip, so that the constraint round-trips.
         let quote = if unquote(self.value.trim()) == self.value { "" } else { "\"" };
         write!(f, "{} {op} {quote}{}{quote}", self.attribute, self.value)
     }
@@ -170,7 +170,7 @@ mod tests {
             ("zone == a", "unknown attribute \"zone\""),
             ("node.os ==", "column 11"),
             ("node.os == a == b", "one comparison only"),
-            ("node.labels. == b", "no label key"),
+            ("node.labels. == b", "invalid label key"),
             ("", "column 1"),
         ] {
             let error = Constraint::parse("placement.constraints[0]", text).unwrap_err();

@@ -1,11 +1,11 @@
-//! What runs: containers, their mounts, ports and volumes.
+//! Containers, mounts and volumes.
 
 use std::{collections::BTreeMap, time::Duration};
 
 pub use crate::port::Port;
 use crate::{ContainerOptions, InvalidList, Limits, Name, Resources, VolumeOptions, quantity};
 
-/// Who executes a container.
+/// The runtime that executes a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub enum RuntimeKind {
     /// The node's Docker engine.
@@ -21,7 +21,7 @@ impl RuntimeKind {
     /// All runtimes, in order.
     pub const ALL: [Self; 3] = [Self::Docker, Self::Process, Self::Fake];
 
-    /// The word of the job file.
+    /// The spelling used in job files.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl RuntimeKind {
         }
     }
 
-    /// Reads the word of the job file.
+    /// Parses the spelling used in job files.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == word)
@@ -50,7 +50,7 @@ pub enum ImagePull {
     Never,
 }
 
-/// How a container is asked to end.
+/// How a container is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StopPolicy {
     /// Signal name, e.g. `SIGTERM`.
@@ -72,7 +72,7 @@ pub const STOP_SIGNALS: [&str; 8] =
 /// A volume of the job, shared by its containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Volume {
-    /// A folder of the node.
+    /// A directory on the node.
     Bind {
         /// Absolute path on the node; must exist there.
         source: String,
@@ -84,14 +84,14 @@ pub enum Volume {
         /// The fields defined in `options.proto`.
         options: VolumeOptions,
     },
-    /// Memory, gone with the container.
+    /// An in-memory file system, removed with the container.
     Tmpfs {
-        /// Most bytes; 0 = the runtime's default.
+        /// The maximum size; 0 uses the runtime's default.
         size_bytes: u64,
     },
 }
 
-/// Kind of a volume, as a word for messages.
+/// The kind of a volume, for messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MountKind {
     /// See [`Volume::Bind`].
@@ -128,12 +128,12 @@ pub struct Mount {
 /// One container of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerSpec {
-    /// Who runs it.
+    /// The runtime.
     pub runtime: RuntimeKind,
     /// Image reference; required for docker, refused for process.
     pub image: Option<String>,
-    /// What the reference stood for when the job was submitted (`sha256:` and 64 hexadecimal digits), so that every
-    /// task runs the very same image; `None` = not pinned.
+    /// The digest that the reference resolved to at submission (`sha256:` and 64 hexadecimal digits), so that every
+    /// task runs the same image; `None` if not pinned.
     pub digest: Option<String>,
     /// When the image is pulled.
     pub pull: ImagePull,
@@ -147,11 +147,11 @@ pub struct ContainerSpec {
     pub user: Option<String>,
     /// Absolute working directory.
     pub workdir: Option<String>,
-    /// Volumes that it sees.
+    /// Volume mounts.
     pub mounts: Vec<Mount>,
     /// What it reserves on its node.
     pub reserve: Resources,
-    /// What it may use at most.
+    /// Resource limits.
     pub limit: Limits,
     /// How it is stopped.
     pub stop: StopPolicy,
@@ -168,14 +168,17 @@ impl ContainerSpec {
         }
         for (key, value) in &self.env {
             if key.is_empty() || key.contains('=') || key.contains('\0') {
-                out.push(format!("{path}.env"), format!("{key:?} is no variable name"));
+                out.push(format!("{path}.env"), format!("invalid variable name {key:?}"));
             }
             check_text(&format!("{path}.env.{key}"), value, out);
         }
         if let Some(user) = &self.user
             && (user.is_empty() || user.matches(':').count() > 1 || user.chars().any(char::is_whitespace))
         {
-            out.push(format!("{path}.user"), format!("{user:?}: write user, uid, user:group or uid:gid"));
+            out.push(
+                format!("{path}.user"),
+                format!("invalid user {user:?}: use user, uid, user:group or uid:gid"),
+            );
         }
         if let Some(dir) = &self.workdir
             && !dir.starts_with('/')
@@ -187,7 +190,7 @@ impl ContainerSpec {
         if !STOP_SIGNALS.contains(&self.stop.signal.as_str()) {
             out.push(
                 format!("{path}.stop.signal"),
-                format!("{:?} is unknown: one of {}", self.stop.signal, STOP_SIGNALS.join(", ")),
+                format!("unknown signal {:?}: expected one of {}", self.stop.signal, STOP_SIGNALS.join(", ")),
             );
         }
         if self.stop.grace > Duration::from_secs(3600) {
@@ -205,7 +208,7 @@ impl ContainerSpec {
                     || image.len() > 512
                     || image.chars().any(|c| c.is_whitespace() || c.is_control())
                 {
-                    out.push(format!("{path}.image"), format!("{image:?} is no image reference"));
+                    out.push(format!("{path}.image"), format!("invalid image reference {image:?}"));
                 }
             }
             (RuntimeKind::Process, Some(_)) => {
@@ -221,7 +224,7 @@ impl ContainerSpec {
         {
             out.push(
                 format!("{path}.digest"),
-                format!("{digest:?}: write sha256: and 64 hexadecimal digits, or leave it out"),
+                format!("invalid digest {digest:?}: expected sha256: and 64 hexadecimal digits"),
             );
         }
         if self.runtime == RuntimeKind::Process {

@@ -1,8 +1,8 @@
-//! Why a task is not placed: counts per filter, in words.
+//! Explanations of placement failures.
 
 use std::fmt;
 
-/// A reason for which the scheduler passes over a node.
+/// A reason for the scheduler to exclude a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Filter {
     /// The node is down or not eligible.
@@ -11,23 +11,23 @@ pub enum Filter {
     Runtime,
     /// The node's agent does not support a field of the spec.
     Capability,
-    /// A constraint does not hold.
+    /// A constraint is not satisfied.
     Constraint,
-    /// Not enough processor.
+    /// Not enough CPU.
     Cpu,
     /// Not enough memory.
     Memory,
-    /// The node has as many tasks as its agent takes.
+    /// The node is at its agent's task limit.
     Tasks,
     /// A host port is taken.
     Port,
-    /// The job's most tasks per node are there already.
+    /// The node is at the job's `maxPerNode` limit.
     MaxPerNode,
     /// The node is short of disk or memory.
     Pressure,
 }
 
-/// One filter's share of the refusal.
+/// The nodes that one filter excluded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reason {
     /// Which filter.
@@ -38,10 +38,10 @@ pub struct Reason {
     pub detail: String,
 }
 
-/// Why no node took a task. Kept on the pending task and shown by `ps`.
+/// Why a task could not be placed. Stored on the pending task and shown by `ps`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Explanation {
-    /// Nodes looked at.
+    /// The number of nodes evaluated.
     pub total: u32,
     /// Counts per filter, in the order of the filters; sums up to `total`.
     pub reasons: Vec<Reason>,
@@ -84,7 +84,7 @@ mod tests {
                 Reason {
                     filter: Filter::Constraint,
                     nodes: 3,
-                    detail: "node.labels.zone == b does not hold".into(),
+                    detail: "node.labels.zone == b is not satisfied".into(),
                 },
                 Reason { filter: Filter::Cpu, nodes: 4, detail: "need 1 CPU, best free 0.6".into() },
             ],
@@ -92,7 +92,7 @@ mod tests {
         .to_string();
         assert_eq!(
             text,
-            "3 of 7 nodes: node.labels.zone == b does not hold; 4 of 7 nodes: need 1 CPU, best free 0.6"
+            "3 of 7 nodes: node.labels.zone == b is not satisfied; 4 of 7 nodes: need 1 CPU, best free 0.6"
         );
         assert_eq!(Explanation::default().to_string(), "no node has joined the cluster");
     }

@@ -1,4 +1,4 @@
-//! Numbers that name things. Dense ids are handed out by the state machine.
+//! Numeric identifiers. The state machine allocates the dense ones.
 
 use std::{fmt, str::FromStr};
 
@@ -27,11 +27,11 @@ number!(
     Term(u64)
 );
 number!(
-    /// The cluster's number, raised by disaster recovery; fences everything older.
+    /// The cluster's generation. Disaster recovery raises it to fence off everything older.
     Epoch(u64)
 );
 number!(
-    /// Identity of one manager's disk in Raft; random, never reused, also not for an emptied disk.
+    /// The random Raft id of a manager's data directory. Never reused, even after the directory is wiped.
     RaftId(u64)
 );
 number!(
@@ -66,10 +66,9 @@ impl FromStr for TaskId {
 
     fn from_str(text: &str) -> Result<Self, Invalid> {
         let digits = text.strip_prefix('t').unwrap_or(text);
-        digits
-            .parse()
-            .map(Self)
-            .map_err(|_| Invalid::new("task", format!("{text:?} is no task id: one looks like t42")))
+        digits.parse().map(Self).map_err(|_| {
+            Invalid::new("task", format!("invalid task id {text:?}: expected an id such as t42"))
+        })
     }
 }
 

@@ -1,8 +1,8 @@
-//! What is wrong with an input, field by field.
+//! Field-level validation errors.
 
 use std::fmt;
 
-/// One field that breaks a rule: where it is and why it is refused.
+/// A validation error in one field.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{path}: {reason}")]
 pub struct Invalid {

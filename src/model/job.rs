@@ -10,13 +10,13 @@ use crate::{
     node::check_labels, policy,
 };
 
-/// Most replicas, completions or tasks at once of one job.
+/// The maximum replicas, completions or parallelism of one job.
 pub const MAX_TASKS_PER_JOB: u32 = 1_000_000;
-/// Most bytes of one encoded specification.
+/// The maximum size of an encoded spec.
 pub const MAX_SPEC_BYTES: usize = 1 << 20;
-/// How long after an edit the tasks that come into being belong to its trace: longer than rollouts take.
+/// How long after an edit new tasks join its trace. Chosen to outlast a rollout.
 const TRACED: Duration = Duration::from_secs(3600);
-/// Most constraints, ports, volumes or mounts of one job.
+/// The maximum number of constraints, ports, volumes or mounts of one job.
 const MAX_ITEMS: usize = 256;
 
 /// What kind of work a job is.
@@ -24,14 +24,14 @@ const MAX_ITEMS: usize = 256;
 pub enum JobKind {
     /// A number of replicas that always run.
     Service {
-        /// How many.
+        /// The number of tasks.
         replicas: u32,
     },
     /// Tasks that run to completion.
     Batch {
-        /// How many successful runs.
+        /// The number of successful runs required.
         completions: u32,
-        /// How many at once.
+        /// The maximum number of concurrent tasks.
         parallelism: u32,
     },
 }
@@ -52,7 +52,7 @@ impl JobKind {
         self.as_str() == other.as_str()
     }
 
-    /// Tasks that should live at once when nothing ended yet.
+    /// The desired number of concurrent tasks before any has finished.
     #[must_use]
     pub fn width(self) -> u32 {
         match self {
@@ -62,12 +62,12 @@ impl JobKind {
     }
 }
 
-/// Where tasks may and should go.
+/// Placement constraints and preferences.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Placement {
-    /// All must hold.
+    /// A node must satisfy all of these.
     pub constraints: Vec<Constraint>,
-    /// Most tasks of this job on one node; 0 = no bound.
+    /// The maximum number of this job's tasks on one node; 0 means unlimited.
     pub max_per_node: u32,
     /// How nodes are preferred; `None` = the cluster's default.
     pub strategy: Option<Strategy>,
@@ -80,13 +80,13 @@ pub struct JobSpec {
     pub namespace: Name,
     /// Name, unique in the namespace.
     pub name: Name,
-    /// What kind of work.
+    /// Service or batch.
     pub kind: JobKind,
     /// 1–100; the higher is placed first.
     pub priority: u8,
     /// The user's labels.
     pub labels: BTreeMap<String, String>,
-    /// Where.
+    /// Placement rules.
     pub placement: Placement,
     /// Restarts on the node.
     pub restart: RestartPolicy,
@@ -96,7 +96,8 @@ pub struct JobSpec {
     pub ports: BTreeMap<Name, Port>,
     /// Volumes by name.
     pub volumes: BTreeMap<Name, Volume>,
-    /// Containers by name; this version runs exactly one. In boxes: a map has room for eleven values at once.
+    /// Containers by name; this version runs exactly one. Boxed because a B-tree node allocates space for eleven
+    /// values.
     pub containers: BTreeMap<Name, Box<ContainerSpec>>,
     /// The task-level fields defined in `options.proto`.
     pub task_options: TaskOptions,
@@ -120,18 +121,18 @@ impl JobSpec {
             ("volumes", self.volumes.len()),
         ] {
             if count > MAX_ITEMS {
-                out.push(path, format!("{count} are too many: at most {MAX_ITEMS}"));
+                out.push(path, format!("too many entries: {count}, at most {MAX_ITEMS}"));
             }
         }
         policy::check(&self.restart, &self.reschedule, &mut out);
         self.check_ports(&mut out);
         self.check_volumes(&mut out);
         match self.containers.len() {
-            0 => out.push("containers", "a job needs a container: give image or containers"),
+            0 => out.push("containers", "a job needs a container: set image or containers"),
             1 => {}
             n => out.push(
                 "containers",
-                format!("{n} containers: this version runs one per task; make several jobs"),
+                format!("{n} containers: this version runs one per task; use separate jobs"),
             ),
         }
         for (name, container) in &self.containers {
@@ -167,7 +168,7 @@ impl JobSpec {
                     );
                 }
                 Volume::Named { source, .. } if source.is_empty() || source.contains('/') => {
-                    out.push(format!("volumes.{name}.source"), format!("{source:?} is no volume name"));
+                    out.push(format!("volumes.{name}.source"), format!("invalid volume name {source:?}"));
                 }
                 Volume::Bind { .. } | Volume::Named { .. } | Volume::Tmpfs { .. } => {}
             }
@@ -180,8 +181,8 @@ impl JobSpec {
         self.containers.values().fold(Resources::default(), |sum, c| sum.plus(c.reserve))
     }
 
-    /// Whether a user wrote the same: digests that managers filled in do not count, except where the image is pulled
-    /// before every start, since then the user asks for what the reference stands for now.
+    /// Whether the specs are equal as the user wrote them. Resolved digests are ignored, unless the image is pulled
+    /// before every start: then the user wants the tag's current digest.
     #[must_use]
     pub fn written_like(&self, other: &Self) -> bool {
         let bare = |spec: &Self| {
@@ -194,9 +195,9 @@ impl JobSpec {
         self == other || bare(self) == bare(other)
     }
 
-    /// Whether tasks of `other` would run the very same: nothing but counts, priority or labels differ.
+    /// Whether `other` would run identical tasks: only counts, priority or labels differ.
     ///
-    /// Where it holds, an update replaces no task.
+    /// If so, an update replaces no task.
     #[must_use]
     pub fn runs_like(&self, other: &Self) -> bool {
         // No `..` here: a new field does not compile until it is compared or explicitly ignored.
@@ -223,24 +224,24 @@ impl JobSpec {
     }
 }
 
-/// How far a job is.
+/// A job's lifecycle status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum JobStatus {
-    /// Wanted.
+    /// Its tasks should run.
     #[default]
     Active,
     /// A batch that reached its completions.
     Complete,
-    /// A batch that used up its replacements.
+    /// A batch that exhausted its reschedule attempts.
     Failed,
     /// Stopped by a user.
     Stopped,
-    /// Stopped by a user and to be forgotten once its tasks are gone.
+    /// Stopped by a user; deleted once its tasks are gone.
     Purging,
 }
 
 impl JobStatus {
-    /// Lower-case word for users.
+    /// The lower-case display name.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -252,7 +253,7 @@ impl JobStatus {
         }
     }
 
-    /// Whether its tasks are wanted.
+    /// Whether its tasks should run.
     #[must_use]
     pub fn wants_tasks(self) -> bool {
         self == Self::Active
@@ -274,15 +275,15 @@ pub struct Job {
     pub same_since: JobVersion,
     /// Specifications by version: the newest ones and all that tasks still run.
     pub specs: BTreeMap<JobVersion, Arc<JobSpec>>,
-    /// How far it is.
+    /// Lifecycle status.
     pub status: JobStatus,
-    /// Batch: successful runs so far, also of tasks that are forgotten.
+    /// For a batch, the number of successful runs, including removed tasks.
     pub succeeded: u32,
-    /// Tasks that ended badly so far, also forgotten ones.
+    /// The number of failed tasks, including removed ones.
     pub failed: u32,
     /// Revision of creation.
     pub created: Revision,
-    /// Revision of the last change by a user: the etag, which the end of a task does not move.
+    /// The revision of the last user edit, used as the etag. Task completions do not change it.
     pub edited: Revision,
     /// Who edited it last, by principal.
     pub edited_by: Arc<str>,
@@ -301,7 +302,7 @@ pub struct Job {
 impl Job {
     /// The newest specification.
     ///
-    /// The state machine keeps it as long as the job; `None` would be a damaged image.
+    /// The state machine keeps it as long as the job; `None` would mean a corrupt snapshot.
     #[must_use]
     pub fn spec(&self) -> Option<&Arc<JobSpec>> {
         self.specs.get(&self.version)
@@ -313,14 +314,14 @@ impl Job {
         format!("{}/{}", self.namespace, self.name)
     }
 
-    /// Whether a task of `version` runs what the newest version wants.
+    /// Whether a task of `version` is up to date.
     #[must_use]
     pub fn is_current(&self, version: JobVersion) -> bool {
         version >= self.same_since
     }
 
-    /// The trace that the start of `task` belongs to: that of the job's last edit, if the edit is what made the task.
-    /// A replacement of the week after is no part of the request any more.
+    /// The trace of the job's last edit, if that edit caused `task`. A much later replacement is not part of that
+    /// request.
     #[must_use]
     pub fn trace_of(&self, task: &Task) -> Option<TraceContext> {
         let caused = task.created_at >= self.edited_at

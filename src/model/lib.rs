@@ -1,13 +1,10 @@
-//! The nouns of Quorate and their rules.
+//! Quorate's domain types and their validation rules.
 //!
-//! Plain data, validated on the way in: nothing here reads a clock, draws
-//! entropy, logs or waits. The replicated state machine (`quorate-state`)
-//! stores these types, the wire crate converts them, everyone else reads them.
+//! This crate is pure: no clock, randomness, logging or waiting. The replicated state machine (`quorate-state`) stores
+//! these types.
 //!
-//! A value that was built through [`JobSpec::validate`] and its kin is legal;
-//! what is not legal comes back as a list of [`Invalid`], each with the path
-//! of the field (as in the job file) and the reason, so that a user can mend
-//! every mistake at once.
+//! Validators such as [`JobSpec::validate`] return a list of [`Invalid`], each with a job-file path and a reason, so
+//! that a user can fix every mistake at once.
 
 pub mod capability;
 pub mod cluster;

@@ -25,7 +25,7 @@ impl Name {
         if text.len() > MAX_NAME {
             return Err(Invalid::new(
                 path,
-                format!("{} characters are too many: a name has at most {MAX_NAME}", text.len()),
+                format!("name is too long: {} characters, at most {MAX_NAME}", text.len()),
             ));
         }
         let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
@@ -47,13 +47,13 @@ impl Name {
         &self.0
     }
 
-    /// No name comes before it.
+    /// A name that sorts before or equal to every other.
     #[must_use]
     pub fn first() -> Self {
         Self("0".into())
     }
 
-    /// The namespace that is meant when none is given.
+    /// The namespace used when none is given.
     #[must_use]
     pub fn default_namespace() -> Self {
         Self("default".into())

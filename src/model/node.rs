@@ -6,18 +6,18 @@ use quorate_base::time::Timestamp;
 
 use crate::{ClusterVersion, Invalid, InvalidList, Name, NodeId, Resources, Revision, RuntimeKind};
 
-/// What the leader thinks of a node. Written by managers only.
+/// A node's liveness, as determined by the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum NodeStatus {
     /// Its agent holds a session with the leader, or held one within the lease.
     #[default]
     Ready,
-    /// Unheard for longer than its lease: its tasks are replaced.
+    /// Its lease expired, so its tasks are replaced.
     Down,
 }
 
 impl NodeStatus {
-    /// Lower-case word for users.
+    /// The lower-case display name.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -27,7 +27,7 @@ impl NodeStatus {
     }
 }
 
-/// A trouble of a node, during which no new task is placed there.
+/// A condition that prevents new tasks from being placed on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum NodeCondition {
@@ -53,7 +53,7 @@ impl NodeCondition {
         Self::ALL.into_iter().find(|c| u32::from(c.number()) == number)
     }
 
-    /// The word that is sent and shown.
+    /// The name used on the wire and in output.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -62,14 +62,14 @@ impl NodeCondition {
         }
     }
 
-    /// The condition with that word.
+    /// The condition with that name.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|c| c.as_str() == word)
     }
 }
 
-/// What an agent says of its machine when it opens a session.
+/// What an agent reports about its machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeFacts {
     /// The machine's host name.
@@ -82,15 +82,15 @@ pub struct NodeFacts {
     pub agent_version: String,
     /// The operator's labels, from the agent's configuration.
     pub labels: BTreeMap<String, String>,
-    /// Runtimes that answer, with their version.
+    /// Available runtimes and their versions.
     pub runtimes: BTreeMap<RuntimeKind, String>,
-    /// What the machine has.
+    /// Total resources.
     pub capacity: Resources,
-    /// What the operator keeps back for the system.
+    /// Resources reserved for the system.
     pub reserved: Resources,
-    /// Its troubles, each in words.
+    /// Active conditions and their descriptions.
     pub conditions: BTreeMap<NodeCondition, String>,
-    /// The most living tasks that the node takes; 0 = any number.
+    /// The maximum number of active tasks; 0 means unlimited.
     pub max_tasks: u32,
     /// What the agent supports; see [`crate::capability`].
     pub capabilities: BTreeSet<String>,
@@ -112,7 +112,7 @@ impl NodeFacts {
         self
     }
 
-    /// What tasks may reserve: capacity minus what is kept back.
+    /// The resources available to tasks: capacity minus the system reservation.
     #[must_use]
     pub fn allocatable(&self) -> Resources {
         self.capacity.minus(self.reserved)
@@ -148,12 +148,12 @@ impl NodeFacts {
     }
 }
 
-/// Longest text of a condition, in bytes.
+/// The maximum length of a condition's description, in bytes.
 pub const MAX_CONDITION: usize = 255;
-/// Most labels of one object.
+/// The maximum number of labels on one object.
 const MAX_LABELS: usize = 64;
 
-/// Whether a text may be the key of a label.
+/// Whether a string is a valid label key.
 pub(crate) fn legal_label_key(key: &str) -> bool {
     let legal = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
     !key.is_empty() && key.len() <= 128 && key.chars().all(legal)
@@ -161,15 +161,20 @@ pub(crate) fn legal_label_key(key: &str) -> bool {
 
 pub(crate) fn check_labels(path: &str, labels: &BTreeMap<String, String>, out: &mut InvalidList) {
     if labels.len() > MAX_LABELS {
-        out.push(path, format!("{} labels are too many: at most {MAX_LABELS}", labels.len()));
+        out.push(path, format!("too many labels: {}, at most {MAX_LABELS}", labels.len()));
     }
     for (key, value) in labels {
         if !legal_label_key(key) {
-            out.0
-                .push(Invalid::new(path, format!("{key:?} is no label key: 1-128 letters, digits and -_./")));
+            out.0.push(Invalid::new(
+                path,
+                format!("invalid label key {key:?}: use 1-128 letters, digits and -_./"),
+            ));
         }
         if value.len() > 256 || value.chars().any(char::is_control) {
-            out.push(format!("{path}.{key}"), "a value has at most 256 bytes and no control characters");
+            out.push(
+                format!("{path}.{key}"),
+                "a value must have at most 256 bytes and no control characters",
+            );
         }
     }
 }
@@ -183,9 +188,9 @@ pub struct Node {
     pub name: Name,
     /// Identity of the agent's data directory; another agent may not take the name while this one is ready.
     pub agent: String,
-    /// What the agent said last.
+    /// The most recently reported facts.
     pub facts: NodeFacts,
-    /// What the leader thinks.
+    /// Liveness, as determined by the leader.
     pub status: NodeStatus,
     /// Why it has that status, for users; empty when ready.
     pub reason: String,

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use crate::InvalidList;
 
-/// Which ends of a container are answered by a new start.
+/// Which container exits trigger a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum RestartCondition {
-    /// Whatever the exit code was; what a service wants.
+    /// Any exit; the default for services.
     #[default]
     Any,
-    /// Only a non-zero exit; what a batch wants.
+    /// Only a non-zero exit; the default for batches.
     OnFailure,
     /// Never.
     Never,
@@ -18,11 +18,10 @@ pub enum RestartCondition {
 
 /// Restarts by the agent, in place, also while no manager can be reached (after Nomad's `restart`).
 ///
-/// A task whose attempts within the window are used up ends as failed; the
-/// leader then answers by its [`ReschedulePolicy`].
+/// A task that exhausts its attempts within the window fails, and the leader applies its [`ReschedulePolicy`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestartPolicy {
-    /// Which ends count.
+    /// Which exits trigger a restart.
     pub condition: RestartCondition,
     /// Restarts in place within `window` before the task is given up.
     pub attempts: u32,
@@ -30,7 +29,7 @@ pub struct RestartPolicy {
     pub window: Duration,
     /// Wait before the first restart; doubles with each further one in the window.
     pub delay: Duration,
-    /// Longest wait.
+    /// The maximum delay.
     pub max_delay: Duration,
 }
 
@@ -49,27 +48,26 @@ impl Default for RestartPolicy {
 
 /// Replacement of an ended task by the leader, possibly on another node.
 ///
-/// The wait doubles with each replacement in a row; a replacement that ran
-/// longer than `max_delay` starts the row anew.
+/// The delay doubles with each consecutive replacement, and resets once a task has run longer than `max_delay`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReschedulePolicy {
-    /// Replacements in a row; `None` = without end.
+    /// The maximum number of consecutive replacements; `None` means unlimited.
     pub attempts: Option<u32>,
     /// Wait before the first replacement.
     pub delay: Duration,
-    /// Longest wait.
+    /// The maximum delay.
     pub max_delay: Duration,
 }
 
 impl Default for ReschedulePolicy {
-    /// Without end, from 5 s doubling up to 10 min.
+    /// Unlimited attempts, with a delay that doubles from 5 s to 10 min.
     fn default() -> Self {
         Self { attempts: None, delay: Duration::from_secs(5), max_delay: Duration::from_secs(600) }
     }
 }
 
 impl ReschedulePolicy {
-    /// The wait before replacement number `attempt` (from 1) of a row: capped doubling.
+    /// The capped exponential delay before replacement `attempt`, counted from 1.
     #[must_use]
     pub fn wait(&self, attempt: u32) -> Duration {
         doubling(self.delay, self.max_delay, attempt)
@@ -89,7 +87,7 @@ impl RestartPolicy {
         doubling(self.delay, self.max_delay, attempt)
     }
 
-    /// Whether an end with `failure` is one that asks for a new start.
+    /// Whether this kind of exit triggers a restart.
     #[must_use]
     pub fn covers(&self, failure: bool) -> bool {
         match self.condition {
@@ -105,7 +103,7 @@ fn doubling(first: Duration, most: Duration, attempt: u32) -> Duration {
     first.saturating_mul(1u32 << doublings.min(30)).min(most)
 }
 
-/// Longest of any configured wait: a week.
+/// The maximum for any configured delay: one week.
 const MAX_WAIT: Duration = Duration::from_secs(7 * 24 * 3600);
 
 pub(crate) fn check(restart: &RestartPolicy, reschedule: &ReschedulePolicy, out: &mut InvalidList) {

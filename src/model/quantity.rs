@@ -1,4 +1,4 @@
-//! Amounts of processor and memory, and how users write them.
+//! CPU and memory quantities: parsing, formatting and validation.
 
 use std::fmt;
 
@@ -50,33 +50,25 @@ pub struct Limits {
     pub pids: u64,
 }
 
-/// Most processor a container may ask for, in thousandths: a thousand cores is a typing error.
+/// The maximum CPU of a container, in millicores. Anything higher is probably a typo.
 pub const MAX_CPU_MILLIS: u64 = 1_000_000;
-/// Most memory a container may ask for: 64 TiB.
+/// The maximum memory of a container: 64 TiB.
 pub const MAX_MEMORY_BYTES: u64 = 64 << 40;
-/// Least memory limit that any engine accepts: 6 MiB (Docker's own floor).
+/// The minimum memory limit: 6 MiB, as in Docker.
 pub const MIN_MEMORY_LIMIT: u64 = 6 << 20;
 
-/// Checks reservation and limit against each other and against what any machine can have.
+/// Validates the reservation and the limit against each other and against the maximums.
 pub(crate) fn check(path: &str, reserve: Resources, limit: Limits, out: &mut InvalidList) {
     if reserve.cpu_millis > MAX_CPU_MILLIS {
         out.push(
             format!("{path}.reserve.cpu"),
-            format!(
-                "{} is more than any node has (at most {})",
-                cpu(reserve.cpu_millis),
-                cpu(MAX_CPU_MILLIS)
-            ),
+            format!("{} exceeds the maximum of {}", cpu(reserve.cpu_millis), cpu(MAX_CPU_MILLIS)),
         );
     }
     if reserve.memory_bytes > MAX_MEMORY_BYTES {
         out.push(
             format!("{path}.reserve.memory"),
-            format!(
-                "{} is more than any node has (at most {})",
-                memory(reserve.memory_bytes),
-                memory(MAX_MEMORY_BYTES)
-            ),
+            format!("{} exceeds the maximum of {}", memory(reserve.memory_bytes), memory(MAX_MEMORY_BYTES)),
         );
     }
     if limit.cpu_millis != 0 && reserve.cpu_millis > limit.cpu_millis {
@@ -102,7 +94,7 @@ pub(crate) fn check(path: &str, reserve: Resources, limit: Limits, out: &mut Inv
     if limit.memory_bytes != 0 && limit.memory_bytes < MIN_MEMORY_LIMIT {
         out.push(
             format!("{path}.limit.memory"),
-            format!("{} is too little to start anything: give at least 6MiB", memory(limit.memory_bytes)),
+            format!("{} is too low: the minimum is 6MiB", memory(limit.memory_bytes)),
         );
     }
 }
@@ -112,7 +104,8 @@ pub(crate) fn check(path: &str, reserve: Resources, limit: Limits, out: &mut Inv
 /// # Errors
 /// [`Invalid`] at `path` for anything else.
 pub fn parse_cpu(path: &str, text: &str) -> Result<u64, Invalid> {
-    let bad = || Invalid::new(path, format!("{text:?} is no amount of CPU: write 500m, 2 or 0.5"));
+    let bad =
+        || Invalid::new(path, format!("invalid CPU amount {text:?}: use a value such as 500m, 2 or 0.5"));
     let text_trim = text.trim();
     if let Some(millis) = text_trim.strip_suffix('m') {
         return millis.parse().map_err(|_| bad());
@@ -134,7 +127,12 @@ pub fn parse_cpu(path: &str, text: &str) -> Result<u64, Invalid> {
 /// # Errors
 /// [`Invalid`] at `path` for anything else.
 pub fn parse_memory(path: &str, text: &str) -> Result<u64, Invalid> {
-    let bad = || Invalid::new(path, format!("{text:?} is no size: write 256MiB, 1.5GiB, 512MB or bytes"));
+    let bad = || {
+        Invalid::new(
+            path,
+            format!("invalid size {text:?}: use a value such as 256MiB, 1.5GiB, 512MB or a number of bytes"),
+        )
+    };
     let trimmed = text.trim();
     let split = trimmed.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(trimmed.len());
     let (number, unit) = trimmed.split_at(split);
@@ -164,7 +162,7 @@ pub fn parse_memory(path: &str, text: &str) -> Result<u64, Invalid> {
     Ok(total)
 }
 
-/// `1.5` or `0.25`: cores, as users read them.
+/// Formats millicores as cores: `1.5`, `0.25`.
 #[must_use]
 pub fn cpu(millis: u64) -> String {
     let (whole, part) = (millis / 1000, millis % 1000);

@@ -13,12 +13,12 @@ use crate::{Invalid, node::legal_label_key};
 
 /// Longest selector, in bytes.
 const MAX_SELECTOR: usize = 2048;
-/// Most conditions of one selector.
+/// The maximum number of conditions in a selector.
 const MAX_CONDITIONS: usize = 32;
 /// Characters that end a bare value.
 const SPECIAL: &str = ",()=!\"' ";
 
-/// Which labels an object must have; the empty selector takes every object.
+/// The labels that an object must have; the empty selector matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selector(Vec<Requirement>);
 
@@ -61,7 +61,7 @@ impl Selector {
         self.0.iter().all(|one| one.holds(labels.get(&one.key)))
     }
 
-    /// Whether it takes every object.
+    /// Whether it matches every object.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
@@ -81,7 +81,7 @@ impl Requirement {
     }
 }
 
-/// Reads from the left; `at` is where it stopped.
+/// A left-to-right parser; `at` is its position.
 struct Reader<'a> {
     text: &'a str,
     at: usize,
@@ -193,7 +193,7 @@ impl<'a> Reader<'a> {
         found
     }
 
-    /// A word that does not go on.
+    /// Consumes a keyword if it ends at a word boundary.
     fn word(&mut self, word: &str) -> bool {
         let ends = |rest: &str| rest.is_empty() || rest.starts_with([' ', '(']);
         self.rest().strip_prefix(word).is_some_and(ends) && self.take(word)
@@ -228,7 +228,7 @@ fn listed(values: &BTreeSet<String>) -> String {
     values.iter().map(|value| quoted(value)).collect::<Vec<_>>().join(",")
 }
 
-/// A value such that it reads back: what is read holds one kind of quote at the most.
+/// Quotes a value so that it round-trips. A parsed value contains at most one kind of quote.
 fn quoted(value: &str) -> String {
     if !value.contains(|c| SPECIAL.contains(c)) {
         return value.to_owned();

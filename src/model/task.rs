@@ -1,4 +1,4 @@
-//! Tasks and their states (SwarmKit's ladder: values grow and never go back).
+//! Tasks and their states. As in SwarmKit, states only advance.
 
 use std::{fmt, sync::Arc};
 
@@ -20,11 +20,11 @@ pub enum TaskState {
     Pending = 64,
     /// A node was chosen; the last state written by a manager.
     Assigned = 192,
-    /// The agent took it.
+    /// The agent accepted it.
     Accepted = 256,
     /// Pulling the image, creating the container.
     Preparing = 320,
-    /// Could start at once.
+    /// Ready to start.
     Ready = 384,
     /// Starting.
     Starting = 448,
@@ -40,7 +40,7 @@ pub enum TaskState {
     Rejected = 768,
     /// Desired only: delete after it stopped.
     Remove = 800,
-    /// Its node is lost for too long; treated as gone.
+    /// Its node has been down for too long; treated as gone.
     Orphaned = 832,
 }
 
@@ -75,7 +75,7 @@ impl TaskState {
         Self::ALL.into_iter().find(|s| s.number() == number)
     }
 
-    /// Whether nothing runs any more and nothing ever will.
+    /// Whether the task has ended for good.
     #[must_use]
     pub fn is_terminal(self) -> bool {
         self >= Self::Complete
@@ -87,7 +87,7 @@ impl TaskState {
         matches!(self, Self::Failed | Self::Rejected | Self::Orphaned)
     }
 
-    /// Whether the leader may desire it.
+    /// Whether it is valid as a desired state.
     #[must_use]
     pub fn may_be_desired(self) -> bool {
         matches!(self, Self::Ready | Self::Running | Self::Complete | Self::Shutdown | Self::Remove)
@@ -99,7 +99,7 @@ impl TaskState {
         self > Self::Assigned && self != Self::Remove && self != Self::Orphaned
     }
 
-    /// Lower-case word for users.
+    /// The lower-case display name.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -127,29 +127,29 @@ impl fmt::Display for TaskState {
     }
 }
 
-/// Longest reason that is kept with a task, in bytes; longer ones are cut.
+/// The maximum length of a task's reason, in bytes; longer ones are truncated.
 pub const MAX_REASON: usize = 512;
 
-/// Most events that are kept with a task.
+/// The maximum number of events stored per task.
 pub const MAX_EVENTS: usize = 10;
-/// Longest detail of an event, in bytes; longer ones are cut.
+/// The maximum length of an event's detail, in bytes; longer ones are truncated.
 pub const MAX_DETAIL: usize = 128;
 
 /// What happened to a task on its node. The numbers are stored and sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum TaskEventKind {
-    /// The agent took it.
+    /// The agent accepted it.
     Received = 1,
     /// The pull of its image began.
     Pulling = 2,
-    /// The image is there.
+    /// The image was pulled.
     Pulled = 3,
     /// Its container was created.
     Created = 4,
     /// Its container was started.
     Started = 5,
-    /// Its image's check succeeds.
+    /// The image's health check passed.
     Healthy = 6,
     /// It ended by itself; the code is its exit code.
     Exited = 7,
@@ -165,9 +165,9 @@ pub enum TaskEventKind {
     Stopping = 12,
     /// A step failed; the detail says which and why.
     Fault = 13,
-    /// A restarted agent found it and took it up again.
+    /// A restarted agent adopted it.
     Adopted = 14,
-    /// Its image's check fails; the detail is what the check said.
+    /// The image's health check failed; the detail is its output.
     Unhealthy = 15,
 }
 
@@ -207,28 +207,28 @@ impl TaskEventKind {
 /// One event of a task's history, by the node's clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskEvent {
-    /// What.
+    /// The kind.
     pub kind: TaskEventKind,
-    /// When.
+    /// When it happened.
     pub at: Timestamp,
     /// Exit code or number of a signal.
     pub code: Option<i32>,
-    /// In words, at most [`MAX_DETAIL`] bytes; `None` when the kind says it all.
+    /// An optional description of at most [`MAX_DETAIL`] bytes.
     pub detail: Option<Arc<str>>,
 }
 
-/// What is known of a task: the observed side.
+/// A task's observed status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskStatus {
     /// Observed state.
     pub state: TaskState,
-    /// Number of the agent's report, growing per task; an older one is ignored. 0 = written by a manager.
+    /// The report's per-task sequence number; older reports are ignored. 0 if written by a manager.
     pub seq: u64,
     /// When the agent (or manager) saw it.
     pub at: Timestamp,
-    /// When it last began to run; gone while it waits for a restart in place.
+    /// When it last started; unset while it waits for an in-place restart.
     pub running_since: Option<Timestamp>,
-    /// Exit code of the last end.
+    /// The most recent exit code.
     pub exit_code: Option<i32>,
     /// Restarts in place by the agent.
     pub restarts: u32,
@@ -241,7 +241,7 @@ pub struct TaskStatus {
 }
 
 impl TaskStatus {
-    /// A status without agent's part.
+    /// A status written by a manager, without the agent's fields.
     #[must_use]
     pub fn by_manager(state: TaskState, at: Timestamp) -> Self {
         Self {
@@ -257,20 +257,20 @@ impl TaskStatus {
         }
     }
 
-    /// Whether it runs at this moment. An observed state never goes back, so a task whose container ended and waits
-    /// for its restart in place stays [`TaskState::Running`], but without a beginning.
+    /// Whether it is running now. Observed states never regress, so a task awaiting an in-place restart stays
+    /// [`TaskState::Running`] but has no start time.
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.state == TaskState::Running && self.running_since.is_some()
     }
 
-    /// The state as it is counted for users: what waits for a restart in place is starting.
+    /// The state used in task counts: a task awaiting an in-place restart counts as starting.
     #[must_use]
     pub fn counted_state(&self) -> TaskState {
         if self.state == TaskState::Running && !self.is_up() { TaskState::Starting } else { self.state }
     }
 
-    /// The same with one more event; the oldest goes when there are too many.
+    /// Appends an event, dropping the oldest at the limit.
     #[must_use]
     pub fn with_event(mut self, event: TaskEvent) -> Self {
         let detail = event.detail.map(|text| Arc::from(cut(&text, MAX_DETAIL)));
@@ -280,7 +280,7 @@ impl TaskStatus {
         self
     }
 
-    /// The same with the reason cut to its bound at a character border.
+    /// Sets the reason, truncated to the limit at a character boundary.
     #[must_use]
     pub fn with_reason(mut self, reason: &str) -> Self {
         self.reason = Arc::from(cut(reason, MAX_REASON));
@@ -294,14 +294,14 @@ pub fn cut(text: &str, most: usize) -> &str {
     &text[..text.floor_char_boundary(most)]
 }
 
-/// A change of what is wanted of a task: it is to stop, or to start anew.
+/// A request to stop or restart a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskEdit {
     /// Revision of the change.
     pub revision: Revision,
     /// Who asked for it.
     pub by: Arc<str>,
-    /// When.
+    /// When it happened.
     pub at: Timestamp,
 }
 
@@ -310,25 +310,25 @@ pub struct TaskEdit {
 pub struct Task {
     /// Dense number.
     pub id: TaskId,
-    /// Whose it is.
+    /// The owning job.
     pub job: JobId,
     /// Which version of the job's specification it runs.
     pub version: JobVersion,
     /// Which replica it is.
     pub slot: Slot,
-    /// How many tasks of the slot ended badly in a row before it; 0 for the first.
+    /// The number of consecutive failures in the slot before this task.
     pub attempt: u32,
     /// Where it runs; set once.
     pub node: Option<NodeId>,
-    /// What the leader wants.
+    /// The desired state.
     pub desired: TaskState,
-    /// How often a user asked for a restart in place; its agent restarts it when the number grows.
+    /// The number of in-place restarts that users requested. The agent restarts the task when it increases.
     pub restarts_asked: u32,
     /// Not to be started earlier (back-off after a failure).
     pub not_before: Timestamp,
-    /// What is observed.
+    /// The observed status.
     pub status: TaskStatus,
-    /// Why no node takes it, while pending.
+    /// Why it cannot be placed, while pending.
     pub explanation: Option<Arc<Explanation>>,
     /// Revision of creation.
     pub created: Revision,
@@ -336,12 +336,12 @@ pub struct Task {
     pub created_at: Timestamp,
     /// Revision of the last change.
     pub changed: Revision,
-    /// The last change of what is wanted of it; `None` = it is wanted as it was created.
+    /// The last stop or restart request, if any.
     pub edit: Option<Arc<TaskEdit>>,
 }
 
 impl Task {
-    /// Revision at which it became what is wanted now: what is observed of it does not move it.
+    /// The revision of its last edit, or of its creation. Status reports do not change it.
     #[must_use]
     pub fn edited(&self) -> Revision {
         self.edit.as_ref().map_or(self.created, |edit| edit.revision)
@@ -365,7 +365,7 @@ impl Task {
         self.status.is_up()
     }
 
-    /// Whether the leader wants it and it has not ended.
+    /// Whether it should run and has not ended.
     #[must_use]
     pub fn is_live(&self) -> bool {
         self.desired <= TaskState::Running && !self.status.state.is_terminal()

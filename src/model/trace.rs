@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-/// A place in a trace.
+/// Identifies a span within a trace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
     /// Identity of the trace; never all zero.
     pub trace_id: [u8; 16],
-    /// Identity of the span that caused what follows; never all zero.
+    /// The parent span's id; never all zero.
     pub span_id: [u8; 8],
     /// Bit 0: the trace is recorded.
     pub flags: u8,
@@ -17,7 +17,7 @@ impl TraceContext {
     /// Bytes of the packed form.
     pub const PACKED: usize = 25;
 
-    /// Reads a `traceparent` header; `None` when it is none (then the trace is left out, never the request).
+    /// Parses a `traceparent` header; `None` if it is malformed. Callers then serve the request untraced.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut parts = text.trim().split('-');
@@ -31,7 +31,7 @@ impl TraceContext {
         context.is_valid().then_some(context)
     }
 
-    /// Reads the packed form; `None` when it is none.
+    /// Decodes the packed form; `None` if it is malformed.
     #[must_use]
     pub fn unpack(packed: &[u8]) -> Option<Self> {
         let (trace, rest) = packed.split_at_checked(16)?;
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_traceparent_is_left_out() {
+    fn a_malformed_traceparent_is_ignored() {
         for text in [
             "",
             "00",

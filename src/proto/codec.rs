@@ -14,11 +14,11 @@ const YIELD_BYTES: usize = 32 << 10;
 
 /// The buffer settings of all calls.
 #[must_use]
-pub fn room() -> BufferSettings {
+pub fn buffer_settings() -> BufferSettings {
     BufferSettings::new(INITIAL_BYTES, YIELD_BYTES)
 }
 
-/// Prost's encoding with little memory. Sends `T`, receives `U`.
+/// Prost's codec with small buffers. Sends `T`, receives `U`.
 #[derive(Debug, Clone)]
 pub struct Codec<T, U>(PhantomData<(T, U)>);
 
@@ -39,10 +39,10 @@ where
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(room())
+        ProstEncoder::new(buffer_settings())
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(room())
+        ProstDecoder::new(buffer_settings())
     }
 }

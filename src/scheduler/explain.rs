@@ -1,4 +1,4 @@
-//! Why no node takes a task, in words and counts.
+//! Explains why a task cannot be placed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +8,14 @@ use quorate_model::{
 
 use crate::{group::Need, ledger::Ledger};
 
-/// What the refused nodes had, gathered filter by filter.
+/// Details of the excluded nodes, per filter.
 #[derive(Default)]
 struct Tally {
     down: u32,
     not_eligible: u32,
     pressed: u32,
-    /// Their troubles, each in one node's words.
-    troubles: BTreeMap<NodeCondition, String>,
+    /// Their conditions, each with one node's description.
+    pressures: BTreeMap<NodeCondition, String>,
     runtime: u32,
     missing: BTreeSet<&'static str>,
     constraint: u32,
@@ -29,7 +29,7 @@ struct Tally {
     full: u32,
     port: u32,
     taken: BTreeSet<(u16, bool)>,
-    most: u32,
+    limit: u32,
 }
 
 /// Counts each node for the first filter that it fails.
@@ -53,7 +53,7 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
     } else if !node.takes_tasks() {
         tally.pressed += 1;
         for (condition, text) in &node.facts.conditions {
-            tally.troubles.entry(*condition).or_insert_with(|| text.clone());
+            tally.pressures.entry(*condition).or_insert_with(|| text.clone());
         }
     } else if need.class.runtimes.iter().any(|kind| lacks(&kind)) {
         tally.runtime += 1;
@@ -76,13 +76,13 @@ fn judge_room(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) 
     } else if reserve.memory_bytes > free.memory_bytes {
         tally.memory += 1;
         tally.best_memory = tally.best_memory.max(free.memory_bytes);
-    } else if ledger.places[at as usize] == 0 {
+    } else if ledger.free_slots[at as usize] == 0 {
         tally.full += 1;
     } else if let Some(port) = ledger.taken_port(at, &need.ports) {
         tally.port += 1;
         tally.taken.insert(port);
     } else {
-        tally.most += u32::from(need.most.is_some());
+        tally.limit += u32::from(need.limit.is_some());
     }
 }
 
@@ -91,7 +91,7 @@ impl Tally {
         let reserve = need.reserve();
         let all = [
             (Filter::Ready, self.down + self.not_eligible, self.ready()),
-            (Filter::Pressure, self.pressed, self.troubles()),
+            (Filter::Pressure, self.pressed, self.pressures()),
             (
                 Filter::Runtime,
                 self.runtime,
@@ -128,9 +128,9 @@ impl Tally {
                     quantity::memory(self.best_memory)
                 ),
             ),
-            (Filter::Tasks, self.full, "full: its agent takes no more tasks (max_tasks)".to_owned()),
+            (Filter::Tasks, self.full, "at the agent's task limit (max_tasks)".to_owned()),
             (Filter::Port, self.port, self.ports()),
-            (Filter::MaxPerNode, self.most, at_most(need.most.map_or(0, |m| m.per_node))),
+            (Filter::MaxPerNode, self.limit, at_most(need.limit.map_or(0, |m| m.per_node))),
         ];
         all.into_iter()
             .filter(|(_, nodes, _)| *nodes > 0)
@@ -141,14 +141,14 @@ impl Tally {
     fn ready(&self) -> String {
         match (self.down, self.not_eligible) {
             (_, 0) => "is down".to_owned(),
-            (0, _) => "takes no new tasks".to_owned(),
-            (_, _) => "is down or takes no new tasks".to_owned(),
+            (0, _) => "is ineligible".to_owned(),
+            (_, _) => "is down or ineligible".to_owned(),
         }
     }
 
-    fn troubles(&self) -> String {
-        let each = self.troubles.iter().map(|(condition, text)| format!("{}: {text}", condition.as_str()));
-        format!("takes no new tasks under {}", each.collect::<Vec<_>>().join("; "))
+    fn pressures(&self) -> String {
+        let each = self.pressures.iter().map(|(condition, text)| format!("{}: {text}", condition.as_str()));
+        format!("accepts no new tasks under {}", each.collect::<Vec<_>>().join("; "))
     }
 
     fn constraints(&self, need: &Need) -> String {
@@ -158,7 +158,7 @@ impl Tally {
             .filter_map(|at| need.class.constraints.get(*at))
             .map(ToString::to_string)
             .collect();
-        format!("{} does not hold", texts.join(" or "))
+        format!("{} is not satisfied", texts.join(" or "))
     }
 
     fn ports(&self) -> String {

@@ -11,7 +11,7 @@ use quorate_model::{
 };
 use quorate_state::State;
 
-/// Tasks of one job and version: what holds for one holds for all.
+/// Tasks of one job and version, which have identical requirements.
 pub(crate) struct Group<'a> {
     pub(crate) job: JobId,
     pub(crate) spec: &'a JobSpec,
@@ -46,7 +46,7 @@ pub(crate) fn collect<'a>(view: &'a State, pending: &[TaskId], now: Timestamp) -
     groups
 }
 
-/// What depends on the node alone: groups of one class share their candidates.
+/// The requirements that placements do not affect. Groups of one class share their candidate nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
     pub(crate) runtimes: BTreeSet<RuntimeKind>,
@@ -57,7 +57,7 @@ pub(crate) struct Class {
 
 /// A bound on tasks of one job per node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Most {
+pub(crate) struct PerNodeLimit {
     pub(crate) job: JobId,
     pub(crate) per_node: u32,
 }
@@ -71,7 +71,7 @@ pub(crate) struct Need {
     cpu_millis: u64,
     memory_bytes: u64,
     pub(crate) ports: BTreeSet<(u16, bool)>,
-    pub(crate) most: Option<Most>,
+    pub(crate) limit: Option<PerNodeLimit>,
     pub(crate) strategy: Strategy,
 }
 
@@ -90,7 +90,7 @@ impl Need {
             cpu_millis: reserve.cpu_millis,
             memory_bytes: reserve.memory_bytes,
             ports: spec.host_ports().collect(),
-            most: (per_node > 0).then_some(Most { job: group.job, per_node }),
+            limit: (per_node > 0).then_some(PerNodeLimit { job: group.job, per_node }),
             strategy: spec.placement.strategy.unwrap_or(view.settings().strategy),
         }
     }

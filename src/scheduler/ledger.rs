@@ -1,4 +1,4 @@
-//! The nodes as arrays, with what the plan has already given away.
+//! Per-node arrays of the resources left after the placements made so far.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,31 +13,31 @@ use crate::group::{Class, Need};
 /// Tasks of one job on one node.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Copies {
-    /// Wanted ones: what an even spread counts.
+    /// Tasks that should run; used for spreading.
     pub(crate) wanted: u32,
-    /// All that hold resources, also those that are being stopped: what a bound per node counts.
+    /// Tasks that hold resources, including stopping ones; used for `maxPerNode`.
     pub(crate) holding: u32,
 }
 
-/// What each node has left. Positions are those of `nodes`, which are in the order of their numbers.
+/// Each node's remaining capacity. All arrays are indexed like `nodes`, which is sorted by id.
 pub(crate) struct Ledger<'a> {
     view: &'a State,
     pub(crate) nodes: Vec<&'a Node>,
     pub(crate) free: Vec<Resources>,
     capacity: Vec<Resources>,
-    /// Fuller dimension of the node, in parts of [`FULL`].
+    /// The higher of CPU and memory utilisation, as a fraction of [`FULL`].
     pub(crate) load: Vec<u32>,
-    /// Living tasks of any job.
+    /// Active tasks of any job.
     pub(crate) tasks: Vec<u32>,
-    /// How many more its agent takes.
-    pub(crate) places: Vec<u32>,
+    /// How many more tasks the agent accepts.
+    pub(crate) free_slots: Vec<u32>,
     classes: BTreeMap<Class, Rc<[u32]>>,
     /// Where a host port is taken; filled when the first group asks for one.
     ports: Option<BTreeMap<(u16, bool), BTreeSet<u32>>>,
     copies: BTreeMap<JobId, BTreeMap<u32, Copies>>,
 }
 
-/// A node without anything free.
+/// The load of a fully reserved node.
 const FULL: u64 = 1 << 20;
 
 impl<'a> Ledger<'a> {
@@ -46,14 +46,14 @@ impl<'a> Ledger<'a> {
         let capacity: Vec<_> = nodes.iter().map(|n| n.facts.allocatable()).collect();
         let free: Vec<_> = nodes.iter().zip(&capacity).map(|(n, c)| c.minus(view.usage(n.id))).collect();
         let load = capacity.iter().zip(&free).map(|(c, f)| load(*c, *f)).collect();
-        let tasks: Vec<u32> = nodes.iter().map(|n| view.living(n.id)).collect();
-        let places = nodes.iter().zip(&tasks).map(|(n, tasks)| match n.facts.max_tasks {
+        let tasks: Vec<u32> = nodes.iter().map(|n| view.active_task_count(n.id)).collect();
+        let free_slots = nodes.iter().zip(&tasks).map(|(n, tasks)| match n.facts.max_tasks {
             0 => u32::MAX,
-            most => most.saturating_sub(*tasks),
+            limit => limit.saturating_sub(*tasks),
         });
-        let places = places.collect();
+        let free_slots = free_slots.collect();
         let (classes, copies) = (BTreeMap::new(), BTreeMap::new());
-        Self { view, nodes, free, capacity, load, tasks, places, classes, ports: None, copies }
+        Self { view, nodes, free, capacity, load, tasks, free_slots, classes, ports: None, copies }
     }
 
     fn position(&self, node: NodeId) -> Option<u32> {
@@ -131,13 +131,13 @@ impl<'a> Ledger<'a> {
         found
     }
 
-    /// Gives one more task of `need` to a position.
+    /// Reserves one task's `need` on the node at a position.
     pub(crate) fn take(&mut self, job: JobId, need: &Need, at: u32) {
         let index = at as usize;
         self.free[index] = self.free[index].minus(need.reserve());
         self.load[index] = load(self.capacity[index], self.free[index]);
         self.tasks[index] += 1;
-        self.places[index] = self.places[index].saturating_sub(1);
+        self.free_slots[index] = self.free_slots[index].saturating_sub(1);
         for port in &need.ports {
             self.ports().entry(*port).or_default().insert(at);
         }

@@ -1,10 +1,8 @@
-//! Which node: pure placement with an explanation.
+//! Pure task placement, with explanations of failures.
 //!
-//! [`schedule`] looks at one snapshot and at the tasks that wait, and answers
-//! with a node for each task that fits somewhere and with reasons for the
-//! rest. It is pure and deterministic: the same snapshot gives the same plan,
-//! and the last tie-break is the node's number. The plan is optimistic: the
-//! state machine checks every placement again when it applies it.
+//! [`schedule`] takes a view of the state and the pending tasks, and returns a node for each task that fits and an
+//! explanation for the rest. It is deterministic: the node id breaks ties. The plan is optimistic, so the state machine
+//! checks every placement again.
 //!
 //! How: the nodes are laid out in arrays (`Ledger`); equal tasks (same job
 //! and version) form a group; a group is filtered against the nodes once, and
@@ -31,15 +29,15 @@ use ledger::Ledger;
 pub struct Scheduled {
     /// Node per task, in the order of placement.
     pub placed: Vec<(TaskId, NodeId)>,
-    /// Tasks that no node takes, by shared reason. Each node is counted for the
-    /// first filter it fails, as things stand after all of `placed`.
+    /// Unplaced tasks, grouped by explanation. Each node counts towards the first filter that it fails after all of
+    /// `placed`.
     pub unplaced: Vec<(Arc<Explanation>, Vec<TaskId>)>,
 }
 
 /// Finds nodes for `pending`.
 ///
-/// Tasks that do not wait for a node, or must not start before a moment after
-/// `now`, are passed over. Higher priority goes first, then the older group.
+/// Skips tasks that are not pending or are still backing off at `now`. Higher priority goes first, then the older
+/// group.
 #[must_use]
 pub fn schedule(view: &State, pending: &[TaskId], now: Timestamp) -> Scheduled {
     let groups = group::collect(view, pending, now);
@@ -48,7 +46,7 @@ pub fn schedule(view: &State, pending: &[TaskId], now: Timestamp) -> Scheduled {
     }
     let mut ledger = Ledger::new(view);
     let mut placed = Vec::new();
-    // A node only fills up during a pass: a need that found none finds none later.
+    // Nodes only fill up during a pass, so a need that failed once will fail again.
     let mut hopeless: BTreeMap<Need, Vec<TaskId>> = BTreeMap::new();
     for group in &groups {
         let need = Need::of(view, group);

@@ -34,7 +34,7 @@ pub(crate) fn place(
         let Some(Reverse(best)) = heap.pop() else { return done };
         let at = position(best);
         take(ledger, group, need, &mut scores, at, *task, placed);
-        // A node that gave its host port to this task has none for the next one.
+        // The node's host port is now taken, so it cannot run another of these tasks.
         if need.ports.is_empty() && fits(ledger, need, &scores, at) {
             heap.push(Reverse(scores.key(ledger, at)));
         }
@@ -60,15 +60,15 @@ fn take(
     placed.push((task, ledger.nodes[index].id));
 }
 
-/// Room and bound: the filters that move with each placement, besides host ports.
+/// Checks capacity and task limits: besides host ports, the only filters that a placement affects.
 fn fits(ledger: &Ledger<'_>, need: &Need, scores: &Scores, at: u32) -> bool {
     let index = at as usize;
     need.reserve().fits(ledger.free[index])
-        && ledger.places[index] > 0
-        && need.most.is_none_or(|most| scores.holding[index] < most.per_node)
+        && ledger.free_slots[index] > 0
+        && need.limit.is_none_or(|limit| scores.holding[index] < limit.per_node)
 }
 
-/// The group's job per position, dense for the length of one placement.
+/// The job's task counts per node, as dense arrays while one group is placed.
 struct Scores {
     strategy: Strategy,
     wanted: Vec<u32>,
@@ -80,7 +80,7 @@ impl Scores {
     fn new(ledger: &mut Ledger<'_>, group: &Group<'_>, need: &Need) -> Self {
         let nodes = ledger.nodes.len();
         let mut wanted = vec![0; nodes];
-        let mut holding = if need.most.is_some() { vec![0; nodes] } else { Vec::new() };
+        let mut holding = if need.limit.is_some() { vec![0; nodes] } else { Vec::new() };
         for (at, copies) in ledger.copies(group.job) {
             let index = *at as usize;
             wanted[index] = copies.wanted;

@@ -1,4 +1,4 @@
-//! What a log entry may ask for.
+//! The commands stored in log entries.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use quorate_model::{
     NodeId, NodeStatus, Revision, Settings, Slot, TaskId, TaskState, TaskStatus, Term, TraceContext,
 };
 
-/// Who asked.
+/// The originator of a command.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Actor {
     /// A client of the API, by principal.
@@ -23,9 +23,9 @@ pub enum Actor {
 }
 
 impl Actor {
-    /// The principal, for people.
+    /// The principal's display name. It is stored in the replicated state, so the wording must not change.
     #[must_use]
-    pub fn words(&self) -> Arc<str> {
+    pub fn display_name(&self) -> Arc<str> {
         match self {
             Self::User(principal) => principal.clone(),
             Self::Manager(name) => format!("manager {name}").into(),
@@ -34,7 +34,7 @@ impl Actor {
     }
 }
 
-/// A caller's mark on a write, which makes its retry exact-once.
+/// A write's idempotency key, which makes retries take effect at most once.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     /// Chosen by the caller; kept over retries.
@@ -43,57 +43,57 @@ pub struct Request {
     pub fingerprint: u64,
 }
 
-/// One command with what its proposer stamped on it.
+/// A command and its proposer's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
     /// The proposer's clock. Replicated time is the maximum seen, so it never goes back.
     pub proposed_at: Timestamp,
     /// The term in which a controller planned; the command is refused in any other.
     pub fence: Option<Term>,
-    /// Who asked.
+    /// The originator of a command.
     pub actor: Actor,
-    /// The caller's mark, on writes of clients.
+    /// The idempotency key of a client write.
     pub request: Option<Request>,
     /// Trace that the request belongs to.
     pub trace: Option<TraceContext>,
-    /// What to do.
+    /// The command.
     pub command: Command,
 }
 
-/// A run of equal new tasks in neighbouring slots: a thousand tasks are a few bytes.
+/// Identical new tasks in consecutive slots, so that a thousand tasks encode in a few bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewTasks {
     /// First slot.
     pub first: Slot,
-    /// How many slots from there.
+    /// The number of slots.
     pub count: u32,
-    /// How many tasks of the slot ended badly in a row before.
+    /// The number of consecutive earlier failures in each slot.
     pub attempt: u32,
     /// Not to be started earlier.
     pub not_before: Timestamp,
 }
 
-/// An agent's word on one task.
+/// An agent's status report for one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     /// Which task.
     pub task: TaskId,
-    /// What the agent saw.
+    /// The observed status.
     pub status: TaskStatus,
 }
 
-/// What a user may ask of one task.
+/// A user's operation on one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TaskOrder {
-    /// To stop; its job gets another one in its place.
+    /// Stop it; the job gets a replacement.
     Stop,
-    /// To start anew in place.
+    /// Restart it in place.
     Restart,
-    /// To get a signal, by name. The state only remembers who is to get it; the leader has it sent.
+    /// Send it the named signal. The state only records the target; the leader delivers the signal.
     Signal(String),
 }
 
-/// A task as a caller saw it: which one, and when it became what was wanted of it.
+/// The task and edit revision that a caller expects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SeenTask {
     /// Which task.
@@ -129,16 +129,16 @@ pub enum Command {
         namespace: Name,
         /// Name.
         name: Name,
-        /// Whether the job is forgotten once its tasks are gone.
+        /// Whether the job is deleted once its tasks are gone.
         purge: bool,
         /// As in `ApplyJob`.
         expect: Option<Revision>,
     },
-    /// Records how far a job is; from the leader.
+    /// Marks a job as complete or failed; from the leader.
     SetJobStatus {
         /// Which job.
         job: JobId,
-        /// Version of which the end was seen; refused when the job has a newer one.
+        /// The version that finished; rejected if the job has a newer one.
         version: JobVersion,
         /// `Complete` or `Failed`.
         status: JobStatus,
@@ -150,19 +150,19 @@ pub enum Command {
     },
     /// Creates tasks; from the leader.
     CreateTasks {
-        /// Whose.
+        /// The owning job.
         job: JobId,
-        /// Of which version.
+        /// The job version to run.
         version: JobVersion,
-        /// Where and how many.
+        /// The slot ranges.
         groups: Vec<NewTasks>,
     },
-    /// Gives tasks their nodes; from the leader. Apply checks again that each fits.
+    /// Assigns tasks to nodes; from the leader. Apply checks again that each fits.
     AssignTasks {
         /// Task and node, by task id.
         placements: Vec<(TaskId, NodeId)>,
     },
-    /// Raises what is desired of tasks; from the leader.
+    /// Advances the desired state of tasks; from the leader.
     SetDesired {
         /// The new desired state.
         desired: TaskState,
@@ -174,11 +174,11 @@ pub enum Command {
         /// Reasons by shared explanation: many tasks usually have the same one.
         groups: Vec<(Arc<Explanation>, Vec<TaskId>)>,
     },
-    /// Records what an agent saw.
+    /// Records an agent's status reports.
     ReportStatuses {
-        /// Whose agent.
+        /// The reporting node.
         node: NodeId,
-        /// Newest word per task.
+        /// The latest report per task.
         reports: Vec<Report>,
     },
     /// Treats tasks of lost nodes as gone; from the leader.
@@ -191,18 +191,18 @@ pub enum Command {
         /// Which tasks.
         tasks: Vec<TaskId>,
     },
-    /// Asks for restarts in place. Users ask one task by [`Command::OrderTask`].
+    /// Requests in-place restarts. Users restart a single task with [`Command::OrderTask`].
     RestartTasks {
         /// Which tasks.
         tasks: Vec<TaskId>,
     },
-    /// Does what a user asks of one task. The answer names the task, so that a retry speaks of the same one.
+    /// Stops, restarts or signals one task. The receipt names the task, so that a retry refers to the same one.
     OrderTask {
         /// Which task.
         task: TaskId,
-        /// What.
+        /// The kind.
         order: TaskOrder,
-        /// Refused unless it is this task, as it was seen.
+        /// Rejected unless the task and its edit revision match.
         expect: Option<SeenTask>,
     },
     /// Adds a node or renews its facts; from the dispatcher when an agent opens a session.
@@ -211,16 +211,16 @@ pub enum Command {
         name: Name,
         /// Identity of the agent's data directory.
         agent: String,
-        /// What the agent says of its machine.
+        /// The facts that the agent reports.
         facts: Arc<NodeFacts>,
     },
-    /// Records whether a node is heard; from the leader.
+    /// Marks a node as ready or down; from the leader.
     SetNodeStatus {
         /// Which node.
         node: NodeId,
         /// Its new status.
         status: NodeStatus,
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// Adds a manager or renews its addresses.
@@ -230,28 +230,27 @@ pub enum Command {
     },
     /// Deletes the record of a manager that left.
     RemoveManager {
-        /// Identity of its disk.
+        /// The id of its data directory.
         id: quorate_model::RaftId,
     },
     /// Replaces the cluster's settings, all but its version.
     UpdateSettings {
-        /// All of them.
+        /// The complete settings.
         settings: Settings,
     },
-    /// Names the cluster; the first command of its first leader.
+    /// Sets the cluster id; the first command of the first leader.
     InitCluster {
         /// Random, never changes.
         cluster: ClusterId,
         /// Raised by disaster recovery.
         epoch: Epoch,
     },
-    /// Lets the cluster use what came with a version; from the leader, once every manager can follow it.
+    /// Raises the cluster version; from the leader, once every manager supports it.
     RaiseVersion {
         /// The new version.
         version: ClusterVersion,
     },
-    /// Changes nothing: every manager takes the digest of the state as this entry leaves it, and compares it with those
-    /// of the others.
+    /// A consistency check. Changes nothing: the managers compute and compare their state digests at this entry.
     MarkState,
 }
 
@@ -323,7 +322,7 @@ impl CommandKind {
         Self::ALL.into_iter().find(|k| k.number() == number)
     }
 
-    /// The cluster version from which on it may be proposed.
+    /// The cluster version that introduced it.
     #[must_use]
     pub fn since(self) -> ClusterVersion {
         ClusterVersion::V1

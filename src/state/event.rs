@@ -7,9 +7,9 @@ use quorate_model::{Job, Manager, Node, Revision, Settings, Task};
 /// How an object changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// It is new.
+    /// It was created.
     Created,
-    /// It is not what it was.
+    /// It was modified.
     Updated,
     /// It is gone; the event carries its last content.
     Deleted,
@@ -35,8 +35,8 @@ pub enum Object {
 pub struct Event {
     /// Revision of the change.
     pub revision: Revision,
-    /// How.
+    /// The comparison.
     pub change: Change,
-    /// What, as it is afterwards.
+    /// The object after the change.
     pub object: Object,
 }

@@ -1,4 +1,4 @@
-//! A state to try things on: applies commands one by one and keeps the position (feature `lab`, for tests).
+//! A test harness that applies commands one by one and tracks the log position (feature `lab`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -27,17 +27,17 @@ impl Default for Lab {
     }
 }
 
-/// Why the lab could not set something up.
+/// A test setup failure.
 #[derive(Debug, thiserror::Error)]
 pub enum LabError {
     /// A name breaks the rules.
     #[error(transparent)]
     Invalid(#[from] Invalid),
-    /// The state refused.
+    /// The command was rejected.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// The answer is of another kind.
-    #[error("unexpected answer {0:?}")]
+    /// The receipt has an unexpected kind.
+    #[error("unexpected receipt {0:?}")]
     Unexpected(Receipt),
 }
 
@@ -49,7 +49,7 @@ impl Lab {
         Self { state: State::new(), at, now: Timestamp::from_millis(3_600_000) }
     }
 
-    /// Moves the clock on.
+    /// Advances the clock.
     pub fn pass(&mut self, span: Duration) {
         self.now = self.now.saturating_add(span);
     }
@@ -77,7 +77,7 @@ impl Lab {
     /// Applies a command that must succeed.
     ///
     /// # Errors
-    /// The state's refusal.
+    /// If the command is rejected.
     pub fn done(&mut self, command: Command) -> Result<Receipt, LabError> {
         Ok(self.apply(command).outcome?)
     }
@@ -85,7 +85,7 @@ impl Lab {
     /// Creates or changes a job.
     ///
     /// # Errors
-    /// The state's refusal.
+    /// If the command is rejected.
     pub fn job(&mut self, spec: JobSpec) -> Result<JobId, LabError> {
         match self.done(Command::ApplyJob { spec: Arc::new(spec), expect: None })? {
             Receipt::Job { id, .. } => Ok(id),
@@ -96,7 +96,7 @@ impl Lab {
     /// Registers a node, by name `n<number>`, with all runtimes.
     ///
     /// # Errors
-    /// The state's refusal.
+    /// If the command is rejected.
     pub fn node(&mut self, number: u32, capacity: Resources) -> Result<NodeId, LabError> {
         self.node_with(number, facts(capacity))
     }
@@ -104,7 +104,7 @@ impl Lab {
     /// Registers a node, by name `n<number>`.
     ///
     /// # Errors
-    /// The state's refusal.
+    /// If the command is rejected.
     pub fn node_with(&mut self, number: u32, facts: NodeFacts) -> Result<NodeId, LabError> {
         let name = Name::parse("node", &format!("n{number}"))?;
         let agent = format!("agent-{number}");
@@ -117,7 +117,7 @@ impl Lab {
     /// Reports a task's state as its agent would; a running task began to run now.
     ///
     /// # Errors
-    /// The state's refusal.
+    /// If the command is rejected.
     pub fn report(&mut self, task: TaskId, state: TaskState) -> Result<Receipt, LabError> {
         let gone = Rejection::Gone { what: "task", id: task.0 };
         let old = self.state.task(task).ok_or(gone.clone())?;
@@ -132,7 +132,7 @@ impl Lab {
     /// A job's record.
     ///
     /// # Errors
-    /// When it is gone.
+    /// If the job does not exist.
     pub fn job_record(&self, id: JobId) -> Result<Arc<Job>, LabError> {
         let gone = Rejection::Gone { what: "job", id: u64::from(id.0) };
         Ok(self.state.job(id).cloned().ok_or(gone)?)

@@ -8,10 +8,10 @@
 //! * [`Command`] is what a log entry asks for. Commands carry results (chosen
 //!   nodes, slots), never computations, so [`apply()`] stays thin: check the
 //!   fence, the request id and the preconditions, write, report [`Event`]s.
-//! * A refusal is a [`Rejection`], an answer to the caller. A [`Halt`] means
-//!   that this node cannot follow the log and must stop.
+//! * A [`Rejection`] is a normal outcome for the caller. A [`Halt`] means
+//!   that this manager cannot apply the log and must stop.
 //! * [`State`] is a handful of persistent maps: a clone is O(1) and serves as
-//!   the snapshot that reconcilers, readers and the image writer use.
+//!   the view that reconcilers, readers and the snapshot writer use.
 
 pub mod apply;
 pub mod command;
@@ -24,9 +24,9 @@ mod renewal;
 pub mod replacement;
 mod report;
 pub mod request;
+mod summary;
 pub mod tables;
 mod touched;
-mod words;
 
 pub use apply::{Applied, apply};
 pub use command::{Actor, Command, CommandKind, Envelope, NewTasks, Report, Request, SeenTask, TaskOrder};

@@ -1,4 +1,4 @@
-//! Answers of the state machine.
+//! Outcomes of the state machine: receipts, rejections and fatal errors.
 
 use std::sync::Arc;
 
@@ -9,12 +9,12 @@ use quorate_model::{
 
 use crate::SeenTask;
 
-/// What an applied command gave.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Receipt {
-    /// Nothing to tell.
+    /// Success without details.
     Done,
-    /// Of the commands on jobs.
+    /// The result of a job command.
     Job {
         /// Which job.
         id: JobId,
@@ -22,35 +22,35 @@ pub enum Receipt {
         version: JobVersion,
         /// Whether it did not exist before.
         created: bool,
-        /// Whether it was already as asked.
+        /// Whether the command changed nothing.
         unchanged: bool,
         /// Revision of its last edit, this one included: its etag after the command.
         edited: Revision,
         /// Its status after the command.
         status: JobStatus,
     },
-    /// Of `OrderTask`.
+    /// The result of `OrderTask`.
     Task {
         /// Which task.
         id: TaskId,
-        /// When it became what is wanted of it after the command: its etag.
+        /// The task's edit revision after the command, used as its etag.
         edited: Revision,
     },
-    /// Of `CreateTasks`: a run of ids.
+    /// The result of `CreateTasks`: a range of ids.
     Tasks {
         /// First new id.
         first: TaskId,
-        /// How many.
+        /// The number of tasks.
         count: u32,
     },
-    /// Of commands on many tasks.
+    /// The result of a command on many tasks.
     Changed {
         /// How many were changed.
         changed: u32,
-        /// Which were not, because the state had moved on since the plan.
+        /// The tasks skipped because the state had changed since the plan.
         refused: Vec<TaskId>,
     },
-    /// Of `RegisterNode`.
+    /// The result of `RegisterNode`.
     Node {
         /// Which node.
         id: NodeId,
@@ -58,14 +58,14 @@ pub enum Receipt {
 }
 
 impl Receipt {
-    /// Whether all that was asked for was done.
+    /// Whether the command was applied in full.
     #[must_use]
     pub fn is_whole(&self) -> bool {
         !matches!(self, Self::Changed { refused, .. } if !refused.is_empty())
     }
 }
 
-/// A business refusal: nothing was changed. An answer, never a fault.
+/// Why a command was rejected. This is a normal outcome, and nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// No such job.
@@ -78,7 +78,7 @@ pub enum Rejection {
     },
     /// The name belongs to a job of another type.
     #[error(
-        "job {namespace}/{name} is a {stored}; a {sent} of the same name needs another name, or purge the old job first"
+        "job {namespace}/{name} is a {stored} and cannot become a {sent}: use another name, or purge the old job first"
     )]
     JobTypeChanged {
         /// Namespace.
@@ -90,7 +90,7 @@ pub enum Rejection {
         /// Type that was sent.
         sent: &'static str,
     },
-    /// The job moved since the caller read it.
+    /// The job was edited since the caller read it.
     #[error("job {namespace}/{name} {}", moved(*stored, *sent, by))]
     EtagMismatch {
         /// Namespace.
@@ -103,21 +103,21 @@ pub enum Rejection {
         sent: Revision,
         /// Who edited it last; empty when it does not exist.
         by: Arc<str>,
-        /// When.
+        /// When it happened.
         at: Timestamp,
     },
     /// No such task.
     #[error("there is no task {task}")]
     TaskNotFound {
-        /// Which.
+        /// The task id.
         task: TaskId,
     },
-    /// The task is in no state for what is asked of it.
+    /// The task's state does not allow the operation.
     #[error("task {task} {why}")]
     TaskNotRunning {
-        /// Which.
+        /// The task id.
         task: TaskId,
-        /// What cannot be done, and why not.
+        /// The operation and why it is not possible. Stored in the replicated state.
         why: String,
     },
     /// The task is not the one that the caller saw, or was ordered to stop or restart since.
@@ -127,9 +127,9 @@ pub enum Rejection {
         stored: SeenTask,
         /// What the caller saw.
         sent: SeenTask,
-        /// Who changed last what is wanted of it.
+        /// Who edited the task last.
         by: Arc<str>,
-        /// When.
+        /// When it happened.
         at: Timestamp,
     },
     /// The job is being purged.
@@ -157,7 +157,7 @@ pub enum Rejection {
     #[error("not valid: {0}")]
     Invalid(InvalidList),
     /// The command names an object that is gone.
-    #[error("{what} {id} is gone")]
+    #[error("{what} {id} no longer exists")]
     Gone {
         /// Kind of object.
         what: &'static str,
@@ -175,12 +175,12 @@ pub enum Rejection {
         why: &'static str,
     },
     /// A ready node with another agent has the name.
-    #[error("node name {name} is in use by another agent that is alive: give this agent its own name")]
+    #[error("node name {name} is in use by another live agent: give this agent its own name")]
     NodeNameTaken {
         /// The name.
         name: Name,
     },
-    /// Planned in another term than the one that runs it.
+    /// Planned in a different term from that of its log entry.
     #[error("planned in term {planned}, but the term is {term}")]
     StaleFence {
         /// Term of the plan.
@@ -189,7 +189,7 @@ pub enum Rejection {
         term: Term,
     },
     /// The request id was used for another body.
-    #[error("request id {id} was already used for another request: make a new one")]
+    #[error("request id {id} was already used for another request: use a new id")]
     RequestReused {
         /// The id.
         id: RequestId,
@@ -197,22 +197,22 @@ pub enum Rejection {
     /// The cluster has another identity already.
     #[error("the cluster was already initialised")]
     AlreadyInitialised,
-    /// Some managers could not follow the command yet.
+    /// The cluster version does not allow the command yet.
     #[error(
         "this needs cluster version {needs}, and the cluster is at {version} until all of its managers are upgraded"
     )]
     NeedsVersion {
-        /// The version that has the command.
+        /// The version that the command requires.
         needs: ClusterVersion,
         /// The cluster's version.
         version: ClusterVersion,
     },
-    /// A manager could not follow the version that the cluster is to have.
-    #[error("manager {manager} follows cluster version {follows} at most, not {version}")]
+    /// A manager does not support the requested cluster version.
+    #[error("manager {manager} supports cluster version {follows} at most, not {version}")]
     ManagerTooOld {
         /// Which manager.
         manager: Name,
-        /// The newest version that it can follow.
+        /// The newest version that it supports.
         follows: ClusterVersion,
         /// The version that was asked for.
         version: ClusterVersion,
@@ -220,10 +220,10 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Whether a retry gets this refusal again.
+    /// Whether this rejection is cached and replayed to retries.
     ///
-    /// Not: what another fence or id or an upgrade would change, and the answers to plans, which carry no request id and
-    /// name objects by numbers that never come back.
+    /// Not cached: rejections that a new fence, a new id or an upgrade would resolve, and rejections of controller
+    /// plans, which have no request id and refer to ids that are never reused.
     #[must_use]
     pub fn is_remembered(&self) -> bool {
         !matches!(
@@ -238,34 +238,32 @@ impl Rejection {
     }
 }
 
-/// Why an expected revision is not met.
+/// Describes a job's etag mismatch.
 fn moved(stored: Revision, sent: Revision, by: &str) -> String {
     match (stored, sent) {
         (Revision(0), _) => format!("does not exist, but the write expects its revision {sent}"),
         (_, Revision(0)) => {
-            format!(
-                "exists since: {by} edited it at revision {stored}, but the write expects that there is none"
-            )
+            format!("already exists: {by} edited it at revision {stored}, but the write expects a new job")
         }
         _ => format!("was edited by {by} at revision {stored}, but the write expects revision {sent}"),
     }
 }
 
-/// Why a task is not the one that was seen.
+/// Describes a task's etag mismatch.
 fn task_moved(stored: SeenTask, sent: SeenTask, by: &str) -> String {
     if stored.task != sent.task {
-        return format!("has taken the place of {}, which the write expects", sent.task);
+        return format!("has replaced {}, which the write expects", sent.task);
     }
     let (at, expected) = (stored.edited, sent.edited);
-    format!("was told to stop or restart by {by} at revision {at}, but the write expects revision {expected}")
+    format!("was stopped or restarted by {by} at revision {at}, but the write expects revision {expected}")
 }
 
-/// This node cannot follow the log: it must stop and say why.
+/// A fatal error: this manager cannot apply the log and must stop.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Halt {
     /// An entry from a newer version.
     #[error(
-        "log entry {index} (command kind {kind}, format {format}) needs {}, and this binary follows {known} at most: \
+        "log entry {index} (command kind {kind}, format {format}) needs {}, and this binary supports {known} at most: \
          upgrade this manager; its data is as it was before that entry",
         needed(*needs, *known)
     )]
@@ -276,14 +274,14 @@ pub enum Halt {
         kind: u32,
         /// Its format.
         format: u32,
-        /// The version that knows it, as the entry says.
+        /// The required version, as recorded in the entry.
         needs: ClusterVersion,
         /// Newest version known.
         known: ClusterVersion,
     },
-    /// An image from a newer version.
+    /// A snapshot from a newer version.
     #[error(
-        "the state is of cluster version {version}, and this binary follows {known} at most: upgrade this manager"
+        "the state has cluster version {version}, but this binary supports {known} at most: upgrade this manager"
     )]
     NewerState {
         /// The version of the cluster that the state is from.
@@ -291,7 +289,7 @@ pub enum Halt {
         /// Newest version known.
         known: ClusterVersion,
     },
-    /// Bytes that are no entry or record.
+    /// A malformed entry or record.
     #[error("cannot decode {what}: {why}")]
     Undecodable {
         /// What was read.
@@ -304,7 +302,7 @@ pub enum Halt {
     Inconsistent(String),
 }
 
-/// The version that an unknown entry needs; a build between two releases may not say a newer one.
+/// Describes the version that an unknown entry needs. An unreleased build may not have recorded a newer one.
 fn needed(needs: ClusterVersion, known: ClusterVersion) -> String {
     if needs > known { format!("cluster version {needs}") } else { "a newer cluster version".to_owned() }
 }

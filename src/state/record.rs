@@ -1,4 +1,4 @@
-//! The state as a sequence of records: what an image stores and a digest covers.
+//! The state as a sequence of records, which snapshots store and digests cover.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use quorate_model::{ClusterVersion, Epoch, Job, Manager, Node, Settings, Task};
 
 use crate::{Halt, Position, RequestRecord, State};
 
-/// What is not in a table.
+/// The state's scalar fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Meta {
-    /// Identity of the cluster, once named.
+    /// The cluster id, once initialised.
     pub cluster: Option<ClusterId>,
     /// The cluster's epoch.
     pub epoch: Epoch,
@@ -26,11 +26,11 @@ pub struct Meta {
     pub next_node: u32,
     /// Next task number.
     pub next_task: u64,
-    /// Order number of the next remembered request.
+    /// The sequence number of the next recorded request.
     pub next_request: u64,
 }
 
-/// One record of an image. The order of kinds and keys is fixed: equal states give equal records.
+/// One record of a snapshot. The order of kinds and keys is fixed, so equal states give equal records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     /// Always the first.
@@ -43,7 +43,7 @@ pub enum Record {
     Job(Arc<Job>),
     /// A task; its job and node come before it.
     Task(Arc<Task>),
-    /// An answered request, in order of arrival.
+    /// A completed request, in order of arrival.
     Request(Arc<RequestRecord>),
 }
 
@@ -63,7 +63,7 @@ impl State {
     }
 }
 
-/// Builds a state from the records of an image and re-creates its indexes.
+/// Builds a state and its indexes from the records of a snapshot.
 #[derive(Debug, Default)]
 pub struct Builder {
     state: State,
@@ -71,16 +71,16 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Takes the next record.
+    /// Adds the next record.
     ///
     /// # Errors
-    /// [`Halt::Inconsistent`] when records contradict each other or come out of order, [`Halt::NewerState`] when they are of
-    /// a cluster that this binary cannot follow.
+    /// [`Halt::Inconsistent`] if records conflict or are out of order; [`Halt::NewerState`] if this binary does not
+    /// support their cluster version.
     pub fn push(&mut self, record: Record) -> Result<(), Halt> {
         let state = &mut self.state;
         let first = !std::mem::replace(&mut self.started, true);
         if first != matches!(record, Record::Meta(_)) {
-            return Err(Halt::Inconsistent("an image must begin with its one meta record".to_owned()));
+            return Err(Halt::Inconsistent("a snapshot must begin with exactly one meta record".to_owned()));
         }
         match record {
             Record::Meta(meta) => {
@@ -125,6 +125,10 @@ impl Builder {
     /// # Errors
     /// [`Halt::Inconsistent`] when nothing was pushed.
     pub fn finish(self) -> Result<State, Halt> {
-        if self.started { Ok(self.state) } else { Err(Halt::Inconsistent("the image is empty".to_owned())) }
+        if self.started {
+            Ok(self.state)
+        } else {
+            Err(Halt::Inconsistent("the snapshot is empty".to_owned()))
+        }
     }
 }

@@ -1,15 +1,15 @@
-//! How a state goes on in a new epoch: after a disaster, or from a backup.
+//! Carries a state into a new epoch, after disaster recovery or a restore.
 
 use quorate_base::id::ClusterId;
 use quorate_model::{Epoch, Revision, Term};
 
 use crate::{Position, State};
 
-/// What the lost end of the old epoch may have handed out beyond what this state knows is skipped, so that neither a
-/// revision nor a number ever stands for two things: etags, watches, tokens and containers of that time fit nothing new.
+/// Skips the revisions and ids that the lost tail of the old epoch may have allocated, so that none is reused: old
+/// etags, watches, tokens and containers cannot match anything new.
 ///
-/// A round step, and so many for each second since the state's last change: an earlier attempt with the same state began
-/// lower, and has not come so far since.
+/// The gap is a fixed step plus an amount per second since the state's last change. An earlier restore of the same
+/// state started lower and cannot have caught up.
 struct Skip {
     step: u64,
     each_second: u64,
@@ -23,7 +23,7 @@ impl State {
     /// This state as the first of `epoch`, at an entry of `term`. Jobs, tasks and nodes stay as they are.
     #[must_use]
     pub fn renewed(mut self, cluster: ClusterId, epoch: Epoch, term: Term) -> Self {
-        // An epoch is named by the second in which it begins.
+        // An epoch's number is the second in which it starts.
         let age = epoch.0.saturating_sub(self.meta.now.as_millis() / 1000);
         let meta = &mut self.meta;
         let small = |past: u32| u32::try_from(JOBS_AND_NODES.beyond(past.into(), age)).unwrap_or(u32::MAX);
@@ -38,7 +38,7 @@ impl State {
 }
 
 impl Skip {
-    /// At least one step above `past`; `age`: seconds since it was so.
+    /// A value at least one step above `past`, which is `age` seconds old.
     fn beyond(&self, past: u64, age: u64) -> u64 {
         let round = (past / self.step).saturating_add(2).saturating_mul(self.step);
         round.saturating_add(age.saturating_mul(self.each_second))

@@ -1,6 +1,6 @@
-//! What follows on the tasks of a slot that has no live one: restart conditions, back-off, giving up.
+//! Decides whether and when a slot without a live task gets a new one.
 //!
-//! The leader's reconcilers act by it and the API counts by it, so that users are told what will happen.
+//! The reconcilers and the API's task counts share this logic, so that the counts predict what will happen.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use crate::State;
 /// What a slot without a live task gets next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Replacement {
-    /// Nothing yet: what ran there still stops where it can be heard, and two must not run at once.
+    /// Nothing yet: the previous task is still stopping on a reachable node, and the two must not overlap.
     Wait,
-    /// A task that need not wait, with this number of bad ends in a row before it.
+    /// A new task without delay, carrying this count of consecutive failures.
     AtOnce(u32),
-    /// A task for one that ended: its number in the row of replacements, and the wait before it starts.
+    /// A replacement, with its attempt number and back-off delay.
     Replace(u32, Duration),
-    /// Nothing until the job is changed: it ended as its policy allows, or its replacements are used up.
+    /// Nothing until the job changes: the policy asks for no restart, or the attempts are exhausted.
     GivenUp,
 }
 
@@ -28,13 +28,13 @@ impl State {
         task.node.is_some_and(|id| self.node(id).is_none_or(|node| node.status == NodeStatus::Down))
     }
 
-    /// Whether something that is no longer wanted may still run where it can be heard, among a slot's tasks.
+    /// Whether any of a slot's tasks is still stopping on a reachable node.
     pub fn is_stopping<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> bool {
         let mut tasks = tasks.into_iter();
         tasks.any(|t| !t.is_live() && !t.status.state.is_terminal() && !self.is_lost(t))
     }
 
-    /// What follows on `newest`, the newest of a slot's tasks, none of which is live.
+    /// Decides what replaces `newest`, the latest task of a slot without a live task.
     #[must_use]
     pub fn sequel(&self, job: &Job, spec: &JobSpec, newest: &Task) -> Replacement {
         let tasks = self.tasks_of_slot(job.id, newest.slot);
@@ -44,11 +44,11 @@ impl State {
         if !job.is_current(newest.version) {
             return Replacement::AtOnce(0);
         }
-        // The loss of a node is not the task's fault: no wait, and its row of failures neither grows nor ends.
+        // Losing a node is not the task's fault: no delay, and the failure count is unchanged.
         if self.is_lost_work(newest) {
             return Replacement::AtOnce(newest.attempt);
         }
-        // The leader stopped it, and wants one again.
+        // The leader stopped it, and now needs the slot filled again.
         if newest.desired >= TaskState::Shutdown {
             return Replacement::AtOnce(0);
         }
@@ -85,7 +85,7 @@ impl State {
     }
 }
 
-/// Whether the task ran longer than the longest wait, so that its end starts a new row of failures.
+/// Whether the task ran longer than the maximum delay, which resets the failure count.
 fn ran_long(task: &Task, spec: &JobSpec) -> bool {
     task.status.running_since.is_some_and(|since| task.status.at.since(since) > spec.reschedule.max_delay)
 }

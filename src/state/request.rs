@@ -1,10 +1,8 @@
-//! Memory of answered requests: what makes a retry exact-once.
+//! The request cache, which makes retries idempotent.
 //!
-//! Refusals are answers, too: the late first try of a call whose retry was
-//! refused must not take effect behind the caller's back.
+//! Rejections are cached too: a delayed first attempt must not take effect after its retry was rejected.
 //!
-//! Bounded by age and by count; part of the image, so a retry after a leader
-//! change or a restart still finds its answer.
+//! The cache is bounded by age and count. It is part of the snapshot, so it survives leader changes and restarts.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,12 +11,12 @@ use quorate_model::Revision;
 
 use crate::{Actor, Receipt, Rejection, Request, State};
 
-/// Answers are remembered for an hour …
+/// How long an outcome is cached.
 pub const MAX_AGE: Duration = Duration::from_secs(3600);
-/// … but never more than this many.
+/// The maximum number of cached outcomes.
 pub const MAX_COUNT: usize = 100_000;
 
-/// Who used which id.
+/// A request id, scoped to its principal.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestKey {
     /// Principal.
@@ -27,25 +25,25 @@ pub struct RequestKey {
     pub id: RequestId,
 }
 
-/// An answered request.
+/// A completed request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestRecord {
-    /// Who asked what.
+    /// The principal and request id.
     pub key: RequestKey,
     /// Order of arrival, for eviction.
     pub order: u64,
     /// Hash of the command.
     pub fingerprint: u64,
-    /// Revision at which it was answered.
+    /// The revision at which it was applied.
     pub revision: Revision,
-    /// Replicated time of the answer.
+    /// The replicated time at which it was applied.
     pub at: Timestamp,
-    /// The answer.
+    /// The outcome.
     pub answer: Result<Receipt, Rejection>,
 }
 
 impl State {
-    /// The answer that was given to the same request before.
+    /// The cached outcome of an earlier attempt.
     #[must_use]
     pub fn replay(&self, actor: &Actor, request: &Request) -> Option<Result<Arc<RequestRecord>, Rejection>> {
         let key = RequestKey { actor: actor.clone(), id: request.id.clone() };
@@ -57,7 +55,7 @@ impl State {
         })
     }
 
-    /// Remembers an answer and forgets what is too old or too many.
+    /// Caches an outcome and evicts entries beyond the age and count limits.
     pub(crate) fn remember(
         &mut self,
         actor: &Actor,

@@ -11,7 +11,7 @@ use quorate_model::{
 
 use crate::{Change, Command, Event, Meta, Object, Rejection, RequestKey, RequestRecord};
 
-/// Place of an entry in the Raft log.
+/// The position of an entry in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
     /// Term of its leader.
@@ -20,16 +20,16 @@ pub struct Position {
     pub index: Revision,
 }
 
-/// What the living tasks of a node take of it.
+/// The resources that a node's active tasks hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Account {
     /// Sum of their reservations.
     pub(crate) reserved: Resources,
-    /// How many they are.
+    /// The number of tasks.
     pub(crate) tasks: u32,
 }
 
-/// The whole replicated state. A clone is O(1) and never changes: it is the snapshot that readers use.
+/// The whole replicated state. A clone is O(1) and gives readers an immutable view.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     pub(crate) meta: Meta,
@@ -67,7 +67,7 @@ impl State {
         self.meta.now
     }
 
-    /// Identity of the cluster; `None` before its first leader named it.
+    /// The cluster id; `None` until the first leader sets it.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.meta.cluster
@@ -99,7 +99,7 @@ impl State {
         self.jobs.values()
     }
 
-    /// All jobs of a namespace, or of all, by namespace and name, from those that follow on `after`.
+    /// The jobs after `after`, in one namespace or in all, ordered by namespace and name.
     pub fn jobs_by_name<'a>(
         &'a self,
         namespace: Option<&'a Name>,
@@ -164,7 +164,7 @@ impl State {
         self.tasks_of_from(job, (Slot(0), TaskId(0)))
     }
 
-    /// The same from a place on.
+    /// The tasks of a job, starting at the given position.
     pub fn tasks_of_from(
         &self,
         job: JobId,
@@ -185,7 +185,7 @@ impl State {
         self.tasks_on_from(node, TaskId(0))
     }
 
-    /// The same from a number on.
+    /// The tasks of a node, starting at the given id.
     pub fn tasks_on_from(&self, node: NodeId, first: TaskId) -> impl Iterator<Item = &Arc<Task>> + '_ {
         let range = (node, first)..=(node, TaskId(u64::MAX));
         self.tasks_on_node.range(range).map(|(_, task)| task)
@@ -224,15 +224,15 @@ impl State {
         self.nodes.get(self.node_names.get(name)?)
     }
 
-    /// What the living tasks of a node reserve.
+    /// The resources reserved by a node's active tasks.
     #[must_use]
     pub fn usage(&self, node: NodeId) -> Resources {
         self.account(node).reserved
     }
 
-    /// How many living tasks a node has, also ones that reserve nothing.
+    /// The number of active tasks on a node, including those that reserve nothing.
     #[must_use]
-    pub fn living(&self, node: NodeId) -> u32 {
+    pub fn active_task_count(&self, node: NodeId) -> u32 {
         self.account(node).tasks
     }
 
@@ -257,13 +257,13 @@ impl State {
         self.managers.values().find(|m| m.name.as_str() == name)
     }
 
-    /// How many answered requests are remembered.
+    /// The number of entries in the request cache.
     #[must_use]
     pub fn request_count(&self) -> usize {
         self.requests.len()
     }
 
-    /// Notes that an entry without commands was applied (a leader's blank, a membership change).
+    /// Advances past an entry without commands: a leader's no-op or a membership change.
     pub fn advance(&mut self, to: Position) {
         self.meta.applied = to;
     }
@@ -280,7 +280,7 @@ impl State {
         self.jobs.remove(&job.id);
     }
 
-    /// Writes a task and keeps every index true. The job's record must be there already.
+    /// Writes a task and updates all indexes. Its job must already exist.
     pub(crate) fn put_task(&mut self, task: Task) -> Arc<Task> {
         if let Some(old) = self.tasks.get(&task.id).cloned() {
             self.charge(&old, false);

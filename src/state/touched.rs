@@ -1,4 +1,4 @@
-//! Which jobs a later state may ask something else for.
+//! Finds the jobs that need reconciling after a state change.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use quorate_model::{JobId, NodeStatus};
 use crate::State;
 
 impl State {
-    /// The jobs that changed since `before`, themselves or by one of their tasks; `None` = any may need something else:
-    /// a node went down, came back or was forgotten, or the settings changed.
+    /// The jobs that changed since `before`, or whose tasks did. `None` if any job may be affected: a node went down,
+    /// came back or was removed, or the settings changed.
     ///
-    /// Costs by what changed, not by what there is: the parts that both states share are skipped.
+    /// The cost is proportional to the change, because structure shared by both states is skipped.
     #[must_use]
     pub fn touched_since(&self, before: &Self) -> Option<BTreeSet<JobId>> {
         let judged = before.nodes.diff(&self.nodes).any(|change| match change {

@@ -1,4 +1,4 @@
-//! The public API's messages, and what they say of the state.
+//! The public API's messages and views of the state.
 
 mod diff;
 mod etag;
@@ -10,7 +10,9 @@ mod view;
 
 pub use crate::generated::api::*;
 pub use diff::{merge_spec, spec_diff};
-pub use etag::{SeenJob, digest_prefix, etag, is_image, parse_etag, parse_task_etag, plan_etag, task_etag};
+pub use etag::{
+    SeenJob, etag, image_fingerprint, matches_fingerprint, parse_etag, parse_task_etag, plan_etag, task_etag,
+};
 pub use spec::{accept_spec, namespace};
 pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};

@@ -16,19 +16,19 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     api::{
-        MAX_RESPONSE_BYTES, Relays, dry_run, invalid, mark, name,
+        MAX_RESPONSE_BYTES, Relays, dry_run, idempotency_key, invalid, name,
         pages::choices,
         principal,
         relays::{Unpinned, as_planned, drop_stale},
         replayed, request_hash_of, version_gate,
-        written::{self, WrittenJob, named},
+        written::{self, WrittenJob, with_request_id},
     },
     core::Core,
     proposer::{Committed, WriteError},
     routing::Router,
 };
 
-/// Answers for jobs.
+/// Implements `JobService`.
 #[derive(Clone)]
 pub struct JobApi {
     pub(super) core: Core,
@@ -36,10 +36,10 @@ pub struct JobApi {
     pub(super) relays: Relays,
 }
 
-/// Bytes of a small command in the log, about.
-const SMALL: usize = 512;
-/// How often a mask is merged, at the most, while other writes of the job come first.
-const MERGES: u32 = 32;
+/// The approximate encoded size of a small command, in bytes.
+const SMALL_COMMAND_BYTES: usize = 512;
+/// The maximum number of attempts to merge a mask under concurrent writes.
+const MAX_MERGE_ATTEMPTS: u32 = 32;
 
 impl JobApi {
     /// The service.
@@ -52,27 +52,26 @@ impl JobApi {
     async fn write(
         &self,
         command: Command,
-        mark: Option<quorate_state::Request>,
+        idempotency: Option<quorate_state::Request>,
         bytes: usize,
     ) -> Result<Committed, WriteError> {
-        self.core.proposer.submit(principal(), mark, command, bytes).await
+        self.core.proposer.submit(principal(), idempotency, command, bytes).await
     }
 
-    /// Applies a job. What a mask merges into the stored job is merged anew when another write came between, unless the
-    /// caller itself says which job it means.
+    /// Applies a job. A masked update is merged again after a concurrent write, unless the caller sent an etag.
     async fn apply(&self, request: pb::ApplyJobRequest) -> Result<pb::ApplyJobResponse, ApiError> {
         let merges = request.etag.is_empty() && request.update_mask.is_some();
         if !merges {
             return self.apply_once(request, 0).await;
         }
-        for attempt in 0..MERGES {
+        for attempt in 0..MAX_MERGE_ATTEMPTS {
             match self.apply_once(request.clone(), attempt).await {
                 Err(moved) if moved.reason == Reason::EtagMismatch => {}
                 done => return done,
             }
         }
         let text = format!(
-            "other writes of the job came first {MERGES} times: try again with a fresh request id, or send all of the \
+            "other writes of the job came first {MAX_MERGE_ATTEMPTS} times: try again with a fresh request id, or send all of the \
              job instead of a mask"
         );
         Err(ApiError::new(Reason::StateMoved, text))
@@ -87,14 +86,14 @@ impl JobApi {
         let seen = parse_etag(&request.etag)?;
         let (expect, images) = seen.map(|seen| (seen.edited, seen.images)).unzip();
         let images = images.unwrap_or_default();
-        let mark = apply_mark(&mut request, attempt)?.filter(|_| !request.validate_only);
+        let idempotency = apply_idempotency_key(&mut request, attempt)?.filter(|_| !request.validate_only);
         let paths = request.update_mask.unwrap_or_default().paths;
-        // What is merged or looked up may be another by now: a retry must be known before.
+        // Detect a retry first: merging or resolving digests may give a different result by now.
         let moves = !paths.is_empty() || !images.is_empty();
         let view = if moves { self.core.view(None).await? } else { self.core.node.view() };
         let refused =
-            |refusal| self.core.write_failed(same_etag(refusal, expect, mark.as_ref(), &paths).into());
-        if let Some(record) = replayed(&view, mark.as_ref()) {
+            |refusal| self.core.write_failed(same_etag(refusal, expect, idempotency.as_ref(), &paths).into());
+        if let Some(record) = replayed(&view, idempotency.as_ref()) {
             let record = record.map_err(refused)?;
             let receipt = record.answer.clone().map_err(refused)?;
             let spec = request.spec.unwrap_or_default();
@@ -108,23 +107,24 @@ impl JobApi {
         } else {
             self.relays.pin(&view, &mut spec).await
         };
-        // Where the job itself moved, the state refuses, and says who edited it.
+        // If the job itself changed, the state machine rejects the write and names the editor.
         if expect == Some(view.job_named(&ns, &job_name).map_or(Revision(0), |job| job.edited)) {
             as_planned(&images, &spec, &unpinned)?;
         }
-        // What is merged holds for the job as it was read.
+        // The merge is only valid for the revision that was read.
         let command = Command::ApplyJob { spec: Arc::new(spec), expect: expect.or(edited) };
         if request.validate_only {
             return self.checked(command, (&ns, &job_name));
         }
-        let committed = self.write(command, mark.clone(), bytes).await.map_err(|error| match error {
-            WriteError::Rejected(refusal) => refused(refusal),
-            error => self.core.write_failed(error),
-        })?;
+        let committed =
+            self.write(command, idempotency.clone(), bytes).await.map_err(|error| match error {
+                WriteError::Rejected(refusal) => refused(refusal),
+                error => self.core.write_failed(error),
+            })?;
         Ok(self.applied(&committed.receipt, committed.revision, (&ns, &job_name), &unpinned))
     }
 
-    /// The answer to an application that was done, now or by an earlier try.
+    /// The response to a successful apply, whether by this attempt or an earlier one.
     fn applied(
         &self,
         receipt: &Receipt,
@@ -136,21 +136,21 @@ impl JobApi {
         let WrittenJob { job, spec, since } = written::job(&view, key, receipt);
         let mut warnings = spec.map(|spec| unpinned.warnings(&spec)).unwrap_or_default();
         warnings.extend(since);
-        let (created, unchanged) = told(receipt);
+        let (created, unchanged) = receipt_flags(receipt);
         let (meta, job) = (Some(self.core.meta(&view)), Some(job));
         pb::ApplyJobResponse { meta, job, created, unchanged, revision: revision.0, warnings }
     }
 
-    /// The answer to `validate_only`.
+    /// The response to `validate_only`.
     fn checked(&self, command: Command, key: (&Name, &Name)) -> Result<pb::ApplyJobResponse, ApiError> {
         let meta = Some(self.core.meta(&self.core.node.view()));
         let (copy, receipt) = dry_run(&self.core, command)?;
-        let (created, unchanged) = told(&receipt);
+        let (created, unchanged) = receipt_flags(&receipt);
         let job = Some(stored(&copy, key));
         Ok(pb::ApplyJobResponse { meta, job, created, unchanged, revision: 0, warnings: Vec::new() })
     }
 
-    /// Writes a small command about a job, or only checks it. Gives the job and the write's revision; 0 = none.
+    /// Commits or only validates a small job command. Returns the job and the write's revision, or 0 without a write.
     async fn edit(
         &self,
         command: Command,
@@ -158,12 +158,15 @@ impl JobApi {
         validate_only: bool,
         key: (&Name, &Name),
     ) -> Result<(pb::Job, u64), ApiError> {
-        let mark = mark(request_id, &command)?;
+        let idempotency = idempotency_key(request_id, &command)?;
         if validate_only {
             let (copy, _) = dry_run(&self.core, command)?;
             return Ok((stored(&copy, key), 0));
         }
-        let committed = self.write(command, mark, SMALL).await.map_err(|e| self.core.write_failed(e))?;
+        let committed = self
+            .write(command, idempotency, SMALL_COMMAND_BYTES)
+            .await
+            .map_err(|e| self.core.write_failed(e))?;
         Ok((written::job(&self.core.node.view(), key, &committed.receipt).job, committed.revision.0))
     }
 
@@ -218,11 +221,11 @@ impl JobApi {
     }
 }
 
-/// The caller's mark on one attempt to apply a job. It is bound to what the caller sent, which stays the same when managers
-/// find another digest at a retry; not to the etag, so that a caller who plans anew finds its first write.
+/// The idempotency key of one apply attempt. It covers what the caller sent, so a newly resolved digest does not change
+/// it. It excludes the etag, so a caller that plans again still finds its first write.
 ///
-/// The request's id and etag are gone afterwards.
-fn apply_mark(
+/// Clears the request's id and etag.
+fn apply_idempotency_key(
     request: &mut pb::ApplyJobRequest,
     attempt: u32,
 ) -> Result<Option<quorate_state::Request>, ApiError> {
@@ -231,26 +234,26 @@ fn apply_mark(
     request_hash_of(&id, || pb::fingerprint("ApplyJob", request))
 }
 
-/// The refusal, unless it was given to a first try with another etag: who mends the etag makes a new write.
+/// Returns the rejection unless it was cached for a different etag: correcting the etag makes it a new write.
 fn same_etag(
     refusal: Rejection,
     expect: Option<Revision>,
-    mark: Option<&quorate_state::Request>,
+    idempotency: Option<&quorate_state::Request>,
     paths: &[String],
 ) -> Rejection {
-    match (&refusal, mark) {
+    match (&refusal, idempotency) {
         // A merge expects what it read, whatever the caller sent.
-        (Rejection::EtagMismatch { sent, .. }, Some(mark))
+        (Rejection::EtagMismatch { sent, .. }, Some(idempotency))
             if expect != Some(*sent) && (expect.is_some() || paths.is_empty()) =>
         {
-            Rejection::RequestReused { id: mark.id.clone() }
+            Rejection::RequestReused { id: idempotency.id.clone() }
         }
         _ => refusal,
     }
 }
 
-/// The mark of one attempt to merge. A refusal is remembered under the id that it was given to, so each attempt has its
-/// own: a retry of the call finds them all in their order, and the one that was done.
+/// The request id of one merge attempt. Rejections are cached by id, so each attempt needs its own. A retried call
+/// replays them in order until it finds the one that succeeded.
 fn attempt_id(request: &pb::ApplyJobRequest, attempt: u32) -> String {
     let id = &request.request_id;
     if id.is_empty() || attempt == 0 {
@@ -260,19 +263,20 @@ fn attempt_id(request: &pb::ApplyJobRequest, attempt: u32) -> String {
     format!("{begin}~{:016x}~{attempt}", pb::fingerprint("ApplyJob", request))
 }
 
-/// Whether a job is new, and whether it is as it was.
-fn told(receipt: &Receipt) -> (bool, bool) {
+/// Whether the job was created, and whether it was unchanged.
+fn receipt_flags(receipt: &Receipt) -> (bool, bool) {
     match receipt {
         Receipt::Job { created, unchanged, .. } => (*created, *unchanged),
         _ => (false, false),
     }
 }
 
-/// The specification that is meant: what was sent, or the stored one with the fields of the mask replaced, then with
-/// the revision of the job's last edit. Digests of images that were replaced are left out.
+/// The effective spec: the one sent, or the stored one with the masked fields replaced, together with the revision of
+/// the job's last edit. Digests of replaced images are dropped.
 ///
 /// # Errors
-/// `JOB_INVALID` and its kin, `ARGUMENT_INVALID` for a path that is none, `JOB_NOT_FOUND` when there is nothing to merge.
+/// `JOB_INVALID` and other spec errors, `ARGUMENT_INVALID` for an unknown path, `JOB_NOT_FOUND` if there is no job to
+/// merge into.
 pub(super) fn merged(
     view: &State,
     sent: Option<pb::JobSpec>,
@@ -291,20 +295,20 @@ pub(super) fn merged(
     let stored = found.spec().ok_or_else(|| not_found(&ns, &job))?;
     let mut spec = pb::accept_spec(Some(pb::merge_spec(stored, &sent, paths)?))?;
     if (&spec.namespace, &spec.name) != (&ns, &job) {
-        let why = "namespace and name say which job is meant and cannot be replaced";
+        let why = "namespace and name identify the job and cannot be replaced";
         return Err(invalid(Invalid::new("update_mask", why)));
     }
     drop_stale(found, &mut spec, paths);
     Ok((spec, Some(found.edited)))
 }
 
-/// The job as the state has it.
+/// Looks up the stored job.
 fn stored(view: &State, (ns, name): (&Name, &Name)) -> pb::Job {
     let gone = || pb::Job { namespace: ns.to_string(), name: name.to_string(), ..pb::Job::default() };
     view.job_named(ns, name).map_or_else(gone, |job| pb::job(view, job))
 }
 
-/// The error of a job that is not there.
+/// The error for a missing job.
 pub(super) fn not_found(ns: &Name, job: &Name) -> ApiError {
     ApiError::new(Reason::JobNotFound, format!("there is no job {ns}/{job}"))
         .with("job", format_args!("{ns}/{job}"))
@@ -335,7 +339,7 @@ impl JobService for JobApi {
         let local = |body| self.apply(body);
         let forward = async |channel, request| JobServiceClient::new(channel).apply_job(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(named(id))
+        self.router.write(request, local, forward).await.map_err(with_request_id(id))
     }
 
     async fn get_job(
@@ -358,14 +362,14 @@ impl JobService for JobApi {
         let statuses = format!("{:?}", asked.statuses);
         let by = ["jobs", &asked.namespace, &asked.selector, &statuses];
         let page = Page::of(&by, asked.page_size, &asked.page_token)?;
-        if let Some(keeper) = self.router.keeper(&request, &page)? {
+        if let Some(keeper) = self.router.page_owner(&request, &page)? {
             let forward = async |channel, request| {
                 JobServiceClient::new(channel)
                     .max_decoding_message_size(MAX_RESPONSE_BYTES)
                     .list_jobs(request)
                     .await
             };
-            return self.router.ask(&keeper, request.into_inner(), forward).await;
+            return self.router.forward_page(&keeper, request.into_inner(), forward).await;
         }
         Ok(Response::new(self.list(request.into_inner(), &page).await?))
     }
@@ -377,7 +381,7 @@ impl JobService for JobApi {
         let local = |body| self.scale(body);
         let forward = async |channel, request| JobServiceClient::new(channel).scale_job(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(named(id))
+        self.router.write(request, local, forward).await.map_err(with_request_id(id))
     }
 
     async fn delete_job(
@@ -387,6 +391,6 @@ impl JobService for JobApi {
         let local = |body| self.delete(body);
         let forward = async |channel, request| JobServiceClient::new(channel).delete_job(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(named(id))
+        self.router.write(request, local, forward).await.map_err(with_request_id(id))
     }
 }

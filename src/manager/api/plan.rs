@@ -3,30 +3,30 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{Explanation, JobSpec, Revision, RuntimeKind, TaskId};
-use quorate_orchestrator::{Rehearsal, SlotPlan, rehearse};
+use quorate_orchestrator::{DryRun, SlotPlan, dry_run};
 use quorate_state::State;
 use quorate_wire::{
     api::{self as pb, SeenJob, plan_etag, spec_diff},
     status::{ApiError, Reason},
 };
 
-use crate::api::{JobApi, jobs::merged, relays::marks};
+use crate::api::{JobApi, jobs::merged, relays::image_fingerprints};
 
-/// Most slots of an answer.
-const MOST_SLOTS: usize = 1000;
+/// The maximum number of slots in a response.
+const MAX_SLOTS: usize = 1000;
 
 impl JobApi {
-    /// Rehearses the submission on a copy of the state.
+    /// Dry-runs the submission on a copy of the state.
     pub(super) async fn plan(&self, request: pb::PlanJobRequest) -> Result<pb::PlanJobResponse, ApiError> {
         let view = self.core.view(request.read.as_ref()).await?;
         let (mut spec, _) = merged(&view, request.spec, &request.update_mask.unwrap_or_default().paths)?;
         let warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
         let (meta, now) = (self.core.meta(&view), self.core.clock.now());
-        // A rehearsal of a large job takes a while: off the async workers.
+        // A dry run of a large job is slow, so keep it off the async workers.
         let planned = tokio::task::spawn_blocking(move || {
             let spec = Arc::new(spec);
-            let rehearsal = rehearse(&view, spec.clone(), now)?;
-            answer(&view, &spec, &rehearsal)
+            let outcome = dry_run(&view, spec.clone(), now)?;
+            response(&view, &spec, &outcome)
         });
         let planned =
             planned.await.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))?;
@@ -36,22 +36,22 @@ impl JobApi {
     }
 }
 
-fn answer(view: &State, spec: &JobSpec, told: &Rehearsal) -> Result<pb::PlanJobResponse, ApiError> {
+fn response(view: &State, spec: &JobSpec, outcome: &DryRun) -> Result<pb::PlanJobResponse, ApiError> {
     let stored = view.job_named(&spec.namespace, &spec.name);
     let mut out = pb::PlanJobResponse {
         etag: plan_etag(&SeenJob {
             edited: stored.map_or(Revision(0), |job| job.edited),
-            images: marks(spec),
+            images: image_fingerprints(spec),
         }),
         diff: spec_diff(stored.and_then(|job| job.spec()).map(AsRef::as_ref), spec)?,
         version: stored.map_or(0, |job| job.version.0),
-        new_version: told.state.job(told.job).map_or(0, |job| job.version.0),
+        new_version: outcome.state.job(outcome.job).map_or(0, |job| job.version.0),
         ..pb::PlanJobResponse::default()
     };
     let mut nodes: BTreeMap<String, pb::NodePlan> = BTreeMap::new();
     let mut failures: Vec<Arc<Explanation>> = Vec::new();
-    for slot in &told.slots {
-        let (action, node) = (action(slot), node(&told.state, slot.after));
+    for slot in &outcome.slots {
+        let (action, node) = (action(slot), node(&outcome.state, slot.after));
         let new = matches!(action, pb::TaskAction::Create | pb::TaskAction::Replace);
         *match action {
             pb::TaskAction::Create => &mut out.creates,
@@ -59,7 +59,7 @@ fn answer(view: &State, spec: &JobSpec, told: &Rehearsal) -> Result<pb::PlanJobR
             pb::TaskAction::Stop => &mut out.stops,
             pb::TaskAction::Keep | pb::TaskAction::Unspecified => &mut out.keeps,
         } += 1;
-        if let Some(why) = slot.after.and_then(|id| told.state.task(id)).filter(|t| t.is_unplaced()) {
+        if let Some(why) = slot.after.and_then(|id| outcome.state.task(id)).filter(|t| t.is_unplaced()) {
             out.unplaced += 1;
             failures.extend(why.explanation.clone().filter(|one| !failures.contains(one)));
         }
@@ -69,14 +69,14 @@ fn answer(view: &State, spec: &JobSpec, told: &Rehearsal) -> Result<pb::PlanJobR
             counts.tasks += 1;
             counts.placed += u32::from(new);
         }
-        if out.tasks.len() < MOST_SLOTS {
+        if out.tasks.len() < MAX_SLOTS {
             let task = slot.before.map(|id| id.to_string()).unwrap_or_default();
             out.tasks.push(pb::TaskPlan { slot: slot.slot.0, action: action.into(), task, node });
         }
     }
     out.nodes = nodes.into_values().collect();
     out.failures = failures.iter().map(|why| pb::failure(why)).collect();
-    out.warnings = warnings(view, spec, told);
+    out.warnings = warnings(view, spec, outcome);
     Ok(out)
 }
 
@@ -94,7 +94,7 @@ fn node(state: &State, task: Option<TaskId>) -> String {
     node.map(|node| node.name.to_string()).unwrap_or_default()
 }
 
-fn warnings(view: &State, spec: &JobSpec, told: &Rehearsal) -> Vec<String> {
+fn warnings(view: &State, spec: &JobSpec, outcome: &DryRun) -> Vec<String> {
     let mut warnings = Vec::new();
     let offered = |kind: RuntimeKind| view.nodes().any(|node| node.facts.runtimes.contains_key(&kind));
     let mut wanted: Vec<RuntimeKind> = spec.containers.values().map(|one| one.runtime).collect();
@@ -103,17 +103,17 @@ fn warnings(view: &State, spec: &JobSpec, told: &Rehearsal) -> Vec<String> {
     for kind in wanted.into_iter().filter(|kind| !offered(*kind)) {
         warnings.push(format!("no node has the runtime {}", kind.as_str()));
     }
-    let job = told.state.job(told.job);
-    let live = |id| told.state.task(id);
-    let stuck = told.slots.iter().filter_map(|slot| slot.after.and_then(live));
+    let job = outcome.state.job(outcome.job);
+    let live = |id| outcome.state.task(id);
+    let stuck = outcome.slots.iter().filter_map(|slot| slot.after.and_then(live));
     let stuck = stuck.filter(|task| job.is_some_and(|job| !job.is_current(task.version))).count();
     if stuck > 0 {
         warnings.push(format!(
-            "the roll-out would stop: {stuck} tasks would stay on an older version, since no node takes their successors"
+            "the rollout would stall: {stuck} tasks would stay on an older version because their replacements cannot be placed"
         ));
     }
-    if !told.settled {
-        warnings.push("the plan was cut off: it has more rounds than are looked at".to_owned());
+    if !outcome.settled {
+        warnings.push("the plan is incomplete: the dry run reached its round limit".to_owned());
     }
     warnings
 }

@@ -1,11 +1,10 @@
-//! Talks to agents: they dial, the leader answers.
+//! Serves agent sessions.
 //!
-//! Any manager accepts the dial; one that does not lead answers with a
-//! redirect and ends the stream, or holds it until it leads. The leader sends the complete set of the
-//! node's tasks first, or checks the one that the agent holds, then chained increments, and writes the statuses that
-//! come back to the log before it acknowledges them.
+//! Agents can connect to any manager. A follower redirects them, or keeps the stream on standby until it becomes
+//! leader. The leader first sends the node's complete task set or checks the agent's copy, then sends sequenced
+//! increments. It commits reported statuses before acknowledging them.
 
-pub(crate) mod memory;
+pub(crate) mod heartbeats;
 pub(crate) mod relay;
 mod session;
 mod set;
@@ -45,9 +44,9 @@ use tracing::warn;
 
 use crate::core::{Core, Leading};
 
-/// Messages to one agent that may wait; an agent that does not read is cut off.
+/// The capacity of a session's outbound queue. An agent that stops reading is disconnected.
 const OUTBOX: usize = 64;
-/// How long a dialled agent may take to say who it is.
+/// How long a connected agent may take to send its hello.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
 
 /// One agent's session, as the rest of the dispatcher sees it.
@@ -61,7 +60,7 @@ pub(crate) struct Handle {
     outbox: mpsc::WeakSender<Box<pb::SessionResponse>>,
 }
 
-/// Messages to an agent, in boxes: the queue has room for dozens, and most of the time none waits.
+/// The outbound queue. Messages are boxed because it allocates dozens of slots and is usually empty.
 type Outbox = mpsc::Sender<Box<pb::SessionResponse>>;
 
 /// The sessions of this manager.
@@ -70,40 +69,40 @@ pub struct Dispatcher {
     core: Core,
     leading: watch::Receiver<Option<Leading>>,
     sessions: Arc<Mutex<BTreeMap<NodeId, Handle>>>,
-    /// Tells that one was entered.
+    /// Signals that a session was registered.
     entered: watch::Sender<()>,
     /// Streams that wait for this manager to lead.
     standbys: Arc<AtomicUsize>,
     relays: Arc<relay::Relays>,
-    memory: Arc<memory::Memory>,
-    /// Complete sets that are put together at once.
+    heartbeats: Arc<heartbeats::HeartbeatCache>,
+    /// Limits how many complete sets are built concurrently.
     sets: Arc<Semaphore>,
     /// How often an agent gets the complete set within its session, whether it asks for it or not.
     resync: Duration,
 }
 
 impl Dispatcher {
-    /// A dispatcher that answers with redirects until duties run.
+    /// Creates a dispatcher, which redirects agents until the leader's duties start.
     #[must_use]
     pub fn new(core: Core, leading: watch::Receiver<Option<Leading>>, resync: Duration) -> Self {
         let ids = RequestIds::new(core.clock.clone(), Rng::from_entropy());
-        let (sessions, memory, entered) = (Arc::default(), Arc::default(), watch::Sender::default());
+        let (sessions, heartbeats, entered) = (Arc::default(), Arc::default(), watch::Sender::default());
         let relays = Arc::new(relay::Relays::new(ids));
         let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let (sets, standbys) = (Arc::new(Semaphore::new(threads.div_ceil(2))), Arc::default());
-        Self { core, leading, sessions, entered, standbys, relays, memory, sets, resync }
+        Self { core, leading, sessions, entered, standbys, relays, heartbeats, sets, resync }
     }
 
-    /// Starts to wake sessions at changes of their tasks, in the term's group.
+    /// Spawns a task in the term's group that wakes sessions when their tasks change.
     pub(crate) fn start_term(&self, core: &Core, group: &TaskGroup) {
         lock(&self.sessions).clear();
-        self.memory.clear();
+        self.heartbeats.clear();
         let (updates, node) = (core.node.updates(), core.node.clone());
         let wake = wake(self.sessions.clone(), updates, move || node.view());
         group.spawn(TaskKind::critical("dispatch"), wake);
     }
 
-    /// Enters a session; an older one of the node ends.
+    /// Registers a session and cancels the node's previous one.
     fn enter(&self, node: NodeId, outbox: &Outbox) -> Handle {
         let handle = Handle {
             dirty: Arc::default(),
@@ -125,14 +124,14 @@ impl Dispatcher {
         let mut sessions = lock(&self.sessions);
         if sessions.get(&node).is_some_and(|h| Arc::ptr_eq(&h.dirty, &handle.dirty)) {
             sessions.remove(&node);
-            self.memory.forget(node);
+            self.heartbeats.forget(node);
         }
         metrics::agent_sessions(sessions.len());
     }
 
-    /// What agents told in passing.
-    pub(crate) fn memory(&self) -> &memory::Memory {
-        &self.memory
+    /// The data from agents' latest heartbeats.
+    pub(crate) fn heartbeats(&self) -> &heartbeats::HeartbeatCache {
+        &self.heartbeats
     }
 
     /// The nodes that have a session.
@@ -152,9 +151,14 @@ impl Dispatcher {
         let _stopped = leading.wait_for(Option::is_some).await;
     }
 
-    /// Begins the session of an agent that said who it is.
-    fn begin(&self, leading: Leading, hello: pb::Hello, inbound: Streaming<pb::SessionRequest>) -> Answers {
-        let (outbox, answers) = mpsc::channel(OUTBOX);
+    /// Starts a session after the agent's hello.
+    fn begin(
+        &self,
+        leading: Leading,
+        hello: pb::Hello,
+        inbound: Streaming<pb::SessionRequest>,
+    ) -> ResponseStream {
+        let (outbox, responses) = mpsc::channel(OUTBOX);
         let session = session::Session::new(self.clone(), leading.clone(), outbox, inbound);
         leading.group.spawn(TaskKind::best_effort("session").drains(), async move {
             if let Err(error) = session.run(hello).await {
@@ -162,19 +166,19 @@ impl Dispatcher {
             }
             Ok::<(), std::convert::Infallible>(())
         });
-        Box::pin(ReceiverStream::new(answers).map(|answer| Ok(*answer)))
+        Box::pin(ReceiverStream::new(responses).map(|response| Ok(*response)))
     }
 
-    /// The same as soon as this manager leads.
-    fn hold(&self, hello: pb::Hello, inbound: Streaming<pb::SessionRequest>) -> Answers {
-        let (dispatcher, held) = (self.clone(), Held::one_more(&self.standbys));
+    /// Keeps the stream on standby and starts the session once this manager leads.
+    fn stand_by(&self, hello: pb::Hello, inbound: Streaming<pb::SessionRequest>) -> ResponseStream {
+        let (dispatcher, guard) = (self.clone(), StandbyGuard::new(&self.standbys));
         let begun = async move {
             let mut leading = dispatcher.leading.clone();
             // An error means that the manager stops.
             let leading = leading.wait_for(Option::is_some).await.ok().and_then(|leading| leading.clone());
-            drop(held);
+            drop(guard);
             leading.map_or_else(
-                || Box::pin(stream::empty()) as Answers,
+                || Box::pin(stream::empty()) as ResponseStream,
                 |leading| dispatcher.begin(leading, hello, inbound),
             )
         };
@@ -187,7 +191,7 @@ impl Dispatcher {
         let leader_address = view.manager_named(&leader).map(|m| m.agent_addr.clone()).unwrap_or_default();
         let body = session_response::Body::Redirect(pb::Redirect {
             leader_address,
-            // One that was removed knows those of long ago.
+            // A removed manager's list is out of date.
             managers: if self.core.node.is_removed() { Vec::new() } else { agent_addresses(&view) },
         });
         pb::SessionResponse { body: Some(body) }
@@ -199,7 +203,7 @@ fn agent_addresses(view: &State) -> Vec<String> {
     view.managers().map(|m| m.agent_addr.clone()).filter(|a| !a.is_empty()).collect()
 }
 
-/// Which managers there are: how many, and when one of them changed last. Cheaper to compare than their addresses.
+/// The number of managers and the revision of their last change. Cheaper to compare than their addresses.
 type Managers = (usize, Revision);
 
 fn managers_of(view: &State) -> Managers {
@@ -223,7 +227,7 @@ async fn wake(
                                 handle.dirty.notify_one();
                             }
                         }
-                        // It was heard too late: it has to register again.
+                        // Its lease expired, so it must register again.
                         Object::Node(node) if node.status == NodeStatus::Down => {
                             if let Some(handle) = sessions.get(&node.id) {
                                 handle.superseded.cancel();
@@ -237,7 +241,8 @@ async fn wake(
             }
             Ok(Update::Replaced { .. }) | Err(broadcast::error::RecvError::Lagged(_)) => {
                 let sessions = lock(&sessions);
-                // Nodes register before their sessions are entered: with these at hand the state is new enough.
+                // Nodes are committed before their sessions are added, so a view taken under this lock is recent
+                // enough.
                 let view = view();
                 for (node, handle) in sessions.iter() {
                     if view.node(*node).is_some_and(|node| node.status == NodeStatus::Down) {
@@ -251,11 +256,11 @@ async fn wake(
     }
 }
 
-type Answers = Pin<Box<dyn Stream<Item = Result<pb::SessionResponse, Status>> + Send>>;
+type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::SessionResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl AgentService for Dispatcher {
-    type SessionStream = Answers;
+    type SessionStream = ResponseStream;
     type RelayStream = ReceiverStream<Result<pb::RelayResponse, Status>>;
 
     async fn relay(
@@ -278,23 +283,23 @@ impl AgentService for Dispatcher {
         let leading = self.leading.borrow().clone();
         Ok(Response::new(match leading {
             Some(leading) => self.begin(leading, hello, inbound),
-            None if hello.standby => self.hold(hello, inbound),
+            None if hello.standby => self.stand_by(hello, inbound),
             None => Box::pin(stream::iter([Ok(self.redirect())])),
         }))
     }
 }
 
-/// A stream that waits for this manager to lead.
-struct Held(Arc<AtomicUsize>);
+/// Counts a standby stream for as long as it lives.
+struct StandbyGuard(Arc<AtomicUsize>);
 
-impl Held {
-    fn one_more(all: &Arc<AtomicUsize>) -> Self {
+impl StandbyGuard {
+    fn new(all: &Arc<AtomicUsize>) -> Self {
         metrics::agent_standbys(all.fetch_add(1, Relaxed) + 1);
         Self(all.clone())
     }
 }
 
-impl Drop for Held {
+impl Drop for StandbyGuard {
     fn drop(&mut self) {
         metrics::agent_standbys(self.0.fetch_sub(1, Relaxed) - 1);
     }
@@ -309,24 +314,26 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_missed_changes_still_ends_the_sessions_of_lost_nodes() {
+    async fn a_lagging_subscriber_still_ends_the_sessions_of_lost_nodes() {
         let mut lab = Lab::new();
         let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
         let (lost, well) = (lab.node(1, capacity).unwrap(), lab.node(2, capacity).unwrap());
         let down = Command::SetNodeStatus { node: lost, status: NodeStatus::Down, reason: "test".to_owned() };
         let events: Arc<[_]> = lab.apply(down).events.into();
-        let (outbox, _answers) = mpsc::channel(1);
+        let (outbox, _responses) = mpsc::channel(1);
         let handle = || Handle {
             dirty: Arc::default(),
             superseded: CancellationToken::new(),
             outbox: outbox.downgrade(),
         };
         let sessions = BTreeMap::from([(lost, handle()), (well, handle())]);
-        let (tell, updates) = broadcast::channel(1);
+        let (sender, updates) = broadcast::channel(1);
         for events in [events, [].into()] {
-            tell.send(Update::Changed { revision: lab.at.index, events, state: lab.state.clone() }).unwrap();
+            sender
+                .send(Update::Changed { revision: lab.at.index, events, state: lab.state.clone() })
+                .unwrap();
         }
-        drop(tell);
+        drop(sender);
         wake(Arc::new(Mutex::new(sessions.clone())), updates, || lab.state.clone()).await.unwrap();
         assert!(sessions[&lost].superseded.is_cancelled() && !sessions[&well].superseded.is_cancelled());
         assert!(sessions[&well].dirty.notified().now_or_never().is_some(), "its tasks may have changed");

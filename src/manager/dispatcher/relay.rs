@@ -1,7 +1,7 @@
-//! Relays: streams of their own with an agent, for what is no business of the session.
+//! Relays: dedicated streams to an agent, separate from its session.
 //!
-//! Agents open no port, so the leader asks over the session ([`pb::OpenRelay`]) and the agent dials back with the
-//! relay's id. One relay carries one order: a log, a command, a signal, the digest of an image.
+//! Agents accept no RPCs, so the leader sends [`pb::OpenRelay`] over the session and the agent dials back with the
+//! relay's id. A relay carries one operation: logs, exec, a signal or an image digest lookup.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -20,16 +20,16 @@ use crate::{
     dispatcher::{Dispatcher, Handle},
 };
 
-/// Relays that may wait for their agents at once.
+/// The maximum number of pending relays.
 const MAX_WAITING: usize = 1024;
-/// How long an agent may take to come to a new leader, or to come back.
+/// How long to wait for an agent to reconnect.
 const SESSION_DEADLINE: Duration = Duration::from_secs(5);
 /// How long an agent may take to dial back.
 const DIAL_DEADLINE: Duration = Duration::from_secs(5);
-/// Messages to an agent that may wait in one relay.
+/// The capacity of a relay's outbound queue.
 const OUTBOX: usize = 16;
 
-/// The leader's end of a relay. Dropping it ends the relay, and with it what the agent does.
+/// The leader's end of a relay. Dropping it closes the relay and cancels the agent's operation.
 pub(crate) struct Link {
     say: mpsc::Sender<Result<pb::RelayResponse, Status>>,
     hear: Streaming<pb::RelayRequest>,
@@ -37,7 +37,7 @@ pub(crate) struct Link {
 }
 
 /// A relay that its agent has not dialled yet.
-struct Waiting {
+struct PendingRelay {
     node: Name,
     order: pb::RelayOrder,
     taken: oneshot::Sender<Link>,
@@ -46,16 +46,16 @@ struct Waiting {
 /// Relays that wait for their agents.
 pub(super) struct Relays {
     ids: RequestIds,
-    waiting: Mutex<BTreeMap<String, Waiting>>,
+    waiting: Mutex<BTreeMap<String, PendingRelay>>,
 }
 
-/// Takes a relay off the list when nobody waits for it any more.
-struct Entry<'a> {
+/// Removes a pending relay when dropped.
+struct PendingGuard<'a> {
     relays: &'a Relays,
     id: &'a str,
 }
 
-impl Drop for Entry<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         lock(&self.relays.waiting).remove(self.id);
     }
@@ -73,15 +73,15 @@ impl Dispatcher {
         lock(&self.sessions).contains_key(&node)
     }
 
-    /// Waits, a short while at the most, until the agent of one of these nodes has a session here.
+    /// Waits briefly until one of these nodes has a session on this manager.
     pub(crate) async fn wait_for_any(&self, nodes: &[NodeId]) {
         let mut entered = self.entered.subscribe();
         let session = entered.wait_for(|_| nodes.iter().any(|node| self.has_session(*node)));
         let _late = tokio::time::timeout(self.core.at_most(SESSION_DEADLINE), session).await;
     }
 
-    /// Opens a relay with a node's agent, which begins with `order`. Only the leader has sessions; just after an election
-    /// agents are on their way to it, and those that do not count as lost are waited for.
+    /// Opens a relay to a node's agent and sends `order`. Only the leader has sessions. Agents reconnect after an
+    /// election, so this waits for a node that is not marked down.
     ///
     /// # Errors
     /// [`Reason::AgentUnreachable`] when the agent has no session here or does not dial back, [`Reason::Overloaded`]
@@ -99,13 +99,12 @@ impl Dispatcher {
         {
             let mut waiting = lock(&self.relays.waiting);
             if waiting.len() >= MAX_WAITING {
-                let error =
-                    ApiError::new(Reason::Overloaded, "too many agents are being asked at the moment");
+                let error = ApiError::new(Reason::Overloaded, "too many pending requests to agents");
                 return Err(error.after(RETRY_AFTER));
             }
-            waiting.insert(id.clone(), Waiting { node: name.clone(), order, taken });
+            waiting.insert(id.clone(), PendingRelay { node: name.clone(), order, taken });
         }
-        let _entry = Entry { relays: &self.relays, id: &id };
+        let _entry = PendingGuard { relays: &self.relays, id: &id };
         let body = session_response::Body::OpenRelay(pb::OpenRelay { relay_id: id.clone() });
         let message = Box::new(pb::SessionResponse { body: Some(body) });
         let asked = match handle.outbox.upgrade() {
@@ -118,13 +117,13 @@ impl Dispatcher {
         let link = match tokio::time::timeout(self.core.at_most(DIAL_DEADLINE), &mut link).await {
             Ok(link) => link.ok(),
             Err(_) if lock(&self.relays.waiting).remove(&id).is_some() => None,
-            // It was taken at the last moment: the agent has the order.
+            // The agent connected just at the deadline and already has the order.
             Err(_) => link.await.ok(),
         };
         link.ok_or_else(|| unreachable(name, format!("the agent of node {name} did not dial back in time")))
     }
 
-    /// The session of a node's agent, waited for as long as the node does not count as lost.
+    /// Returns a node's session, waiting briefly for it unless the node is down.
     async fn session_of(&self, node: NodeId, name: &Name) -> Result<Handle, ApiError> {
         let ready = self.core.node.view().node(node).is_some_and(|node| node.status == NodeStatus::Ready);
         if ready {
@@ -137,7 +136,7 @@ impl Dispatcher {
         })
     }
 
-    /// An agent dials: gives its relay to who waits for it.
+    /// Accepts an agent's relay stream and hands it to the waiting caller.
     pub(super) async fn take_relay(
         &self,
         request: Request<Streaming<pb::RelayRequest>>,
@@ -153,15 +152,15 @@ impl Dispatcher {
             let meant = all.get(&hello.relay_id).is_some_and(|waiting| waiting.node.as_str() == hello.node);
             if meant { all.remove(&hello.relay_id) } else { None }
         };
-        let Some(Waiting { node, order, taken }) = waiting else {
-            return Err(Status::not_found("nobody waits for this relay on this manager and node"));
+        let Some(PendingRelay { node, order, taken }) = waiting else {
+            return Err(Status::not_found("no such relay is pending on this manager for this node"));
         };
-        let (say, answers) = mpsc::channel(OUTBOX);
+        let (say, responses) = mpsc::channel(OUTBOX);
         let order = pb::RelayResponse { body: Some(relay_response::Body::Order(order)) };
         // A fresh channel has room.
         let _full = say.try_send(Ok(order));
         let _gone = taken.send(Link { say, hear, node });
-        Ok(Response::new(ReceiverStream::new(answers)))
+        Ok(Response::new(ReceiverStream::new(responses)))
     }
 }
 
@@ -169,35 +168,35 @@ fn unreachable(node: &Name, text: String) -> ApiError {
     ApiError::new(Reason::AgentUnreachable, text).with("node", node)
 }
 
-/// What a message of an agent means to who gave the order.
-pub(crate) type Said = Option<relay_request::Body>;
+/// A message from the agent; `None` at the end of the stream.
+pub(crate) type AgentMessage = Option<relay_request::Body>;
 
 impl Link {
-    /// The next word of the agent; `None` at the end of the relay.
+    /// Receives the agent's next message; `None` at the end of the relay.
     ///
     /// # Errors
-    /// The fault that the agent names, or [`Reason::AgentUnreachable`] when the stream breaks.
-    pub(crate) async fn hear(&mut self) -> Result<Said, ApiError> {
+    /// The error that the agent reports, or [`Reason::AgentUnreachable`] if the stream breaks.
+    pub(crate) async fn hear(&mut self) -> Result<AgentMessage, ApiError> {
         hear(&mut self.hear, &self.node).await
     }
 
-    /// Both directions apart, to be used at the same time.
+    /// Splits the relay into halves that can be used concurrently.
     pub(crate) fn split(self) -> (Speaker, Listener) {
         (Speaker(self.say), Listener { hear: self.hear, node: self.node })
     }
 }
 
-/// The way to the agent. Dropping it ends the relay.
+/// The sending half. Dropping it closes the relay.
 pub(crate) struct Speaker(mpsc::Sender<Result<pb::RelayResponse, Status>>);
 
 impl Speaker {
-    /// Says something to the agent. False when the relay has ended.
+    /// Sends a message to the agent. Returns false if the relay is closed.
     pub(crate) async fn say(&self, body: relay_response::Body) -> bool {
         self.0.send(Ok(pb::RelayResponse { body: Some(body) })).await.is_ok()
     }
 }
 
-/// The way from the agent.
+/// The receiving half.
 pub(crate) struct Listener {
     hear: Streaming<pb::RelayRequest>,
     node: Name,
@@ -208,12 +207,12 @@ impl Listener {
     ///
     /// # Errors
     /// As [`Link::hear`].
-    pub(crate) async fn hear(&mut self) -> Result<Said, ApiError> {
+    pub(crate) async fn hear(&mut self) -> Result<AgentMessage, ApiError> {
         hear(&mut self.hear, &self.node).await
     }
 }
 
-async fn hear(stream: &mut Streaming<pb::RelayRequest>, node: &Name) -> Result<Said, ApiError> {
+async fn hear(stream: &mut Streaming<pb::RelayRequest>, node: &Name) -> Result<AgentMessage, ApiError> {
     match stream.message().await {
         Ok(Some(pb::RelayRequest { body: Some(relay_request::Body::Fault(fault)) })) => {
             let reason = Reason::from_word(&fault.reason).unwrap_or(Reason::Internal);

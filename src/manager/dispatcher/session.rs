@@ -18,25 +18,25 @@ use crate::{
     core::Leading,
     dispatcher::{
         Dispatcher, Handle, Managers, Outbox, agent_addresses, managers_of,
-        set::{self, Told},
+        set::{self, TaskSet},
         statuses,
     },
     proposer::WriteError,
 };
 
 /// Changes of a node's tasks within this time go out as one message.
-const QUIET: Duration = Duration::from_millis(1);
-/// Status batches of one agent under way at once.
+const DEBOUNCE: Duration = Duration::from_millis(1);
+/// The maximum number of in-flight status batches per agent.
 const REPORTS_IN_FLIGHT: usize = 8;
-/// Leases for which an agent that is heard may read nothing: it reads on when it has done what it was told, and that may be
-/// to look at thousands of containers.
-const MAX_FULL: u32 = 6;
-/// Messages of an agent that are still looked at after a newer session has taken over, for the count.
+/// How many leases a live agent may go without reading. It resumes after processing its assignments, which can mean
+/// inspecting thousands of containers.
+const MAX_BLOCKED_LEASES: u32 = 6;
+/// The maximum number of messages drained, for metrics, from a superseded session.
 const MAX_LATE: usize = 64;
 /// Heartbeats per lease.
 const BEATS_PER_LEASE: u32 = 5;
-/// Heartbeats per answer: with thousands of agents, answers cost more than the heartbeats.
-const BEATS_PER_ANSWER: u32 = 2;
+/// Heartbeats per response. With thousands of agents, responses cost more than the heartbeats.
+const BEATS_PER_ACK: u32 = 2;
 
 /// Why a session ended.
 #[derive(Debug, thiserror::Error)]
@@ -54,7 +54,7 @@ pub(super) enum SessionError {
     #[error(transparent)]
     Write(#[from] WriteError),
     /// Another manager may lead by now.
-    #[error("no quorum confirms that this manager leads: it gives no orders")]
+    #[error("cannot send assignments: no quorum confirms this manager's leadership")]
     Deposed,
     /// The agent was refused.
     #[error("the agent was refused: {0}")]
@@ -67,43 +67,43 @@ pub(super) struct Session {
     leading: Leading,
     outbox: Outbox,
     inbound: Streaming<pb::SessionRequest>,
-    /// That of the settings when the session began: what an agent was told holds for its session.
+    /// The lease sent to the agent when the session began; fixed for the session.
     lease: Duration,
     deferred: Option<Box<registration::DeferredFacts>>,
 }
 
-/// Whom the session is with.
-struct Who {
+/// The agent at the other end of a session.
+struct AgentIdentity {
     node: NodeId,
     name: Name,
     /// Identity of the agent's data directory.
     agent: String,
-    /// It may know already what it is to run.
+    /// Whether it already has an assignment set.
     holds_set: bool,
 }
 
-/// What was told to the agent so far.
-struct Stage {
+/// The protocol state of an open session.
+struct SessionState {
     node: NodeId,
     name: Name,
     /// Identity of the agent's data directory.
     agent: String,
-    told: Told,
-    /// Of `told`: what the agent's heartbeats are compared with.
+    assigned: TaskSet,
+    /// The hash of `assigned`, compared with the agent's heartbeats.
     hash: u64,
     sequence: u64,
-    /// Of `sequence`: what the agent has applied.
+    /// The highest sequence number that the agent has applied.
     acked: u64,
     /// When its next heartbeat is due.
     beat: Mono,
-    /// Heartbeats since the last answer.
+    /// Heartbeats since the last response.
     beats: u32,
-    /// Which managers it was told of.
+    /// The manager list last sent.
     managers: Managers,
-    /// Since when there is no room for another message to it.
-    full: Option<Mono>,
-    /// Statuses that are written, and not acknowledged yet.
-    owed: Vec<pb::StatusMark>,
+    /// When the outbox became full.
+    full_since: Option<Mono>,
+    /// Statuses that are committed but not yet acknowledged.
+    pending_acks: Vec<pb::StatusMark>,
 }
 
 impl Session {
@@ -129,24 +129,29 @@ impl Session {
         };
         self.leading.liveness.heard(node);
         let handle = self.dispatcher.enter(node, &self.outbox);
-        // Counted as lost between its registration and here, it has to register again.
+        // If the node was marked down since it registered, it must register again.
         let view = self.dispatcher.core.node.view();
         if view.node(node).is_none_or(|n| n.status != NodeStatus::Ready) {
             self.dispatcher.leave(node, &handle);
             return self.send_body(redirect_body(&self.dispatcher)).await;
         }
         info!(node = %name, term = self.leading.fence.term.0, "agent session opened");
-        let who = Who { node, name: name.clone(), agent: hello.agent_id.clone(), holds_set: hello.holds_set };
+        let identity = AgentIdentity {
+            node,
+            name: name.clone(),
+            agent: hello.agent_id.clone(),
+            holds_set: hello.holds_set,
+        };
         drop(hello);
-        let ended = self.serve(who, &handle).await;
+        let ended = self.serve(identity, &handle).await;
         self.dispatcher.leave(node, &handle);
         info!(node = %name, "agent session closed");
         ended
     }
 
-    async fn serve(&mut self, who: Who, handle: &Handle) -> Result<(), SessionError> {
-        // What is done now and then has its memory only meanwhile: thousands of sessions do nothing at the moment.
-        let mut stage = Box::pin(self.open(who)).await?;
+    async fn serve(&mut self, identity: AgentIdentity, handle: &Handle) -> Result<(), SessionError> {
+        // Box infrequent futures to keep thousands of idle sessions small.
+        let mut state = Box::pin(self.open(identity)).await?;
         let mut reports = FuturesUnordered::new();
         let silence = tokio::time::sleep(self.lease);
         tokio::pin!(silence);
@@ -154,111 +159,111 @@ impl Session {
         let resync = clock.sleep(self.until_resync());
         tokio::pin!(resync);
         loop {
-            self.retry_deferred(&stage).await?;
-            let room = Box::pin(self.has_room(&mut stage)).await?;
-            // Else the log is slow, or the agent.
-            let reading = reports.len() < REPORTS_IN_FLIGHT && stage.owed.len() < statuses::MAX_BATCH;
-            let _unread = (!reading).then(|| self.leading.liveness.unread(stage.node));
+            self.retry_deferred(&state).await?;
+            let writable = Box::pin(self.flush_acks(&mut state)).await?;
+            // Apply backpressure when the log or the agent is slow.
+            let reading = reports.len() < REPORTS_IN_FLIGHT && state.pending_acks.len() < statuses::MAX_BATCH;
+            let _unread = (!reading).then(|| self.leading.liveness.unread(state.node));
             tokio::select! {
                 biased;
                 () = self.leading.group.cancelled() => {
-                    self.take_leave();
+                    self.try_redirect();
                     return Ok(());
                 }
                 () = handle.superseded.cancelled() => {
                     discard(&mut self.inbound);
                     return Ok(());
                 }
-                // What it is told next waits, and becomes one message meanwhile; what it says is heard.
-                permit = self.outbox.reserve(), if !room => {
+                // While the outbox is full, changes coalesce and inbound messages are still read.
+                permit = self.outbox.reserve(), if !writable => {
                     drop(permit.map_err(|_closed| SessionError::NotReading)?);
                 }
                 Some(done) = reports.next(), if !reports.is_empty() => {
                     let written: Result<pb::StatusAck, WriteError> = done;
-                    silence.as_mut().reset(self.silent_at());
-                    stage.owed.extend(written?.marks);
+                    silence.as_mut().reset(self.lease_deadline());
+                    state.pending_acks.extend(written?.marks);
                 }
                 message = self.inbound.message(), if reading => {
                     let Some(message) = message.map_err(|s| SessionError::Broken(Box::new(s)))? else { return Ok(()) };
-                    self.leading.liveness.heard(stage.node);
-                    silence.as_mut().reset(self.silent_at());
+                    self.leading.liveness.heard(state.node);
+                    silence.as_mut().reset(self.lease_deadline());
                     match message.body {
                         Some(session_request::Body::Status(batch)) => {
-                            let report = Box::pin(self.report(&stage, batch)).await?;
+                            let report = Box::pin(self.report(&state, batch)).await?;
                             reports.push(report.boxed());
                         }
                         Some(session_request::Body::Heartbeat(beat)) => {
-                            if self.heartbeat(&mut stage, beat) {
-                                Box::pin(self.complete(&mut stage, "mismatch")).await?;
+                            if self.heartbeat(&mut state, beat) {
+                                Box::pin(self.complete(&mut state, "mismatch")).await?;
                             }
                         }
                         Some(session_request::Body::SetWanted(pb::SetWanted {})) => {
-                            Box::pin(self.complete(&mut stage, "asked")).await?;
+                            Box::pin(self.complete(&mut state, "asked")).await?;
                         }
                         Some(session_request::Body::Facts(facts)) => {
-                            Box::pin(self.update_facts(&stage, facts)).await?;
-                            silence.as_mut().reset(self.silent_at());
+                            Box::pin(self.update_facts(&state, facts)).await?;
+                            silence.as_mut().reset(self.lease_deadline());
                         }
-                        // A second hello says nothing new, and kinds that only newer agents know say nothing at all.
+                        // Ignore a repeated hello and message kinds from newer agents.
                         Some(session_request::Body::Hello(_)) | None => {}
                     }
                 }
-                () = handle.dirty.notified(), if room => {
-                    tokio::time::sleep(QUIET).await;
-                    Box::pin(self.advance(&mut stage)).await?;
+                () = handle.dirty.notified(), if writable => {
+                    tokio::time::sleep(DEBOUNCE).await;
+                    Box::pin(self.advance(&mut state)).await?;
                 }
-                () = &mut resync, if room => {
-                    Box::pin(self.complete(&mut stage, "periodic")).await?;
+                () = &mut resync, if writable => {
+                    Box::pin(self.complete(&mut state, "periodic")).await?;
                     resync.set(clock.sleep(self.until_resync()));
                 }
                 () = &mut silence, if reading => {
-                    self.must_be_heard(&stage)?;
-                    silence.as_mut().reset(self.silent_at());
+                    self.check_lease(&state)?;
+                    silence.as_mut().reset(self.lease_deadline());
                 }
             }
         }
     }
 
-    /// Whether the agent can be told anything at the moment. What it waits for comes first.
-    async fn has_room(&self, stage: &mut Stage) -> Result<bool, SessionError> {
+    /// Flushes pending acknowledgements, then returns whether the outbox has capacity.
+    async fn flush_acks(&self, state: &mut SessionState) -> Result<bool, SessionError> {
         if self.outbox.capacity() > 0 {
-            stage.full = None;
-            if !stage.owed.is_empty() {
-                let marks = std::mem::take(&mut stage.owed);
+            state.full_since = None;
+            if !state.pending_acks.is_empty() {
+                let marks = std::mem::take(&mut state.pending_acks);
                 self.send_body(session_response::Body::Ack(pb::StatusAck { marks })).await?;
             }
             return Ok(self.outbox.capacity() > 0);
         }
         let now = self.dispatcher.core.clock.monotonic();
-        if now.since(*stage.full.get_or_insert(now)) >= self.lease * MAX_FULL {
+        if now.since(*state.full_since.get_or_insert(now)) >= self.lease * MAX_BLOCKED_LEASES {
             return Err(SessionError::NotReading);
         }
         Ok(false)
     }
 
-    /// A last word, if there is room for it: the term's end waits for nobody.
-    fn take_leave(&self) {
+    /// Sends a final redirect if there is capacity. The end of a term must not block.
+    fn try_redirect(&self) {
         let body = Some(redirect_body(&self.dispatcher));
         let _full = self.outbox.try_send(Box::new(pb::SessionResponse { body }));
     }
 
-    /// A leader that is short of processors hears everybody late.
-    fn must_be_heard(&self, stage: &Stage) -> Result<(), SessionError> {
-        if self.leading.liveness.quiet(stage.node) >= self.lease {
-            return Err(SessionError::Silent(stage.name.clone()));
+    /// Checks the lease against the liveness tracker, since a CPU-starved leader reads all heartbeats late.
+    fn check_lease(&self, state: &SessionState) -> Result<(), SessionError> {
+        if self.leading.liveness.quiet(state.node) >= self.lease {
+            return Err(SessionError::Silent(state.name.clone()));
         }
         Ok(())
     }
 
-    /// When an agent that says nothing from now on was silent for a whole lease.
-    fn silent_at(&self) -> tokio::time::Instant {
+    /// When the lease expires if the agent sends nothing more.
+    fn lease_deadline(&self) -> tokio::time::Instant {
         let at = self.dispatcher.core.clock.monotonic().saturating_add(self.lease);
         tokio::time::Instant::from_std(at.instant().into_std())
     }
 
-    /// Welcome, and what the agent is to run.
-    async fn open(&self, who: Who) -> Result<Stage, SessionError> {
-        let Who { node, name, agent, holds_set } = who;
+    /// Sends the welcome and the initial assignments.
+    async fn open(&self, identity: AgentIdentity) -> Result<SessionState, SessionError> {
+        let AgentIdentity { node, name, agent, holds_set } = identity;
         let core = &self.dispatcher.core;
         let view = core.node.view();
         let lease = self.lease;
@@ -272,32 +277,32 @@ impl Session {
             node_id: node.0,
         };
         self.send_body(session_response::Body::Welcome(welcome)).await?;
-        let told = set::wanted(&view, node);
-        let hash = set::hash(&told);
+        let assigned = set::wanted(&view, node);
+        let hash = set::hash(&assigned);
         let beat = core.clock.monotonic().saturating_add(lease / BEATS_PER_LEASE);
         let managers = managers_of(&view);
-        let stage = Stage {
+        let state = SessionState {
             node,
             name,
             agent,
-            told,
+            assigned,
             hash,
             sequence: 1,
             acked: 0,
             beat,
             beats: 0,
             managers,
-            full: None,
-            owed: Vec::new(),
+            full_since: None,
+            pending_acks: Vec::new(),
         };
-        self.begin(&view, &stage, holds_set).await?;
-        Ok(stage)
+        self.begin(&view, &state, holds_set).await?;
+        Ok(state)
     }
 
-    /// Writes statuses to the log, beside the session's other work.
+    /// Writes statuses to the log, concurrently with the session's other work.
     async fn report(
         &self,
-        stage: &Stage,
+        state: &SessionState,
         batch: pb::StatusBatch,
     ) -> Result<impl Future<Output = Result<pb::StatusAck, WriteError>> + use<>, SessionError> {
         let count = batch.statuses.len();
@@ -307,37 +312,37 @@ impl Session {
             return self.refuse(Reason::BatchTooLarge, text).await;
         }
         let core = self.dispatcher.core.clone();
-        Ok(statuses::write(core, self.leading.clone(), stage.node, stage.name.clone(), batch))
+        Ok(statuses::write(core, self.leading.clone(), state.node, state.name.clone(), batch))
     }
 
-    /// What a heartbeat tells. Returns whether the agent holds another set than the newest one that it was told.
-    fn heartbeat(&self, stage: &mut Stage, beat: pb::Heartbeat) -> bool {
+    /// Handles a heartbeat. Returns whether the agent's set differs from the last one sent.
+    fn heartbeat(&self, state: &mut SessionState, beat: pb::Heartbeat) -> bool {
         let now = self.dispatcher.core.clock.monotonic();
-        metrics::agent_heartbeat_lag(now.since(stage.beat));
-        stage.beat = now.saturating_add(self.lease / BEATS_PER_LEASE);
-        let acked = beat.applied_sequence.clamp(stage.acked, stage.sequence);
-        metrics::agent_assignments_acked(acked - std::mem::replace(&mut stage.acked, acked));
-        let differs = beat.applied_sequence == stage.sequence && beat.set_hash != stage.hash;
-        self.dispatcher.memory.note(stage.node, beat);
-        stage.beats += 1;
-        if stage.beats >= BEATS_PER_ANSWER {
-            self.answer(stage);
+        metrics::agent_heartbeat_lag(now.since(state.beat));
+        state.beat = now.saturating_add(self.lease / BEATS_PER_LEASE);
+        let acked = beat.applied_sequence.clamp(state.acked, state.sequence);
+        metrics::agent_assignments_acked(acked - std::mem::replace(&mut state.acked, acked));
+        let differs = beat.applied_sequence == state.sequence && beat.set_hash != state.hash;
+        self.dispatcher.heartbeats.record(state.node, beat);
+        state.beats += 1;
+        if state.beats >= BEATS_PER_ACK {
+            self.ack_heartbeats(state);
         }
         if differs {
-            warn!(node = %stage.name, sequence = stage.sequence, "the agent holds another set than it was told");
+            warn!(node = %state.name, sequence = state.sequence, "the agent's assignment set differs from the one sent");
         }
         differs
     }
 
-    /// Tells that the leader leads and answers, and of new managers.
-    fn answer(&self, stage: &mut Stage) {
+    /// Acknowledges heartbeats, including the manager list if it changed.
+    fn ack_heartbeats(&self, state: &mut SessionState) {
         let view = self.dispatcher.core.node.view();
         let managers = managers_of(&view);
-        let news = if managers == stage.managers { Vec::new() } else { agent_addresses(&view) };
+        let news = if managers == state.managers { Vec::new() } else { agent_addresses(&view) };
         let heard = session_response::Body::Heard(pb::Heard { managers: news });
-        // Not worth waiting for: the next one will tell the same.
+        // Do not block: the next response carries the same information.
         if self.outbox.try_send(Box::new(pb::SessionResponse { body: Some(heard) })).is_ok() {
-            (stage.managers, stage.beats) = (managers, 0);
+            (state.managers, state.beats) = (managers, 0);
         }
     }
 
@@ -352,7 +357,7 @@ impl Session {
         Err(SessionError::Refused(message))
     }
 
-    /// An agent whose outbox stays full for a whole lease is cut off.
+    /// Sends a message. An agent whose outbox stays full for a whole lease is disconnected.
     async fn send_body(&self, body: session_response::Body) -> Result<(), SessionError> {
         let sent =
             self.outbox.send_timeout(Box::new(pb::SessionResponse { body: Some(body) }), self.lease).await;
@@ -360,7 +365,7 @@ impl Session {
     }
 }
 
-/// The words of a session that a newer one has replaced have no effect; statuses among them are counted.
+/// Discards a superseded session's remaining messages and counts the statuses among them.
 fn discard(inbound: &mut Streaming<pb::SessionRequest>) {
     for _ in 0..MAX_LATE {
         let Some(Ok(Some(message))) = inbound.message().now_or_never() else { return };

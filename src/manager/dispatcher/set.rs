@@ -6,10 +6,10 @@ use quorate_model::{NodeId, TaskId};
 use quorate_state::State;
 use quorate_wire::agent::{self as pb, Wanted};
 
-/// The tasks of one node as they were last told to its agent.
-pub(super) type Told = BTreeMap<TaskId, Wanted>;
+/// The tasks assigned to one node.
+pub(super) type TaskSet = BTreeMap<TaskId, Wanted>;
 
-/// What is to be told.
+/// The changes to send to an agent.
 #[derive(Debug, Default)]
 pub(super) struct Difference {
     pub(super) assignments: Vec<pb::Assignment>,
@@ -22,18 +22,18 @@ impl Difference {
     }
 }
 
-/// The tasks that `node` should know of: all of its own.
+/// All tasks assigned to `node`.
 ///
-/// An ended task stays in the set until it is forgotten: so long its agent keeps the container, and with it the log.
-pub(super) fn wanted(view: &State, node: NodeId) -> Told {
+/// A finished task stays in the set until it is removed, so that the agent keeps its container and logs.
+pub(super) fn wanted(view: &State, node: NodeId) -> TaskSet {
     view.tasks_on(node).map(|t| (t.id, Wanted::of(t))).collect()
 }
 
-/// What changed from `told` to `wanted`.
-pub(super) fn difference(view: &State, told: &Told, wanted: &Told) -> Difference {
+/// What changed from `assigned` to `wanted`.
+pub(super) fn difference(view: &State, assigned: &TaskSet, wanted: &TaskSet) -> Difference {
     let mut out = Difference::default();
     for (id, now) in wanted {
-        let known = told.get(id);
+        let known = assigned.get(id);
         if known == Some(now) {
             continue;
         }
@@ -44,11 +44,11 @@ pub(super) fn difference(view: &State, told: &Told, wanted: &Told) -> Difference
         }
         out.assignments.push(assignment);
     }
-    out.removals = told.keys().filter(|id| !wanted.contains_key(id)).map(|id| id.0).collect();
+    out.removals = assigned.keys().filter(|id| !wanted.contains_key(id)).map(|id| id.0).collect();
     out
 }
 
 /// The hash that both sides compare.
-pub(super) fn hash(set: &Told) -> u64 {
+pub(super) fn hash(set: &TaskSet) -> u64 {
     quorate_wire::agent::set_hash(set.iter().map(|(id, wanted)| (*id, *wanted)))
 }

@@ -1,4 +1,4 @@
-//! Spans of what agents are told.
+//! Trace spans for assignments.
 
 use quorate_base::time::Clock;
 use quorate_model::{Name, TaskId, TaskState, TraceContext};
@@ -6,12 +6,12 @@ use quorate_state::State;
 use quorate_telemetry::trace::Span;
 use quorate_wire::agent::Assignment;
 
-/// Each new task's way to its agent: from its placement until it is told.
-pub(super) fn told(view: &State, node: &Name, clock: &Clock, assignments: &[Assignment]) {
+/// Records a span for each new task, from its placement until it is sent to the agent.
+pub(super) fn record_dispatch(view: &State, node: &Name, clock: &Clock, assignments: &[Assignment]) {
     for assignment in assignments.iter().filter(|assignment| !assignment.traceparent.is_empty()) {
         let Some(task) = view.task(TaskId(assignment.task_id)) else { continue };
         let since = task.status.at;
-        // Any other state: its agent has had it.
+        // In any other state, the agent has already received it.
         if task.status.state == TaskState::Assigned
             && let Some(span) = Span::begin("dispatch", TraceContext::parse(&assignment.traceparent), since)
         {

@@ -1,4 +1,4 @@
-//! Statuses that agents report: written to the log, counted where they have no effect, then acknowledged.
+//! Commits and acknowledges agents' status reports, and counts the ignored ones.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +13,13 @@ use crate::{
     proposer::WriteError,
 };
 
-/// Statuses in one batch.
+/// The maximum number of statuses in a batch.
 pub(super) const MAX_BATCH: usize = 10_000;
 
-/// Writes statuses to the log. What is committed, or has no effect, is acknowledged: it need not come again.
+/// Writes statuses to the log. Both committed and ignored ones are acknowledged, so that they are not resent.
 ///
-/// A status has no effect when it cannot be read, when nobody knows its task, when the task is another node's or has
-/// ended, when a newer one is there, or when its state lies below the known one.
+/// A status is ignored if it is malformed, stale or a regression, or if its task is unknown, finished or on another
+/// node.
 pub(super) async fn write(
     core: Core,
     leading: Leading,
@@ -36,7 +36,7 @@ pub(super) async fn write(
             Ok(report) => reports.push(report),
             Err(invalid) => {
                 metrics::agent_statuses_refused("unreadable", 1);
-                warn!(node = %name, task, %invalid, "a status was not readable");
+                warn!(node = %name, task, %invalid, "received a malformed task status");
             }
         }
     }
@@ -63,7 +63,7 @@ pub(super) async fn write(
     Ok(pb::StatusAck { marks })
 }
 
-/// Why the state refuses the report, if it does: that a newer one is there already is the last thing that is left.
+/// The metric label to use if the report is refused. Staleness is the fallback.
 fn refusal(view: &State, node: NodeId, report: &Report) -> &'static str {
     match view.task(report.task) {
         None => "unknown",

@@ -1,4 +1,4 @@
-//! Raises the cluster's version once every member can follow a newer one. Nobody has to ask for it, and it never falls.
+//! Raises the cluster version automatically once every member supports a newer one. It never decreases.
 
 use std::time::Duration;
 
@@ -10,15 +10,15 @@ use tracing::{info, warn};
 
 use crate::{core::Core, duties::actor, proposer::WriteError};
 
-/// Between two looks. A member that was upgraded tells so by a log entry, so a new revision is what to wait for.
+/// The minimum interval between checks. An upgrade is recorded in the log, so only a new revision triggers one.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Starts the duty in the term's group.
 pub(super) fn start(core: &Core, term: Term, group: &TaskGroup) {
-    group.spawn(TaskKind::critical("version"), follow(core.clone(), term));
+    group.spawn(TaskKind::critical("version"), run(core.clone(), term));
 }
 
-async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
+async fn run(core: Core, term: Term) -> Result<(), WriteError> {
     let mut applied = core.node.applied();
     loop {
         applied.mark_unchanged();
@@ -26,13 +26,10 @@ async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
         if let Some(version) = common(&core.node.status().members).filter(|common| *common > version) {
             let raise = Command::RaiseVersion { version };
             match core.proposer.submit_fenced(actor(&core.name), term, raise).await {
-                Ok(_) => info!(
-                    version = version.0,
-                    "every manager follows a newer version: the cluster has it now"
-                ),
+                Ok(_) => info!(version = version.0, "raised the cluster version"),
                 Err(error @ WriteError::Stopped) => return Err(error),
-                // The table of managers may be behind Raft's membership: its next entry brings us here again.
-                Err(error) => warn!(%error, version = version.0, "the cluster's version was not raised"),
+                // The managers table may lag behind Raft membership; its next entry triggers a retry.
+                Err(error) => warn!(%error, version = version.0, "failed to raise the cluster version"),
             }
         }
         if applied.changed().await.is_err() {
@@ -42,9 +39,9 @@ async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
     }
 }
 
-/// The newest version that every member can follow, also those that do not vote.
+/// The newest version that every member supports, including learners.
 fn common(members: &[MemberStatus]) -> Option<ClusterVersion> {
-    members.iter().map(|member| member.follows).min()
+    members.iter().map(|member| member.supports).min()
 }
 
 #[cfg(test)]
@@ -54,8 +51,8 @@ mod tests {
 
     #[test]
     fn a_single_old_member_holds_the_version_back_even_without_a_vote() {
-        let member = |id, follows, voter| MemberStatus {
-            follows: ClusterVersion(follows),
+        let member = |id, supports, voter| MemberStatus {
+            supports: ClusterVersion(supports),
             voter,
             ..tests::member(id)
         };

@@ -77,7 +77,7 @@ pub(crate) fn edit_strings<T: Options>(options: &mut T, mut edit: impl FnMut(&Fi
             (Kind::String | Kind::List | Kind::Map, Value::String(text)) => edit(field, text),
             (_, Value::Array(items)) => items.iter_mut().for_each(|item| edit_value(field, item, edit)),
             (_, Value::Object(entries)) => {
-                entries.values_mut().for_each(|item| edit_value(field, item, edit))
+                entries.values_mut().for_each(|item| edit_value(field, item, edit));
             }
             _ => {}
         }
@@ -92,7 +92,7 @@ pub(crate) fn edit_strings<T: Options>(options: &mut T, mut edit: impl FnMut(&Fi
 
 fn normalize<T: Options>(options: &mut T) {
     edit_strings(options, |field, text| {
-        if field.default_choice == Some(text) {
+        if field.default_choice == Some(text.as_str()) {
             text.clear();
         } else if let Ok(canonical) = format::canonical(field.format, text) {
             *text = canonical;

@@ -55,7 +55,7 @@ fn span(
             Duration::new(seconds, nanos)
         }
         (Ok(_), Ok(_)) => {
-            out.push(path, "must have less than a second in nanos");
+            out.push(path, "nanos must be less than one second");
             default
         }
         _ => {

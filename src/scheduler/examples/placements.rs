@@ -37,7 +37,9 @@ fn submit(lab: &mut Lab, spec: JobSpec, count: u32) -> Result<(), Box<dyn Error>
 fn constrained(mut spec: JobSpec, port: u16) -> Result<JobSpec, Box<dyn Error>> {
     spec.placement.constraints = vec![Constraint::parse("constraint", "node.labels.zone == a")?];
     spec.placement.max_per_node = 1000;
-    spec.ports = [("http".parse()?, Port { container: 80, host: Some(port), udp: false, ..Default::default() })].into();
+    spec.ports =
+        [("http".parse()?, Port { container: 80, host: Some(port), udp: false, ..Default::default() })]
+            .into();
     Ok(spec)
 }
 

@@ -37,8 +37,7 @@ pub(super) fn apply_job(
         return Ok(receipt(&old, false, true));
     }
     let version = old.version.next();
-    // A batch that ended and is given something new to do starts to count afresh. So does one that was stopped: whoever
-    // runs it then wants it to run, however far it was.
+    // Reset the counts of a finished batch that gets new work, and of a stopped batch that is run again.
     let batch = matches!(spec.kind, JobKind::Batch { .. });
     let fresh = ended || (batch && old.status == JobStatus::Stopped) || !spec.runs_like(&stored);
     let mut job = Job { status: JobStatus::Active, ..with_spec(state, &old, version, spec, edit) };
@@ -81,7 +80,7 @@ fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<
     receipt(&job, true, false)
 }
 
-/// The job with a new version; versions that nobody needs any more are dropped.
+/// Adds a version to the job and drops the versions that are no longer needed.
 fn with_spec(state: &State, old: &Job, version: JobVersion, spec: &Arc<JobSpec>, edit: &Edit) -> Job {
     let used: BTreeSet<JobVersion> = state.tasks_of(old.id).map(|t| t.version).collect();
     let oldest = version.0.saturating_sub(KEPT_VERSIONS);
@@ -89,7 +88,7 @@ fn with_spec(state: &State, old: &Job, version: JobVersion, spec: &Arc<JobSpec>,
     specs.retain(|v, _| v.0 > oldest || used.contains(v));
     specs.insert(version, spec.clone());
     let job = Job { version, specs, changed: edit.at, changed_at: state.now(), ..old.clone() };
-    edit.mark(state, job)
+    edit.stamp(state, job)
 }
 
 pub(super) fn scale(
@@ -136,7 +135,7 @@ pub(super) fn delete(
     if old.status == status {
         return Ok(receipt(&old, false, true));
     }
-    let edited = edit.mark(state, (*old).clone());
+    let edited = edit.stamp(state, (*old).clone());
     let job = put_status(state, edit.at, &edited, status, events);
     Ok(receipt(&job, false, false))
 }
@@ -152,7 +151,7 @@ pub(super) fn set_status(
     let Some(old) = state.job(id).cloned() else {
         return Err(Rejection::Gone { what: "job", id: u64::from(id.0) });
     };
-    // A user may have given it something new to do while its end was on the way.
+    // A user may have updated the job while this command was in flight.
     if old.version != version {
         let why = "it has a newer version than the one whose end was seen";
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });

@@ -1,4 +1,4 @@
-//! Applying commands: thin, deterministic, all or nothing per command.
+//! Applies commands deterministically and atomically.
 
 mod cluster;
 mod job;
@@ -11,14 +11,14 @@ use quorate_model::{Job, Revision, TaskEdit, TraceContext};
 
 use crate::{Command, Envelope, Event, Position, Receipt, Rejection, State};
 
-/// What one applied envelope gave.
+/// The result of applying one envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// The revision that the answer speaks of: of the first answer when this was a retry.
+    /// The revision of the outcome; for a retry, that of the original attempt.
     pub revision: Revision,
-    /// Whether the answer was remembered from an earlier try.
+    /// Whether the outcome was replayed from an earlier attempt.
     pub replayed: bool,
-    /// The answer.
+    /// The outcome.
     pub outcome: Result<Receipt, Rejection>,
     /// What changed.
     pub events: Vec<Event>,
@@ -26,8 +26,8 @@ pub struct Applied {
 
 /// Applies one envelope of the log entry at `at`.
 ///
-/// The envelopes of one entry share its position. A refused command changes
-/// nothing but the position, the replicated time and the memory of answers.
+/// The envelopes of one entry share its position. A rejected command changes only the position, the replicated time and
+/// the request cache.
 pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     state.meta.applied = at;
     state.meta.now = state.meta.now.max(envelope.proposed_at);
@@ -58,7 +58,7 @@ pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     Applied { revision: at.index, replayed: false, outcome, events }
 }
 
-/// An edit: when, who, in which trace.
+/// The time, author and trace of an edit.
 struct Edit {
     at: Revision,
     by: Arc<str>,
@@ -67,16 +67,16 @@ struct Edit {
 
 impl Edit {
     fn of(at: Revision, envelope: &Envelope) -> Self {
-        Self { at, by: envelope.actor.words(), trace: envelope.trace }
+        Self { at, by: envelope.actor.display_name(), trace: envelope.trace }
     }
 
-    /// The job with the edit's marks.
-    fn mark(&self, state: &State, job: Job) -> Job {
+    /// Records this edit on the job.
+    fn stamp(&self, state: &State, job: Job) -> Job {
         let (edited_by, edited_at) = (self.by.clone(), state.now());
         Job { edited: self.at, edited_by, edited_at, trace: self.trace, ..job }
     }
 
-    /// The same as the mark of tasks.
+    /// This edit in the form that tasks store.
     fn of_tasks(&self, state: &State) -> Arc<TaskEdit> {
         Arc::new(TaskEdit { revision: self.at, by: self.by.clone(), at: state.now() })
     }
@@ -131,7 +131,7 @@ fn run(
         Command::UpdateSettings { settings } => cluster::update_settings(state, at, settings, events),
         Command::InitCluster { cluster, epoch } => cluster::init(state, *cluster, *epoch),
         Command::RaiseVersion { version } => cluster::raise_version(state, at, *version, events),
-        // What follows from it is outside of the state.
+        // The consistency check runs outside the state machine.
         Command::MarkState => Ok(Receipt::Done),
     }
 }

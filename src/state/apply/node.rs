@@ -6,8 +6,8 @@ use quorate_model::{Name, Node, NodeFacts, NodeId, NodeStatus, Revision, TaskSta
 
 use crate::{Change, Event, Object, Receipt, Rejection, State, apply::task, tables::event};
 
-/// An agent opened a session. A name is free when nobody has it, when the same agent
-/// comes back, or when its holder is down (a machine with an emptied disk).
+/// Registers a node. Its name is available if it is unused, belongs to the same agent, or belongs to a node that is
+/// down (such as a machine whose disk was wiped).
 pub(super) fn register(
     state: &mut State,
     at: Revision,
@@ -60,10 +60,11 @@ pub(super) fn register(
     Ok(Receipt::Node { id: old.id })
 }
 
-/// Another agent took the node's name: it cannot know the old one's tasks, so they are gone.
+/// Ends the tasks of a node whose name another agent took over, since the new agent does not know them.
 fn lose_tasks(state: &mut State, at: Revision, node: NodeId, events: &mut Vec<Event>) {
     let lost: Vec<_> = state.tasks_on(node).filter(|t| !t.status.state.is_terminal()).cloned().collect();
     for old in lost {
+        // This text is stored in the replicated state and covered by its digest: do not reword.
         let status = TaskStatus { state: TaskState::Orphaned, at: state.now(), ..old.status.clone() }
             .with_reason("the node came back with another agent, without its tasks");
         task::write_status(state, at, &old, status, events);

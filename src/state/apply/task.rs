@@ -12,7 +12,7 @@ use crate::{
     tables::event,
 };
 
-/// Creates tasks in slots that have no live one: two plans that cross must not fill a slot twice.
+/// Creates tasks only in slots without a live one, so that concurrent plans cannot fill a slot twice.
 pub(super) fn create(
     state: &mut State,
     at: Revision,
@@ -78,7 +78,7 @@ fn new_task(
     }
 }
 
-/// Gives nodes to tasks. What does not fit any more, because the state moved since the plan, is refused one by one.
+/// Assigns tasks to nodes. Placements that no longer fit are refused individually.
 pub(super) fn assign(
     state: &mut State,
     at: Revision,
@@ -106,7 +106,7 @@ pub(super) fn assign(
     Receipt::Changed { changed, refused }
 }
 
-/// The task when it still may go to the node: the check that makes optimistic plans safe (Nomad's plan applier).
+/// Returns the task if it still fits the node. This check makes optimistic plans safe, like Nomad's plan applier.
 fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
     let task = state.task(id).filter(|t| t.is_unplaced())?;
     let node = state.node(node).filter(|n| n.takes_tasks())?;
@@ -143,10 +143,11 @@ pub(super) fn set_desired(
 ) -> Result<Receipt, Rejection> {
     if !desired.may_be_desired() {
         let mut list = quorate_model::InvalidList::default();
+        // This text is stored in the replicated state and covered by its digest: do not reword.
         list.push("desired", format!("{desired} cannot be desired"));
         return Err(Rejection::Invalid(list));
     }
-    let (at, mark) = (edit.at, edit.of_tasks(state));
+    let (at, stamp) = (edit.at, edit.of_tasks(state));
     let mut changed = 0;
     let mut refused = Vec::new();
     for id in tasks {
@@ -154,7 +155,7 @@ pub(super) fn set_desired(
             refused.push(*id);
             continue;
         };
-        let mut task = Task { desired, changed: at, edit: Some(mark.clone()), ..(*old).clone() };
+        let mut task = Task { desired, changed: at, edit: Some(stamp.clone()), ..(*old).clone() };
         if task.node.is_none() && desired >= TaskState::Shutdown && !task.status.state.is_terminal() {
             task.status = TaskStatus::by_manager(TaskState::Shutdown, state.now());
             task.explanation = None;
@@ -166,7 +167,7 @@ pub(super) fn set_desired(
     Ok(Receipt::Changed { changed, refused })
 }
 
-/// Keeps the scheduler's reasons with the tasks that wait.
+/// Stores the scheduler's explanations on pending tasks.
 pub(super) fn explain(
     state: &mut State,
     at: Revision,
@@ -195,7 +196,8 @@ pub(super) fn explain(
     Receipt::Changed { changed, refused }
 }
 
-/// Records what an agent saw. Words on foreign or forgotten tasks, older words and steps back are refused one by one.
+/// Records an agent's reports. Stale or regressing reports, and those for unknown tasks or other nodes' tasks, are
+/// refused individually.
 pub(super) fn report(
     state: &mut State,
     at: Revision,
@@ -228,7 +230,7 @@ pub(super) fn report(
     Ok(Receipt::Changed { changed, refused })
 }
 
-/// Writes a status and counts an end in the task's job.
+/// Writes a status and, if it is terminal, updates the job's counts.
 pub(super) fn write_status(
     state: &mut State,
     at: Revision,
@@ -260,7 +262,7 @@ fn count_end(state: &mut State, at: Revision, job: &Job, task: &Task, events: &m
     events.push(event(at, Change::Updated, Object::Job(job)));
 }
 
-/// Treats tasks as gone whose node is down.
+/// Orphans tasks whose node is down.
 pub(super) fn orphan(state: &mut State, at: Revision, tasks: &[TaskId], events: &mut Vec<Event>) -> Receipt {
     let mut changed = 0;
     let mut refused = Vec::new();
@@ -273,6 +275,7 @@ pub(super) fn orphan(state: &mut State, at: Revision, tasks: &[TaskId], events: 
             refused.push(*id);
             continue;
         };
+        // This text is stored in the replicated state and covered by its digest: do not reword.
         let status = TaskStatus { state: TaskState::Orphaned, at: state.now(), ..old.status.clone() }
             .with_reason("its node is lost for too long");
         write_status(state, at, &old, status, events);
@@ -297,9 +300,9 @@ pub(super) fn remove(state: &mut State, at: Revision, tasks: &[TaskId], events: 
     Receipt::Changed { changed, refused }
 }
 
-/// Notes that a user wants tasks restarted in place. What has no agent yet, or is to stop, is refused one by one.
+/// Requests in-place restarts. Unassigned and stopping tasks are refused individually.
 pub(super) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: &mut Vec<Event>) -> Receipt {
-    let (at, mark) = (edit.at, edit.of_tasks(state));
+    let (at, stamp) = (edit.at, edit.of_tasks(state));
     let mut changed = 0;
     let mut refused = Vec::new();
     for id in tasks {
@@ -308,7 +311,7 @@ pub(super) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: 
             continue;
         };
         let restarts_asked = old.restarts_asked.saturating_add(1);
-        let edit = Some(mark.clone());
+        let edit = Some(stamp.clone());
         let task = state.put_task(Task { restarts_asked, changed: at, edit, ..(*old).clone() });
         events.push(event(at, Change::Updated, Object::Task(task)));
         changed += 1;
@@ -316,7 +319,7 @@ pub(super) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: 
     Receipt::Changed { changed, refused }
 }
 
-/// Does what a user asks of one task.
+/// Stops, restarts or signals one task.
 pub(super) fn order(
     state: &mut State,
     edit: &Edit,
@@ -328,17 +331,19 @@ pub(super) fn order(
     let Some(old) = state.task(id).cloned() else { return Err(Rejection::TaskNotFound { task: id }) };
     let stored = SeenTask { task: id, edited: old.edited() };
     if let Some(sent) = expect.filter(|sent| *sent != stored) {
-        // Nobody told a fresh task anything: the control plane made it.
+        // An unedited task is attributed to the control plane. Stored in the replicated state: do not reword.
         let made = || ("the control plane".into(), old.created_at);
         let (by, at) = old.edit.as_ref().map_or_else(made, |edit| (edit.by.clone(), edit.at));
         return Err(Rejection::TaskMoved { stored, sent, by, at });
     }
+    // This text is stored in the replicated state and covered by its digest: do not reword.
     let (possible, what) = match order {
         TaskOrder::Stop => (old.desired < TaskState::Shutdown, "stopped"),
         TaskOrder::Restart => (old.node.is_some() && old.is_live(), "restarted"),
         TaskOrder::Signal(_) => (old.holds_resources(), "signalled"),
     };
     if !possible {
+        // This text is stored in the replicated state and covered by its digest: do not reword.
         let why = match (old.node, old.status.state) {
             (_, state) if state.is_terminal() => format!("it is {state}"),
             (None, _) => "it waits for a node".to_owned(),

@@ -40,7 +40,7 @@ pub struct AssignedTask {
     pub version: JobVersion,
     /// Which replica.
     pub slot: Slot,
-    /// What the leader wants.
+    /// The desired state.
     pub desired: TaskState,
     /// What to run; `None` when only the desired state changed.
     pub workload: Option<Arc<Workload>>,
@@ -54,7 +54,7 @@ pub struct AssignedTask {
     pub trace: Option<TraceContext>,
 }
 
-/// A task for its agent, with what it runs; `None` when its job is gone, which no task outlives.
+/// Builds a task's assignment; `None` if its job is missing, which should not happen.
 #[must_use]
 pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
     let job = state.job(task.job)?;
@@ -125,12 +125,12 @@ impl TryFrom<pb::Assignment> for AssignedTask {
 fn state(path: &str, number: u32, out: &mut InvalidList) -> Option<TaskState> {
     let state = u16::try_from(number).ok().and_then(TaskState::from_number);
     if state.is_none() {
-        out.push(path, format!("{number} is a state that this agent does not know: upgrade it"));
+        out.push(path, format!("unknown task state {number}: upgrade this agent"));
     }
     state
 }
 
-/// What the leader wants of a task, as far as it changes.
+/// The mutable part of an assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
     /// Desired state.
@@ -140,15 +140,15 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// What is wanted of the task.
+    /// Extracts it from a task.
     #[must_use]
     pub fn of(task: &Task) -> Self {
         Self { desired: task.desired, restarts_asked: task.restarts_asked }
     }
 }
 
-/// Hash of a set of tasks with what is wanted of them: the wrapping sum over its [`member_hash`]es, so that the order
-/// does not matter and a change costs no more than what changed.
+/// The hash of an assignment set: the wrapping sum of its [`member_hash`]es, so that it is independent of order and can
+/// be updated incrementally.
 pub fn set_hash(members: impl IntoIterator<Item = (TaskId, Wanted)>) -> u64 {
     members.into_iter().map(|(id, wanted)| member_hash(id, wanted)).fold(0, u64::wrapping_add)
 }

@@ -1,4 +1,4 @@
-//! Specifications as trees of JSON: how two differ, and how a part of one replaces that of another.
+//! Diffs and field-mask merges of specs, computed on their JSON form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::{
     generated::api::{self as pb},
 };
 
-/// Most fields that one mask names.
+/// The maximum number of paths in a mask.
 const MAX_PATHS: usize = 256;
 
 /// What differs between the stored specification and a new one, by path.
@@ -52,8 +52,7 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
         .collect())
 }
 
-/// Whether this very field replaces tasks: its part of the specification does, and so does the field alone where it
-/// can be looked at alone.
+/// Whether changing this field replaces tasks: its section must, and so must the field alone if it can be tested alone.
 fn parts(
     replacing: &BTreeSet<&String>,
     top: &str,
@@ -66,7 +65,7 @@ fn parts(
     if !replacing.iter().any(|key| key.as_str() == top) {
         return false;
     }
-    // Parts of placement have rules of their own; of all others the whole counts.
+    // Placement fields are tested individually; other sections as a whole.
     let Some(key) = path.strip_prefix("placement.") else { return true };
     let key = key.split(['.', '[']).next().unwrap_or_default();
     let inner =
@@ -78,7 +77,7 @@ fn parts(
     !runs_like(old, mixed)
 }
 
-/// Whether tasks are replaced when a part of the specification alone is taken from the new one.
+/// Whether changing only this section replaces tasks.
 fn replaces(old: &JobSpec, before: &Map<String, Value>, after: &Map<String, Value>, key: &str) -> bool {
     let mut mixed = before.clone();
     put(&mut mixed, key, after.get(key).cloned());
@@ -92,7 +91,7 @@ fn put(tree: &mut Map<String, Value>, key: &str, value: Option<Value>) {
     };
 }
 
-/// What is no specification by itself, as a mount without its volume, counts as running something else.
+/// A partial change that is not a valid spec, such as a mount without its volume, counts as different.
 fn runs_like(old: &JobSpec, mixed: Map<String, Value>) -> bool {
     let read = serde_json::from_value::<pb::JobSpec>(Value::Object(mixed)).ok();
     match read.map(JobSpec::try_from) {
@@ -117,7 +116,7 @@ pub fn merge_spec(stored: &JobSpec, sent: &pb::JobSpec, paths: &[String]) -> Res
         let at = format!("update_mask.paths[{i}]");
         let keys = keys(path).map_err(|why| refuse(Invalid::new(at.clone(), why)))?;
         if !is_field(&keys) {
-            return Err(refuse(Invalid::new(at, format!("{path:?} names no field of a job"))));
+            return Err(refuse(Invalid::new(at, format!("unknown job field {path:?}"))));
         }
         let value = keys.iter().try_fold(&sent, |tree, key| tree.get(key)).cloned();
         replace(&mut merged, &keys, value);
@@ -133,7 +132,7 @@ pub fn merge_spec(stored: &JobSpec, sent: &pb::JobSpec, paths: &[String]) -> Res
     Ok(merged)
 }
 
-/// Whether the keys lead to a field: some value of the kinds that JSON has is read there.
+/// Whether the keys name a field, determined by trying to parse a value of each JSON type there.
 fn is_field(keys: &[String]) -> bool {
     let values = [json!(0), json!(""), json!("0s"), json!(false), json!([]), json!({}), Value::Null];
     values.into_iter().any(|value| {
@@ -143,7 +142,7 @@ fn is_field(keys: &[String]) -> bool {
     })
 }
 
-/// Sets or removes what the keys lead to.
+/// Sets or removes the value at the keys.
 fn replace(tree: &mut Value, keys: &[String], value: Option<Value>) {
     let Some((last, way)) = keys.split_last() else { return };
     let mut at = tree;
@@ -169,7 +168,7 @@ fn keys(path: &str) -> Result<Vec<String>, String> {
     for part in path.split('.') {
         if part.is_empty() || part.contains(['[', ']']) {
             return Err(format!(
-                "{path:?} is no path: fields are separated by dots, and lists are replaced whole"
+                "invalid path {path:?}: fields are separated by dots, and lists are replaced whole"
             ));
         }
         if is_option_map(&keys) {

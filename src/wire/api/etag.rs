@@ -1,4 +1,4 @@
-//! Etags: what a caller saw, sent back so that a write holds for exactly that.
+//! Etags, which make a write conditional on what the caller read.
 
 use quorate_model::{Invalid, Revision};
 use quorate_state::SeenTask;
@@ -6,9 +6,9 @@ use quorate_state::SeenTask;
 use super::token::seal;
 use crate::{ApiError, Reason};
 
-/// Characters of an image's mark.
-const MARK: usize = 8;
-/// The mark of an image whose digest nobody knows: it binds nothing.
+/// The length of an image fingerprint, in characters.
+const FINGERPRINT_LEN: usize = 8;
+/// The fingerprint of an image with an unknown digest; matches any digest.
 const UNKNOWN: &str = "........";
 
 /// A job as a caller saw it.
@@ -16,12 +16,11 @@ const UNKNOWN: &str = "........";
 pub struct SeenJob {
     /// Revision of its last edit by a user; 0 = there was none.
     pub edited: Revision,
-    /// What the images of a plan stood for, by their [`digest_prefix`]s in the order of the containers; empty = whatever
-    /// they stand for.
+    /// The [`image_fingerprint`]s of a plan's images, in container order; empty matches any.
     pub images: Vec<String>,
 }
 
-/// The etag of what users last edited at that revision.
+/// The etag of an object last edited at that revision.
 #[must_use]
 pub fn etag(edited: Revision) -> String {
     format!("W/\"{edited}\"")
@@ -30,7 +29,7 @@ pub fn etag(edited: Revision) -> String {
 /// The etag of a plan.
 #[must_use]
 pub fn plan_etag(seen: &SeenJob) -> String {
-    let bound = seen.images.iter().any(|mark| mark != UNKNOWN);
+    let bound = seen.images.iter().any(|fingerprint| fingerprint != UNKNOWN);
     match seen.edited {
         edited if bound => format!("W/\"{edited}-{}\"", seen.images.concat()),
         Revision(0) => "0".to_owned(),
@@ -38,17 +37,17 @@ pub fn plan_etag(seen: &SeenJob) -> String {
     }
 }
 
-/// What a reference to an image stands for, in a few characters.
+/// A short fingerprint of what an image reference resolved to.
 #[must_use]
-pub fn digest_prefix(image: &str, digest: Option<&str>) -> String {
+pub fn image_fingerprint(image: &str, digest: Option<&str>) -> String {
     let hash = |digest: &str| format!("{:08x}", seal(&[image.to_owned()], digest.as_bytes()) >> 32);
     digest.map_or_else(|| UNKNOWN.to_owned(), hash)
 }
 
-/// Whether an image stands for what its mark was made of, as far as that was known.
+/// Whether an image still matches a fingerprint. One made without a digest always matches.
 #[must_use]
-pub fn is_image(mark: &str, image: &str, digest: Option<&str>) -> bool {
-    mark == UNKNOWN || mark == digest_prefix(image, digest)
+pub fn matches_fingerprint(fingerprint: &str, image: &str, digest: Option<&str>) -> bool {
+    fingerprint == UNKNOWN || fingerprint == image_fingerprint(image, digest)
 }
 
 /// Reads the etag of a job or a plan: empty = do not check; `0` = the job must not exist.
@@ -60,23 +59,24 @@ pub fn parse_etag(text: &str) -> Result<Option<SeenJob>, ApiError> {
         return Ok(None);
     }
     let read = || {
-        let (edited, marks) = if text == "0" { (Revision(0), None) } else { open(text)? };
-        let marks = marks.unwrap_or_default().as_bytes().chunks(MARK);
-        let images = marks.map(|mark| String::from_utf8(mark.to_vec()).ok()).collect::<Option<_>>()?;
+        let (edited, fingerprints) = if text == "0" { (Revision(0), None) } else { open(text)? };
+        let fingerprints = fingerprints.unwrap_or_default().as_bytes().chunks(FINGERPRINT_LEN);
+        let images = fingerprints
+            .map(|fingerprint| String::from_utf8(fingerprint.to_vec()).ok())
+            .collect::<Option<_>>()?;
         let seen = SeenJob { edited, images };
-        let sound = seen.images.iter().all(|mark| is_mark(mark));
+        let sound = seen.images.iter().all(|fingerprint| is_fingerprint(fingerprint));
         (sound && (plan_etag(&seen) == text || etag(edited) == text)).then_some(seen)
     };
     read().map(Some).ok_or_else(|| no_etag(text, "like W/\"42\", or 0 for a new job"))
 }
 
-fn is_mark(text: &str) -> bool {
+fn is_fingerprint(text: &str) -> bool {
     let digit = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
-    text == UNKNOWN || (text.len() == MARK && text.bytes().all(digit))
+    text == UNKNOWN || (text.len() == FINGERPRINT_LEN && text.bytes().all(digit))
 }
 
-/// The etag of a task: it changes when somebody tells the task to stop or restart, never with its state, and no other task
-/// has it.
+/// A task's etag. It is unique to the task and changes on a stop or restart request, but not with the task's status.
 #[must_use]
 pub fn task_etag(seen: SeenTask) -> String {
     format!("W/\"{}-{}\"", seen.edited, seen.task)
@@ -95,7 +95,7 @@ pub fn parse_task_etag(text: &str) -> Result<Option<SeenTask>, ApiError> {
     seen.map(Some).ok_or_else(|| no_etag(text, "like W/\"42-t7\""))
 }
 
-/// The revision in an etag, and what stands behind it.
+/// Splits an etag into its revision and suffix.
 fn open(text: &str) -> Option<(Revision, Option<&str>)> {
     let inner = text.strip_prefix("W/\"")?.strip_suffix('"')?;
     let (digits, rest) = inner.split_once('-').map_or((inner, None), |(digits, rest)| (digits, Some(rest)));
@@ -103,6 +103,6 @@ fn open(text: &str) -> Option<(Revision, Option<&str>)> {
 }
 
 fn no_etag(text: &str, like: &str) -> ApiError {
-    let why = format!("{text:?} is no etag: send back what a read gave, {like}");
+    let why = format!("invalid etag {text:?}: use one returned by a read, {like}");
     ApiError::invalid(Reason::ArgumentInvalid, "the request", Invalid::new("etag", why).into())
 }

@@ -5,7 +5,7 @@ use quorate_model::{JobSpec, Name, job::MAX_SPEC_BYTES, quantity};
 
 use crate::{ApiError, Reason, generated::api as pb};
 
-/// Takes a specification from a client: bounds its size, converts it and checks every rule.
+/// Checks the size of a client's spec, then converts and validates it.
 ///
 /// # Errors
 /// `SPEC_TOO_LARGE`, or `JOB_INVALID` with all violations.
@@ -16,7 +16,7 @@ pub fn accept_spec(sent: Option<pb::JobSpec>) -> Result<JobSpec, ApiError> {
         let most = quantity::memory(MAX_SPEC_BYTES as u64);
         return Err(ApiError::new(
             Reason::SpecTooLarge,
-            format!("the specification has {size} bytes, but at most {most} are stored"),
+            format!("the specification has {size} bytes, but the limit is {most}"),
         ));
     }
     let checked = JobSpec::try_from(sent).and_then(|spec| spec.validate().map(|()| spec));
@@ -26,7 +26,7 @@ pub fn accept_spec(sent: Option<pb::JobSpec>) -> Result<JobSpec, ApiError> {
 /// A namespace from a client; empty = the default one.
 ///
 /// # Errors
-/// `ARGUMENT_INVALID` when it is no name.
+/// `ARGUMENT_INVALID` if it is not a valid name.
 pub fn namespace(text: &str) -> Result<Name, ApiError> {
     if text.is_empty() {
         return Ok(Name::default_namespace());

@@ -1,4 +1,4 @@
-//! What the tasks of a job come to.
+//! Task counts of a job.
 
 use std::{iter, sync::Arc};
 
@@ -7,7 +7,7 @@ use quorate_state::State;
 
 use crate::generated::api as pb;
 
-/// What is summed up: places in a [`Tally`].
+/// The counters of a [`Tally`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Sum {
     Pending,
@@ -16,7 +16,7 @@ enum Sum {
     Running,
     Outdated,
     GivenUp,
-    /// Slots with exactly one task alive, which runs and is of the newest make.
+    /// Slots with exactly one active task, which is running and up to date.
     Filled,
     /// Other slots with tasks alive.
     Unsettled,
@@ -24,13 +24,12 @@ enum Sum {
 
 /// Sums over the tasks of a job.
 ///
-/// Each slot counts for itself. Who has the sums of one state gets those of the next by the slots that changed, without a
-/// look at the whole job.
+/// Slots are counted independently, so a tally can be updated from the changed slots alone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally([u32; 8]);
 
 impl Tally {
-    /// Of all tasks.
+    /// Counts all tasks of a job.
     #[must_use]
     pub fn of(state: &State, job: &Job) -> Self {
         let (mut all, mut tasks) = (Self::default(), state.tasks_of(job.id).peekable());
@@ -41,28 +40,27 @@ impl Tally {
         all
     }
 
-    /// Of the tasks of one slot.
+    /// Counts the tasks of one slot.
     #[must_use]
     pub fn of_slot(state: &State, job: &Job, slot: Slot) -> Self {
         Self::sum(state, job, state.tasks_of_slot(job.id, slot))
     }
 
-    /// Both together.
+    /// Adds two tallies.
     #[must_use]
     pub fn plus(mut self, other: Self) -> Self {
         self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum = sum.saturating_add(more));
         self
     }
 
-    /// Without what `part` of it counts.
+    /// Subtracts `part`.
     #[must_use]
     pub fn minus(mut self, part: Self) -> Self {
         self.0.iter_mut().zip(part.0).for_each(|(sum, less)| *sum = sum.saturating_sub(less));
         self
     }
 
-    /// The tasks of a slot, oldest first. Those on nodes that are down neither fill it nor are in the way: nobody can
-    /// wait for them.
+    /// Counts a slot's tasks, given oldest first. Tasks on down nodes neither fill nor block the slot.
     fn sum<'a>(state: &State, job: &Job, tasks: impl Iterator<Item = &'a Arc<Task>>) -> Self {
         let mut sums = Self::default();
         let (mut alive, mut good) = (0, 0);
@@ -116,10 +114,10 @@ impl Tally {
         }
     }
 
-    /// Whether everything that the newest version wants holds.
+    /// Whether the job has converged on its newest version.
     ///
-    /// An active service has exactly one running task of the newest make in each slot, and no replica was given up; a job
-    /// that ended or was stopped has none. Slots may have gaps: scaling down closes any.
+    /// An active service needs exactly one running, up-to-date task per slot and no abandoned replica; a finished or
+    /// stopped job must have none. Slot numbers may have gaps, since scaling down can remove any slot.
     #[must_use]
     pub fn is_converged(&self, job: &Job) -> bool {
         let unsettled = self.get(Sum::Unsettled) > 0;
@@ -135,7 +133,7 @@ impl Tally {
     }
 }
 
-/// As what a task counts that has not ended.
+/// The counter for a non-terminal task.
 fn place(job: &Job, task: &Task) -> Sum {
     if !task.is_live() {
         Sum::Stopping
@@ -150,7 +148,7 @@ fn place(job: &Job, task: &Task) -> Sum {
     }
 }
 
-/// Tasks that should live at once by now.
+/// The number of tasks that should be running now.
 fn desired(job: &Job) -> u32 {
     match job.spec().map(|spec| spec.kind) {
         Some(JobKind::Service { replicas }) if job.status.wants_tasks() => replicas,

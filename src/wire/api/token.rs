@@ -1,4 +1,4 @@
-//! Opaque texts that clients send back: tokens of pages and sessions.
+//! Opaque page and session tokens.
 
 use std::fmt::Write as _;
 
@@ -7,27 +7,27 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{ApiError, Reason};
 
-/// Objects on a page when the client does not say.
+/// The default page size.
 const DEFAULT_PAGE: u32 = 100;
-/// Most objects on a page.
+/// The maximum page size.
 pub const MAX_PAGE: u32 = 1000;
-/// Hexadecimal digits of the seal before a token's key.
-const SEAL: usize = 16;
+/// The length of a token's checksum, in hexadecimal digits.
+const CHECKSUM_LEN: usize = 16;
 
 /// Which part of a list a client wants.
 ///
-/// A token names the manager that keeps the list as it was, its revision and the last object of the page before. It is
-/// sealed with a hash over that and the filter, so that it cannot be taken to another list.
+/// A token names the manager that retains the list, the list's revision and the last object of the previous page. A
+/// hash of these and the filter prevents its use with another list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
     filter: Vec<String>,
-    /// Most objects to return.
+    /// The maximum number of objects to return.
     pub size: usize,
-    /// The page before; `None` = from the start.
+    /// The end of the previous page; `None` for the first page.
     pub after: Option<After>,
 }
 
-/// Where the page before ended.
+/// Where the previous page ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct After {
     /// Name of the manager that keeps the list.
@@ -53,19 +53,19 @@ impl Page {
         Ok(Self { filter, size: size as usize, after })
     }
 
-    /// The error of a token that this list did not give.
+    /// The error for a token that does not belong to this list.
     #[must_use]
     pub fn foreign() -> ApiError {
         ApiError::new(
             Reason::PageTokenInvalid,
-            "the page token is damaged, or belongs to a list with another filter",
+            "the page token is malformed, or belongs to a list with another filter",
         )
     }
 
     /// The key after which the page begins.
     ///
     /// # Errors
-    /// `PAGE_TOKEN_INVALID` when it is none of this list.
+    /// `PAGE_TOKEN_INVALID` if the key is not valid for this list.
     pub fn key<T>(&self, read: impl FnOnce(&str) -> Option<T>) -> Result<Option<T>, ApiError> {
         self.after.as_ref().map(|after| read(&after.key).ok_or_else(Self::foreign)).transpose()
     }
@@ -84,7 +84,7 @@ impl Page {
 }
 
 fn open(filter: &[String], token: &str) -> Option<After> {
-    let (sealed, body) = token.split_at_checked(SEAL)?;
+    let (sealed, body) = token.split_at_checked(CHECKSUM_LEN)?;
     if !body.len().is_multiple_of(2) || !token.bytes().all(|b| b.is_ascii_hexdigit()) {
         return None;
     }
@@ -103,26 +103,25 @@ fn open(filter: &[String], token: &str) -> Option<After> {
     })
 }
 
-/// A mark of what an answer reflects, for later reads through any manager of the cluster.
+/// Encodes a response's revision, so that later reads through any manager are at least as recent.
 #[must_use]
 pub fn session_token(cluster: &str, revision: Revision) -> String {
     let number = revision.to_string();
     format!("{:016x}{number}", seal(&["session".to_owned(), cluster.to_owned()], number.as_bytes()))
 }
 
-/// Reads a session token: the revision that an answer must reflect.
+/// Parses a session token into the minimum revision of a read.
 ///
 /// # Errors
-/// `ARGUMENT_INVALID` when it is damaged or of another cluster.
+/// `ARGUMENT_INVALID` if it is malformed or from another cluster.
 pub fn parse_session_token(cluster: &str, token: &str) -> Result<Revision, ApiError> {
     let read = || {
-        let (_, number) = token.split_at_checked(SEAL)?;
+        let (_, number) = token.split_at_checked(CHECKSUM_LEN)?;
         let revision = Revision(number.parse().ok()?);
         (session_token(cluster, revision) == token).then_some(revision)
     };
     read().ok_or_else(|| {
-        let why =
-            "it is damaged, or another cluster gave it: send back what an answer of this cluster carried";
+        let why = "malformed or from another cluster: use a token returned by this cluster";
         ApiError::invalid(
             Reason::ArgumentInvalid,
             "the request",
@@ -131,7 +130,7 @@ pub fn parse_session_token(cluster: &str, token: &str) -> Result<Revision, ApiEr
     })
 }
 
-/// A hash of what a caller sent: tells a retry from another request under the same id.
+/// A request hash, which distinguishes a retry from a different request with the same id.
 #[must_use]
 pub fn fingerprint(call: &str, request: &impl prost::Message) -> u64 {
     seal(&[call.to_owned()], &request.encode_to_vec())

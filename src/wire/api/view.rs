@@ -18,7 +18,7 @@ pub fn job(state: &State, job: &Job) -> pb::Job {
     counted_job(job, &Tally::of(state, job))
 }
 
-/// The same where the tasks were counted already.
+/// A job with precomputed task counts.
 #[must_use]
 pub fn counted_job(job: &Job, tally: &Tally) -> pb::Job {
     pb::Job {
@@ -39,7 +39,7 @@ pub fn counted_job(job: &Job, tally: &Tally) -> pb::Job {
     }
 }
 
-/// How far a job is.
+/// A job's lifecycle status.
 #[must_use]
 pub fn job_status(status: JobStatus) -> pb::JobStatus {
     match status {
@@ -51,7 +51,7 @@ pub fn job_status(status: JobStatus) -> pb::JobStatus {
     }
 }
 
-/// What the leader thinks of a node.
+/// Converts a node's status.
 #[must_use]
 pub fn node_status(status: NodeStatus) -> pb::NodeStatus {
     match status {
@@ -60,7 +60,7 @@ pub fn node_status(status: NodeStatus) -> pb::NodeStatus {
     }
 }
 
-/// What is shown with a task and is not part of it.
+/// The job and node details shown with a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TaskSetting {
     /// Namespace and name of its job.
@@ -80,7 +80,7 @@ pub fn task(state: &State, task: &Task) -> pb::Task {
     task_in(task, &TaskSetting { job, node: node.map(|node| node.name.clone()), node_down })
 }
 
-/// The same where these names are known already.
+/// A task whose job and node were already looked up.
 #[must_use]
 pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
     let text = |name: Option<&Name>| name.map_or_else(String::new, |name| name.as_str().to_owned());
@@ -121,7 +121,7 @@ fn event(event: &TaskEvent) -> pb::TaskEvent {
     }
 }
 
-/// A state of a task. The numbers of the API are those of the model, but that its zero means "unset".
+/// Converts a task state. The API uses the model's numbers, except that zero means "unset".
 #[must_use]
 pub fn task_state(state: TaskState) -> pb::TaskState {
     match state {
@@ -142,7 +142,7 @@ pub fn task_state(state: TaskState) -> pb::TaskState {
     }
 }
 
-/// Why no node takes a task.
+/// Converts a placement failure.
 #[must_use]
 pub fn failure(explanation: &Explanation) -> pb::PlacementFailure {
     let reasons = explanation.reasons.iter().map(|reason| pb::PlacementReason {
@@ -172,13 +172,13 @@ fn filter(filter: Filter) -> &'static str {
     }
 }
 
-/// A node with what its tasks take. What only the leader's memory knows (`last_heard`, `orphans`) is left out.
+/// A node with its reservations. Omits `last_heard` and `orphans`, which only the leader knows.
 #[must_use]
 pub fn node(state: &State, node: &Node) -> pb::Node {
-    node_with(node, state.usage(node.id), state.living(node.id))
+    node_with(node, state.usage(node.id), state.active_task_count(node.id))
 }
 
-/// The same where it is known what its tasks reserve, and how many live there.
+/// A node with precomputed reservations and task count.
 #[must_use]
 pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
     let facts = &node.facts;
@@ -213,7 +213,7 @@ pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
     }
 }
 
-/// A manager; its part in Raft is not in the state, the caller knows it.
+/// A manager. The caller supplies its Raft role, which is not in the state.
 #[must_use]
 pub fn manager(
     manager: &Manager,

@@ -12,14 +12,14 @@ use super::{
 };
 use crate::generated::store as pb;
 
-/// A way to write payloads, and the cluster version since which everybody reads it.
+/// A payload format and the cluster version that introduced it.
 type Format = (u32, ClusterVersion);
 
-/// The formats that this binary reads, by number. Who adds one writes the older ones as well, for clusters whose version does
-/// not allow it yet.
+/// The formats that this binary reads. When adding one, keep writing the older ones for clusters whose version does not
+/// allow it yet.
 const FORMATS: [Format; 1] = [(1, ClusterVersion::V1)];
 
-/// Most bytes of one log entry: bounds the memory that reading it can take.
+/// The maximum size of a log entry, which bounds the memory needed to decode it.
 pub const MAX_ENTRY_BYTES: usize = 64 << 20;
 
 /// The content of a log entry, in the newest format that a cluster of `version` allows.
@@ -37,12 +37,11 @@ fn newest(formats: &[Format], version: ClusterVersion) -> Format {
 /// Reads the content of the log entry at `at`.
 ///
 /// # Errors
-/// [`Halt::NeedsVersion`] on a kind or format that this binary does not know, [`Halt::Undecodable`] on bytes
-/// that are no entry.
+/// [`Halt::NeedsVersion`] for an unknown kind or format; [`Halt::Undecodable`] for malformed bytes.
 pub fn decode_batch(bytes: &[u8], at: Revision) -> Result<Vec<Envelope>, Halt> {
     let place = || format!("log entry {at}");
     if bytes.len() > MAX_ENTRY_BYTES {
-        let why = format!("{} bytes are more than the {MAX_ENTRY_BYTES} of any entry", bytes.len());
+        let why = format!("{} bytes exceed the entry limit of {MAX_ENTRY_BYTES}", bytes.len());
         return Err(Halt::Undecodable { what: place(), why });
     }
     let commands = pb::Commands::decode(bytes)
@@ -50,7 +49,7 @@ pub fn decode_batch(bytes: &[u8], at: Revision) -> Result<Vec<Envelope>, Halt> {
     commands.envelopes.into_iter().map(|e| open(e, at).map_err(|halt| within(place, halt))).collect()
 }
 
-/// What tells two requests with one id apart: a hash over the command's kind and payload.
+/// A hash of the command's kind and payload, which distinguishes requests that share an id.
 #[must_use]
 pub fn fingerprint(command: &Command) -> u64 {
     xxh3_64_with_seed(&command::encode(command), command.kind().number().into())
@@ -67,7 +66,7 @@ fn seal(envelope: &Envelope, (format, since): Format) -> pb::Envelope {
         request: envelope.request.as_ref().map(Into::into),
         payload: command::encode(&envelope.command).into(),
         trace: trace_out(envelope.trace),
-        // Left out for the first version, which everybody follows.
+        // Omitted for version 1, which every manager supports.
         needs: Some(needs).filter(|needs| *needs > ClusterVersion::V1).map_or(0, |v| v.0),
     }
 }

@@ -7,7 +7,7 @@ use quorate_state::{Command, CommandKind, Halt};
 use super::{bad, enums::number, pack::deltas};
 use crate::generated::store as pb;
 
-/// The encoded payload of a command; its kind stands beside it.
+/// Encodes a command's payload. Its kind is stored separately.
 pub(super) fn encode(command: &Command) -> Vec<u8> {
     use Command as C;
     match command {

@@ -1,4 +1,4 @@
-//! Enumerations: the same words on both sides, "unspecified" and unknown numbers refused.
+//! Enum conversions. Unspecified and unknown values are rejected.
 
 use quorate_model as model;
 use quorate_state::Halt;

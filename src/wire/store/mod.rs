@@ -34,7 +34,7 @@ fn bad(what: &str, why: impl Into<String>) -> Halt {
     Halt::Undecodable { what: what.to_owned(), why: why.into() }
 }
 
-/// A part that must be there.
+/// Unwraps a required field.
 fn required<T>(what: &str, part: Option<T>) -> Result<T, Halt> {
     part.ok_or_else(|| bad(what, "is missing"))
 }
@@ -44,12 +44,12 @@ fn name(what: &str, text: &str) -> Result<Name, Halt> {
     Name::parse(what, text).map_err(|invalid| bad(what, invalid.reason))
 }
 
-/// A number in the width that the model has.
+/// Narrows an integer to the model's type.
 fn narrow<T: TryFrom<u32>>(what: &str, number: u32) -> Result<T, Halt> {
     T::try_from(number).map_err(|_| bad(what, format!("{number} is out of range")))
 }
 
-/// Says in which entry or record the damage is.
+/// Adds the entry or record to a decoding error.
 fn within(place: impl FnOnce() -> String, halt: Halt) -> Halt {
     match halt {
         Halt::Undecodable { what, why } => Halt::Undecodable { what: place(), why: format!("{what} {why}") },

@@ -1,4 +1,4 @@
-//! Nodes and what their agents say of them.
+//! Nodes and their facts.
 
 use quorate_model::{Node, NodeCondition, NodeFacts, NodeId, NodeStatus, Revision};
 use quorate_state::Halt;

@@ -12,7 +12,7 @@ use quorate_state::Halt;
 
 use super::{bad, name};
 
-/// Ids as differences to the one before; any order, a run costs a byte each.
+/// Delta-encodes ids in any order. Consecutive ids take one byte each.
 pub(super) fn deltas(ids: impl IntoIterator<Item = TaskId>) -> Vec<i64> {
     let mut before = 0_u64;
     ids.into_iter()
@@ -37,7 +37,7 @@ pub(super) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A moment of the log.
+/// Decodes a timestamp.
 pub(super) fn moment(millis: u64) -> Timestamp {
     Timestamp::from_millis(millis)
 }
@@ -49,12 +49,12 @@ pub(super) fn cluster(bytes: &[u8]) -> Result<ClusterId, Halt> {
         .map_err(|_| bad("cluster id", format!("has {} bytes instead of 16", bytes.len())))
 }
 
-/// A trace context, out; empty = none.
+/// Encodes a trace context; empty if there is none.
 pub(super) fn trace_out(trace: Option<TraceContext>) -> Bytes {
     trace.map(|trace| trace.pack().into()).unwrap_or_default()
 }
 
-/// A trace context, in; what is none is left out: no decision hangs on it.
+/// Decodes a trace context. A malformed one is dropped, since no decision depends on it.
 pub(super) fn trace_in(packed: &[u8]) -> Option<TraceContext> {
     TraceContext::unpack(packed)
 }
@@ -64,12 +64,12 @@ pub(super) fn request_id(text: &str) -> Result<RequestId, Halt> {
     RequestId::new(text).map_err(|error| bad("request id", error.to_string()))
 }
 
-/// A map by name, out.
+/// Encodes a map keyed by name.
 pub(super) fn by_text<'a, T: 'a, P: From<&'a T>>(map: &'a BTreeMap<Name, T>) -> BTreeMap<String, P> {
     map.iter().map(|(key, value)| (key.as_str().to_owned(), P::from(value))).collect()
 }
 
-/// A map by name, in.
+/// Decodes a map keyed by name.
 pub(super) fn by_name<P, T: TryFrom<P, Error = Halt>>(
     what: &str,
     map: BTreeMap<String, P>,
@@ -77,7 +77,7 @@ pub(super) fn by_name<P, T: TryFrom<P, Error = Halt>>(
     map.into_iter().map(|(key, value)| Ok((name(what, &key)?, value.try_into()?))).collect()
 }
 
-/// A list, in.
+/// Decodes a list.
 pub(super) fn all<P, T: TryFrom<P, Error = Halt>>(list: Vec<P>) -> Result<Vec<T>, Halt> {
     list.into_iter().map(T::try_from).collect()
 }

@@ -1,4 +1,4 @@
-//! What payloads say, as commands.
+//! Converts payloads to commands.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::generated::store as pb;
 
-/// A command on which nothing but the ids of tasks need reading.
+/// Converts a command that contains only task ids.
 macro_rules! from_tasks {
     ($($name:ident),+) => {$(
         impl TryFrom<pb::$name> for Command {

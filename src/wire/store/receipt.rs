@@ -1,4 +1,4 @@
-//! Answers of the state machine, as they are remembered.
+//! The encoding of cached receipts.
 
 use quorate_model::{JobId, JobStatus, JobVersion, NodeId, Revision, TaskId};
 use quorate_state::{Halt, Receipt};
@@ -49,7 +49,7 @@ impl TryFrom<pb::Receipt> for Receipt {
                 unchanged: job.unchanged,
                 edited: Revision(job.edited),
                 status: match job.status {
-                    // Written before it was kept.
+                    // Written before this field existed.
                     0 => JobStatus::Active,
                     status => word::<pb::JobStatus, _>("job status", status)?,
                 },

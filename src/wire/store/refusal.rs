@@ -1,4 +1,4 @@
-//! Refusals of the state machine, as they are remembered.
+//! The encoding of cached rejections.
 
 use quorate_model::{Invalid, InvalidList, Name, Revision, TaskId};
 use quorate_state::{Halt, Rejection};
@@ -54,7 +54,7 @@ impl From<&Rejection> for pb::Refusal {
             Rejection::Invalid(list) => Some(Kind::Invalid(violations(list))),
             Rejection::NodeNameTaken { name } => Some(Kind::NodeNameTaken(name.as_str().to_owned())),
             Rejection::AlreadyInitialised => Some(Kind::AlreadyInitialised(pb::Done {})),
-            // Never remembered.
+            // Never cached.
             Rejection::Gone { .. }
             | Rejection::WrongJobStatus { .. }
             | Rejection::StaleFence { .. }
@@ -103,7 +103,7 @@ impl TryFrom<pb::Refusal> for Rejection {
             Kind::TaskNotRunning(one) => Self::TaskNotRunning { task: TaskId(one.task), why: one.why },
             Kind::TaskMoved(one) => Self::TaskMoved {
                 stored: required("task", one.stored)?.into(),
-                sent: required("task that was seen", one.sent)?.into(),
+                sent: required("expected task", one.sent)?.into(),
                 by: one.by.into(),
                 at: moment(one.at_ms),
             },

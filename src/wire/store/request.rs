@@ -1,4 +1,4 @@
-//! Who asked, and the marks that make retries exact-once.
+//! Actors and idempotency records.
 
 use quorate_model::Revision;
 use quorate_state::{Actor, Halt, Request, RequestKey, RequestRecord};

@@ -1,4 +1,4 @@
-//! Images: a stream of records, each with its length before it.
+//! Snapshots: a stream of length-prefixed records.
 
 use std::{
     io::{self, Read, Write},
@@ -16,19 +16,19 @@ use super::{
 };
 use crate::generated::store::{self as pb, record::Kind};
 
-/// Most bytes of one record: the largest is a job with many versions, each of at most a mebibyte.
+/// The maximum size of a record. The largest is a job with many versions of up to 1 MiB each.
 pub const MAX_RECORD_BYTES: usize = 64 << 20;
 
 /// Longest varint of 64 bits.
 const MAX_VARINT: usize = 10;
 
-/// Why an image could not be read.
+/// Why a snapshot could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The source failed.
-    #[error("cannot read the image: {0}")]
+    #[error("cannot read the snapshot: {0}")]
     Io(#[from] io::Error),
-    /// The bytes are no image, or one of a newer version.
+    /// The snapshot is malformed or from a newer version.
     #[error(transparent)]
     Halt(#[from] Halt),
 }
@@ -43,17 +43,17 @@ pub fn encode_record(record: &Record, out: &mut Vec<u8>) {
 /// # Errors
 /// [`Halt::Undecodable`] on anything else.
 pub fn decode_record(bytes: &[u8]) -> Result<Record, Halt> {
-    let place = || "a record of the image".to_owned();
+    let place = || "a snapshot record".to_owned();
     pb::Record::decode(bytes)
         .map_err(|error| Halt::Undecodable { what: place(), why: error.to_string() })?
         .try_into()
         .map_err(|halt| within(place, halt))
 }
 
-/// Writes the record with its length before it.
+/// Writes a length-prefixed record.
 ///
 /// # Errors
-/// Those of `out`.
+/// If writing to `out` fails.
 pub fn write_record(record: &Record, out: &mut impl Write) -> io::Result<()> {
     out.write_all(&pb::Record::from(record).encode_length_delimited_to_vec())
 }
@@ -75,11 +75,11 @@ impl<R: Read> RecordReader<R> {
     fn read(&mut self) -> Result<Option<Record>, ReadError> {
         let Some(length) = self.length()? else { return Ok(None) };
         if length > MAX_RECORD_BYTES as u64 {
-            let why = format!("{length} bytes are more than the {MAX_RECORD_BYTES} of any record");
+            let why = format!("{length} bytes exceed the record limit of {MAX_RECORD_BYTES}");
             return Err(damaged(why).into());
         }
         self.buffer.clear();
-        // Grows with what arrives, so that a damaged length reserves nothing.
+        // Grow the buffer as data arrives, so that a corrupt length cannot cause a large allocation.
         let got = self.source.by_ref().take(length).read_to_end(&mut self.buffer)?;
         if (got as u64) < length {
             return Err(damaged(format!("it ends after {got} of {length} bytes")).into());
@@ -104,7 +104,7 @@ impl<R: Read> RecordReader<R> {
                 return Ok(Some(length));
             }
         }
-        Err(damaged("a length does not end").into())
+        Err(damaged("a length prefix is too long").into())
     }
 }
 
@@ -122,11 +122,11 @@ impl<R: Read> Iterator for RecordReader<R> {
 }
 
 fn damaged(why: impl Into<String>) -> Halt {
-    Halt::Undecodable { what: "the image".to_owned(), why: why.into() }
+    Halt::Undecodable { what: "the snapshot".to_owned(), why: why.into() }
 }
 
-/// What [`digest`] is taken over and how. Raised when equal states get other digests than before: managers of two versions
-/// compare theirs.
+/// The version of the [`digest`] algorithm. Raise it whenever the digest of an unchanged state would change, because
+/// managers of different versions compare digests.
 pub const DIGEST_FORMAT: u32 = 1;
 
 /// Hash over the state's records in their order: equal states have equal digests on every manager.

@@ -4,7 +4,7 @@ use quorate_model::{ClusterVersion, InvalidList, Name, NodeFacts, NodeId, NodeSt
 use quorate_state::{Actor, Command, Receipt, Rejection, State};
 use quorate_wire::{agent as pb, status::Reason};
 
-use super::{Session, SessionError, Stage};
+use super::{Session, SessionError, SessionState};
 use crate::proposer::WriteError;
 
 /// Facts that the cluster version did not allow to be stored in full.
@@ -75,12 +75,12 @@ impl Session {
     /// Registers facts that changed during the session.
     pub(super) async fn update_facts(
         &mut self,
-        stage: &Stage,
+        state: &SessionState,
         facts: pb::NodeFacts,
     ) -> Result<(), SessionError> {
         let hello = pb::Hello {
-            node: stage.name.to_string(),
-            agent_id: stage.agent.clone(),
+            node: state.name.to_string(),
+            agent_id: state.agent.clone(),
             facts: Some(facts),
             ..pb::Hello::default()
         };
@@ -88,10 +88,10 @@ impl Session {
     }
 
     /// Registers the deferred facts if the cluster version has risen.
-    pub(super) async fn retry_deferred(&mut self, stage: &Stage) -> Result<(), SessionError> {
+    pub(super) async fn retry_deferred(&mut self, state: &SessionState) -> Result<(), SessionError> {
         let node = &self.dispatcher.core.node;
         match self.deferred.take_if(|deferred| deferred.version < node.view().settings().version) {
-            Some(deferred) => Box::pin(self.update_facts(stage, deferred.facts)).await,
+            Some(deferred) => Box::pin(self.update_facts(state, deferred.facts)).await,
             None => Ok(()),
         }
     }

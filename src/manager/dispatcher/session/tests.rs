@@ -1,4 +1,4 @@
-//! Sessions whose other end does not do what it should.
+//! Sessions with misbehaving agents.
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc};
 
@@ -22,9 +22,9 @@ use crate::{
 /// Longest wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-struct Said;
+struct RequestDecoder;
 
-impl Decoder for Said {
+impl Decoder for RequestDecoder {
     type Item = pb::SessionRequest;
     type Error = Status;
 
@@ -33,7 +33,7 @@ impl Decoder for Said {
     }
 }
 
-/// What an agent says, which then stays silent.
+/// A stream that yields the given messages and then stays silent.
 fn inbound(said: Vec<session_request::Body>) -> Streaming<pb::SessionRequest> {
     inbound_of(stream::iter(said))
 }
@@ -49,7 +49,7 @@ fn inbound_of(
         Ok::<_, Infallible>(Bytes::from(frame))
     };
     let frames = said.map(frame).chain(stream::pending());
-    Streaming::new_request(Said, axum::body::Body::from_stream(frames), None, None)
+    Streaming::new_request(RequestDecoder, axum::body::Body::from_stream(frames), None, None)
 }
 
 fn hello() -> pb::Hello {
@@ -65,7 +65,7 @@ fn hello() -> pb::Hello {
     pb::Hello { node: "n1".to_owned(), agent_id: "a".to_owned(), facts: Some(facts), ..pb::Hello::default() }
 }
 
-/// What a leader of `term` shares, and its dispatcher.
+/// The shared state and dispatcher of a leader of `term`.
 fn leader(core: &Core, term: Term, group: &TaskGroup) -> (Dispatcher, Leading) {
     let fence = Fence { epoch: Epoch(1), term };
     let liveness = Arc::new(Liveness::new(core.clock.clone()));
@@ -104,7 +104,7 @@ async fn an_agent_that_reads_late_is_heard_meanwhile() {
     let core = alone(&group).await;
     let term = core.node.leadership().borrow().term;
     let (dispatcher, leading) = leader(&core, term, &group);
-    // Welcome and set fill it: there is no room for the answer to the statuses.
+    // The welcome and the set fill the outbox, leaving no room for the status acknowledgement.
     let (outbox, mut answers) = mpsc::channel(2);
     let (node, view) = (core.node.clone(), core.node.view());
     let committed = async move {
@@ -118,7 +118,10 @@ async fn an_agent_that_reads_late_is_heard_meanwhile() {
     let said = stream::iter([session_request::Body::Status(batch(1))]).chain(stream::once(committed));
     let session = Session::new(dispatcher.clone(), leading.clone(), outbox, inbound_of(said));
     let reading = async {
-        while dispatcher.connected().iter().all(|node| dispatcher.memory().of(*node).admin_address.is_empty())
+        while dispatcher
+            .connected()
+            .iter()
+            .all(|node| dispatcher.heartbeats().of(*node).admin_address.is_empty())
         {
             tokio::task::yield_now().await;
         }
@@ -141,7 +144,7 @@ async fn what_a_superseded_session_still_says_is_counted_and_has_no_effect() {
     let core = alone(&group).await;
     let term = core.node.leadership().borrow().term;
     let (dispatcher, leading) = leader(&core, term, &group);
-    // The welcome fills it: what the agent says meanwhile waits.
+    // The welcome fills the outbox, so the agent's messages wait.
     let (outbox, mut answers) = mpsc::channel(1);
     let said =
         inbound(vec![session_request::Body::Status(batch(3)), session_request::Body::Status(batch(2))]);

@@ -156,7 +156,7 @@ fn a_host_port_is_given_once_per_node() {
 }
 
 #[test]
-fn the_most_tasks_per_node_are_kept_over_passes() {
+fn max_per_node_holds_across_passes() {
     let (mut lab, _) = three_nodes();
     let mut spec = service("web", room(0, 0));
     spec.placement.max_per_node = 1;
@@ -177,7 +177,7 @@ fn a_node_has_no_more_tasks_than_its_agent_takes() {
     let more = submit(&mut lab, service("more", room(0, 0)), 100_000);
     settle(&mut lab);
     assert_eq!((copies(&lab, web), copies(&lab, more)), ([(small, 2)].into(), [(small, 1)].into()));
-    let why = "1 of 1 node: full: its agent takes no more tasks (max_tasks)";
+    let why = "1 of 1 node: at the agent's task limit (max_tasks)";
     assert!(reasons(&lab).iter().all(|reason| reason == why), "{:?}", reasons(&lab)[0]);
 }
 
@@ -224,7 +224,7 @@ fn explanations_count_each_node_for_its_first_failing_filter() {
         reasons(&lab),
         ["1 of 6 nodes: is down; \
           1 of 6 nodes: lacks the docker runtime; \
-          1 of 6 nodes: node.labels.zone == a does not hold; \
+          1 of 6 nodes: node.labels.zone == a is not satisfied; \
           2 of 6 nodes: need 1 CPU, best free 0.6; \
           1 of 6 nodes: need 1GiB of memory, best free 512MiB"]
     );
@@ -261,7 +261,7 @@ fn a_node_under_pressure_gets_nothing_new_and_says_why() {
     assert_eq!(copies(&lab, web), [(calm, 1)].into());
     assert_eq!(
         reasons(&lab),
-        ["1 of 2 nodes: takes no new tasks under disk-pressure: 95 % of the disk is used; \
+        ["1 of 2 nodes: accepts no new tasks under disk-pressure: 95 % of the disk is used; \
           1 of 2 nodes: need 3 CPU, best free 1"]
     );
 }

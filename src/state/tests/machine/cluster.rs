@@ -62,7 +62,7 @@ fn settings_out_of_range_are_refused() {
 }
 
 #[test]
-fn the_version_rises_once_every_manager_follows_and_no_settings_move_it() {
+fn the_version_rises_once_every_manager_supports_it_and_settings_cannot_change_it() {
     let mut lab = Lab::new();
     let version = |lab: &Lab| lab.state.settings().version;
     let manager = |id, host, follows| Command::UpsertManager {
@@ -72,7 +72,7 @@ fn the_version_rises_once_every_manager_follows_and_no_settings_move_it() {
     lab.done(manager(1, "m1", 3)).unwrap();
     lab.done(manager(2, "m2", 1)).unwrap();
     let refused = refusal(&mut lab, raise(2)).to_string();
-    assert_eq!(refused, "manager m2 follows cluster version 1 at most, not 2");
+    assert_eq!(refused, "manager m2 supports cluster version 1 at most, not 2");
     assert_eq!(version(&lab), ClusterVersion::V1);
     lab.done(manager(2, "m2", 2)).unwrap();
     assert_eq!(lab.apply(raise(2)).events.len(), 1);
@@ -82,7 +82,7 @@ fn the_version_rises_once_every_manager_follows_and_no_settings_move_it() {
     assert_eq!((version(&lab), lab.state.settings().task_history), (ClusterVersion(2), 1));
 }
 
-/// What an image says of a cluster of that version.
+/// A snapshot's meta record with the given cluster version.
 fn meta(version: u32) -> Record {
     let settings = Settings { version: ClusterVersion(version), ..Settings::default() };
     Record::Meta(Meta { settings: settings.into(), ..Meta::default() })

@@ -78,7 +78,7 @@ fn check_answer(command: &Command, before: &State, applied: &Applied) {
     }
 }
 
-/// The memory of answers, and the counter of those: a refusal is remembered, too.
+/// The request cache and its counter, which rejections also change.
 fn is_memory(record: &Record) -> bool {
     matches!(record, Record::Meta(_) | Record::Request(_))
 }

@@ -1,4 +1,4 @@
-//! Exact-once: answered requests are remembered, within bounds.
+//! Idempotency: the outcomes of requests are cached, within limits.
 
 use std::{sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ fn a_retry_gets_the_first_answer_and_changes_nothing() {
     let first = ask(&mut lab, "ann", "r1", 1, 1);
     ask(&mut lab, "ann", "r2", 2, 5);
     let before = truth::records(&lab.state);
-    // Also from another leader, and after a restart from the image.
+    // Also under another leader, and after a restart from a snapshot.
     lab.at.term = Term(9);
     lab.state = truth::rebuilt(&lab.state);
     let retry = ask(&mut lab, "ann", "r1", 1, 1);
@@ -45,7 +45,7 @@ fn an_id_is_the_caller_s_own_and_bound_to_its_body() {
 }
 
 #[test]
-fn a_refusal_is_an_answer_that_a_late_first_try_cannot_undo() {
+fn a_delayed_first_attempt_cannot_undo_a_rejection() {
     let mut lab = Lab::new();
     let user = |lab: &mut Lab, expect| {
         lab.push(&Envelope {
@@ -59,7 +59,7 @@ fn a_refusal_is_an_answer_that_a_late_first_try_cannot_undo() {
     };
     let refused = user(&mut lab, Some(Revision(7)));
     assert!(matches!(refused.outcome, Err(Rejection::EtagMismatch { .. })));
-    // What was refused at first would be accepted by now, in another term and after a restart from the image.
+    // The rejected command would now be accepted, in another term and after a restart from a snapshot.
     lab.job(service(1)).unwrap();
     lab.at.term = Term(9);
     lab.state = truth::rebuilt(&lab.state);

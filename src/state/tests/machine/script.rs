@@ -1,4 +1,4 @@
-//! Random commands over a small world, so that they often meet.
+//! Random commands over few objects, so that they often conflict.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -126,7 +126,7 @@ fn on_nodes() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Task numbers that a command names; for checks of its answer.
+/// The task ids in a command, for checking its receipt.
 pub(crate) fn named(command: &Command) -> BTreeSet<TaskId> {
     match command {
         Command::AssignTasks { placements } => placements.iter().map(|(task, _)| *task).collect(),

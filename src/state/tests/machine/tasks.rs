@@ -116,7 +116,7 @@ fn observed_states_only_grow_and_terminal_ones_stay() {
 }
 
 #[test]
-fn only_the_task_s_own_node_is_heard() {
+fn only_the_assigned_node_can_report_a_task() {
     let (mut lab, _, task) = running();
     let other = lab.node(2, Resources::default()).unwrap();
     assert_eq!(changed(&says(&mut lab, other, task, TaskState::Failed, 99)), (0, vec![task]));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_model::Resources;
 use quorate_state::{Builder, Meta, Record, State};
 
-/// The records without what every entry moves: position and time.
+/// The records without position and time, which every entry changes.
 pub(crate) fn records(state: &State) -> Vec<Record> {
     state
         .records()
@@ -18,7 +18,7 @@ pub(crate) fn records(state: &State) -> Vec<Record> {
         .collect()
 }
 
-/// Builds the state again from its image.
+/// Rebuilds the state from its snapshot records.
 pub(crate) fn rebuilt(state: &State) -> State {
     let mut builder = Builder::default();
     state.records().for_each(|record| builder.push(record).unwrap());
@@ -65,10 +65,10 @@ fn check_accounts(state: &State) {
         account.1 += 1;
     }
     for node in state.nodes() {
-        let (reserved, living) = accounts.get(&node.id).copied().unwrap_or_default();
+        let (reserved, active_task_count) = accounts.get(&node.id).copied().unwrap_or_default();
         assert_eq!(
-            (state.usage(node.id), state.living(node.id)),
-            (reserved, living),
+            (state.usage(node.id), state.active_task_count(node.id)),
+            (reserved, active_task_count),
             "account of {}",
             node.name
         );

@@ -1,4 +1,4 @@
-//! The agents' protocol: what agents say is checked, and what they are told says all that they need.
+//! The agent protocol: reports are validated, and assignments are complete.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The API's messages: what clients send becomes a specification or a list of faults, and what they read is true.
+//! API messages: validation of requests and correctness of views.
 
 use crate::common::{
     name,
@@ -16,13 +16,13 @@ use quorate_state::{Command, SeenTask};
 use quorate_wire::{
     PUBLIC_DESCRIPTORS, Reason,
     api::{
-        self, Page, SeenJob, accept_spec, digest_prefix, etag, is_image, job_spec::Kind, parse_etag,
-        parse_session_token, parse_task_etag, plan_etag, session_token, task_etag,
+        self, Page, SeenJob, accept_spec, etag, image_fingerprint, job_spec::Kind, matches_fingerprint,
+        parse_etag, parse_session_token, parse_task_etag, plan_etag, session_token, task_etag,
     },
     common::{self as shared, Consistency, ReadOptions},
 };
 
-/// The least that a client may send.
+/// A minimal spec.
 fn least() -> api::JobSpec {
     let app = shared::ContainerSpec { image: "web:1".into(), ..Default::default() };
     api::JobSpec {
@@ -185,12 +185,16 @@ fn etags_are_opaque_and_strict() {
 
 #[test]
 fn a_plans_etag_binds_the_images_that_are_known() {
-    let (old, new) = (digest_prefix("web:1", Some("sha256:aa")), digest_prefix("web:1", Some("sha256:bb")));
+    let (old, new) =
+        (image_fingerprint("web:1", Some("sha256:aa")), image_fingerprint("web:1", Some("sha256:bb")));
     assert_ne!(old, new);
-    assert!(is_image(&old, "web:1", Some("sha256:aa")) && !is_image(&old, "web:1", Some("sha256:bb")));
-    assert!(!is_image(&old, "web:1", None), "nobody can tell that it is the same");
-    let unknown = digest_prefix("web:1", None);
-    assert!(is_image(&unknown, "web:1", Some("sha256:aa")), "nothing was promised");
+    assert!(
+        matches_fingerprint(&old, "web:1", Some("sha256:aa"))
+            && !matches_fingerprint(&old, "web:1", Some("sha256:bb"))
+    );
+    assert!(!matches_fingerprint(&old, "web:1", None), "nobody can tell that it is the same");
+    let unknown = image_fingerprint("web:1", None);
+    assert!(matches_fingerprint(&unknown, "web:1", Some("sha256:aa")), "nothing was promised");
     let plan = |edited, images: &[&String]| {
         let images = images.iter().map(|mark| (*mark).clone()).collect();
         SeenJob { edited: Revision(edited), images }

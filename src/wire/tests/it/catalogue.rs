@@ -1,4 +1,4 @@
-//! Every reason of the catalogue can come up, and some test sees it come up: read from the sources of the product.
+//! Scans the sources to check that every error reason is both produced and tested.
 
 use std::{
     fs, io,
@@ -7,10 +7,10 @@ use std::{
 
 use quorate_wire::Reason;
 
-/// Reasons that the product itself does not give yet: what a proxy's status is read as.
+/// Reasons that only result from decoding a proxy's status.
 const FOREIGN: [Reason; 1] = [Reason::PermissionDenied];
 
-/// What the files below `folder` say: the product's own text, and that of the tests.
+/// Reads the production and test sources under a directory.
 fn read(folder: &Path, product: &mut String, tests: &mut String) -> io::Result<()> {
     let mut entries: Vec<PathBuf> =
         fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<_>>()?;

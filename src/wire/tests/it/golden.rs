@@ -1,5 +1,5 @@
-//! Golden bytes: what a release wrote must read back for ever, give the same state everywhere, and still be written so.
-//! The files are in `raft-tests/golden`, a folder for each release; its README says how they are written.
+//! Golden files: what a release wrote must always decode, produce the same state and re-encode identically.
+//! `raft-tests/golden` has a directory per release, whose file names must not change, and a README on generating them.
 
 #[cfg(test)]
 mod tests {
@@ -20,11 +20,11 @@ mod tests {
 
     const RELEASE: &str = env!("CARGO_PKG_VERSION");
     const LOG: &str = "log.hex";
-    const IMAGE: &str = "image.hex";
-    /// The last section of an image's file: the digest of its state.
+    const SNAPSHOT: &str = "image.hex";
+    /// The last section of a snapshot file: the state digest.
     const DIGEST: &str = "digest";
 
-    /// A piece of a file: one log entry, or one record of an image.
+    /// One log entry or snapshot record in a file.
     #[derive(Debug, PartialEq, Eq)]
     struct Section {
         title: String,
@@ -35,12 +35,12 @@ mod tests {
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../../raft-tests/golden")
     }
 
-    /// Whether this release's files are to be written anew.
+    /// Whether to regenerate this release's files.
     fn writes() -> bool {
         std::env::var_os("QUORATE_GOLDEN").is_some_and(|value| value == "write")
     }
 
-    /// The folders of all releases, but of one that is being written.
+    /// The directories of all releases, except one that is being regenerated.
     fn releases() -> Vec<PathBuf> {
         let entries = fs::read_dir(golden()).unwrap().map(|entry| entry.unwrap().path());
         let whole = |path: &PathBuf| path.is_dir() && !(writes() && path.ends_with(RELEASE));
@@ -49,7 +49,7 @@ mod tests {
         releases
     }
 
-    /// A title after `##`, then hexadecimal digits; other lines that begin with `#` are for people.
+    /// Parses sections: a title after `##`, then hexadecimal digits. Other lines starting with `#` are comments.
     fn read(path: &Path) -> Vec<Section> {
         let text = fs::read_to_string(path).unwrap_or_else(|e| {
             panic!(
@@ -108,7 +108,7 @@ mod tests {
         }
     }
 
-    fn image(state: &State) -> Vec<Section> {
+    fn snapshot(state: &State) -> Vec<Section> {
         let records = state.records().enumerate();
         let section = |(at, record): (usize, Record)| Section {
             title: format!("{} {}", at + 1, kind(&record)),
@@ -118,12 +118,12 @@ mod tests {
         records.map(section).chain([digest]).collect()
     }
 
-    /// Fails at the first section that is not as it was, and says what follows from that.
+    /// Fails at the first section that differs, and explains the consequences.
     fn compare(release: &str, file: &str, stored: &[Section], now: &[Section]) {
         let broken = |what: &str| -> ! {
             panic!(
                 "raft-tests/golden/{release}/{file}: {what}.\n\
-             If quorate {release} is released: managers of two versions would not understand each other's log and images, \
+             If quorate {release} is released: managers of two versions would not understand each other's log and snapshots, \
              or hold different states. Leave the format as it was, and add a field, a kind of command or a format beside \
              it that begins with a newer cluster version (CommandKind::since).\n\
              If it is not released yet: QUORATE_GOLDEN=write cargo nextest run -p quorate-wire golden"
@@ -143,15 +143,15 @@ mod tests {
     }
 
     #[test]
-    fn this_release_writes_every_command_and_the_image_as_its_golden_bytes_say() {
-        let (log, image) = (log(), image(&ending()));
-        let folder = golden().join(RELEASE);
+    fn this_release_writes_every_command_and_the_snapshot_as_its_golden_bytes_say() {
+        let (log, snapshot) = (log(), snapshot(&ending()));
+        let directory = golden().join(RELEASE);
         if writes() {
-            write(&folder.join(LOG), "The log of a small cluster, an entry for each command", &log);
-            write(&folder.join(IMAGE), "The state after that log, and its digest", &image);
+            write(&directory.join(LOG), "The log of a small cluster, an entry for each command", &log);
+            write(&directory.join(SNAPSHOT), "The state after that log, and its digest", &snapshot);
         }
-        compare(RELEASE, LOG, &read(&folder.join(LOG)), &log);
-        compare(RELEASE, IMAGE, &read(&folder.join(IMAGE)), &image);
+        compare(RELEASE, LOG, &read(&directory.join(LOG)), &log);
+        compare(RELEASE, SNAPSHOT, &read(&directory.join(SNAPSHOT)), &snapshot);
         let kinds: BTreeSet<CommandKind> = story().iter().map(|envelope| envelope.command.kind()).collect();
         assert_eq!(kinds, CommandKind::ALL.into_iter().collect(), "the story has a command of every kind");
         let records: BTreeSet<&str> = ending().records().map(|record| kind(&record)).collect();
@@ -159,10 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn the_log_and_the_image_of_every_release_still_give_the_state_of_then() {
-        for folder in releases() {
-            let release = folder.file_name().unwrap().to_str().unwrap();
-            let (log, stored) = (read(&folder.join(LOG)), read(&folder.join(IMAGE)));
+    fn the_log_and_the_snapshot_of_every_release_still_give_the_state_of_then() {
+        for directory in releases() {
+            let release = directory.file_name().unwrap().to_str().unwrap();
+            let (log, stored) = (read(&directory.join(LOG)), read(&directory.join(SNAPSHOT)));
             let (mut state, mut written) = (State::new(), Vec::new());
             for (section, index) in log.iter().zip(1..) {
                 let at = Position { term: Term(2), index: Revision(index) };
@@ -177,16 +177,16 @@ mod tests {
                 }
             }
             compare(release, LOG, &log, &written);
-            compare(release, IMAGE, &stored, &image(&state));
+            compare(release, SNAPSHOT, &stored, &snapshot(&state));
 
             let mut restored = Builder::default();
             for section in stored.iter().filter(|section| section.title != DIGEST) {
                 let record = decode_record(&section.bytes);
                 let record =
-                    record.unwrap_or_else(|halt| panic!("{release}/{IMAGE}, {:?}: {halt}", section.title));
+                    record.unwrap_or_else(|halt| panic!("{release}/{SNAPSHOT}, {:?}: {halt}", section.title));
                 restored.push(record).unwrap();
             }
-            compare(release, IMAGE, &stored, &image(&restored.finish().unwrap()));
+            compare(release, SNAPSHOT, &stored, &snapshot(&restored.finish().unwrap()));
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Log entries and images: what is written reads back, what is damaged is refused, and it stays small.
+//! Log entries and snapshots round-trip, stay small, and are rejected when corrupt.
 
 use std::io;
 
 use crate::common::{
-    bytes::{encoded, entry, image},
+    bytes::{encoded, entry, snapshot},
     story, values,
 };
 use proptest::{collection::vec, prelude::*, sample::Index};
@@ -108,7 +108,7 @@ fn damage_is_reported_with_its_place() {
     );
     assert_eq!(
         decode_record(&[]).unwrap_err().to_string(),
-        "cannot decode a record of the image: kind is missing"
+        "cannot decode a snapshot record: kind is missing"
     );
 }
 
@@ -121,9 +121,9 @@ fn unknown_fields_are_skipped() {
 }
 
 #[test]
-fn a_state_restored_from_its_image_has_the_same_digest() {
+fn a_state_restored_from_its_snapshot_has_the_same_digest() {
     let state = story::ending();
-    let bytes = image(&state);
+    let bytes = snapshot(&state);
     let mut builder = Builder::default();
     for record in RecordReader::new(bytes.as_slice()) {
         builder.push(record.unwrap()).unwrap();
@@ -138,9 +138,9 @@ fn a_state_restored_from_its_image_has_the_same_digest() {
 }
 
 #[test]
-fn an_image_cut_anywhere_ends_with_whole_records_or_an_error() {
+fn a_snapshot_cut_anywhere_ends_with_whole_records_or_an_error() {
     let state = story::ending();
-    let bytes = image(&state);
+    let bytes = snapshot(&state);
     let total = state.records().count();
     let mut whole = 0;
     for cut in 0..bytes.len() {
@@ -160,10 +160,10 @@ fn an_image_cut_anywhere_ends_with_whole_records_or_an_error() {
 fn an_absurd_length_is_refused_before_anything_is_read() {
     let mut reader = RecordReader::new([0xff, 0xff, 0xff, 0xff, 0x01].as_slice());
     let error = reader.next().unwrap().unwrap_err();
-    assert!(matches!(&error, ReadError::Halt(Halt::Undecodable { why, .. }) if why.contains("any record")));
+    assert!(matches!(&error, ReadError::Halt(Halt::Undecodable { why, .. }) if why.contains("record limit")));
     assert!(reader.next().is_none());
     let endless = RecordReader::new(io::repeat(0xff)).next().unwrap().unwrap_err();
-    assert!(endless.to_string().contains("a length does not end"), "{endless}");
+    assert!(endless.to_string().contains("a length prefix is too long"), "{endless}");
 }
 
 #[test]

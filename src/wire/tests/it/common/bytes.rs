@@ -10,8 +10,8 @@ pub(crate) fn encoded(record: &Record) -> Vec<u8> {
     bytes
 }
 
-/// The whole image of a state.
-pub(crate) fn image(state: &State) -> Vec<u8> {
+/// The encoded snapshot of a state.
+pub(crate) fn snapshot(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
     for record in state.records() {
         write_record(&record, &mut bytes).unwrap();

@@ -1,4 +1,4 @@
-//! Random events, traces and answers.
+//! Random events, traces and outcomes.
 
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ fn refusal() -> impl Strategy<Value = Rejection> {
     ]
 }
 
-/// Any answer that is remembered.
+/// Any outcome that is cached.
 pub(crate) fn answer() -> impl Strategy<Value = Result<Receipt, Rejection>> {
     prop_oneof![receipt().prop_map(Ok), refusal().prop_map(Err)]
 }

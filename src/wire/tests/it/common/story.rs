@@ -1,4 +1,4 @@
-//! A small cluster's life with a command of every kind: the ground of the golden bytes.
+//! A small cluster's history with a command of every kind. The golden files encode it, so its values must not change.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -100,7 +100,7 @@ pub(crate) fn plain_batch(text: &str) -> JobSpec {
     }
 }
 
-/// What an agent says of a machine with four cores.
+/// The facts of a four-core machine.
 pub(crate) fn facts(zone: &str) -> NodeFacts {
     NodeFacts {
         hostname: "rack1-07".into(),
@@ -117,7 +117,7 @@ pub(crate) fn facts(zone: &str) -> NodeFacts {
     }
 }
 
-/// What an agent saw of a task.
+/// A task status report.
 pub(crate) fn seen(state: TaskState, seq: u64) -> TaskStatus {
     let running = state >= TaskState::Running;
     TaskStatus {

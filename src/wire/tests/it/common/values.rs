@@ -284,7 +284,7 @@ fn task() -> impl Strategy<Value = Task> {
     )
 }
 
-/// What an agent may say of its machine.
+/// Valid node facts.
 pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
     let runtimes = btree_map(of(&RuntimeKind::ALL), text(), 0..3);
     let conditions = btree_map(of(&NodeCondition::ALL), text(), 0..2);
@@ -451,7 +451,7 @@ fn member() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Any command with any stamp.
+/// Any command with any metadata.
 pub(crate) fn envelope() -> impl Strategy<Value = Envelope> {
     let command = prop_oneof![edit(), tasks(), member()];
     let fence = option::of(any::<u64>().prop_map(Term));
@@ -484,7 +484,7 @@ fn meta() -> impl Strategy<Value = Meta> {
     )
 }
 
-/// Any record of an image.
+/// Any snapshot record.
 pub(crate) fn record() -> impl Strategy<Value = Record> {
     let answered = (actor(), request(), any::<(u64, u64)>(), moment(), answer()).prop_map(
         |(actor, request, (order, revision), at, answer)| RequestRecord {

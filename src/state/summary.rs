@@ -1,11 +1,11 @@
-//! Commands in the words of people who read the log.
+//! Human-readable summaries of commands, for log listings.
 
 use crate::{Command, TaskOrder};
 
 impl Command {
-    /// What it asks for, in a few words. Objects that only the state can name are told by number.
+    /// A one-line summary. Objects whose names are only in the state appear by id.
     #[must_use]
-    pub fn words(&self) -> String {
+    pub fn summary(&self) -> String {
         match self {
             Self::ApplyJob { spec, .. } => {
                 format!("submit {} {}/{}", spec.kind.as_str(), spec.namespace, spec.name)
@@ -19,23 +19,23 @@ impl Command {
             Self::SetJobStatus { job, version, status } => {
                 format!("job #{job} is {} (version {version})", status.as_str())
             }
-            Self::ForgetJob { job } => format!("forget job #{job}"),
+            Self::ForgetJob { job } => format!("remove job #{job}"),
             Self::CreateTasks { job, version, groups } => {
                 let count = groups.iter().map(|group| group.count as usize).sum();
                 format!("create {} of job #{job} (version {version})", tasks(count))
             }
-            Self::AssignTasks { placements } => format!("give {} their nodes", tasks(placements.len())),
+            Self::AssignTasks { placements } => format!("assign {} to nodes", tasks(placements.len())),
             Self::SetDesired { desired, tasks: some } => {
-                format!("want {} to be {}", tasks(some.len()), desired.as_str())
+                format!("set the desired state of {} to {}", tasks(some.len()), desired.as_str())
             }
             Self::ExplainTasks { groups } => {
                 let count = groups.iter().map(|(_, some)| some.len()).sum();
-                format!("note why {} wait for a node", tasks(count))
+                format!("record placement failures of {}", tasks(count))
             }
             Self::ReportStatuses { node, reports } => {
                 format!("node #{node} reports {}", tasks(reports.len()))
             }
-            Self::OrphanTasks { tasks: some } => format!("count {} as lost", tasks(some.len())),
+            Self::OrphanTasks { tasks: some } => format!("mark {} as orphaned", tasks(some.len())),
             Self::RemoveTasks { tasks: some } => format!("remove {} that ended", tasks(some.len())),
             Self::RestartTasks { tasks: some } => format!("restart {}", tasks(some.len())),
             Self::OrderTask { task, order, .. } => match order {
@@ -45,12 +45,12 @@ impl Command {
             },
             Self::RegisterNode { name, .. } => format!("register node {name}"),
             Self::SetNodeStatus { node, status, .. } => format!("node #{node} is {}", status.as_str()),
-            Self::UpsertManager { manager } => format!("note where manager {} is", manager.name),
-            Self::RemoveManager { id } => format!("forget manager {:016x}", id.0),
+            Self::UpsertManager { manager } => format!("register manager {}", manager.name),
+            Self::RemoveManager { id } => format!("remove manager {:016x}", id.0),
             Self::UpdateSettings { .. } => "change the cluster's settings".to_owned(),
-            Self::InitCluster { cluster, .. } => format!("name the cluster {cluster}"),
+            Self::InitCluster { cluster, .. } => format!("initialise cluster {cluster}"),
             Self::RaiseVersion { version } => format!("raise the cluster's version to {version}"),
-            Self::MarkState => "have the managers compare their states".to_owned(),
+            Self::MarkState => "check state consistency".to_owned(),
         }
     }
 }
@@ -66,12 +66,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_tells_what_it_is_about_and_stays_short() {
+    fn summaries_are_specific_and_short() {
         let placements: Vec<_> = (0..1000).map(|task| (TaskId(task), NodeId(1))).collect();
-        assert_eq!(Command::AssignTasks { placements }.words(), "give 1000 tasks their nodes");
-        assert_eq!(Command::RestartTasks { tasks: vec![TaskId(1)] }.words(), "restart 1 task");
+        assert_eq!(Command::AssignTasks { placements }.summary(), "assign 1000 tasks to nodes");
+        assert_eq!(Command::RestartTasks { tasks: vec![TaskId(1)] }.summary(), "restart 1 task");
         let order = TaskOrder::Signal("SIGHUP".to_owned());
         let order = Command::OrderTask { task: TaskId(7), order, expect: None };
-        assert_eq!(order.words(), "send SIGHUP to task t7");
+        assert_eq!(order.summary(), "send SIGHUP to task t7");
     }
 }

@@ -1,0 +1,93 @@
+//! Heartbeat data, kept in the leader's memory for the duration of a session and never replicated.
+
+use std::{collections::BTreeMap, sync::Mutex};
+
+use quorate_base::sync::lock;
+use quorate_model::{NodeId, task::cut};
+use quorate_wire::{
+    agent as pb,
+    common::{NodeUsage, TaskProgress},
+};
+
+/// The maximum number of usage, progress or orphan entries per node.
+const MAX_ENTRIES: usize = 100;
+/// The maximum length of a `host:port` address, in bytes.
+const MAX_ADDRESS: usize = 260;
+
+/// One agent's latest heartbeat data.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct HeartbeatData {
+    /// Resource usage of the machine and its tasks.
+    pub(crate) usage: Option<NodeUsage>,
+    /// Progress of starting tasks.
+    pub(crate) progress: Vec<TaskProgress>,
+    /// Containers that belong to no task.
+    pub(crate) orphans: Vec<pb::Orphan>,
+    /// The agent's admin port; empty = it has none.
+    pub(crate) admin_address: String,
+}
+
+/// The latest heartbeat data of all agents.
+#[derive(Debug, Default)]
+pub(crate) struct HeartbeatCache(Mutex<BTreeMap<NodeId, HeartbeatData>>);
+
+impl HeartbeatCache {
+    /// Records a heartbeat.
+    pub(super) fn record(&self, node: NodeId, beat: pb::Heartbeat) {
+        let mut nodes = lock(&self.0);
+        let data = nodes.entry(node).or_default();
+        if let Some(mut usage) = beat.usage {
+            usage.tasks.truncate(MAX_ENTRIES);
+            data.usage = Some(usage);
+        }
+        (data.progress, data.orphans) = (beat.progress, beat.orphans);
+        let address = cut(&beat.admin_address, MAX_ADDRESS);
+        if data.admin_address != address {
+            address.clone_into(&mut data.admin_address);
+        }
+        data.progress.truncate(MAX_ENTRIES);
+        data.orphans.truncate(MAX_ENTRIES);
+    }
+
+    /// Drops a node's data when its session ends.
+    pub(super) fn forget(&self, node: NodeId) {
+        lock(&self.0).remove(&node);
+    }
+
+    /// Drops all data.
+    pub(super) fn clear(&self) {
+        lock(&self.0).clear();
+    }
+
+    /// The node's latest data; empty without a session.
+    pub(crate) fn of(&self, node: NodeId) -> HeartbeatData {
+        lock(&self.0).get(&node).cloned().unwrap_or_default()
+    }
+
+    /// The number of orphan containers that the node reported.
+    pub(crate) fn orphans(&self, node: NodeId) -> usize {
+        lock(&self.0).get(&node).map_or(0, |data| data.orphans.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_measurement_stays_and_is_bounded_and_the_rest_is_replaced() {
+        let (cache, node) = (HeartbeatCache::default(), NodeId(1));
+        let usage = NodeUsage { tasks: vec![Default::default(); 500], ..NodeUsage::default() };
+        let orphans = vec![pb::Orphan::default(); 300];
+        cache.record(node, pb::Heartbeat { usage: Some(usage), orphans, ..pb::Heartbeat::default() });
+        assert_eq!(
+            (cache.of(node).usage.unwrap().tasks.len(), cache.orphans(node)),
+            (MAX_ENTRIES, MAX_ENTRIES)
+        );
+        cache.record(node, pb::Heartbeat::default());
+        assert!(cache.of(node).usage.is_some(), "not every heartbeat measures");
+        assert_eq!(cache.orphans(node), 0);
+        cache.forget(node);
+        assert_eq!(cache.of(node), HeartbeatData::default());
+    }
+}

@@ -41,9 +41,17 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String> {
             }}",
             message.name()
         )?;
+        if message.fields().any(|field| contains_map(&field)) {
+            writeln!(code, "impl Eq for crate::common::{} {{}}", message.name())?;
+        }
     }
     writeln!(code, "/// The highest `since` of any field.\npub const NEWEST_VERSION: u32 = {newest};")?;
     Ok(code)
+}
+
+/// Prost derives `Eq` only for messages without maps.
+fn contains_map(field: &FieldDescriptor) -> bool {
+    field.is_map() || field.kind().as_message().is_some_and(|group| group.fields().any(|f| contains_map(&f)))
 }
 
 fn is_group(field: &FieldDescriptor) -> bool {

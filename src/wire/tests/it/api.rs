@@ -378,7 +378,7 @@ fn a_stopped_job_has_converged_when_nothing_lives_and_a_batch_when_it_ended() {
 
 #[test]
 fn views_name_what_the_state_numbers() {
-    let state = common::story::ending();
+    let state = crate::common::story::ending();
     let task = api::task(&state, state.task(TaskId(3)).unwrap());
     assert_eq!(
         (task.id.as_str(), task.namespace.as_str(), task.job.as_str(), task.node.as_str()),

@@ -61,7 +61,7 @@ proptest! {
 
 #[test]
 fn commands_of_two_kinds_with_one_payload_have_two_fingerprints() {
-    let (namespace, name) = (common::name("default"), common::name("web"));
+    let (namespace, name) = (crate::common::name("default"), crate::common::name("web"));
     let scale =
         Command::ScaleJob { namespace: namespace.clone(), name: name.clone(), replicas: 1, expect: None };
     let delete = Command::DeleteJob { namespace, name, purge: true, expect: None };
@@ -171,7 +171,7 @@ fn a_thousand_new_tasks_on_a_hundred_nodes_are_a_few_kilobytes() {
     let by = |command| Envelope {
         proposed_at: story::START,
         fence: Some(quorate_model::Term(7)),
-        actor: Actor::Manager(common::name("m1")),
+        actor: Actor::Manager(crate::common::name("m1")),
         request: None,
         trace: None,
         command,

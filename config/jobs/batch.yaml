@@ -1,5 +1,5 @@
-# Work that ends: 20 successful runs, at most 4 at once. A run that fails is replaced. Sent again as it is, a batch that
-# has ended stays as it is: quorate stop sums, then quorate run starts it anew.
+# A batch of 20 successful runs, at most 4 at once. A failed run is replaced.
+# Submitting a finished batch unchanged does nothing. To run it again, use `quorate stop sums`, then `quorate run`.
 apiVersion: quorate/v1
 name: sums
 type: batch

@@ -1,5 +1,5 @@
-# The same shape as web.yaml for machines without a Docker engine: six processes, spread over the nodes.
-# Their output is in the agent's data directory, in rotated files.
+# Like web.yaml, for machines without a Docker engine: six processes, spread over the nodes.
+# Their output goes to rotated files in the agent's data directory.
 apiVersion: quorate/v1
 name: web
 type: service
@@ -13,7 +13,7 @@ placement:
 
 containers:
   app:
-    runtime: process     # a process group of its own on the node
+    runtime: process     # runs in its own process group on the node
     command: ["/bin/sh", "-c", "while :; do date; sleep 5; done"]
     env: {LANG: C}
     resources:

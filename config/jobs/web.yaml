@@ -1,28 +1,28 @@
-# A small web server, six times, spread over the nodes. The image is built locally by chaos/images.sh.
+# Six replicas of a small web server, spread over the nodes. The image is built locally by chaos/images.sh.
 #
 #   quorate run config/jobs/web.yaml      submit it, and wait until all six run
-#   quorate ps web                        where they run
-#   quorate scale web=9                   more of them
-#   quorate stop web                      end them
+#   quorate ps web                        show where they run
+#   quorate scale web=9                   add replicas
+#   quorate stop web                      stop the job
 apiVersion: quorate/v1
 name: web
-type: service            # replicas that always run; the other kind is batch
+type: service            # keeps its replicas running; the other type is batch
 replicas: 6
 labels: {tier: front}
 
 placement:
   constraints:           # all must hold
     - node.os == linux
-  strategy: spread       # even numbers of tasks per node; binpack fills nodes up instead
+  strategy: spread       # balances tasks across nodes; binpack fills nodes instead
 
 ports:
-  http: {container: 8080}     # with publish: {port: 80} also on port 80 of the node: one task per node then
+  http: {container: 8080}     # add publish: {port: 80} to publish it, which allows one task per node
 
 containers:
   app:
     runtime: docker
     image: quorate-test/busybox:1
-    imagePull: {policy: never}         # if-missing is the default; this image is in no registry
+    imagePull: {policy: never}         # if-missing is the default; this image is not in a registry
     command: ["/bin/httpd", "-f", "-p", "8080", "-h", "/www"]
     env: {LANG: C}
     resources:
@@ -30,7 +30,7 @@ containers:
       limit: {memory: 64MiB, pids: 64}     # what the engine enforces
     stop: {signal: SIGTERM, grace: 1s}
 
-# In place, by the agent alone, also while no manager can be reached.
+# The agent restarts a container in place, even while no manager is reachable.
 restart: {condition: any, attempts: 3, window: 5m, delay: 1s, maxDelay: 30s}
-# By the leader, once the agent has given up or the node is lost.
+# The leader replaces a task once the agent has given up or the node is lost.
 reschedule: {attempts: unlimited, delay: 2s, maxDelay: 5m}

@@ -1,11 +1,11 @@
-//! TOML into the tree.
+//! Parses TOML into the tree.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::{Entry, Node, Report, Span, Value};
 
-/// The table of a TOML text.
+/// Parses the root table.
 pub(super) fn parse(text: &str, report: &mut Report) -> Result<Node, Report> {
     let (root, errors) = DeTable::parse_recoverable(text);
     if !errors.is_empty() {
@@ -13,7 +13,7 @@ pub(super) fn parse(text: &str, report: &mut Report) -> Result<Node, Report> {
         for error in errors {
             let at =
                 error.span().map_or_else(Span::default, |span| Span { start: span.start, end: span.end });
-            broken.push(at, format!("this is not TOML: {}", error.message()));
+            broken.push(at, format!("invalid TOML: {}", error.message()));
         }
         return Err(broken);
     }
@@ -42,7 +42,7 @@ fn node(value: &Spanned<DeValue<'_>>, report: &mut Report) -> Node {
         DeValue::Integer(number) => match i128::from_str_radix(number.as_str(), number.radix()) {
             Ok(whole) => Value::Integer(whole, number.as_str().to_owned()),
             Err(_) => {
-                report.push(at, format!("{} is too large a number", number.as_str()));
+                report.push(at, format!("the number {} is too large", number.as_str()));
                 Value::Null
             }
         },
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_keep_their_type_and_their_place() {
+    fn values_keep_their_type_and_position() {
         let text = "name = \"m1\"\nn = 50_000\nf = 1.10\n[raft]\nlisten = 'x'\nlist = [1, \"a\"]\n";
         let root = parse(text, &mut Report::default()).unwrap();
         let name = root.get("name").unwrap();
@@ -79,6 +79,6 @@ mod tests {
         let broken = parse(text, &mut Report::default()).unwrap_err();
         let starts: Vec<usize> = broken.problems().iter().map(|(at, _)| at.start).collect();
         assert_eq!(starts.len(), 2, "{:?}", broken.problems());
-        assert!(broken.problems().iter().all(|(_, message)| message.starts_with("this is not TOML: ")));
+        assert!(broken.problems().iter().all(|(_, message)| message.starts_with("invalid TOML: ")));
     }
 }

@@ -1,23 +1,25 @@
-//! What is wrong with a file, shown with the line that it is about.
+//! Renders an error or warning with its source line.
 
 use std::fmt;
 
 use super::{Source, Span};
 
-/// Most characters of a line that are shown.
+/// How many characters of a line are shown.
 const SHOWN: usize = 120;
+/// A longer message quotes a huge value, and loses its middle.
+const MAX_MESSAGE_BYTES: usize = 1000;
 
-/// One mistake in a file.
+/// An error or warning about a file.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct Problem {
+pub struct Problem {
     /// Name of the file, as the user gave it.
-    pub(crate) file: String,
+    pub file: String,
     /// Line from 1; 0 when it concerns the whole file.
-    pub(crate) line: usize,
+    pub line: usize,
     /// Character in the line from 1; 0 when it concerns the whole file.
-    pub(crate) column: usize,
-    /// What is wrong and what would be right.
-    pub(crate) message: String,
+    pub column: usize,
+    /// What is wrong and how to fix it.
+    pub message: String,
     /// The line itself; empty when it concerns the whole file.
     #[serde(skip)]
     text: String,
@@ -27,35 +29,44 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// A mistake of the whole file.
-    pub(crate) fn of_file(file: &str, message: impl Into<String>) -> Self {
+    /// A problem with the whole file.
+    pub fn of_file(file: &str, message: impl Into<String>) -> Self {
         Self {
             file: file.to_owned(),
             line: 0,
             column: 0,
-            message: message.into(),
+            message: shorten(message.into()),
             text: String::new(),
             width: 0,
         }
     }
 
-    /// A mistake at `span` of `source`.
-    pub(crate) fn at(source: &Source, span: Span, message: impl Into<String>) -> Self {
+    /// A problem at `span` of `source`.
+    pub fn at(source: &Source, span: Span, message: impl Into<String>) -> Self {
         let text = source.text.as_str();
         let start = text.floor_char_boundary(span.start.min(text.len()));
         let line_start = text[..start].rfind('\n').map_or(0, |at| at + 1);
-        let line = text[line_start..].split(['\n', '\r']).next().unwrap_or_default();
-        let within =
-            &text[start..text.floor_char_boundary(span.end.clamp(start, line_start + line.len()).max(start))];
+        let line = text[line_start..].lines().next().unwrap_or_default();
+        let end = text.floor_char_boundary(span.end.min(line_start + line.len()));
+        let within = text.get(start..end).unwrap_or_default();
         Self {
             file: source.name.clone(),
             line: text[..line_start].matches('\n').count() + 1,
             column: text[line_start..start].chars().count() + 1,
-            message: message.into(),
+            message: shorten(message.into()),
             text: line.to_owned(),
             width: within.chars().count().max(1),
         }
     }
+}
+
+fn shorten(mut message: String) -> String {
+    if message.len() > MAX_MESSAGE_BYTES {
+        let keep = MAX_MESSAGE_BYTES / 4;
+        let middle = message.floor_char_boundary(keep)..message.floor_char_boundary(message.len() - keep);
+        message.replace_range(middle, "…");
+    }
+    message
 }
 
 impl fmt::Display for Problem {
@@ -64,7 +75,7 @@ impl fmt::Display for Problem {
             return write!(f, "{}: {}", self.file, self.message);
         }
         write!(f, "{}:{}:{}: {}", self.file, self.line, self.column, self.message)?;
-        // A long line is shown around the place, not from its start.
+        // A long line is shown around the column, not from its start.
         let skipped = self.column.saturating_sub(SHOWN / 2);
         let shown: String = self
             .text
@@ -75,15 +86,15 @@ impl fmt::Display for Problem {
             .collect();
         let number = self.line.to_string();
         let gutter = " ".repeat(number.len());
-        let lead = " ".repeat(self.column - 1 - skipped);
+        let lead = " ".repeat(self.column.saturating_sub(skipped + 1));
         let carets = "^".repeat(self.width.min(SHOWN.saturating_sub(lead.len()).max(1)));
         write!(f, "\n  {gutter} |\n  {number} | {}\n  {gutter} | {lead}{carets}", shown.trim_end())
     }
 }
 
-/// All mistakes of one or more files, in the order of the files and lines.
+/// The problems of one or more files, ordered by file and line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Problems(pub(crate) Vec<Problem>);
+pub struct Problems(pub(crate) Vec<Problem>);
 
 impl From<Problem> for Problems {
     fn from(one: Problem) -> Self {
@@ -115,14 +126,14 @@ mod tests {
     }
 
     #[test]
-    fn a_problem_shows_its_line_and_points_at_the_place() {
+    fn a_problem_shows_its_line_and_underlines_the_span() {
         let source = source("name: web\nimäge: x\n");
         let problem = Problem::at(&source, Span { start: 10, end: 16 }, "unknown field");
         assert_eq!(problem.to_string(), "web.yaml:2:1: unknown field\n    |\n  2 | imäge: x\n    | ^^^^^");
     }
 
     #[test]
-    fn places_at_the_end_beyond_it_and_over_several_lines_are_shown_too() {
+    fn spans_are_clamped_to_one_line_of_the_text() {
         let source = source("a\nb");
         for (start, end, line, column) in [(3, 3, 2, 2), (99, 120, 2, 2), (0, 3, 1, 1)] {
             let problem = Problem::at(&source, Span { start, end }, "m");
@@ -131,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_cut_around_the_place() {
+    fn a_long_line_is_cut_around_the_column() {
         let source = source(&"x".repeat(5_000));
         let text = Problem::at(&source, Span { start: 3_000, end: 3_500 }, "m").to_string();
         let lines: Vec<&str> = text.lines().collect();

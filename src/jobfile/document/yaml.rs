@@ -1,4 +1,4 @@
-//! YAML (and JSON, its subset) into the tree. The one file that names the YAML library.
+//! Parses YAML, and JSON as its subset, into the tree. No other file uses the YAML library.
 
 use std::fmt;
 
@@ -8,11 +8,11 @@ use serde_saphyr::{Location, Options, Spanned};
 
 use super::{Entry, Node, Report, Span, Value};
 
-/// Far above any job file of 1 MiB, far below what hurts: aliases multiply.
+/// Bounds alias expansion, with ample room for real job files.
 const MAX_NODES: usize = 100_000;
 const MAX_SCALAR_BYTES: usize = 16 << 20;
 
-/// All documents of a YAML text; empty ones are left out.
+/// Parses all documents and drops the empty ones.
 pub(super) fn parse(text: &str, report: &mut Report) -> Result<Vec<Node>, Report> {
     let raws: Vec<Spanned<Raw>> =
         serde_saphyr::from_multiple_with_options(text, options()).map_err(|error| syntax(text, &error))?;
@@ -24,13 +24,13 @@ pub(super) fn parse(text: &str, report: &mut Report) -> Result<Vec<Node>, Report
     Ok(nodes)
 }
 
-/// The one value of a JSON text. Its grammar is checked first, since YAML allows far more.
+/// Parses a JSON document. Its grammar is checked first, since YAML allows far more.
 pub(super) fn parse_json(text: &str, report: &mut Report) -> Result<Vec<Node>, Report> {
     if let Err(error) = serde_json::from_str::<serde::de::IgnoredAny>(text) {
         let start = byte_of(text, error.line(), error.column());
-        let words = error.to_string();
-        let words = words.split(" at line ").next().unwrap_or_default();
-        return Err(Report::of(Span { start, end: start + 1 }, format!("this is not JSON: {words}")));
+        let message = error.to_string();
+        let message = message.split(" at line ").next().unwrap_or_default();
+        return Err(Report::of(Span { start, end: start + 1 }, format!("invalid JSON: {message}")));
     }
     parse(text, report)
 }
@@ -43,7 +43,7 @@ fn options() -> Options {
             max_total_scalar_bytes: MAX_SCALAR_BYTES,
         },
         alias_limits: serde_saphyr::alias_limits! { max_total_replayed_events: MAX_NODES },
-        // Found again in the tree, all of them at once and with both places.
+        // `report_duplicates` finds them all; the library would stop at the first.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
         emit_comments: false,
@@ -51,11 +51,13 @@ fn options() -> Options {
 }
 
 fn syntax(text: &str, error: &serde_saphyr::Error) -> Report {
-    let words = error.without_snippet().to_string();
-    // The library says the place in words, too; the report shows it anyway.
-    let words = words.rsplit_once(" at line ").map_or(words.as_str(), |(words, _)| words);
+    let message = error.without_snippet().to_string();
+    // Drop the library's position, since the report adds its own.
+    let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
     let at = error.location().map_or_else(Span::default, |location| span(text, &location));
-    Report::of(at, format!("this is not YAML: {words}"))
+    let unquoted = text.get(..at.start).is_some_and(|before| before.ends_with('$'));
+    let hint = if unquoted { "; inside [ ] or { }, put a value with ${…} in quotes" } else { "" };
+    Report::of(at, format!("invalid YAML: {message}{hint}"))
 }
 
 /// Byte offset of a line and column (both from 1, the column in bytes as serde_json counts it).
@@ -80,7 +82,7 @@ fn span(text: &str, location: &Location) -> Span {
     Span { start: clamp(start), end: clamp(start.saturating_add(length)) }
 }
 
-/// A value as the library hands it over: positions are added by [`node`].
+/// A value as the library returns it: positions are added by [`node`].
 enum Raw {
     Null,
     Bool(bool),
@@ -91,7 +93,7 @@ enum Raw {
     Table(Vec<(Spanned<Key>, Spanned<Raw>)>),
 }
 
-/// A key, always as text: `8080: x` has the key "8080".
+/// A key, always a string: `8080: x` has the key "8080".
 struct Key(String);
 
 impl<'de> Deserialize<'de> for Key {
@@ -160,7 +162,7 @@ impl<'de> Visitor<'de> for RawVisitor {
     }
 
     fn visit_bytes<E: serde::de::Error>(self, _: &[u8]) -> Result<Raw, E> {
-        Err(E::custom("binary values are not supported: write text"))
+        Err(E::custom("binary values are not supported: use a string"))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Raw, A::Error> {
@@ -186,7 +188,7 @@ impl<'de> Visitor<'de> for RawVisitor {
 fn node(text: &str, raw: Spanned<Raw>) -> Node {
     let at = span(text, &raw.defined);
     // What the user typed, e.g. `1.10`, which a number would lose.
-    let typed = || text[at.start..at.end].trim().to_owned();
+    let typed = || text.get(at.start..at.end).unwrap_or_default().trim().to_owned();
     let value = match raw.value {
         Raw::Null => Value::Null,
         Raw::Bool(value) => Value::Bool(value, typed()),
@@ -208,12 +210,13 @@ fn node(text: &str, raw: Spanned<Raw>) -> Node {
 
 fn report_duplicates(node: &Node, path: &str, report: &mut Report) {
     match &node.value {
+        _ if report.is_full() => {}
         Value::Table(entries) => {
             let mut seen = std::collections::BTreeSet::new();
             for entry in entries {
                 let inner = super::fields::join(path, &entry.key);
                 if !seen.insert(entry.key.as_str()) {
-                    report.push(entry.key_at, format!("{inner} is given twice: remove one of them"));
+                    report.push(entry.key_at, format!("{inner} is defined twice: remove one of them"));
                 }
                 report_duplicates(&entry.node, &inner, report);
             }
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn scalars_keep_their_type_their_spelling_and_their_place() {
+    fn scalars_keep_their_type_spelling_and_position() {
         let text = "ä: é\na: 1.10\nb: 0x10\nc: true\nd: yes\ne: \"10\"\nf:\ng: -3\nh: 'x y'\n8080: k\n";
         let root = one(text);
         let table = [
@@ -286,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_given_twice_are_all_reported() {
+    fn duplicate_keys_are_all_reported() {
         let text = "a: 1\nb: {c: 1, c: 2}\na: 3\n";
         let mut report = Report::default();
         parse(text, &mut report).unwrap();
@@ -298,8 +301,8 @@ mod tests {
         assert_eq!(
             found,
             [
-                ("c", 15, "b.c is given twice: remove one of them"),
-                ("a", 21, "a is given twice: remove one of them")
+                ("c", 15, "b.c is defined twice: remove one of them"),
+                ("a", 21, "a is defined twice: remove one of them")
             ]
         );
     }
@@ -309,7 +312,7 @@ mod tests {
         let mut report = Report::default();
         let broken = parse("a: 1\nb: [1, 2\nc: 3\n", &mut report).unwrap_err();
         let (at, message) = broken.problems().first().unwrap().clone();
-        assert!(message.starts_with("this is not YAML: "), "{message}");
+        assert!(message.starts_with("invalid YAML: "), "{message}");
         assert!(!message.contains("line "), "{message}");
         assert!(at.start >= 5, "{at:?}: {message}");
     }
@@ -324,7 +327,7 @@ mod tests {
         assert_eq!(items[2].value, Value::Text("😀/".into()));
         let bad = parse_json("{\"a\": 1,\n b: 2}", &mut report).unwrap_err();
         let (at, message) = bad.problems().first().unwrap().clone();
-        assert_eq!((at.start, message.as_str()), (10, "this is not JSON: key must be a string"));
+        assert_eq!((at.start, message.as_str()), (10, "invalid JSON: key must be a string"));
     }
 
     #[test]

@@ -1,0 +1,122 @@
+//! Ports in Docker's short syntax and in Compose's list form.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Outcome, Resolver};
+use crate::document::{Entry, Node, Span, Value};
+use crate::grammar::{COMPOSE_PORT, Key, PORT};
+
+/// Parses `PORT` or `FIRST-LAST` into the first port and the number of ports.
+pub(crate) fn parse_range(text: &str) -> Result<(u16, u32), String> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.trim().parse::<u16>(), last.trim().parse::<u16>()) {
+        (Ok(first @ 1..), Ok(last)) if first <= last => Ok((first, u32::from(last - first) + 1)),
+        _ => Err(format!("invalid port {text:?}: use 1 to 65535, or a range such as 8000-8009")),
+    }
+}
+
+impl Resolver<'_> {
+    /// Resolves `ports` into a mapping by name.
+    pub(super) fn ports(&mut self, node: &mut Node, path: &str, key: &Key) -> Outcome {
+        if node.is_mapping() {
+            return self.named(node, path, |this, port, path| match port.is_mapping() {
+                true => this.mapping(port, path, &PORT),
+                false => this.short_port(port, path, key),
+            });
+        }
+        self.list(node, path, |this, port, path| this.listed_port(port, path, key))?;
+        node.value = Value::Table(assign_names(node.items())?);
+        Ok(())
+    }
+
+    fn listed_port(&mut self, port: &mut Node, path: &str, key: &Key) -> Outcome {
+        if port.is_mapping() {
+            self.mapping(port, path, &COMPOSE_PORT)?;
+            let [target, protocol, published, ip] =
+                ["target", "protocol", "published", "host_ip"].map(|key| port.field(key).as_str());
+            // A missing or invalid target has been reported.
+            let Some(target) = target else { return Ok(()) };
+            let mut long = long_form(target, protocol.unwrap_or("tcp"), published, ip, port.at)?;
+            long.set_default("name", port.field("name").clone());
+            *port = long;
+        } else {
+            self.short_port(port, path, key)?;
+        }
+        if port.get("publish").is_none() {
+            let message = "not published, because quorate does not choose host ports: write HOST:CONTAINER";
+            self.warnings.push(port.at, format!("{path}: {message}"));
+        }
+        Ok(())
+    }
+
+    /// Resolves `[[IP:]HOST:]CONTAINER[/PROTOCOL]`.
+    fn short_port(&mut self, port: &mut Node, path: &str, key: &Key) -> Outcome {
+        if port.value == Value::Null {
+            return Err("has no value: write a port such as 80 or 8080:80".to_owned());
+        }
+        let text = self.text(port, path, key)?.to_ascii_lowercase();
+        let (address, protocol) = text.trim().split_once('/').unwrap_or((text.trim(), "tcp"));
+        if !matches!(protocol, "tcp" | "udp") {
+            return Err(format!("unknown protocol {protocol:?}; use tcp or udp"));
+        }
+        // Split from the right, because an IPv6 address contains colons.
+        let mut parts = address.rsplitn(3, ':');
+        let container = parts.next().unwrap_or_default();
+        *port = long_form(container, protocol, parts.next(), parts.next(), port.at)?;
+        Ok(())
+    }
+}
+
+fn long_form(
+    container: &str,
+    protocol: &str,
+    host: Option<&str>,
+    ip: Option<&str>,
+    at: Span,
+) -> Result<Node, String> {
+    let entry = |key: &str, text: &str| Entry::new(key, Node::string(text, at));
+    let (_, count) = parse_range(container)?;
+    let mut port = Node::mapping(vec![entry("container", container), entry("protocol", protocol)], at);
+    match (host, ip) {
+        (None, None) => {}
+        (None | Some("" | "0"), _) => {
+            return Err("the host port is missing, and quorate does not choose one".to_owned());
+        }
+        (Some(host), ip) => {
+            if parse_range(host)?.1 != count {
+                return Err(format!("{host} and {container} must have the same number of ports"));
+            }
+            let publish = vec![entry("port", host), entry("hostIp", ip.unwrap_or_default())];
+            port.set_default("publish", Node::mapping(publish, at));
+        }
+    }
+    Ok(port)
+}
+
+/// Names ports `tcp-80`, `tcp-80-2` and so on. The order of the list does not matter, so reordering restarts no task.
+fn assign_names(ports: &[Node]) -> Result<Vec<Entry>, String> {
+    let first = |port: &Node, path| Some(parse_range(port.field(path).as_str()?).ok()?.0);
+    let mut ports: Vec<&Node> = ports.iter().collect();
+    ports.sort_by_cached_key(|&port| {
+        (first(port, "publish.port"), port.field("publish.hostIp").as_str(), port.field("container").as_str())
+    });
+    let (mut entries, mut counts, mut names) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+    for port in ports {
+        let (Some(protocol), Some(number)) = (port.field("protocol").as_str(), first(port, "container"))
+        else {
+            continue;
+        };
+        let name = match port.field("name").as_str() {
+            Some(name) => name.to_owned(),
+            None => match *counts.entry((protocol, number)).and_modify(|count| *count += 1).or_insert(1) {
+                1 => format!("{protocol}-{number}"),
+                count => format!("{protocol}-{number}-{count}"),
+            },
+        };
+        if !names.insert(name.clone()) {
+            return Err(format!("two ports are named {name}: rename one"));
+        }
+        entries.push(Entry::new(name, port.clone()));
+    }
+    Ok(entries)
+}

@@ -1,0 +1,32 @@
+//! Builds any message of `options.proto` through its JSON form.
+
+use quorate_proto::fields::{Field, Kind, Options};
+use serde_json::{Value as Json, json};
+
+use super::{string_map, strings};
+use crate::document::{Node, Report, Value};
+
+/// The message whose fields are flattened into the mapping `node`.
+pub(super) fn build<T: Options>(node: &Node, errors: &mut Report) -> T {
+    serde_json::from_value(object(node, T::FIELDS)).unwrap_or_else(|error| {
+        errors.push(node.at, format!("invalid value: {error}"));
+        T::default()
+    })
+}
+
+fn object(node: &Node, fields: &[Field]) -> Json {
+    let members = fields.iter().filter_map(|field| {
+        let node = node.field(field.name);
+        let value = match field.kind {
+            _ if node.value == Value::Null => return None,
+            Kind::Bool => json!(node.is_true()),
+            Kind::Integer { .. } => json!(node.as_integer::<u64>()?),
+            Kind::String => json!(node.as_str()?),
+            Kind::List => json!(strings(node)),
+            Kind::Map => json!(string_map(node)),
+            Kind::Group(fields) => object(node, fields),
+        };
+        Some((field.name, value))
+    });
+    members.collect()
+}

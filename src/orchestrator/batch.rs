@@ -1,7 +1,7 @@
-//! Batches: lanes that run one task after the other until enough have succeeded.
+//! Reconciles batch jobs.
 //!
-//! The slots of a batch are its lanes, as many as may run at once; the number of successful runs is
-//! the job's own counter, so the records of finished tasks may be forgotten.
+//! A batch has one slot per parallel task, and each slot runs tasks in sequence until enough have succeeded. The
+//! job counts its successes, so finished tasks can be deleted.
 
 use std::collections::BTreeSet;
 
@@ -11,13 +11,13 @@ use quorate_state::{Command, State};
 
 use crate::{
     Outcome, Reconciler, Tick,
-    bounds::{self, Birth},
+    bounds::{self, NewTask},
     restart::{self, Next},
-    seat::{self, Seat, ends_at_once, is_current, is_lost},
+    slot::{self, SlotTasks, ends_at_once, is_current, is_lost},
     victims::victims,
 };
 
-/// Runs, retries and the end of batches.
+/// Starts and retries batch tasks, and marks the job complete or failed.
 pub(crate) struct Batch;
 
 impl Reconciler for Batch {
@@ -35,10 +35,10 @@ impl Reconciler for Batch {
                 continue;
             }
             let wanted = parallelism.min(completions - job.succeeded) as usize;
-            let tasks = seat::tasks(view, job.id);
-            let seats: Vec<Seat<'_>> = seat::seats(&tasks).collect();
-            let lanes = Lanes { view, job, spec, now: tick.moment(view), width: spec.kind.width() };
-            outcome.commands.extend(lanes.plan(&seats, wanted));
+            let tasks = slot::tasks(view, job.id);
+            let slots: Vec<SlotTasks<'_>> = slot::slots(&tasks).collect();
+            let batch = BatchPlan { view, job, spec, now: tick.moment(view), width: spec.kind.width() };
+            outcome.commands.extend(batch.plan(&slots, wanted));
         }
         outcome
     }
@@ -48,7 +48,7 @@ fn ended(job: &Job, status: JobStatus) -> Command {
     Command::SetJobStatus { job: job.id, version: job.version, status }
 }
 
-struct Lanes<'a> {
+struct BatchPlan<'a> {
     view: &'a State,
     job: &'a Job,
     spec: &'a JobSpec,
@@ -56,63 +56,63 @@ struct Lanes<'a> {
     width: u32,
 }
 
-impl Lanes<'_> {
-    fn plan(&self, seats: &[Seat<'_>], wanted: usize) -> Vec<Command> {
-        let (inside, outside): (Vec<_>, Vec<_>) = seats.iter().copied().partition(|s| s.slot.0 < self.width);
+impl BatchPlan<'_> {
+    fn plan(&self, slots: &[SlotTasks<'_>], wanted: usize) -> Vec<Command> {
+        let (inside, outside): (Vec<_>, Vec<_>) = slots.iter().copied().partition(|s| s.id.0 < self.width);
         let close = live_tasks(outside.iter());
-        // What runs an old version, or on a lost node, does not count; the rest above what is wanted is surplus.
+        // Tasks of an old version or on a lost node do not count. Any others beyond `wanted` are surplus.
         let (useful, useless): (Vec<_>, Vec<_>) =
             inside.iter().copied().filter(|s| s.live().is_some()).partition(|s| self.is_useful(s));
         let surplus = victims(self.view, &useful, useful.len().saturating_sub(wanted));
         let kept = useful.len() - surplus.len();
-        let stopped = useless.iter().chain(useful.iter().filter(|s| surplus.contains(&s.slot)));
+        let stopped = useless.iter().chain(useful.iter().filter(|s| surplus.contains(&s.id)));
         let stop = live_tasks(stopped);
-        let (births, waiting) = self.births(&inside, wanted.saturating_sub(kept));
+        let (new_tasks, waiting) = self.new_tasks(&inside, wanted.saturating_sub(kept));
         let mut commands: Vec<Command> = bounds::desire(TaskState::Remove, &close).collect();
         commands.extend(bounds::desire(TaskState::Shutdown, &stop));
-        if kept == 0 && births.is_empty() && !waiting {
+        if kept == 0 && new_tasks.is_empty() && !waiting {
             commands.push(ended(self.job, JobStatus::Failed));
         }
-        commands.extend(bounds::create(self.job.id, self.job.version, births));
+        commands.extend(bounds::create(self.job.id, self.job.version, new_tasks));
         commands
     }
 
-    fn is_useful(&self, seat: &Seat<'_>) -> bool {
-        seat.live().is_some_and(|live| is_current(self.job, live) && !is_lost(self.view, live))
+    fn is_useful(&self, slot: &SlotTasks<'_>) -> bool {
+        slot.live().is_some_and(|live| is_current(self.job, live) && !is_lost(self.view, live))
     }
 
-    /// Up to `count` new tasks in the lowest free lanes, and whether a lane is still stopping.
-    fn births(&self, inside: &[Seat<'_>], count: usize) -> (Vec<Birth>, bool) {
-        let mut births = Vec::new();
+    /// Up to `count` new tasks in the lowest free slots, and whether any slot is still stopping.
+    fn new_tasks(&self, inside: &[SlotTasks<'_>], count: usize) -> (Vec<NewTask>, bool) {
+        let mut new_tasks = Vec::new();
         let mut waiting = false;
-        let used: BTreeSet<Slot> = inside.iter().map(|s| s.slot).collect();
-        for seat in inside.iter().filter(|s| !self.is_useful(s)) {
-            match self.next(seat) {
-                Next::Start(birth) => births.push(birth),
+        let used: BTreeSet<Slot> = inside.iter().map(|s| s.id).collect();
+        for slot in inside.iter().filter(|s| !self.is_useful(s)) {
+            match self.next(slot) {
+                Next::Start(new_task) => new_tasks.push(new_task),
                 Next::Wait => waiting = true,
                 Next::GivenUp => {}
             }
         }
         let unused = (0..self.width).map(Slot).filter(|slot| !used.contains(slot));
-        let fresh = unused.map(|slot| Birth { slot, attempt: 0, not_before: Timestamp::EPOCH });
-        births.extend(fresh.take(count));
-        births.sort_unstable();
-        births.truncate(count);
-        (births, waiting)
+        let fresh = unused.map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
+        new_tasks.extend(fresh.take(count));
+        new_tasks.sort_unstable();
+        new_tasks.truncate(count);
+        (new_tasks, waiting)
     }
 
-    fn next(&self, seat: &Seat<'_>) -> Next {
-        let Some(live) = seat.live() else {
-            return restart::next(self.view, self.job, self.spec, seat, self.now);
+    fn next(&self, slot: &SlotTasks<'_>) -> Next {
+        let Some(live) = slot.live() else {
+            return restart::next(self.view, self.job, self.spec, slot, self.now);
         };
-        if !ends_at_once(self.view, live) || seat.is_stopping(self.view) {
+        if !ends_at_once(self.view, live) || slot.is_stopping(self.view) {
             return Next::Wait;
         }
         let attempt = if is_current(self.job, live) { live.attempt } else { 0 };
-        Next::Start(Birth { slot: seat.slot, attempt, not_before: Timestamp::EPOCH })
+        Next::Start(NewTask { slot: slot.id, attempt, not_before: Timestamp::EPOCH })
     }
 }
 
-fn live_tasks<'a>(seats: impl Iterator<Item = &'a Seat<'a>>) -> Vec<TaskId> {
-    seats.flat_map(|s| s.tasks.iter().filter(|t| t.is_live()).map(|t| t.id)).collect()
+fn live_tasks<'a>(slots: impl Iterator<Item = &'a SlotTasks<'a>>) -> Vec<TaskId> {
+    slots.flat_map(|s| s.tasks.iter().filter(|t| t.is_live()).map(|t| t.id)).collect()
 }

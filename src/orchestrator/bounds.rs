@@ -4,36 +4,36 @@ use quorate_base::time::Timestamp;
 use quorate_model::{JobId, JobVersion, Slot, TaskId, TaskState};
 use quorate_state::{Command, NewTasks};
 
-/// Most tasks that one command creates, lists or places: applying it takes a few milliseconds, in which nobody reads.
+/// Maximum tasks per command. Applying one blocks readers for a few milliseconds.
 pub const MAX_TASKS: usize = 2_500;
-/// Most tasks that one pass creates per job, or places; the next pass goes on.
+/// Maximum tasks that one pass places, or creates per job. The next pass continues.
 pub const MAX_PASS: usize = 50_000;
 
 /// A task to create.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Birth {
+pub(crate) struct NewTask {
     pub(crate) slot: Slot,
     pub(crate) attempt: u32,
     pub(crate) not_before: Timestamp,
 }
 
-/// `CreateTasks` commands in which equal neighbours share a group.
+/// Builds `CreateTasks` commands, grouping consecutive slots with equal settings.
 pub(crate) fn create(
     job: JobId,
     version: JobVersion,
-    mut births: Vec<Birth>,
+    mut new_tasks: Vec<NewTask>,
 ) -> impl Iterator<Item = Command> {
-    births.sort_unstable();
-    births.truncate(MAX_PASS);
-    let chunks: Vec<Vec<NewTasks>> = births.chunks(MAX_TASKS).map(groups).collect();
+    new_tasks.sort_unstable();
+    new_tasks.truncate(MAX_PASS);
+    let chunks: Vec<Vec<NewTasks>> = new_tasks.chunks(MAX_TASKS).map(groups).collect();
     chunks.into_iter().map(move |groups| Command::CreateTasks { job, version, groups })
 }
 
-fn groups(births: &[Birth]) -> Vec<NewTasks> {
-    let neighbours = |a: &Birth, b: &Birth| {
+fn groups(new_tasks: &[NewTask]) -> Vec<NewTasks> {
+    let neighbours = |a: &NewTask, b: &NewTask| {
         (a.attempt, a.not_before) == (b.attempt, b.not_before) && a.slot.0.checked_add(1) == Some(b.slot.0)
     };
-    births
+    new_tasks
         .chunk_by(neighbours)
         .filter_map(|run| {
             let first = run.first()?;
@@ -58,9 +58,9 @@ mod tests {
 
     #[test]
     fn equal_neighbours_share_a_group() {
-        let birth = |slot, attempt| Birth { slot: Slot(slot), attempt, not_before: Timestamp::EPOCH };
-        let births = vec![birth(5, 0), birth(0, 0), birth(1, 0), birth(2, 1), birth(3, 1)];
-        let commands: Vec<_> = create(JobId(1), JobVersion(1), births).collect();
+        let new_task = |slot, attempt| NewTask { slot: Slot(slot), attempt, not_before: Timestamp::EPOCH };
+        let new_tasks = vec![new_task(5, 0), new_task(0, 0), new_task(1, 0), new_task(2, 1), new_task(3, 1)];
+        let commands: Vec<_> = create(JobId(1), JobVersion(1), new_tasks).collect();
         let [Command::CreateTasks { groups, .. }] = &commands[..] else { panic!("{commands:?}") };
         let runs: Vec<_> = groups.iter().map(|g| (g.first.0, g.count, g.attempt)).collect();
         assert_eq!(runs, [(0, 2, 0), (2, 2, 1), (5, 1, 0)]);
@@ -68,10 +68,10 @@ mod tests {
 
     #[test]
     fn commands_and_passes_are_bounded() {
-        let births = (0..200_000)
-            .map(|slot| Birth { slot: Slot(slot), attempt: 0, not_before: Timestamp::EPOCH })
+        let new_tasks = (0..200_000)
+            .map(|slot| NewTask { slot: Slot(slot), attempt: 0, not_before: Timestamp::EPOCH })
             .collect();
-        let commands: Vec<_> = create(JobId(1), JobVersion(1), births).collect();
+        let commands: Vec<_> = create(JobId(1), JobVersion(1), new_tasks).collect();
         assert_eq!(commands.len(), MAX_PASS / MAX_TASKS);
         for command in commands {
             let Command::CreateTasks { groups, .. } = command else { panic!("another command") };

@@ -1,4 +1,4 @@
-//! Jobs that are not wanted any more: stopped, ended or being purged.
+//! Reconciles stopped, finished and purging jobs.
 
 use quorate_model::{JobStatus, TaskId, TaskState};
 use quorate_state::{Command, State};

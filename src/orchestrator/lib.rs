@@ -1,27 +1,24 @@
-//! Which tasks should exist in which desired state.
+//! Decides which tasks should exist and in which desired state.
 //!
-//! One pure reconciler per concern: it looks at a snapshot and answers with the
-//! commands that bring the state closer to what is wanted. It keeps no memory:
-//! restart counts, back-off and the steps of a roll-out are all in the state, so
-//! a new leader goes on where the old one was cut off, and a pass over a
-//! settled state gives nothing.
+//! Each reconciler is a pure function from a state view to commands. Restart counts, backoff and rollout progress
+//! are all in the replicated state, so a new leader continues where the old one stopped, and a converged state
+//! yields no commands.
 //!
-//! The manager's driver makes [`Passes`] of all of them on the leader, in their
-//! order, for each newer revision and at every `wake_at`, proposes the commands
-//! fenced by its term, and passes again when something was refused.
+//! The leader runs [`Passes`] for each new revision and at each `wake_at`. It proposes the commands fenced by its
+//! term and runs another pass after a rejection.
 
 mod batch;
 mod bounds;
+mod dry_run;
 mod ended;
 mod nodes;
 mod passes;
 mod placement;
 mod reaper;
-mod rehearse;
 mod restart;
 mod rollout;
-mod seat;
 mod service;
+mod slot;
 mod victims;
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -31,29 +28,28 @@ use quorate_model::{Job, JobId, NodeId};
 use quorate_state::{Command, State};
 
 pub use bounds::{MAX_PASS, MAX_TASKS};
+pub use dry_run::{DryRun, SlotPlan, dry_run};
 pub use passes::Passes;
-pub use rehearse::{Rehearsal, SlotPlan, rehearse};
 
-/// When and by what knowledge a pass runs.
+/// The inputs of a pass other than the state.
 #[derive(Debug, Clone, Copy)]
 pub struct Tick<'a> {
     /// The leader's clock.
     pub now: Timestamp,
-    /// Ready nodes whose agent this leader has not heard for a whole lease: its memory, on monotonic time.
+    /// Ready nodes whose lease has expired on this leader's monotonic clock.
     pub overdue: &'a [NodeId],
-    /// The only jobs that may need something; `None` = any may.
+    /// The jobs to reconcile. `None` means all.
     pub jobs: Option<&'a BTreeSet<JobId>>,
 }
 
 impl Tick<'_> {
-    /// The moment of the pass: the leader's clock, or replicated time where that is ahead. A clock
-    /// that was set back must not stretch anybody's back-off.
+    /// The later of the leader's clock and replicated time, so that setting a clock back cannot extend a backoff.
     #[must_use]
     pub fn moment(&self, view: &State) -> Timestamp {
         self.now.max(view.now())
     }
 
-    /// The jobs to look at, by number.
+    /// The jobs to reconcile, in ID order.
     pub(crate) fn jobs<'b>(&'b self, view: &'b State) -> impl Iterator<Item = &'b Arc<Job>> {
         let all = self.jobs.is_none().then(|| view.jobs());
         let some = self.jobs.into_iter().flatten().filter_map(|id| view.job(*id));
@@ -61,33 +57,32 @@ impl Tick<'_> {
     }
 }
 
-/// What a pass asks for.
+/// The result of a pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Outcome {
     /// To be proposed in this order.
     pub commands: Vec<Command>,
-    /// The next moment at which time alone changes the answer.
+    /// When another pass is needed even if the state does not change.
     pub wake_at: Option<Timestamp>,
 }
 
 impl Outcome {
-    /// Notes a moment to look again; the earliest counts.
+    /// Requests a pass at `at`. The earliest request wins.
     pub(crate) fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
     }
 }
 
-/// One concern.
+/// A stateless reconciler for one concern.
 pub trait Reconciler: Send + Sync {
     /// Its name in logs and metrics.
     fn name(&self) -> &'static str;
 
-    /// What it asks for, given the state. No memory: `&self`.
+    /// Computes the commands that move `view` towards the desired state.
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome;
 }
 
-/// All reconcilers, in the order in which their commands are proposed: what ends tasks comes
-/// before what places them.
+/// All reconcilers in proposal order. Tasks are stopped before others are placed.
 #[must_use]
 pub fn registry() -> Vec<Box<dyn Reconciler>> {
     vec![

@@ -1,4 +1,4 @@
-//! Nodes: from what the leader hears to what the state says.
+//! Reconciles node status with lease expiry.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use quorate_state::{Command, State};
 
 use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS};
 
-/// Marks nodes down, and gives up what a lost node ran. A node is up again when its agent registers.
+/// Marks nodes down and orphans the tasks of lost nodes. A node becomes ready again when its agent registers.
 pub(crate) struct Nodes;
 
 impl Reconciler for Nodes {
@@ -38,7 +38,7 @@ impl Reconciler for Nodes {
     }
 }
 
-/// The tasks of a node that is lost for too long; otherwise notes when it will be.
+/// Returns the tasks of a node that has been down too long, or else schedules a wakeup for that time.
 fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId> {
     let living: Vec<TaskId> =
         view.tasks_on(node.id).filter(|t| !t.status.state.is_terminal()).map(|t| t.id).collect();

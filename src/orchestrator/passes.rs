@@ -1,6 +1,7 @@
-//! One pass after the other: each looks only at the jobs that may need something since the last one.
+//! Incremental reconciler passes.
 //!
-//! A leader passes after every change. Were each a look at all jobs, a write would cost the more the more jobs there are.
+//! The leader runs a pass after every change. Each covers only the jobs touched since the last one, so the cost of
+//! a write does not grow with the number of jobs.
 
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use quorate_state::State;
 
 use crate::{Outcome, Tick, registry};
 
-/// All jobs are looked at this often, whatever is known of them.
-const ALL_EVERY: Duration = Duration::from_secs(5);
+/// The interval between full passes.
+const FULL_PASS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The passes of one leader in one term.
 #[derive(Debug, Default)]
@@ -22,16 +23,15 @@ pub struct Passes {
 #[derive(Debug)]
 struct Last {
     view: State,
-    /// When time alone changes the answer for a job that nothing else touches.
+    /// The earliest wakeup requested so far.
     wake_at: Option<Timestamp>,
     all_at: Timestamp,
 }
 
 impl Passes {
-    /// What all reconcilers ask for, in their order. `now` and `overdue` are those of a [`Tick`].
+    /// Runs all reconcilers in order. See [`Tick`] for `now` and `overdue`.
     ///
-    /// All of it has to be proposed before the next pass; whoever does not, or is refused a part, calls
-    /// [`Passes::look_at_all`].
+    /// Propose every command before the next pass. If any is skipped or rejected, call [`Passes::reset`].
     pub fn pass(&mut self, view: &State, now: Timestamp, overdue: &[NodeId]) -> Outcome {
         let moment = now.max(view.now());
         let last =
@@ -44,7 +44,7 @@ impl Passes {
             all.commands.append(&mut one.commands);
             one.wake_at.into_iter().for_each(|at| all.wake(at));
         }
-        let mut all_at = moment.saturating_add(ALL_EVERY);
+        let mut all_at = moment.saturating_add(FULL_PASS_INTERVAL);
         if let Some(last) = last.filter(|_| touched.is_some()) {
             last.wake_at.into_iter().for_each(|at| all.wake(at));
             all_at = last.all_at;
@@ -53,8 +53,8 @@ impl Passes {
         all
     }
 
-    /// Forgets what was seen: the next pass looks at every job.
-    pub fn look_at_all(&mut self) {
+    /// Makes the next pass cover every job.
+    pub fn reset(&mut self) {
         self.last = None;
     }
 }

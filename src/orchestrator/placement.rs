@@ -1,4 +1,4 @@
-//! Placement: gives waiting tasks to the scheduler.
+//! Passes pending tasks to the scheduler.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{
     bounds::{MAX_PASS, MAX_TASKS},
 };
 
-/// Assigns nodes and records why there is none.
+/// Assigns tasks to nodes, or records why no node fits.
 pub(crate) struct Placement;
 
 impl Reconciler for Placement {
@@ -41,7 +41,7 @@ impl Reconciler for Placement {
     }
 }
 
-/// Only what differs from the stored reason: a pending task must not write to the log at every pass.
+/// Emits only changed explanations, so that a pending task does not write to the log on every pass.
 fn explain(view: &State, unplaced: Vec<(Arc<Explanation>, Vec<TaskId>)>) -> Vec<Command> {
     let mut commands = Vec::new();
     let (mut groups, mut listed) = (Vec::new(), 0);

@@ -6,10 +6,10 @@ use quorate_state::{Command, State};
 use crate::{
     Outcome, Reconciler, Tick,
     bounds::MAX_TASKS,
-    seat::{self, Seat},
+    slot::{self, SlotTasks},
 };
 
-/// Deletes tasks that ended and that nobody needs any more.
+/// Deletes terminal tasks beyond the history limit.
 pub(crate) struct Reaper;
 
 impl Reconciler for Reaper {
@@ -21,9 +21,9 @@ impl Reconciler for Reaper {
         let history = view.settings().task_history as usize;
         let mut dead = Vec::new();
         for job in tick.jobs(view) {
-            let tasks = seat::tasks(view, job.id);
-            for seat in seat::seats(&tasks) {
-                dead.extend(expired(job, &seat, history));
+            let tasks = slot::tasks(view, job.id);
+            for slot in slot::slots(&tasks) {
+                dead.extend(expired(job, &slot, history));
             }
         }
         let commands =
@@ -32,16 +32,16 @@ impl Reconciler for Reaper {
     }
 }
 
-fn expired(job: &Job, seat: &Seat<'_>, history: usize) -> Vec<TaskId> {
-    let keep = if is_beyond(job, seat) { 0 } else { history };
-    // The newest task of a slot that is in use decides what comes next: its attempt, its end.
-    let decides = job.status.wants_tasks() && !is_beyond(job, seat);
+fn expired(job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
+    let keep = if is_beyond(job, slot) { 0 } else { history };
+    // Keep the newest task of an active slot: its attempt and outcome determine the replacement.
+    let decides = job.status.wants_tasks() && !is_beyond(job, slot);
     let mut kept = 0;
     let mut dead = Vec::new();
-    for task in seat.tasks.iter().rev().filter(|t| t.status.state.is_terminal()) {
+    for task in slot.tasks.iter().rev().filter(|t| t.status.state.is_terminal()) {
         if task.desired == TaskState::Remove {
             dead.push(task.id);
-        } else if kept < keep || (decides && task.id == seat.newest.id) {
+        } else if kept < keep || (decides && task.id == slot.newest.id) {
             kept += 1;
         } else {
             dead.push(task.id);
@@ -50,8 +50,9 @@ fn expired(job: &Job, seat: &Seat<'_>, history: usize) -> Vec<TaskId> {
     dead
 }
 
-/// Whether the lane of a batch is beyond its width. Slots of a service are closed by desiring `Remove`.
-fn is_beyond(job: &Job, seat: &Seat<'_>) -> bool {
+/// Whether a batch slot exceeds the job's parallelism. Service slots are closed with desired state `Remove`
+/// instead.
+fn is_beyond(job: &Job, slot: &SlotTasks<'_>) -> bool {
     job.spec()
-        .is_some_and(|spec| matches!(spec.kind, JobKind::Batch { .. }) && seat.slot.0 >= spec.kind.width())
+        .is_some_and(|spec| matches!(spec.kind, JobKind::Batch { .. }) && slot.id.0 >= spec.kind.width())
 }

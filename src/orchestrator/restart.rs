@@ -1,30 +1,30 @@
-//! What follows on a slot's last task, by the rule of [`State::sequel`], as the reconcilers plan it.
+//! Plans the successor of a slot's last task from its [`Replacement`].
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Job, JobSpec};
-use quorate_state::{Sequel, State};
+use quorate_state::{Replacement, State};
 
-use crate::{bounds::Birth, seat::Seat};
+use crate::{bounds::NewTask, slot::SlotTasks};
 
-/// What an empty slot gets.
+/// The next step for an empty slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// A task, not to be started before its time.
-    Start(Birth),
-    /// Nothing yet: what ran there still stops.
+    /// Create this task.
+    Start(NewTask),
+    /// Wait for the previous task to stop.
     Wait,
-    /// Nothing any more: it ended as its policy allows, or its attempts are used up.
+    /// Leave the slot empty: the policy requires no replacement or its attempts are exhausted.
     GivenUp,
 }
 
-/// What a slot without a live task gets next.
-pub(crate) fn next(view: &State, job: &Job, spec: &JobSpec, seat: &Seat<'_>, now: Timestamp) -> Next {
-    let start = |attempt, not_before| Next::Start(Birth { slot: seat.slot, attempt, not_before });
-    match view.sequel(job, spec, seat.newest) {
-        Sequel::Wait => Next::Wait,
-        Sequel::AtOnce(attempt) => start(attempt, Timestamp::EPOCH),
-        // Counted from now, on the leader's clock: an agent's clock that is behind would make a tight loop of crashes.
-        Sequel::Replace(attempt, wait) => start(attempt, now.saturating_add(wait)),
-        Sequel::GivenUp => Next::GivenUp,
+/// Decides the next step for a slot without a live task.
+pub(crate) fn next(view: &State, job: &Job, spec: &JobSpec, slot: &SlotTasks<'_>, now: Timestamp) -> Next {
+    let start = |attempt, not_before| Next::Start(NewTask { slot: slot.id, attempt, not_before });
+    match view.sequel(job, spec, slot.newest) {
+        Replacement::Wait => Next::Wait,
+        Replacement::AtOnce(attempt) => start(attempt, Timestamp::EPOCH),
+        // Use the leader's clock. A slow agent clock would cancel the backoff.
+        Replacement::Replace(attempt, wait) => start(attempt, now.saturating_add(wait)),
+        Replacement::GivenUp => Next::GivenUp,
     }
 }

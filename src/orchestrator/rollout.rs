@@ -1,4 +1,4 @@
-//! The pace at which tasks of an old version are replaced: stop first, a part of the slots at a time.
+//! Rollout progress. Old tasks are replaced a fraction at a time, stopping each before starting its successor.
 
 use std::time::Duration;
 
@@ -8,97 +8,96 @@ use quorate_state::State;
 
 use crate::{
     restart::Next,
-    seat::{Seat, is_current, is_lost},
+    slot::{SlotTasks, is_current, is_lost},
 };
 
-/// Slots of `replicas` that may be without a running task because of a roll-out.
+/// How many slots a rollout may leave unavailable.
 pub(crate) fn budget(replicas: u32) -> usize {
     (replicas / 4).max(1) as usize
 }
 
-/// How long a replacement must be up before its slot counts as done, so that a version that starts and
-/// crashes at once does not pass for one that runs.
+/// How long a replacement must run before its slot counts as updated. This catches versions that crash at startup.
 pub(crate) const MIN_UP: Duration = Duration::from_secs(2);
 
-/// The slots that a roll-out waits for.
+/// The unavailable slots that a rollout is waiting for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct InFlight {
+pub(crate) struct Unavailable {
     /// How many.
     pub(crate) slots: usize,
-    /// When the first of them has been up for long enough, if it goes on to run.
+    /// When the first of them reaches the minimum uptime.
     pub(crate) settles_at: Option<Timestamp>,
 }
 
-enum Flight {
+enum SlotStatus {
     Lost,
-    /// Up, but not for long enough before this moment.
+    /// Running, and reaches the minimum uptime at this time.
     Fresh(Timestamp),
     Gained,
     Neither,
 }
 
-/// Where a job's roll-out stands at a moment.
-pub(crate) struct Pace<'a> {
+/// Evaluates a job's rollout at a point in time.
+pub(crate) struct RolloutProgress<'a> {
     pub(crate) view: &'a State,
     pub(crate) job: &'a Job,
     pub(crate) now: Timestamp,
 }
 
-impl Pace<'_> {
-    /// How many slots are without a running task and could have one, given what each gets next.
+impl RolloutProgress<'_> {
+    /// Counts the slots that could have a running task but do not.
     ///
-    /// A slot whose new task fails stays in flight, so a version that cannot run stops its own roll-out
-    /// while the rest of the old one still serves. A slot that had no node before the roll-out lost
-    /// nothing by it and does not hold it up; where it got the node of another slot, it makes up for that one.
-    pub(crate) fn in_flight<'b>(
+    /// A slot whose new task fails stays unavailable, so a broken version halts its rollout while the old tasks
+    /// keep serving. A slot that was unplaced before the rollout does not count. If it takes over another slot's
+    /// node, it offsets that slot.
+    pub(crate) fn unavailable<'b>(
         &self,
-        slots: impl Iterator<Item = (&'b Seat<'b>, Option<Next>)>,
-    ) -> InFlight {
+        slots: impl Iterator<Item = (&'b SlotTasks<'b>, Option<Next>)>,
+    ) -> Unavailable {
         let (mut lost, mut gained, mut settles_at) = (0_usize, 0, None::<Timestamp>);
-        for (seat, next) in slots {
-            match self.flight(seat, next) {
-                Flight::Lost => lost += 1,
-                Flight::Fresh(until) => {
+        for (slot, next) in slots {
+            match self.slot_status(slot, next) {
+                SlotStatus::Lost => lost += 1,
+                SlotStatus::Fresh(until) => {
                     lost += 1;
                     settles_at = Some(settles_at.map_or(until, |known| known.min(until)));
                 }
-                Flight::Gained => gained += 1,
-                Flight::Neither => {}
+                SlotStatus::Gained => gained += 1,
+                SlotStatus::Neither => {}
             }
         }
-        InFlight { slots: lost.saturating_sub(gained), settles_at }
+        Unavailable { slots: lost.saturating_sub(gained), settles_at }
     }
 
-    fn flight(&self, seat: &Seat<'_>, next: Option<Next>) -> Flight {
-        let lost = |yes: bool| if yes { Flight::Lost } else { Flight::Neither };
-        let Some(live) = seat.live() else {
+    fn slot_status(&self, slot: &SlotTasks<'_>, next: Option<Next>) -> SlotStatus {
+        let lost = |yes: bool| if yes { SlotStatus::Lost } else { SlotStatus::Neither };
+        let Some(live) = slot.live() else {
             return match next {
-                Some(Next::Wait) => Flight::Lost,
-                Some(Next::Start(_)) => lost(seat.newest.node.is_some()),
-                Some(Next::GivenUp) | None => lost(seat.newest.status.state.is_failure()),
+                Some(Next::Wait) => SlotStatus::Lost,
+                Some(Next::Start(_)) => lost(slot.newest.node.is_some()),
+                Some(Next::GivenUp) | None => lost(slot.newest.status.state.is_failure()),
             };
         };
         if is_lost(self.view, live) {
-            return Flight::Lost;
+            return SlotStatus::Lost;
         }
         let waits = !live.is_up();
         if !is_current(self.job, live) {
             return lost(waits && live.node.is_some());
         }
         if let Some(until) = self.fresh_until(live) {
-            return Flight::Fresh(until);
+            return SlotStatus::Fresh(until);
         }
-        match seat.predecessor() {
+        match slot.predecessor() {
             None => lost(waits && live.node.is_some()),
             Some(before) if before.node.is_some() => lost(waits),
-            Some(_) if live.node.is_none() => Flight::Neither,
-            Some(before) if !waits && !is_current(self.job, before) => Flight::Gained,
+            Some(_) if live.node.is_none() => SlotStatus::Neither,
+            Some(before) if !waits && !is_current(self.job, before) => SlotStatus::Gained,
             Some(_) => lost(waits),
         }
     }
 
-    /// Until when a task that is up has not been up for long enough. A beginning that is further ahead
-    /// than that was told by a clock that is off and says nothing.
+    /// When a running task reaches the minimum uptime, if it has not yet. A start time too far in the future
+    /// indicates clock skew and is ignored.
     fn fresh_until(&self, task: &Task) -> Option<Timestamp> {
         let since = task.status.running_since.filter(|_| task.is_up())?;
         let until = since.saturating_add(MIN_UP);
@@ -106,8 +105,8 @@ impl Pace<'_> {
     }
 }
 
-/// The running tasks of an old version that are stopped now, given how many slots are in flight.
-pub(crate) fn stop_next(stale: &[TaskId], in_flight: usize, replicas: u32) -> &[TaskId] {
-    let room = budget(replicas).saturating_sub(in_flight);
+/// The outdated tasks to stop now, given the number of unavailable slots.
+pub(crate) fn stop_next(stale: &[TaskId], unavailable: usize, replicas: u32) -> &[TaskId] {
+    let room = budget(replicas).saturating_sub(unavailable);
     &stale[..room.min(stale.len())]
 }

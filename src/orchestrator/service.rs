@@ -8,14 +8,14 @@ use quorate_state::{Command, State};
 
 use crate::{
     Outcome, Reconciler, Tick,
-    bounds::{self, Birth, MAX_PASS},
+    bounds::{self, MAX_PASS, NewTask},
     restart::{self, Next},
-    rollout::{self, Pace},
-    seat::{self, Seat, ends_at_once, is_current, is_lost},
+    rollout::{self, RolloutProgress},
+    slot::{self, SlotTasks, ends_at_once, is_current, is_lost},
     victims::victims,
 };
 
-/// Replicas, restarts and roll-outs of services.
+/// Replicas, restarts and rollouts of services.
 pub(crate) struct Service;
 
 impl Reconciler for Service {
@@ -28,9 +28,9 @@ impl Reconciler for Service {
         for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
             let Some(spec) = job.spec() else { continue };
             if let JobKind::Service { replicas } = spec.kind {
-                let tasks = seat::tasks(view, job.id);
+                let tasks = slot::tasks(view, job.id);
                 let mut plan = Plan::new(view, job, spec, tick.moment(view));
-                plan.make(&seat::seats(&tasks).collect::<Vec<_>>(), replicas);
+                plan.make(&slot::slots(&tasks).collect::<Vec<_>>(), replicas);
                 plan.wake.into_iter().for_each(|at| outcome.wake(at));
                 outcome.commands.extend(plan.commands());
             }
@@ -39,7 +39,7 @@ impl Reconciler for Service {
     }
 }
 
-/// What one service asks for.
+/// The planned changes to one service.
 struct Plan<'a> {
     view: &'a State,
     job: &'a Job,
@@ -47,89 +47,90 @@ struct Plan<'a> {
     now: Timestamp,
     close: Vec<TaskId>,
     stop: Vec<TaskId>,
-    births: Vec<Birth>,
-    /// When time alone lets the roll-out go on.
+    new_tasks: Vec<NewTask>,
+    /// When the rollout can continue without a state change.
     wake: Option<Timestamp>,
 }
 
 impl<'a> Plan<'a> {
     fn new(view: &'a State, job: &'a Job, spec: &'a JobSpec, now: Timestamp) -> Self {
-        let (close, stop, births) = (Vec::new(), Vec::new(), Vec::new());
-        Self { view, job, spec, now, close, stop, births, wake: None }
+        let (close, stop, new_tasks) = (Vec::new(), Vec::new(), Vec::new());
+        Self { view, job, spec, now, close, stop, new_tasks, wake: None }
     }
 
-    fn make(&mut self, seats: &[Seat<'_>], replicas: u32) {
-        let open: Vec<Seat<'_>> = seats.iter().filter(|s| s.is_open()).copied().collect();
+    fn make(&mut self, slots: &[SlotTasks<'_>], replicas: u32) {
+        let open: Vec<SlotTasks<'_>> = slots.iter().filter(|s| s.is_open()).copied().collect();
         let surplus = open.len().saturating_sub(replicas as usize);
         let closing = victims(self.view, &open, surplus);
-        let (closed, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|s| closing.contains(&s.slot));
-        for seat in closed {
-            self.close.extend(seat.tasks.iter().filter(|t| t.desired < TaskState::Remove).map(|t| t.id));
+        let (closed, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|s| closing.contains(&s.id));
+        for slot in closed {
+            self.close.extend(slot.tasks.iter().filter(|t| t.desired < TaskState::Remove).map(|t| t.id));
         }
         self.keep(&kept, replicas);
         let missing = (replicas as usize).saturating_sub(kept.len());
-        self.open(seats, missing.min(MAX_PASS));
+        self.open(slots, missing.min(MAX_PASS));
     }
 
-    /// Looks after the slots that stay.
-    fn keep(&mut self, seats: &[Seat<'_>], replicas: u32) {
-        let next: Vec<Option<Next>> = seats.iter().map(|seat| self.next(seat)).collect();
-        let pace = Pace { view: self.view, job: self.job, now: self.now };
-        let flight = pace.in_flight(seats.iter().zip(next.iter().copied()));
+    /// Reconciles the slots that remain.
+    fn keep(&mut self, slots: &[SlotTasks<'_>], replicas: u32) {
+        let next: Vec<Option<Next>> = slots.iter().map(|slot| self.next(slot)).collect();
+        let progress = RolloutProgress { view: self.view, job: self.job, now: self.now };
+        let unavailable = progress.unavailable(slots.iter().zip(next.iter().copied()));
         let mut stale = Vec::new();
-        for (seat, next) in seats.iter().zip(next) {
-            if let Some(Next::Start(birth)) = next {
-                self.births.push(birth);
+        for (slot, next) in slots.iter().zip(next) {
+            if let Some(Next::Start(new_task)) = next {
+                self.new_tasks.push(new_task);
             }
-            let Some(live) = seat.live() else { continue };
-            self.drop_doubles(seat, live);
+            let Some(live) = slot.live() else { continue };
+            self.stop_duplicates(slot, live);
             let current = is_current(self.job, live);
             if is_lost(self.view, live) {
-                self.replace(seat, live, if current { live.attempt } else { 0 });
+                self.replace(slot, live, if current { live.attempt } else { 0 });
             } else if !current && !live.is_up() {
-                // It serves nobody: nothing is lost by not waiting for its turn.
-                self.replace(seat, live, 0);
+                // It is not serving, so replacing it early costs no availability.
+                self.replace(slot, live, 0);
             } else if !current {
                 stale.push(live.id);
             }
         }
-        let next = rollout::stop_next(&stale, flight.slots, replicas);
-        self.wake = flight.settles_at.filter(|_| next.len() < stale.len());
+        let next = rollout::stop_next(&stale, unavailable.slots, replicas);
+        self.wake = unavailable.settles_at.filter(|_| next.len() < stale.len());
         self.stop.extend(next);
     }
 
-    /// What an empty slot gets.
-    fn next(&self, seat: &Seat<'_>) -> Option<Next> {
-        match seat.live() {
-            None => Some(restart::next(self.view, self.job, self.spec, seat, self.now)),
+    /// The next step if the slot is empty.
+    fn next(&self, slot: &SlotTasks<'_>) -> Option<Next> {
+        match slot.live() {
+            None => Some(restart::next(self.view, self.job, self.spec, slot, self.now)),
             Some(_) => None,
         }
     }
 
-    /// Stops a live task; its successor comes in the same pass when nothing has to be waited for.
-    fn replace(&mut self, seat: &Seat<'_>, live: &Task, attempt: u32) {
+    /// Stops a live task, and creates its successor in the same pass if the slot is freed immediately.
+    fn replace(&mut self, slot: &SlotTasks<'_>, live: &Task, attempt: u32) {
         self.stop.push(live.id);
-        if ends_at_once(self.view, live) && !seat.is_stopping(self.view) {
-            self.births.push(Birth { slot: seat.slot, attempt, not_before: Timestamp::EPOCH });
+        if ends_at_once(self.view, live) && !slot.is_stopping(self.view) {
+            self.new_tasks.push(NewTask { slot: slot.id, attempt, not_before: Timestamp::EPOCH });
         }
     }
 
-    fn drop_doubles(&mut self, seat: &Seat<'_>, keep: &Task) {
-        self.stop.extend(seat.tasks.iter().filter(|t| t.is_live() && t.id != keep.id).map(|t| t.id));
+    fn stop_duplicates(&mut self, slot: &SlotTasks<'_>, keep: &Task) {
+        self.stop.extend(slot.tasks.iter().filter(|t| t.is_live() && t.id != keep.id).map(|t| t.id));
     }
 
     /// Opens the lowest slots that are neither open nor still stopping.
-    fn open(&mut self, seats: &[Seat<'_>], count: usize) {
+    fn open(&mut self, slots: &[SlotTasks<'_>], count: usize) {
         let used: BTreeSet<Slot> =
-            seats.iter().filter(|s| s.is_open() || s.is_stopping(self.view)).map(|s| s.slot).collect();
+            slots.iter().filter(|s| s.is_open() || s.is_stopping(self.view)).map(|s| s.id).collect();
         let free = (0..=u32::MAX).map(Slot).filter(|slot| !used.contains(slot));
-        let births = free.take(count).map(|slot| Birth { slot, attempt: 0, not_before: Timestamp::EPOCH });
-        self.births.extend(births);
+        let new_tasks =
+            free.take(count).map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
+        self.new_tasks.extend(new_tasks);
     }
 
     fn commands(self) -> impl Iterator<Item = Command> {
         let close: Vec<_> = bounds::desire(TaskState::Remove, &self.close).collect();
         let stop: Vec<_> = bounds::desire(TaskState::Shutdown, &self.stop).collect();
-        close.into_iter().chain(stop).chain(bounds::create(self.job.id, self.job.version, self.births))
+        close.into_iter().chain(stop).chain(bounds::create(self.job.id, self.job.version, self.new_tasks))
     }
 }

@@ -1,4 +1,4 @@
-//! Which slots a job gives up first when it has too many.
+//! Chooses the slots to remove when scaling down.
 
 use std::{
     cmp::Reverse,
@@ -8,14 +8,14 @@ use std::{
 use quorate_model::{NodeId, Slot};
 use quorate_state::State;
 
-use crate::seat::{Seat, is_lost};
+use crate::slot::{SlotTasks, is_lost};
 
-/// How little is lost with a slot.
+/// The cost of removing a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Loss {
-    /// Nothing: no task, or none that has a node.
+    /// No placed task.
     Nothing,
-    /// A task that does not run yet.
+    /// A task that is not running yet.
     Start,
     /// A running one.
     Work,
@@ -23,12 +23,12 @@ enum Loss {
 
 /// `count` slots to close (SwarmKit's order): unplaced first, then not running, then the last copy
 /// on the most crowded node, then the highest slot.
-pub(crate) fn victims(view: &State, seats: &[Seat<'_>], count: usize) -> BTreeSet<Slot> {
+pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize) -> BTreeSet<Slot> {
     if count == 0 {
         return BTreeSet::new();
     }
-    let mut ranked: Vec<(Loss, Option<NodeId>, Slot)> = seats.iter().map(|seat| rank(view, seat)).collect();
-    // Per node, the copies that stay longest come first; a copy's place in that row says how crowded its node is.
+    let mut ranked: Vec<(Loss, Option<NodeId>, Slot)> = slots.iter().map(|slot| rank(view, slot)).collect();
+    // Rank each node's replicas, most valuable first. A high rank means a crowded node.
     ranked.sort_unstable_by_key(|(loss, _, slot)| (Reverse(*loss), *slot));
     let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut order: Vec<_> = ranked
@@ -46,12 +46,12 @@ pub(crate) fn victims(view: &State, seats: &[Seat<'_>], count: usize) -> BTreeSe
     order.into_iter().take(count).map(|(_, _, Reverse(slot))| slot).collect()
 }
 
-fn rank(view: &State, seat: &Seat<'_>) -> (Loss, Option<NodeId>, Slot) {
-    match seat.live() {
+fn rank(view: &State, slot: &SlotTasks<'_>) -> (Loss, Option<NodeId>, Slot) {
+    match slot.live() {
         Some(task) if task.node.is_some() && !is_lost(view, task) => {
             let running = task.is_up();
-            (if running { Loss::Work } else { Loss::Start }, task.node, seat.slot)
+            (if running { Loss::Work } else { Loss::Start }, task.node, slot.id)
         }
-        Some(_) | None => (Loss::Nothing, None, seat.slot),
+        Some(_) | None => (Loss::Nothing, None, slot.id),
     }
 }

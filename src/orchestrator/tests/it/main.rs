@@ -3,13 +3,13 @@
 #![cfg(test)]
 
 mod batch;
+mod cluster;
+mod dry_run;
 mod nodes;
 mod placement;
 mod properties;
 mod reaper;
-mod rehearsal;
 mod restart;
 mod rollout;
-mod room;
 mod scale;
 mod stop;

@@ -1,7 +1,6 @@
-//! What applying a job would do: the reconcilers run on a copy of the state until they are quiet.
+//! Dry runs: the reconcilers run on a copy of the state until it converges.
 //!
-//! Agents obey at once in the copy: what is asked to stop ends, what got a node runs. A roll-out goes through its
-//! rounds like that, without their waits.
+//! Simulated agents start and stop tasks instantly, so a rollout completes without its delays.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,65 +10,66 @@ use quorate_state::{Actor, Command, Envelope, Position, Receipt, Rejection, Repo
 
 use crate::{Passes, bounds::MAX_TASKS, rollout::MIN_UP};
 
-/// More rounds than any roll-out needs.
-const MOST_ROUNDS: usize = 4096;
+/// More rounds than any rollout needs.
+const MAX_ROUNDS: usize = 4096;
 
-/// What would become of one slot.
+/// The planned change to one slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlotPlan {
-    /// Which slot.
+    /// The slot.
     pub slot: Slot,
-    /// The task that lives there now.
+    /// Its current live task.
     pub before: Option<TaskId>,
-    /// The task that would live there, in [`Rehearsal::state`].
+    /// Its live task in [`DryRun::state`].
     pub after: Option<TaskId>,
 }
 
-/// The end of a rehearsal.
+/// The result of a dry run.
 #[derive(Debug, Clone)]
-pub struct Rehearsal {
+pub struct DryRun {
     /// The copy of the state.
     pub state: State,
     /// The job in it.
     pub job: JobId,
-    /// Whether the job would be as it is.
+    /// Whether the job would be unchanged.
     pub unchanged: bool,
     /// The slots that have or would have a task, in order.
     pub slots: Vec<SlotPlan>,
-    /// Whether it came to rest; else it was cut off.
+    /// Whether the state converged within the round limit.
     pub settled: bool,
 }
 
-/// Rehearses the submission of `spec` at the moment `now`.
+/// Simulates applying `spec` at time `now`.
 ///
 /// # Errors
-/// The refusal that the submission would meet.
-pub fn rehearse(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<Rehearsal, Rejection> {
-    let mut stage = Stage { state: view.clone(), at: view.applied(), now: now.max(view.now()), moved: false };
-    let receipt = stage.run(Command::ApplyJob { spec, expect: None })?;
+/// The rejection that applying it would produce.
+pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRun, Rejection> {
+    let mut simulation =
+        Simulation { state: view.clone(), at: view.applied(), now: now.max(view.now()), moved: false };
+    let receipt = simulation.run(Command::ApplyJob { spec, expect: None })?;
     let Receipt::Job { id, unchanged, .. } = receipt else {
         return Err(Rejection::Gone { what: "job", id: 0 });
     };
     let mut settled = false;
-    for _ in 0..MOST_ROUNDS {
-        if !stage.round(id) {
+    for _ in 0..MAX_ROUNDS {
+        if !simulation.round(id) {
             settled = true;
             break;
         }
     }
-    let slots = slots(view, &stage.state, id);
-    Ok(Rehearsal { state: stage.state, job: id, unchanged, slots, settled })
+    let slots = slots(view, &simulation.state, id);
+    Ok(DryRun { state: simulation.state, job: id, unchanged, slots, settled })
 }
 
-/// The copy, with the position that drives it.
-struct Stage {
+/// The copied state and its log position.
+struct Simulation {
     state: State,
     at: Position,
     now: Timestamp,
     moved: bool,
 }
 
-impl Stage {
+impl Simulation {
     fn run(&mut self, command: Command) -> Result<Receipt, Rejection> {
         self.at = Position { term: Term(self.at.term.0.max(1)), index: self.at.index.next() };
         let envelope = Envelope {
@@ -85,26 +85,26 @@ impl Stage {
         applied.outcome
     }
 
-    /// One pass of all reconcilers, or when they are quiet, one step of the agents. Whether anything changed.
+    /// Runs one reconciler pass or, if that changes nothing, one agent step. Returns whether anything changed.
     fn round(&mut self, job: JobId) -> bool {
         self.moved = false;
         for command in Passes::default().pass(&self.state, self.now, &[]).commands {
-            // What the plan of the same pass outran is planned anew in the next one.
+            // A command invalidated earlier in this pass is replanned in the next.
             let _refused = self.run(command);
         }
         if !self.moved {
-            self.obey(job);
+            self.step_agents(job);
         }
         self.moved
     }
 
-    /// The agents that are heard do what is wanted of the job's tasks.
-    fn obey(&mut self, job: JobId) {
+    /// Moves the job's tasks on ready nodes to their desired state.
+    fn step_agents(&mut self, job: JobId) {
         let mut reports: BTreeMap<_, Vec<Report>> = BTreeMap::new();
         for task in self.state.tasks_of(job) {
-            let heard =
+            let ready =
                 task.node.and_then(|id| self.state.node(id)).filter(|n| n.status == NodeStatus::Ready);
-            if let (Some(node), Some(status)) = (heard, self.obedient(task)) {
+            if let (Some(node), Some(status)) = (ready, self.next_status(task)) {
                 reports.entry(node.id).or_default().push(Report { task: task.id, status });
             }
         }
@@ -115,8 +115,8 @@ impl Stage {
         }
     }
 
-    /// What the agent would say of a task, if anything new.
-    fn obedient(&self, task: &Task) -> Option<TaskStatus> {
+    /// The status that the task's agent would report next, if any.
+    fn next_status(&self, task: &Task) -> Option<TaskStatus> {
         let state = task.status.state;
         let next = if state.is_terminal() {
             return None;
@@ -127,7 +127,7 @@ impl Stage {
         } else {
             return None;
         };
-        // Up for long enough, so that a roll-out goes on.
+        // Backdate the start, so that a rollout proceeds.
         let since = self.now.saturating_sub(MIN_UP * 2);
         let running_since = (next == TaskState::Running).then_some(since);
         let status = TaskStatus::by_manager(next, self.now);

@@ -1,4 +1,4 @@
-//! A cluster on a table: a state, the reconcilers, and agents that do what they are told when asked to.
+//! A test cluster: the state, the reconcilers and agents stepped by the test.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,10 +11,10 @@ use quorate_state::{
     lab::{self, Lab},
 };
 
-/// More passes than any case needs: a plan that is not quiet by then circles.
-const MOST_PASSES: usize = 200;
+/// More passes than this indicate a loop.
+const MAX_PASSES: usize = 200;
 
-pub(crate) struct Room {
+pub(crate) struct Cluster {
     pub(crate) lab: Lab,
     pub(crate) overdue: Vec<NodeId>,
     pub(crate) nodes: Vec<NodeId>,
@@ -29,7 +29,7 @@ pub(crate) fn batch(completions: u32, parallelism: u32) -> JobSpec {
     lab::spec("import", JobKind::Batch { completions, parallelism }).unwrap()
 }
 
-impl Room {
+impl Cluster {
     /// A cluster of equal nodes with one CPU each.
     pub(crate) fn new(nodes: u32) -> Self {
         let mut lab = Lab::new();
@@ -40,10 +40,10 @@ impl Room {
 
     /// A cluster with a job that has settled and runs.
     pub(crate) fn with(nodes: u32, spec: JobSpec) -> (Self, JobId) {
-        let mut room = Self::new(nodes);
-        let job = room.lab.job(spec).unwrap();
-        room.converge();
-        (room, job)
+        let mut cluster = Self::new(nodes);
+        let job = cluster.lab.job(spec).unwrap();
+        cluster.converge();
+        (cluster, job)
     }
 
     pub(crate) fn ask(&self, reconciler: &dyn Reconciler) -> Outcome {
@@ -69,7 +69,7 @@ impl Room {
         count
     }
 
-    /// Runs a planned command; one that the state outran may be refused, a broken one may not.
+    /// Runs a planned command. It may be rejected as outdated, but not as invalid.
     pub(crate) fn run(&mut self, command: Command) {
         let applied = self.lab.apply(command.clone());
         if let Err(refusal) = applied.outcome {
@@ -77,9 +77,9 @@ impl Room {
         }
     }
 
-    /// Passes until nothing is asked for any more.
+    /// Runs passes until there are no commands.
     pub(crate) fn settle(&mut self) {
-        for _ in 0..MOST_PASSES {
+        for _ in 0..MAX_PASSES {
             if self.pass() == 0 {
                 return;
             }
@@ -87,14 +87,14 @@ impl Room {
         panic!("the reconcilers do not come to rest");
     }
 
-    /// Every agent that can be heard does what is desired. Returns whether anything changed.
-    pub(crate) fn obey(&mut self) -> bool {
+    /// Moves tasks on ready nodes to their desired state. Returns whether anything changed.
+    pub(crate) fn step_agents(&mut self) -> bool {
         let todo: Vec<(TaskId, TaskState)> = self
             .lab
             .state
             .tasks()
             .filter(|t| t.node.is_some_and(|n| self.lab.state.node(n).unwrap().status == NodeStatus::Ready))
-            .filter_map(|t| Some((t.id, obedient(t)?)))
+            .filter_map(|t| Some((t.id, next_status(t)?)))
             .collect();
         for (task, state) in &todo {
             self.lab.report(*task, *state).unwrap();
@@ -102,11 +102,11 @@ impl Room {
         !todo.is_empty()
     }
 
-    /// Settles and obeys until nothing changes, also when a roll-out's new tasks have been up for a while.
+    /// Runs reconcilers and agents until nothing changes, including after a rollout's minimum uptime.
     pub(crate) fn converge(&mut self) {
-        for _ in 0..MOST_PASSES {
+        for _ in 0..MAX_PASSES {
             self.settle();
-            if self.obey() {
+            if self.step_agents() {
                 continue;
             }
             let Some(at) = self.outcome("service").wake_at else { return };
@@ -175,7 +175,7 @@ impl Room {
     }
 }
 
-fn obedient(task: &Task) -> Option<TaskState> {
+fn next_status(task: &Task) -> Option<TaskState> {
     let state = task.status.state;
     if state.is_terminal() {
         None

@@ -1,4 +1,4 @@
-//! Random histories: every reconciler is idempotent, and the cluster always comes to rest where it should.
+//! Random histories: reconcilers are idempotent and the cluster converges.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use quorate_model::{
 use quorate_orchestrator::{Passes, registry};
 use quorate_state::{Command, Receipt, lab};
 
-use crate::room::Room;
+use crate::cluster::Cluster;
 
 const NODES: u32 = 4;
 
@@ -53,61 +53,61 @@ fn service(job: u8, replicas: u32, image: u8) -> JobSpec {
     spec
 }
 
-fn act(room: &mut Room, op: &Op) {
+fn act(cluster: &mut Cluster, op: &Op) {
     match *op {
         Op::Service { job, replicas, image } => {
-            room.lab.job(service(job, replicas, image)).ok();
+            cluster.lab.job(service(job, replicas, image)).ok();
         }
         Op::Batch { job, completions, parallelism } => {
             let kind = JobKind::Batch { completions, parallelism };
-            room.lab.job(lab::spec(&format!("b{job}"), kind).unwrap()).ok();
+            cluster.lab.job(lab::spec(&format!("b{job}"), kind).unwrap()).ok();
         }
         Op::Delete { job, purge } => {
             let name: Name = ["s0", "s1", "s2", "b0", "b1"][usize::from(job)].parse().unwrap();
             let namespace = Name::default_namespace();
-            room.lab.done(Command::DeleteJob { namespace, name, purge, expect: None }).ok();
+            cluster.lab.done(Command::DeleteJob { namespace, name, purge, expect: None }).ok();
         }
         Op::Node { node, down } => {
             let status = if down { NodeStatus::Down } else { NodeStatus::Ready };
-            room.judge(room.nodes[usize::from(node)], status);
+            cluster.judge(cluster.nodes[usize::from(node)], status);
         }
-        Op::End { pick, state } => end(room, pick, state),
+        Op::End { pick, state } => end(cluster, pick, state),
         Op::Obey => {
-            room.obey();
+            cluster.step_agents();
         }
         Op::Pass => {
-            room.pass();
+            cluster.pass();
         }
         Op::OneReconciler { pick } => {
             let all = registry();
-            let outcome = room.ask(all[usize::from(pick) % all.len()].as_ref());
-            outcome.commands.into_iter().for_each(|c| room.run(c));
+            let outcome = cluster.ask(all[usize::from(pick) % all.len()].as_ref());
+            outcome.commands.into_iter().for_each(|c| cluster.run(c));
         }
-        Op::Wait { seconds } => room.lab.pass(Duration::from_secs(seconds)),
+        Op::Wait { seconds } => cluster.lab.pass(Duration::from_secs(seconds)),
     }
 }
 
-/// A task of a node that is heard ends by itself.
-fn end(room: &mut Room, pick: u8, state: u8) {
+/// A task on a ready node exits.
+fn end(cluster: &mut Cluster, pick: u8, state: u8) {
     let ends = [TaskState::Complete, TaskState::Shutdown, TaskState::Failed, TaskState::Rejected];
-    let view = &room.lab.state;
-    let heard = |node| view.node(node).is_some_and(|n| n.status == NodeStatus::Ready);
+    let view = &cluster.lab.state;
+    let ready = |node| view.node(node).is_some_and(|n| n.status == NodeStatus::Ready);
     let living: Vec<TaskId> = view
         .tasks()
-        .filter(|t| !t.status.state.is_terminal() && t.node.is_some_and(heard))
+        .filter(|t| !t.status.state.is_terminal() && t.node.is_some_and(ready))
         .map(|t| t.id)
         .collect();
     if !living.is_empty() {
-        room.end(living[usize::from(pick) % living.len()], ends[usize::from(state)]);
+        cluster.end(living[usize::from(pick) % living.len()], ends[usize::from(state)]);
     }
 }
 
 /// What holds for a cluster at rest in which all nodes are back and every back-off has passed.
-fn at_rest(room: &Room) -> Result<(), TestCaseError> {
-    let state = &room.lab.state;
+fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
+    let state = &cluster.lab.state;
     for job in state.jobs() {
         let spec = job.spec().unwrap();
-        let live = room.live(job.id);
+        let live = cluster.live(job.id);
         for (slot, task) in &live {
             prop_assert!(job.is_current(task.version), "{} slot {slot}: {task:?}", job.key());
             let settled = task.status.state == TaskState::Running || task.explanation.is_some();
@@ -143,32 +143,32 @@ fn at_rest(room: &Room) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn any_history_comes_to_rest(ops in prop::collection::vec(op(), 0..40), task_history in 0..3_u32) {
-        let mut room = Room::new(NODES);
+    fn every_history_converges(ops in prop::collection::vec(op(), 0..40), task_history in 0..3_u32) {
+        let mut cluster = Cluster::new(NODES);
         let settings = Settings { task_history, ..Settings::default() };
-        room.lab.done(Command::UpdateSettings { settings }).unwrap();
+        cluster.lab.done(Command::UpdateSettings { settings }).unwrap();
         for op in &ops {
-            act(&mut room, op);
+            act(&mut cluster, op);
         }
-        for node in room.nodes.clone() {
-            room.judge(node, NodeStatus::Ready);
+        for node in cluster.nodes.clone() {
+            cluster.judge(node, NodeStatus::Ready);
         }
-        room.converge();
-        room.wait_out();
-        at_rest(&room)?;
+        cluster.converge();
+        cluster.wait_out();
+        at_rest(&cluster)?;
     }
 
     #[test]
-    fn asking_twice_asks_for_nothing_new(ops in prop::collection::vec(op(), 0..25)) {
-        let mut room = Room::new(NODES);
+    fn reconcilers_are_idempotent(ops in prop::collection::vec(op(), 0..25)) {
+        let mut cluster = Cluster::new(NODES);
         for op in &ops {
-            act(&mut room, op);
+            act(&mut cluster, op);
             for reconciler in registry() {
-                let mut copy = Room {
-                    lab: room.lab.clone(), overdue: room.overdue.clone(), nodes: room.nodes.clone(),
+                let mut copy = Cluster {
+                    lab: cluster.lab.clone(), overdue: cluster.overdue.clone(), nodes: cluster.nodes.clone(),
                 };
                 let first = copy.ask(reconciler.as_ref());
-                prop_assert_eq!(&first, &room.ask(reconciler.as_ref()), "deterministic");
+                prop_assert_eq!(&first, &cluster.ask(reconciler.as_ref()), "deterministic");
                 first.commands.into_iter().for_each(|c| copy.run(c));
                 let again = copy.ask(reconciler.as_ref()).commands;
                 prop_assert!(again.is_empty(), "{} after {op:?}: {again:?}", reconciler.name());
@@ -176,23 +176,23 @@ proptest! {
         }
     }
 
-    /// Who looks only at what was touched since the last pass asks for what a look at everything would.
+    /// An incremental pass yields the same commands as a full pass.
     #[test]
     fn a_pass_over_what_was_touched_misses_nothing(ops in prop::collection::vec(op(), 0..40)) {
-        let (mut room, mut passes) = (Room::new(NODES), Passes::default());
+        let (mut cluster, mut passes) = (Cluster::new(NODES), Passes::default());
         for op in &ops {
-            act(&mut room, op);
-            let all = Passes::default().pass(&room.lab.state, room.lab.now, &room.overdue);
-            let some = passes.pass(&room.lab.state, room.lab.now, &room.overdue);
+            act(&mut cluster, op);
+            let all = Passes::default().pass(&cluster.lab.state, cluster.lab.now, &cluster.overdue);
+            let some = passes.pass(&cluster.lab.state, cluster.lab.now, &cluster.overdue);
             prop_assert_eq!(&some.commands, &all.commands, "after {:?}", op);
             prop_assert!(all.wake_at.is_none_or(|at| some.wake_at.is_some_and(|early| early <= at)), "{op:?}");
             let whole = some.commands.into_iter().map(|command| {
-                let outcome = room.lab.apply(command).outcome;
+                let outcome = cluster.lab.apply(command).outcome;
                 outcome.as_ref().is_ok_and(Receipt::is_whole)
             });
             // All of them are run, whatever came of the others.
             if whole.filter(|whole| !whole).count() > 0 {
-                passes.look_at_all();
+                passes.reset();
             }
         }
     }

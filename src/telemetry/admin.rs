@@ -1,4 +1,4 @@
-//! The plain HTTP that every daemon has: `/metrics`, `/config`, `/log-level`, `/logs`, and how it answers probes.
+//! Admin HTTP routes shared by all daemons: `/metrics`, `/config`, `/log-level`, `/logs` and probe responses.
 
 mod logs;
 
@@ -14,8 +14,8 @@ use crate::metrics::Metric;
 use crate::process::Process;
 use crate::recorder;
 
-/// The routes. Before each export `measure` sets the gauges that are only read off when asked for, and returns those
-/// that are not to be shown now. The routes of logs are there where the process logs by `log`.
+/// Builds the metrics route, and the log routes if `log` is given. Before each scrape, `measure` updates on-demand
+/// gauges and returns the metrics to hide.
 pub fn routes(
     metrics: recorder::Handle,
     process: Process,
@@ -33,8 +33,8 @@ pub fn routes(
     Router::new().route("/metrics", get(export)).merge(logs)
 }
 
-/// The routes of a probe: balancers ask by `GET`, `HEAD` or `OPTIONS`.
-pub fn asked<H, T, S>(probe: H) -> MethodRouter<S>
+/// Routes `GET`, `HEAD` and `OPTIONS` to a probe, since load balancers use all three.
+pub fn probe_route<H, T, S>(probe: H) -> MethodRouter<S>
 where
     H: Handler<T, S>,
     T: 'static,
@@ -43,14 +43,14 @@ where
     get(probe.clone()).options(probe)
 }
 
-/// The route that shows the settings in effect, which hold no secrets.
+/// Serves the effective settings, which must not contain secrets.
 pub fn settings(settings: serde_json::Value) -> Router {
     let text = format!("{settings:#}\n");
     let show = move || async move { ([(header::CONTENT_TYPE, "application/json")], text) };
     Router::new().route("/config", get(show))
 }
 
-/// The answer to a probe: 200 or 503, with the reason as one line, or with `detail` when the caller accepts JSON.
+/// Builds a probe response: 200 or 503, with `reason` as text, or with `detail` if the caller accepts JSON.
 pub fn probe(
     headers: &HeaderMap,
     ok: bool,

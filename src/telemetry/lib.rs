@@ -1,8 +1,7 @@
-//! Logging, every metric's name and label, spans of traces.
+//! Logging, metrics and tracing.
 //!
-//! [`logging`] sets up where log lines go and how they look; [`metrics`] is the one file that spells a metric's name;
-//! [`recorder`] keeps the numbers and prints them for Prometheus, [`process`] measures this process, [`admin`] serves it
-//! all over HTTP; [`trace`] makes spans and sends them to a collector.
+//! [`logging`] configures log output. [`metrics`] defines every metric, [`recorder`] renders them for Prometheus
+//! and [`process`] samples this process. [`admin`] serves them over HTTP. [`trace`] creates and exports spans.
 
 pub mod admin;
 pub mod logging;

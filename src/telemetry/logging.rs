@@ -1,7 +1,7 @@
-//! Where log lines go and how they look.
+//! Log output and formatting.
 //!
-//! One line per event on standard error: readable text on a terminal, one JSON object per line otherwise. A library
-//! emits events with `tracing` and knows nothing of this; the executable calls [`init`] once.
+//! Each event is one line on standard error: text on a terminal, JSON otherwise. Libraries only emit `tracing`
+//! events; the executable calls [`init`] once.
 
 mod journal;
 mod json;
@@ -26,7 +26,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
-/// How a log line looks.
+/// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// For people: time, name, level, target, message, fields; coloured on a terminal unless `NO_COLOR` is set.
@@ -52,7 +52,7 @@ impl FromStr for Format {
     }
 }
 
-/// Who logs: a field of every JSON line, a word of every text line.
+/// The process identity included in every line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Identity {
     /// A manager, by name: field `manager`.
@@ -85,10 +85,10 @@ pub struct LogConfig {
     pub identity: Identity,
 }
 
-/// Why logging could not be set up or changed.
+/// An error configuring logging.
 #[derive(Debug, Error)]
 pub enum LogError {
-    /// A filter that means nothing.
+    /// The filter is invalid.
     #[error(
         "log filter {filter:?}: {reason}; write a level (error, warn, info, debug, trace, off) or target=level pairs, \
          like info,quorate_raft=debug"
@@ -99,82 +99,82 @@ pub enum LogError {
         /// What is wrong with it.
         reason: String,
     },
-    /// A format that we do not know.
+    /// The format is unknown.
     #[error("log format {text:?} is unknown; use text, json or auto")]
     Format {
         /// As given.
         text: String,
     },
-    /// Something else logs already.
+    /// A global subscriber is already installed.
     #[error("logging is already set up in this process ({reason}); set it up once, at the start")]
     AlreadySet {
-        /// What the subscriber said.
+        /// The subscriber's error.
         reason: String,
     },
     /// The subscriber is gone.
     #[error("the log filter cannot be changed: {reason}")]
     Reload {
-        /// What the subscriber said.
+        /// The subscriber's error.
         reason: String,
     },
 }
 
-/// Changes what is logged while the process runs, and has the newest lines. Cheap to clone.
+/// Changes the filter at run time and returns recent lines. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct LogHandle {
     filter: reload::Handle<EnvFilter, Registry>,
-    lasting: Arc<Mutex<Lasting>>,
+    base: Arc<Mutex<BaseFilter>>,
     ring: ring::Ring,
     clock: Clock,
 }
 
-/// The filter that lasts.
+/// The filter in effect without an override.
 #[derive(Debug)]
-struct Lasting {
+struct BaseFilter {
     filter: String,
     /// Counts the changes.
     change: u64,
 }
 
-/// A filter that is to be taken back: [`LogHandle::restore`].
+/// A temporary filter, to be passed to [`LogHandle::restore`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Loan(u64);
+pub struct FilterOverride(u64);
 
 impl LogHandle {
-    /// Replaces the filter, for all threads at once.
+    /// Replaces the filter for all threads.
     ///
     /// # Errors
-    /// [`LogError::Filter`] when the filter means nothing; the old one stays.
+    /// [`LogError::Filter`] if it is invalid. The old filter stays in effect.
     pub fn set_filter(&self, filter: &str) -> Result<(), LogError> {
-        let mut lasting = lock(&self.lasting);
+        let mut base = lock(&self.base);
         self.reload(filter)?;
-        filter.clone_into(&mut lasting.filter);
-        lasting.change += 1;
+        filter.clone_into(&mut base.filter);
+        base.change += 1;
         Ok(())
     }
 
-    /// Replaces the filter for a while: the last one that was not lent comes back with [`LogHandle::restore`].
+    /// Overrides the filter until [`LogHandle::restore`] is called.
     ///
     /// # Errors
     /// As [`LogHandle::set_filter`].
-    pub fn lend_filter(&self, filter: &str) -> Result<Loan, LogError> {
-        let mut lasting = lock(&self.lasting);
+    pub fn override_filter(&self, filter: &str) -> Result<FilterOverride, LogError> {
+        let mut base = lock(&self.base);
         self.reload(filter)?;
-        lasting.change += 1;
-        Ok(Loan(lasting.change))
+        base.change += 1;
+        Ok(FilterOverride(base.change))
     }
 
-    /// Takes a lent filter back, unless another one was set since. Returns the filter that is in force again.
+    /// Ends an override, unless the filter has changed since. Returns the restored filter.
     ///
     /// # Errors
-    /// [`LogError::Reload`] when the subscriber is gone.
-    pub fn restore(&self, loan: Loan) -> Result<Option<String>, LogError> {
-        let lasting = lock(&self.lasting);
-        if lasting.change != loan.0 {
+    /// [`LogError::Reload`] if the subscriber is gone.
+    pub fn restore(&self, token: FilterOverride) -> Result<Option<String>, LogError> {
+        let base = lock(&self.base);
+        if base.change != token.0 {
             return Ok(None);
         }
-        self.reload(&lasting.filter)?;
-        Ok(Some(lasting.filter.clone()))
+        self.reload(&base.filter)?;
+        Ok(Some(base.filter.clone()))
     }
 
     /// The filter in force.
@@ -187,7 +187,7 @@ impl LogHandle {
             .map_err(|error| LogError::Reload { reason: error.to_string() })
     }
 
-    /// The lines of the last `span` of time that are still in memory, oldest first: JSON, whatever the format is.
+    /// The buffered lines of the last `span`, oldest first and always as JSON.
     #[must_use]
     pub fn recent(&self, span: Duration) -> String {
         self.ring.since(self.clock.now().saturating_sub(span))
@@ -200,10 +200,10 @@ impl LogHandle {
     }
 }
 
-/// Sets up the process's logging to standard error and to memory. Call it once, first thing.
+/// Sets up logging to standard error and to memory. Call it once at startup.
 ///
 /// # Errors
-/// [`LogError::Filter`] when the filter means nothing, [`LogError::AlreadySet`] on a second call.
+/// [`LogError::Filter`] for an invalid filter, [`LogError::AlreadySet`] on a second call.
 pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
     let (filter, handle) = reload::Layer::new(parse_filter(&config.filter)?);
     let clock = Clock::system();
@@ -231,12 +231,12 @@ pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
     };
     tracing_subscriber::registry()
         .with(filter)
-        .with(filter_fn(tells_no_secrets))
+        .with(filter_fn(is_safe_to_log))
         .with(lines)
         .try_init()
         .map_err(|error| LogError::AlreadySet { reason: error.to_string() })?;
-    let lasting = Arc::new(Mutex::new(Lasting { filter: config.filter, change: 0 }));
-    Ok(LogHandle { filter: handle, lasting, ring, clock })
+    let base = Arc::new(Mutex::new(BaseFilter { filter: config.filter, change: 0 }));
+    Ok(LogHandle { filter: handle, base, ring, clock })
 }
 
 /// The hook for a root [`quorate_base::TaskGroup`]: logs a failure that stops its group as an error, others as warnings.
@@ -248,8 +248,8 @@ pub fn log_task_failure(failure: &TaskFailure) {
     }
 }
 
-/// The engine's client writes whole requests into the log at `debug`, and with them the environments of containers.
-fn tells_no_secrets(line: &Metadata<'_>) -> bool {
+/// Suppresses bollard's debug output, which includes container environments.
+fn is_safe_to_log(line: &Metadata<'_>) -> bool {
     *line.level() <= Level::INFO || !line.target().starts_with("bollard")
 }
 
@@ -259,18 +259,18 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, LogError> {
         return Err(refuse("it is empty".to_owned()));
     }
     let parts: Vec<&str> = filter.split(',').map(str::trim).collect();
-    // The parser takes a misspelt level for a target and then logs nothing else.
+    // The parser would treat a misspelt level as a target and disable all other logging.
     for part in parts.iter().filter(|part| !part.contains('[')) {
-        // Of `target=` it makes "everything of that target", and nothing else is logged.
+        // It would do the same for `target=`.
         let level = part.split_once('=').map_or(*part, |(_, level)| level);
         if level.is_empty() || level.parse::<LevelFilter>().is_err() {
-            return Err(refuse(format!("{part:?} is no level")));
+            return Err(refuse(format!("invalid level in {part:?}")));
         }
     }
     EnvFilter::builder().parse(parts.join(",")).map_err(|error| refuse(error.to_string()))
 }
 
-/// Begins a text line: the time, then who logs.
+/// The prefix of a text line: time and process identity.
 struct Prefix {
     clock: Clock,
     identity: Identity,
@@ -304,10 +304,10 @@ mod tests {
         }
         let table = [
             ("", "it is empty"),
-            ("inof", "\"inof\" is no level"),
-            ("info,quorate_raft", "\"quorate_raft\" is no level"),
-            ("quorate_raft=loud", "\"quorate_raft=loud\" is no level"),
-            ("quorate_raft=", "\"quorate_raft=\" is no level"),
+            ("inof", "invalid level in \"inof\""),
+            ("info,quorate_raft", "invalid level in \"quorate_raft\""),
+            ("quorate_raft=loud", "invalid level in \"quorate_raft=loud\""),
+            ("quorate_raft=", "invalid level in \"quorate_raft=\""),
         ];
         for (bad, reason) in table {
             let message = parse_filter(bad).unwrap_err().to_string();
@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn requests_to_the_engine_are_never_logged() {
-        let subscriber = tracing_subscriber::registry().with(filter_fn(tells_no_secrets));
+        let subscriber = tracing_subscriber::registry().with(filter_fn(is_safe_to_log));
         tracing::subscriber::with_default(subscriber, || {
             assert!(!tracing::enabled!(target: "bollard::docker", Level::DEBUG));
             assert!(tracing::enabled!(target: "bollard::docker", Level::INFO));

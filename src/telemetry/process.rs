@@ -1,4 +1,4 @@
-//! What this process uses: the kernel's figures and those of its tokio runtimes.
+//! Resource metrics of this process and its Tokio runtimes.
 
 use std::fs;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use tokio::runtime::RuntimeMetrics;
 
 use crate::metrics;
 
-/// One tick of the kernel's processor times: the same on all Linux machines.
+/// The unit of CPU times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Measures the process and its runtimes. Cheap to clone.
@@ -16,9 +16,9 @@ pub struct Process {
     runtimes: Vec<(&'static str, RuntimeMetrics)>,
 }
 
-/// The kernel's figures of a process.
+/// Process statistics from `/proc`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Figures {
+struct Stats {
     cpu: Duration,
     resident_bytes: u64,
     /// Seconds since the Unix epoch.
@@ -26,29 +26,29 @@ struct Figures {
 }
 
 impl Process {
-    /// The process with `runtimes`, each by a name of a small fixed set.
+    /// Creates a sampler. The runtime names become label values.
     #[must_use]
     pub fn new(runtimes: Vec<(&'static str, RuntimeMetrics)>) -> Self {
         Self { runtimes }
     }
 
-    /// Sets its gauges. What the kernel does not tell stays as it was.
+    /// Updates the gauges. Those that cannot be read keep their values.
     pub fn measure(&self) {
         let read = |path: &str| fs::read_to_string(path).ok();
         let texts = (read("/proc/self/stat"), read("/proc/self/status"), read("/proc/stat"));
         if let (Some(stat), Some(status), Some(machine)) = texts
-            && let Some(figures) = Figures::parse(&stat, &status, &machine)
+            && let Some(stats) = Stats::parse(&stat, &status, &machine)
         {
-            metrics::process_cpu(figures.cpu);
-            metrics::process_resident_memory(figures.resident_bytes);
-            metrics::process_start_time(figures.started);
+            metrics::process_cpu(stats.cpu);
+            metrics::process_resident_memory(stats.resident_bytes);
+            metrics::process_start_time(stats.started);
         }
         if let Ok(open) = fs::read_dir("/proc/self/fd") {
-            // One of them is the folder that is being read.
+            // Exclude the descriptor used to read the directory.
             metrics::process_open_fds(open.count().saturating_sub(1));
         }
-        if let Some(most) = read("/proc/self/limits").as_deref().and_then(most_fds) {
-            metrics::process_max_fds(most);
+        if let Some(max) = read("/proc/self/limits").as_deref().and_then(max_fds) {
+            metrics::process_max_fds(max);
         }
         for (name, runtime) in &self.runtimes {
             let workers = runtime.num_workers();
@@ -61,10 +61,10 @@ impl Process {
     }
 }
 
-impl Figures {
+impl Stats {
     /// From `/proc/self/stat`, `/proc/self/status` and `/proc/stat`.
     fn parse(stat: &str, status: &str, machine: &str) -> Option<Self> {
-        // The command's name, in brackets, may hold anything.
+        // The process name, in parentheses, can contain any character.
         let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
         let ticks = |at: usize| fields.get(at)?.parse::<u64>().ok();
         let span = |ticks: u64| TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX));
@@ -84,7 +84,7 @@ impl Figures {
 }
 
 /// The soft limit of open files, of `/proc/self/limits`; `None` when there is none.
-fn most_fds(limits: &str) -> Option<u64> {
+fn max_fds(limits: &str) -> Option<u64> {
     let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
     line.split_whitespace().next()?.parse().ok()
 }
@@ -98,15 +98,14 @@ mod tests {
         let stat = "42 (a) b) S 1 42 42 0 -1 4194560 1 2 3 4 250 50 7 8 20 0 9 0 12345 1000 99 18446744";
         let status = "Name:\tx\nVmRSS:\t    2048 kB\n";
         let machine = "cpu  1 2 3\nbtime 1700000000\n";
-        let figures = Figures::parse(stat, status, machine).unwrap();
-        let expected =
-            Figures { cpu: Duration::from_secs(3), resident_bytes: 2 << 20, started: 1_700_000_123 };
-        assert_eq!(figures, expected);
-        assert_eq!(Figures::parse("42 (a", status, machine), None);
+        let stats = Stats::parse(stat, status, machine).unwrap();
+        let expected = Stats { cpu: Duration::from_secs(3), resident_bytes: 2 << 20, started: 1_700_000_123 };
+        assert_eq!(stats, expected);
+        assert_eq!(Stats::parse("42 (a", status, machine), None);
         let limits =
             "Limit  Soft Limit  Hard Limit  Units\nMax open files            1024    4096    files\n";
-        assert_eq!(most_fds(limits), Some(1024));
-        assert_eq!(most_fds("Max open files  unlimited  unlimited  files"), None);
+        assert_eq!(max_fds(limits), Some(1024));
+        assert_eq!(max_fds("Max open files  unlimited  unlimited  files"), None);
     }
 
     #[tokio::test]

@@ -15,22 +15,21 @@ use crate::metrics::{Metric, describe_all};
 pub const BUCKETS: [f64; 16] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 20.0, 30.0];
 
-/// How often waiting histogram samples are folded into their buckets. Between two rounds they take memory, one number
-/// per sample, also when nobody scrapes.
+/// How often buffered histogram samples are folded into buckets. This bounds memory even without scrapes.
 const UPKEEP_PERIOD: Duration = Duration::from_secs(5);
 
-/// Why there is no recorder.
+/// An error installing the recorder.
 #[derive(Debug, Error)]
 pub enum InstallError {
     /// The recorder was not accepted.
     #[error("cannot set up metrics: {0}; another metrics recorder must not be installed in this process")]
     Recorder(#[from] BuildError),
-    /// The thread that keeps its memory bounded did not start.
+    /// The upkeep thread failed to start.
     #[error("cannot start the metrics thread: {0}; raise the limit on threads (ulimit -u)")]
     Thread(#[from] io::Error),
 }
 
-/// Prints what the recorder holds. Cheap to clone.
+/// Renders the recorded metrics. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handle(PrometheusHandle);
 
@@ -40,7 +39,7 @@ impl Handle {
         self.0.render()
     }
 
-    /// The same without `hidden`, none of which is a histogram.
+    /// Renders all metrics except `hidden`, which must not include histograms.
     pub fn render_without(&self, hidden: &[Metric]) -> String {
         let of = |line: &str, name: &str| {
             let bare = line.strip_prefix("# HELP ").or_else(|| line.strip_prefix("# TYPE ")).unwrap_or(line);
@@ -68,7 +67,7 @@ pub fn install() -> Result<Handle, InstallError> {
     let recorder = PrometheusBuilder::new().set_buckets(&BUCKETS)?.install_recorder()?;
     describe_all();
     let handle = INSTALLED.get_or_init(|| Handle(recorder.clone())).clone();
-    // Lives as long as the recorder, which is as long as the process: nobody joins it.
+    // Runs for the life of the process and is never joined.
     let _ = spawn_thread("metrics-upkeep", move || {
         loop {
             std::thread::sleep(UPKEEP_PERIOD);

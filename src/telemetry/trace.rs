@@ -1,8 +1,7 @@
-//! Spans of traces: which part of a request took how long, in which process.
+//! Distributed tracing.
 //!
-//! Spans are made at the few points that know both ends of a part, never by instrumenting functions: a request without
-//! a sampled `traceparent`, and a process without an exporter, pay one comparison per point. What ties them together
-//! is the [`TraceContext`] that travels in calls, in the log entry, in the job and in the assignment.
+//! Spans are created explicitly at a few points, so an unsampled request or a process without an exporter pays one
+//! comparison per point. A [`TraceContext`] links them through calls, log entries, jobs and assignments.
 
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -24,25 +23,25 @@ pub use export::{ExportError, Exporter, start, start_to};
 /// The metadata that carries a trace context (W3C Trace Context).
 pub const TRACEPARENT: &str = "traceparent";
 
-/// Where ended spans go; empty without an exporter.
+/// The queue of finished spans. Unset without an exporter.
 static EXPORTED: OnceLock<mpsc::Sender<Ended>> = OnceLock::new();
 
 tokio::task_local! {
     static CURRENT: Option<TraceContext>;
 }
 
-/// Runs `work` as a part of `context`: [`current`] gives it in there, but not in tasks that `work` spawns.
+/// Runs `work` with `context` as [`current`]. Spawned tasks do not inherit it.
 pub async fn within<F: Future>(context: Option<TraceContext>, work: F) -> F::Output {
     CURRENT.scope(context, work).await
 }
 
-/// The place in a trace that the running task works for.
+/// The trace context of the running task.
 #[must_use]
 pub fn current() -> Option<TraceContext> {
     CURRENT.try_with(|context| *context).ok().flatten()
 }
 
-/// What a span is to its parent.
+/// The OpenTelemetry span kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Serves a call.
@@ -53,9 +52,9 @@ pub enum Kind {
     Internal,
 }
 
-/// A part of a trace that has begun.
+/// An open span.
 #[derive(Debug)]
-#[cfg_attr(not(feature = "otel"), expect(dead_code, reason = "without an exporter nobody reads it"))]
+#[cfg_attr(not(feature = "otel"), expect(dead_code, reason = "only the exporter reads it"))]
 pub struct Span {
     context: TraceContext,
     parent: Option<[u8; 8]>,
@@ -65,9 +64,9 @@ pub struct Span {
     fields: Vec<(&'static str, String)>,
 }
 
-/// A part of a trace that is over.
+/// A finished span.
 #[derive(Debug)]
-#[cfg_attr(not(feature = "otel"), expect(dead_code, reason = "without an exporter nobody reads it"))]
+#[cfg_attr(not(feature = "otel"), expect(dead_code, reason = "only the exporter reads it"))]
 struct Ended {
     span: Span,
     took: Duration,
@@ -75,7 +74,7 @@ struct Ended {
 }
 
 impl Span {
-    /// Begins a span below `parent`. `None` when nobody records it: the trace is not sampled, or there is no exporter.
+    /// Starts a child of `parent`. `None` if the trace is not sampled or there is no exporter.
     #[must_use]
     pub fn begin(name: impl Into<String>, parent: Option<TraceContext>, start: Timestamp) -> Option<Self> {
         let parent = parent.filter(|parent| parent.is_sampled() && is_on())?;
@@ -99,26 +98,26 @@ impl Span {
         is_on().then_some(Self { context, parent: None, name, kind, start, fields })
     }
 
-    /// What parts within this one begin from.
+    /// The context for child spans.
     #[must_use]
     pub fn context(&self) -> TraceContext {
         self.context
     }
 
-    /// The same of another kind.
+    /// Sets the span kind.
     #[must_use]
     pub fn of_kind(self, kind: Kind) -> Self {
         Self { kind, ..self }
     }
 
-    /// The same with one more field. Names follow OpenTelemetry's where there is one.
+    /// Adds an attribute. Use OpenTelemetry's name if there is one.
     #[must_use]
     pub fn with(mut self, field: &'static str, value: impl ToString) -> Self {
         self.fields.push((field, value.to_string()));
         self
     }
 
-    /// Ends it after `took`, as failed when there is an `error`. Never waits: a span that finds no room is dropped and
+    /// Finishes the span with duration `took` and an optional error. If the queue is full, the span is dropped and
     /// counted.
     pub fn end(self, took: Duration, error: Option<String>) {
         let Some(queue) = EXPORTED.get() else { return };
@@ -133,7 +132,7 @@ fn is_on() -> bool {
     EXPORTED.get().is_some()
 }
 
-/// Identities of traces and spans: random, and not zero, which would mean none.
+/// Generates a trace or span ID. Zero is invalid.
 fn random<const N: usize>() -> [u8; N] {
     static RNG: OnceLock<Mutex<Rng>> = OnceLock::new();
     let mut rng = lock(RNG.get_or_init(|| Mutex::new(Rng::from_entropy())));

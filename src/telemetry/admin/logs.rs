@@ -1,4 +1,4 @@
-//! What the process logs: `/log-level` shows and changes the filter, `/logs` has the newest lines.
+//! `/log-level` shows and changes the log filter. `/logs` returns recent lines.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -17,63 +17,63 @@ use serde::Deserialize;
 use tokio::sync::watch;
 use tracing::{error, info};
 
-use crate::logging::{Loan, LogError, LogHandle};
+use crate::logging::{FilterOverride, LogError, LogHandle};
 
-/// Most bytes of a filter.
+/// Maximum size of a filter.
 const MAX_FILTER: usize = 4 << 10;
-/// The longest time for which a filter is lent.
+/// Maximum duration of a temporary filter.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
-/// How far back lines go, unless asked otherwise.
+/// The default time range of `/logs`.
 const RECENT: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 struct Logs {
     log: LogHandle,
-    loans: watch::Sender<Option<(Loan, Duration)>>,
+    overrides: watch::Sender<Option<(FilterOverride, Duration)>>,
 }
 
 /// The routes.
 pub(super) fn routes(log: LogHandle, group: &TaskGroup) -> Router {
-    let (loans, lent) = watch::channel(None);
-    group.spawn(TaskKind::best_effort("log filter"), take_back(log.clone(), lent));
+    let (overrides, overridden) = watch::channel(None);
+    group.spawn(TaskKind::best_effort("log filter"), expire_overrides(log.clone(), overridden));
     Router::new()
         .route("/log-level", get(show).put(change))
         .route("/logs", get(lines))
         .layer(DefaultBodyLimit::max(MAX_FILTER))
-        .with_state(Logs { log, loans })
+        .with_state(Logs { log, overrides })
 }
 
-/// Restores the filter when a loan is over; a later one takes the place of an earlier one.
-async fn take_back(
+/// Restores the filter when an override expires. A new override replaces the previous one.
+async fn expire_overrides(
     log: LogHandle,
-    mut lent: watch::Receiver<Option<(Loan, Duration)>>,
+    mut overridden: watch::Receiver<Option<(FilterOverride, Duration)>>,
 ) -> Result<(), Infallible> {
-    let mut loan = None;
+    let mut token = None;
     loop {
         let over = async {
-            match loan {
-                Some((loan, span)) => {
+            match token {
+                Some((token, span)) => {
                     tokio::time::sleep(span).await;
-                    loan
+                    token
                 }
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             biased;
-            changed = lent.changed() => {
+            changed = overridden.changed() => {
                 if changed.is_err() {
                     return Ok(());
                 }
-                loan = *lent.borrow_and_update();
+                token = *overridden.borrow_and_update();
             }
             ended = over => {
                 match log.restore(ended) {
-                    Ok(Some(filter)) => info!(filter, "the log filter is what it was"),
+                    Ok(Some(filter)) => info!(filter, "log filter restored"),
                     Ok(None) => {}
-                    Err(error) => error!(%error, "the log filter stays as it is"),
+                    Err(error) => error!(%error, "cannot restore the log filter"),
                 }
-                loan = None;
+                token = None;
             }
         }
     }
@@ -106,8 +106,8 @@ async fn change(Shared(logs): Shared<Logs>, Query(query): Query<For>, filter: St
     };
     let changed = match span {
         None => logs.log.set_filter(filter),
-        Some(span) => logs.log.lend_filter(filter).map(|loan| {
-            logs.loans.send_replace(Some((loan, span)));
+        Some(span) => logs.log.override_filter(filter).map(|token| {
+            logs.overrides.send_replace(Some((token, span)));
         }),
     };
     let during = span.map(|span| format!(" for {}", format_duration(span))).unwrap_or_default();
@@ -127,13 +127,14 @@ async fn lines(Shared(logs): Shared<Logs>, Query(query): Query<Since>) -> Respon
     }
 }
 
-/// A span of time of a query.
+/// Parses a duration query parameter.
 fn span(name: &str, text: &str) -> Result<Duration, String> {
     let refuse = |why: String| format!("{name}={text}: {why}\n");
     match parse_duration(text) {
-        Ok(span) if span.is_zero() || span > LONGEST => {
-            Err(refuse(format!("give a time up to {}, like 10m", format_duration(LONGEST))))
-        }
+        Ok(span) if span.is_zero() || span > LONGEST => Err(refuse(format!(
+            "expected a positive duration up to {}, such as 10m",
+            format_duration(LONGEST)
+        ))),
         Ok(span) => Ok(span),
         Err(error) => Err(refuse(error.to_string())),
     }

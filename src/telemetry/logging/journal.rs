@@ -8,8 +8,8 @@ use tracing_subscriber::fmt::FmtContext;
 use tracing_subscriber::fmt::format::{FormatEvent, FormatFields, Writer};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Whether standard error leads to the journal: `JOURNAL_STREAM` names its device and inode. What a service starts
-/// inherits the variable, also where it writes elsewhere.
+/// Whether standard error is the journal. `JOURNAL_STREAM` is inherited even after redirection, so its device and
+/// inode are compared.
 pub(super) fn is_connected() -> bool {
     let Ok(named) = std::env::var("JOURNAL_STREAM") else { return false };
     std::fs::metadata("/proc/self/fd/2").is_ok_and(|stderr| names(&named, stderr.dev(), stderr.ino()))

@@ -1,4 +1,4 @@
-//! One JSON object per event: `ts level target msg`, who logs, then the fields of the spans around it and its own.
+//! One JSON object per event: `ts level target msg`, the process identity, and span and event fields.
 
 use std::fmt;
 use std::io::Write as _;
@@ -75,7 +75,7 @@ where
         if let Some((key, name)) = &self.identity {
             line.insert((*key).to_owned(), name.as_str().into());
         }
-        // One write per line keeps lines of several threads whole. There is nobody to tell that the log is gone.
+        // One write per line prevents interleaving. A write error has nowhere to be reported.
         let _ =
             self.writer.make_writer_for(metadata).write_all(format!("{}\n", Value::Object(line)).as_bytes());
     }

@@ -1,4 +1,4 @@
-//! The newest log lines, kept in memory for whoever asks the process for them.
+//! An in-memory ring buffer of recent log lines.
 
 use std::collections::VecDeque;
 use std::io;
@@ -38,7 +38,7 @@ impl Ring {
     /// The lines written at `from` or later, oldest first, each with its end of line.
     pub(super) fn since(&self, from: Timestamp) -> String {
         let lines = lock(&self.lines);
-        // Not by search: a clock that was set back leaves them out of order.
+        // No binary search: lines are out of order if the clock was set back.
         lines.kept.iter().filter(|(at, _)| *at >= from).map(|(_, line)| &**line).collect()
     }
 

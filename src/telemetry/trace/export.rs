@@ -1,4 +1,4 @@
-//! Sends ended spans to a collector, if the operator names one and the binary can.
+//! Exports spans if a collector is configured and the `otel` feature is enabled.
 
 use std::time::Duration;
 
@@ -7,23 +7,21 @@ use thiserror::Error;
 
 /// The variable that names the collector, `http://HOST:PORT` (OTLP over gRPC). Nothing is exported without it.
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
-/// The longest that the end of the process waits for the last spans.
+/// Timeout for flushing spans at shutdown.
 const FLUSH: Duration = Duration::from_secs(2);
 
 /// Why spans are not exported.
 #[derive(Debug, Error)]
 pub enum ExportError {
-    /// The settings of the environment cannot work.
-    #[error(
-        "{ENDPOINT}={endpoint}: spans cannot be sent there: {reason}; give http://HOST:PORT of a collector"
-    )]
+    /// The exporter settings are invalid.
+    #[error("{ENDPOINT}={endpoint}: cannot export spans: {reason}; expected a collector's http://HOST:PORT")]
     Collector {
         /// As given.
         endpoint: String,
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// This binary cannot.
+    /// The binary was built without `otel`.
     #[error(
         "{ENDPOINT} is set, but this binary was built without the feature `otel`: unset it, or build with \
          --features otel"
@@ -35,13 +33,12 @@ pub enum ExportError {
 #[derive(Debug)]
 pub struct Exporter(pub(super) TaskGroup);
 
-/// Starts sending the process's spans as those of `service`, which runs under the name `instance`. `None` when the
-/// environment names no collector.
+/// Starts exporting spans for `instance` of `service`. `None` if no collector is configured.
 ///
-/// Must be called within a tokio runtime, once per process: a second exporter gets no spans.
+/// Call it once per process, inside a Tokio runtime. A second exporter receives no spans.
 ///
 /// # Errors
-/// [`ExportError`]; the process goes on without.
+/// [`ExportError`]. The process can continue without tracing.
 pub fn start(service: &'static str, instance: &str) -> Result<Option<Exporter>, ExportError> {
     let Some(endpoint) = std::env::var(ENDPOINT).ok().filter(|endpoint| !endpoint.is_empty()) else {
         return Ok(None);
@@ -58,7 +55,7 @@ pub fn start_to(endpoint: &str, service: &'static str, instance: &str) -> Result
 }
 
 impl Exporter {
-    /// Sends what is left, for a short while at the most. Call it when all that makes spans has ended.
+    /// Flushes the remaining spans, with a timeout. Call it after all span producers have stopped.
     pub async fn stop(self) {
         self.0.shutdown(FLUSH).await;
     }

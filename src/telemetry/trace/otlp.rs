@@ -15,19 +15,20 @@ use super::{EXPORTED, Ended, ExportError, Exporter, Kind};
 use crate::logging::log_task_failure;
 use crate::metrics;
 
-/// Ended spans that may wait; further ones are dropped and counted.
+/// Queue capacity. Further spans are dropped and counted.
 const QUEUE: usize = 4096;
 /// Spans in one message.
 const BATCH: usize = 512;
-/// How long a span waits for others.
+/// How long to wait for a batch to fill.
 const LINGER: Duration = Duration::from_millis(200);
-/// The longest that a collector may take to answer.
-const ANSWER: Duration = Duration::from_secs(5);
+/// Timeout of an export request.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn to(endpoint: &str, service: &'static str, instance: &str) -> Result<Exporter, ExportError> {
     let refused = |reason: String| ExportError::Collector { endpoint: endpoint.to_owned(), reason };
     // Headers come from the environment, too: OTEL_EXPORTER_OTLP_HEADERS.
-    let built = SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(ANSWER).build();
+    let built =
+        SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_TIMEOUT).build();
     let mut exporter = built.map_err(|error| refused(error.to_string()))?;
     let names = [KeyValue::new("service.instance.id", instance.to_owned())];
     exporter
@@ -41,11 +42,11 @@ pub(super) fn to(endpoint: &str, service: &'static str, instance: &str) -> Resul
         send(&exporter, Queue { ended, sending: 0 }, &stop).await;
         Ok::<_, Infallible>(())
     });
-    tracing::info!(endpoint, "spans are sent to a collector");
+    tracing::info!(endpoint, "exporting spans");
     Ok(Exporter(group))
 }
 
-/// The spans that wait, and how many are on their way. What is left when it is dropped is lost, and counted as such.
+/// Queued and in-flight spans. Any left on drop are counted as failed.
 struct Queue {
     ended: mpsc::Receiver<Ended>,
     sending: u64,
@@ -64,9 +65,9 @@ impl Drop for Queue {
     }
 }
 
-/// Sends batches until the group ends, then what is left, unless the collector does not take it.
+/// Exports batches until cancelled, then drains the queue unless an export fails.
 async fn send(exporter: &SpanExporter, mut queue: Queue, stop: &TaskGroup) {
-    let mut answers = true;
+    let mut reachable = true;
     loop {
         let mut batch = Vec::new();
         tokio::select! {
@@ -87,11 +88,11 @@ async fn send(exporter: &SpanExporter, mut queue: Queue, stop: &TaskGroup) {
         let sent = exporter.export(batch.into_iter().map(data).collect()).await;
         let count = std::mem::take(&mut queue.sending);
         metrics::trace_spans(if sent.is_ok() { "exported" } else { "failed" }, count);
-        if answers && let Err(error) = &sent {
-            tracing::warn!(%error, "the collector does not take spans; they are dropped until it does");
+        if reachable && let Err(error) = &sent {
+            tracing::warn!(%error, "cannot export spans; dropping them until the collector recovers");
         }
-        answers = sent.is_ok();
-        if !answers && stop.is_cancelled() {
+        reachable = sent.is_ok();
+        if !reachable && stop.is_cancelled() {
             return;
         }
     }

@@ -1,8 +1,9 @@
-//! Spans without a collector that takes them. Spans are sent once per process, so it has a test binary of its own.
+//! Span export to an unreachable collector.
 
 use std::time::Duration;
 
 use quorate_base::Timestamp;
+use quorate_base::test_util::ReservedPort;
 use quorate_model::TraceContext;
 use quorate_telemetry::recorder;
 use quorate_telemetry::trace::{Span, start_to};
@@ -15,15 +16,15 @@ async fn a_dead_collector_costs_spans_that_are_counted_and_nothing_waits_for_it(
         assert!(text.contains(&format!("\nquorate_trace_spans_total{line}\n")), "{line} is not in {text}");
     };
     let refused = start_to("no address", "test", "t1").unwrap_err().to_string();
-    assert!(refused.starts_with("OTEL_EXPORTER_OTLP_ENDPOINT=no address: spans cannot be sent"), "{refused}");
+    assert!(refused.starts_with("OTEL_EXPORTER_OTLP_ENDPOINT=no address: cannot export spans"), "{refused}");
 
-    // Nobody listens there any more.
-    let gone = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let exporter = start_to(&format!("http://{gone}"), "test", "t1").unwrap();
+    // The port refuses connections.
+    let gone = ReservedPort::new().unwrap();
+    let exporter = start_to(&format!("http://{}", gone.addr()), "test", "t1").unwrap();
     let parent = TraceContext { trace_id: [1; 16], span_id: [2; 8], flags: 1 };
     let unsampled = TraceContext { flags: 0, ..parent };
     assert!(Span::begin("part", Some(unsampled), Timestamp::EPOCH).is_none());
-    // On this one thread the exporter has no turn meanwhile.
+    // The runtime is single-threaded, so the exporter cannot run during this loop.
     for _ in 0..10_000 {
         let span = Span::begin("part", Some(parent), Timestamp::EPOCH).unwrap();
         assert_ne!(span.context().span_id, parent.span_id);

@@ -1,4 +1,4 @@
-//! Logging is set up once per process, so it has a test binary of its own.
+//! Global logging setup. Relies on nextest running each test in its own process.
 
 use std::time::Duration;
 
@@ -20,8 +20,8 @@ fn the_filter_changes_at_run_time_and_a_second_init_is_refused() {
     assert!(tracing::enabled!(Level::DEBUG));
     assert_eq!(handle.filter().unwrap(), "debug");
 
-    let first = handle.lend_filter("trace").unwrap();
-    let second = handle.lend_filter("error").unwrap();
+    let first = handle.override_filter("trace").unwrap();
+    let second = handle.override_filter("error").unwrap();
     assert_eq!(handle.restore(first).unwrap(), None, "another one was lent since");
     assert_eq!(handle.filter().unwrap(), "error");
     assert_eq!(handle.restore(second).unwrap().as_deref(), Some("debug"));

@@ -1,11 +1,11 @@
-//! What is written about the metrics agrees with the table.
+//! The README and the alert rules match the metric definitions.
 
 use std::collections::BTreeSet;
 
 use quorate_telemetry::metrics::{ALL, Kind};
 
-const README: &str = include_str!("../README.md");
-const ALERTS: &str = include_str!("../../../config/alerts.yml");
+const README: &str = include_str!("../../README.md");
+const ALERTS: &str = include_str!("../../../../config/alerts.yml");
 
 /// The metrics that `text` names: words with our prefix.
 fn named(text: &str) -> BTreeSet<&str> {

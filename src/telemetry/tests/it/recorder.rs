@@ -28,7 +28,7 @@ fn names_follow_the_conventions_and_are_unique() {
 
 #[test]
 fn values_appear_with_help_labels_and_buckets_and_a_second_install_shares_them() {
-    // Before there is a recorder: nobody sees it, and what follows is seen.
+    // This value is dropped, but must not disable the metric after installation.
     metrics::raft_term(6);
     let handle = install().unwrap();
     metrics::raft_term(7);
@@ -64,7 +64,7 @@ fn values_appear_with_help_labels_and_buckets_and_a_second_install_shares_them()
     }
     assert_eq!(handle.render().lines().collect::<BTreeSet<_>>(), lines);
 
-    let fewer = handle.render_without(metrics::OF_THE_LEADER);
+    let fewer = handle.render_without(metrics::LEADER_ONLY);
     assert!(!fewer.contains("quorate_jobs") && fewer.contains("quorate_raft_is_leader 1"), "{fewer}");
     let gone: Vec<_> = text.lines().filter(|line| !fewer.lines().any(|other| other == *line)).collect();
     assert!(gone.iter().all(|line| line.contains("quorate_jobs")) && gone.len() == 3, "{gone:?}");

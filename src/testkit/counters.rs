@@ -1,4 +1,4 @@
-//! `sometimes`: situations that a set of seeds must have reached, or it has not tested them.
+//! Coverage counters: situations that a set of seeds must reach at least once.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ macro_rules! sometimes {
             /// All situations.
             pub const ALL: &'static [Self] = &[$(Self::$name,)+];
 
-            /// What it is, in words.
+            /// A description of the situation.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)+ }
@@ -24,12 +24,12 @@ macro_rules! sometimes {
 }
 
 sometimes! {
-    LeaderChangedMidPlan: "the leader changed while commands of a plan were on their way",
+    LeaderChangedMidPlan: "the leader changed with planned commands in flight",
     FenceRefused: "a command planned in an older term was refused by its fence",
     OldTermCommitted: "a command of a dead leader was committed in its own term",
     CutOffLeaderPlanned: "a leader that was cut off planned on its stale view",
-    AmnesiaPlanned: "a controller lost its memory while its plan was on its way",
-    AssignmentRefused: "an agent refused the words of an older leader",
+    AmnesiaPlanned: "a controller restarted with commands in flight",
+    AssignmentRefused: "an agent rejected a message from a stale leader",
     GapNoticed: "an agent noticed a gap in its increments and asked for the complete set",
     AgentRestarted: "an agent was killed and adopted what still ran",
     EndedUnseen: "a container ended while its agent was down",
@@ -43,13 +43,13 @@ sometimes! {
     ReplacementMade: "a failed task was replaced after a back-off",
     GivenUp: "a slot was given up",
     RestartedInPlace: "an agent restarted a container in place",
-    Unplaceable: "a task was told why no node takes it",
+    Unplaceable: "a task could not be placed and got an explanation",
     RolledOut: "a running task of an old version was stopped for a new one",
     ScaledDown: "a slot was closed",
     BatchCompleted: "a batch completed",
     BatchFailed: "a batch failed",
     JobForgotten: "a purged job was forgotten",
-    RetryReplayed: "a client's retry got the answer of its first try",
+    RetryReplayed: "a client's retry returned the result of its first attempt",
     RefusalReplayed: "a client's retry was refused as its first try was",
     ReportRefused: "a late or doubled report was refused",
     PlacementRefused: "a placement no longer fitted when it was applied",
@@ -61,15 +61,15 @@ sometimes! {
 pub struct Counters(BTreeMap<Sometimes, u64>);
 
 impl Counters {
-    /// It occurred.
-    pub fn note(&mut self, what: Sometimes) {
+    /// Counts an occurrence.
+    pub fn record(&mut self, what: Sometimes) {
         *self.0.entry(what).or_default() += 1;
     }
 
-    /// It occurred if `yes`.
-    pub fn note_if(&mut self, yes: bool, what: Sometimes) {
+    /// Counts an occurrence if `yes`.
+    pub fn record_if(&mut self, yes: bool, what: Sometimes) {
         if yes {
-            self.note(what);
+            self.record(what);
         }
     }
 

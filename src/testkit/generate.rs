@@ -9,12 +9,12 @@ use quorate_model::{
 };
 use quorate_state::lab;
 
-/// Names of the services; a name keeps its type for ever.
+/// Service names. A name always has the same job type.
 pub const SERVICES: [&str; 3] = ["web", "api", "cache"];
 /// Names of the batches.
 pub const BATCHES: [&str; 2] = ["import", "report"];
 
-/// One of `choices`, which must not be empty, with its first as the fallback.
+/// A random element of `choices`, or `fallback` if it is empty.
 pub fn pick<T: Copy>(rng: &mut Rng, choices: &[T], fallback: T) -> T {
     rng.pick(choices).copied().unwrap_or(fallback)
 }
@@ -29,9 +29,9 @@ pub fn facts(rng: &mut Rng) -> NodeFacts {
     facts
 }
 
-/// A job of the given name with everything else at random.
+/// A random job with the given name.
 ///
-/// Its waits are seconds, so that a run of a few minutes sees whole rows of failures.
+/// Its delays are short, so that a run of a few minutes covers repeated failures.
 ///
 /// # Errors
 /// Never for the names above.
@@ -74,8 +74,11 @@ fn place(rng: &mut Rng, spec: &mut JobSpec) -> Result<(), Invalid> {
     }
     if rng.chance(0.2) {
         let host = pick(rng, &[8080, 9090], 8080);
-        spec.ports =
-            [(Name::parse("port", "http")?, Port { container: 80, host: Some(host), udp: false })].into();
+        spec.ports = [(
+            Name::parse("port", "http")?,
+            Port { container: 80, host: Some(host), udp: false, options: Default::default() },
+        )]
+        .into();
     }
     Ok(())
 }

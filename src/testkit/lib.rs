@@ -1,12 +1,9 @@
-//! World simulator, generators and oracles (a dev-dependency, never shipped).
+//! A deterministic cluster simulator, for tests only.
 //!
-//! [`world`] runs a whole cluster in one event queue, without threads, sockets or a clock: the
-//! real state machine, the real reconcilers and the real scheduler; a log that is a list; leaders
-//! that crash, are cut off and come back without memory; agents with sessions, assignment sets and
-//! containers that fail. One seed gives one history, to the last event.
+//! [`world`] runs the real state machine, reconcilers and scheduler in one event queue, with a simulated log,
+//! leaders, agents and faults. It uses no threads, sockets or clock, so a seed determines the whole history.
 //!
-//! [`invariants`] are what must hold in every such history, one per file, each with its source and
-//! a hand-made bad case that trips it.
+//! [`invariants`] must hold in every history.
 
 pub mod counters;
 pub mod generate;

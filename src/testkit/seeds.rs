@@ -5,16 +5,16 @@ use crate::{
     world::{self, Failure},
 };
 
-/// What a set of seeds gave.
+/// Totals over a set of seeds.
 #[derive(Debug, Default)]
 pub struct Batch {
     /// How many ran.
     pub seeds: u64,
-    /// Log entries over all.
+    /// Total log entries.
     pub entries: u64,
-    /// Events over all.
+    /// Total events.
     pub events: u64,
-    /// What they have seen.
+    /// The situations reached.
     pub counters: Counters,
 }
 

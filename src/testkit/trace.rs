@@ -11,14 +11,14 @@ impl Default for Trace {
 }
 
 impl Trace {
-    /// Takes a number in.
+    /// Hashes a number.
     pub fn word(&mut self, word: u64) {
         for byte in word.to_le_bytes() {
             self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
     }
 
-    /// Takes a text in.
+    /// Hashes a string.
     pub fn text(&mut self, text: &str) {
         for byte in text.bytes() {
             self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

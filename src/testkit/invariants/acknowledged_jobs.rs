@@ -1,4 +1,4 @@
-//! A job that was acknowledged exists, in that version or a newer one, until somebody asks for its purge.
+//! An acknowledged job exists, at that version or a newer one, until it is purged.
 
 use quorate_model::Name;
 
@@ -6,7 +6,7 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new("acknowledged jobs exist", "O1: every acknowledged job exists until it is removed")
+    ..Invariant::new("acknowledged jobs exist", "every acknowledged job exists until it is removed")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
@@ -27,7 +27,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_lost_and_on_an_old_job() {

@@ -1,4 +1,4 @@
-//! A task that failed is not started anew as if nothing had been: its row of failures goes on, or it is given up.
+//! The replacement of a failed task continues the slot's attempt count.
 
 use quorate_model::TaskState;
 use quorate_state::{Change, Object};
@@ -7,17 +7,14 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new(
-        "failures are answered with back-off",
-        "features 4.5: so no tight loop; attempts are counted per slot",
-    )
+    ..Invariant::new("failures cause a backoff", "no tight loop; attempts are counted per slot")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
     for event in &step.applied.events {
         let (Change::Created, Object::Task(task)) = (event.change, &event.object) else { continue };
         let Some((version, at)) = step.journal.failed.get(&(task.job, task.slot)) else { continue };
-        // The newest before it: since then it may have succeeded, been stopped, or been lost with its node.
+        // Check the latest predecessor, which may since have succeeded, been stopped or lost its node.
         let newest = step.before.tasks_of_slot(task.job, task.slot).next_back();
         let same = newest.is_none_or(|old| {
             let failed = matches!(old.status.state, TaskState::Failed | TaskState::Rejected);
@@ -40,7 +37,7 @@ mod tests {
     use quorate_state::{Command, NewTasks};
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_fresh_start_after_a_failure() {

@@ -1,6 +1,6 @@
-//! A batch ends as complete when it has its completions, and as failed only while it has not.
+//! A batch is marked complete only with enough completions, and failed only without them.
 //!
-//! At that moment: a machine that was lost may come back later and tell of a success that nobody waited for.
+//! This is checked at the transition, because a lost node can report a success later.
 
 use quorate_model::{JobKind, JobStatus};
 use quorate_state::Command;
@@ -9,7 +9,7 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new("batches end truly", "architecture 1: a batch runs to completion")
+    ..Invariant::new("batches end with the correct status", "a batch runs to completion")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
@@ -19,7 +19,7 @@ fn check(step: &Step<'_>) -> Verdict {
     };
     let Some(job) = step.before.job(*job) else { return Ok(()) };
     let Some(JobKind::Batch { completions, .. }) = job.spec().map(|spec| spec.kind) else {
-        return Err(format!("{} is no batch and became {}", job.key(), status.as_str()));
+        return Err(format!("{} is not a batch but became {}", job.key(), status.as_str()));
     };
     let enough = job.succeeded >= completions;
     ensure(enough == (*status == JobStatus::Complete), || {
@@ -33,11 +33,11 @@ mod tests {
     use quorate_state::lab;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_an_end_that_was_not_reached() {
-        for (successes, status, words) in [
+        for (successes, status, message) in [
             (0, JobStatus::Failed, ""),
             (0, JobStatus::Complete, "became complete after 0 of 1"),
             (1, JobStatus::Complete, ""),
@@ -53,7 +53,7 @@ mod tests {
             }
             let end = Command::SetJobStatus { job: JobId(0), version: JobVersion(1), status };
             let verdict = case.step(end, INVARIANT.step, |_| {}).err().unwrap_or_default();
-            assert!(verdict.contains(words) && verdict.is_empty() == words.is_empty(), "{verdict}");
+            assert!(verdict.contains(message) && verdict.is_empty() == message.is_empty(), "{verdict}");
         }
     }
 
@@ -61,6 +61,6 @@ mod tests {
     fn trips_on_a_service_that_ends() {
         let end =
             Command::SetJobStatus { job: JobId(0), version: JobVersion(1), status: JobStatus::Complete };
-        assert!(Case::running().step(end, INVARIANT.step, |_| {}).unwrap_err().contains("is no batch"));
+        assert!(Case::running().step(end, INVARIANT.step, |_| {}).unwrap_err().contains("is not a batch"));
     }
 }

@@ -1,5 +1,4 @@
-//! At rest every job is as it should be: enough slots, each with a running task of the newest version, or a
-//! stated reason why not.
+//! Every job converges: each slot has a running task of the current version, or a reason why not.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +9,7 @@ use super::{Invariant, Scene, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
-    ..Invariant::new("jobs converge", "O7 and L2: after the heal replicas are as desired")
+    ..Invariant::new("jobs converge", "after the heal replicas are as desired")
 };
 
 fn check(scene: &Scene<'_>) -> Verdict {
@@ -32,7 +31,7 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
         format!("{} wants {replicas} slots and has {slots:?}", job.key())
     })?;
     let newest = |slot: &Slot| state.tasks_of_slot(job.id, *slot).next_back();
-    // A roll-out halts when a new task fails for good or finds no node: what is old goes on.
+    // A rollout halts if a new task fails permanently or cannot be placed. Old tasks keep running.
     let halted = slots.iter().filter_map(newest).any(|t| {
         let failed = !t.is_live() && t.status.state.is_failure();
         job.is_current(t.version) && (failed || waits(t))
@@ -60,12 +59,12 @@ fn waits(task: &Task) -> bool {
     task.is_unplaced() && task.explanation.is_some()
 }
 
-/// A batch that is still active after all this time has tasks that no node takes.
+/// A batch may still be active only if its tasks cannot be placed.
 fn batch(state: &State, job: &Job) -> Verdict {
     let mut live = state.tasks_of(job.id).filter(|t| t.is_live()).peekable();
     ensure(live.peek().is_some(), || format!("{} is active and has nothing to run", job.key()))?;
     let stuck = live.find(|t| !waits(t));
-    ensure(stuck.is_none(), || format!("{} does not come to its end: {stuck:?}", job.key()))
+    ensure(stuck.is_none(), || format!("{} does not finish: {stuck:?}", job.key()))
 }
 
 #[cfg(test)]
@@ -74,7 +73,7 @@ mod tests {
     use quorate_state::lab;
 
     use super::*;
-    use crate::invariants::bad::{Case, service as service_spec};
+    use crate::invariants::fixture::{Case, service as service_spec};
 
     fn verdict(case: &Case) -> String {
         case.scene(INVARIANT.at_rest).err().unwrap_or_default()
@@ -107,6 +106,6 @@ mod tests {
         assert!(verdict(&case).contains("nothing to run"));
         case.create(JobId(0), 0, 1);
         case.start(TaskId(0), quorate_model::NodeId(0));
-        assert!(verdict(&case).contains("does not come to its end"));
+        assert!(verdict(&case).contains("does not finish"));
     }
 }

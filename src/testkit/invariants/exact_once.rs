@@ -4,7 +4,7 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new("requests take effect once", "C3: a retried submit makes one job")
+    ..Invariant::new("requests take effect once", "a retried submit makes one job")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
@@ -20,7 +20,7 @@ mod tests {
     use quorate_state::{Command, Request};
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_second_effect() {
@@ -28,8 +28,8 @@ mod tests {
         for (times, holds) in [(1, true), (2, false)] {
             let mut case = Case::new();
             case.journal.effects.insert(id.clone(), times);
-            let verdict = case.step(Command::RemoveManager { id: RaftId(1) }, INVARIANT.step, |bent| {
-                bent.envelope.request = Some(Request { id: id.clone(), fingerprint: 1 });
+            let verdict = case.step(Command::RemoveManager { id: RaftId(1) }, INVARIANT.step, |parts| {
+                parts.envelope.request = Some(Request { id: id.clone(), fingerprint: 1 });
             });
             assert_eq!(verdict.is_ok(), holds, "{verdict:?}");
         }

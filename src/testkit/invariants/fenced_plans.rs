@@ -6,7 +6,7 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new("plans are fenced by their term", "O2: only the leader of the current term decides")
+    ..Invariant::new("plans are fenced by their term", "only the leader of the current term decides")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
@@ -24,12 +24,13 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::{Case, service};
+    use crate::invariants::fixture::{Case, service};
 
     #[test]
     fn trips_on_an_effect_of_another_term() {
         let command = Command::ApplyJob { spec: service(1).into(), expect: None };
-        let verdict = Case::new().step(command.clone(), INVARIANT.step, |bent| bent.after.at.term = Term(2));
+        let verdict =
+            Case::new().step(command.clone(), INVARIANT.step, |parts| parts.after.at.term = Term(2));
         assert!(verdict.unwrap_err().contains("planned in"));
         let mut case = Case::new();
         case.lab.at.term = Term(2);

@@ -9,7 +9,7 @@ use super::{Invariant, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(|step| check(step.after, step.after)),
-    ..Invariant::new("indexes are true", "C4: what readers find by an index is what the tables hold")
+    ..Invariant::new("indexes are consistent", "what readers find by an index is what the tables hold")
 };
 
 /// Compares the indexes of one state with the tables of another, which are the same outside of tests.
@@ -35,7 +35,7 @@ fn check(indexes: &State, tables: &State) -> Verdict {
         ensure(named == Some(job.id), || format!("{} is found as {named:?}", job.key()))?;
     }
     for node in tables.nodes() {
-        let account = (indexes.usage(node.id), indexes.living(node.id));
+        let account = (indexes.usage(node.id), indexes.active_task_count(node.id));
         let counted = accounts.get(&node.id).copied().unwrap_or_default();
         ensure(account == counted, || format!("{} accounts for {account:?} for {counted:?}", node.name))?;
         let found: Vec<TaskId> = indexes.tasks_on(node.id).map(|t| t.id).collect();
@@ -51,7 +51,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_an_index_that_missed_a_change() {

@@ -1,4 +1,4 @@
-//! An undisturbed leader plans with nodes that are ready: what it knows to be down gets nothing.
+//! A stable leader places no task on a node that it knows is down.
 
 use quorate_state::Command;
 
@@ -6,19 +6,16 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new(
-        "nothing is planned for nodes that are down",
-        "architecture 4: plans are made on the newest snapshot",
-    )
+    ..Invariant::new("nothing is planned for nodes that are down", "plans are made on the newest snapshot")
 };
 
-/// The longest that an undisturbed leader's plan is on its way, in milliseconds.
+/// The maximum time that a stable leader's plan is in flight, in milliseconds.
 const PLAN_AGE_MS: u64 = 100;
 
 fn check(step: &Step<'_>) -> Verdict {
     let Command::AssignTasks { placements } = &step.envelope.command else { return Ok(()) };
     let old = |since: u64| since + PLAN_AGE_MS < step.now_ms;
-    if step.envelope.fence != Some(step.at.term) || !step.journal.calm_since.is_some_and(old) {
+    if step.envelope.fence != Some(step.at.term) || !step.journal.stable_since.is_some_and(old) {
         return Ok(());
     }
     for (task, node) in placements {
@@ -35,14 +32,14 @@ mod tests {
     use quorate_model::{NodeId, TaskId};
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_placement_on_a_node_known_to_be_down() {
-        let verdict = |down_since, calm_since| {
+        let verdict = |down_since, stable_since| {
             let mut case = Case::running();
             case.journal.down_since.insert(NodeId(1), down_since);
-            case.journal.calm_since = calm_since;
+            case.journal.stable_since = stable_since;
             let placements = vec![(TaskId(0), NodeId(1))];
             case.step(Command::AssignTasks { placements }, INVARIANT.step, |_| {})
         };

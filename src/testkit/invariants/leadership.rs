@@ -1,10 +1,10 @@
-//! Once everything is whole there is a leader.
+//! There is a leader once all faults are healed.
 
 use super::{Invariant, Scene, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
-    ..Invariant::new("there is a leader at rest", "L1: a leader within bounded time once faults are off")
+    ..Invariant::new("there is a leader at rest", "a leader within bounded time once faults are off")
 };
 
 fn check(scene: &Scene<'_>) -> Verdict {
@@ -14,7 +14,7 @@ fn check(scene: &Scene<'_>) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_without_a_leader() {

@@ -1,4 +1,4 @@
-//! A healthy machine is ready, and nothing wanted stays on one that is lost.
+//! Healthy nodes are ready, and lost nodes have no live tasks.
 
 use quorate_model::NodeStatus;
 
@@ -9,7 +9,7 @@ pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
     ..Invariant::new(
         "lost nodes are left and healthy ones used",
-        "O6: tasks of an unreachable node are placed anew",
+        "tasks of an unreachable node are placed anew",
     )
 };
 
@@ -18,7 +18,7 @@ const SOON_MS: u64 = 500;
 
 fn left_in_time(step: &Step<'_>) -> Verdict {
     let due = |since: u64| since + SOON_MS < step.now_ms;
-    if !step.journal.calm_since.is_some_and(due) {
+    if !step.journal.stable_since.is_some_and(due) {
         return Ok(());
     }
     for (node, _) in step.journal.down_since.iter().filter(|(_, since)| due(**since)) {
@@ -47,7 +47,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_wrong_status_and_on_a_task_left_behind() {
@@ -64,10 +64,10 @@ mod tests {
 
     #[test]
     fn trips_when_a_calm_leader_leaves_a_task_behind() {
-        let verdict = |down_since, calm_since| {
+        let verdict = |down_since, stable_since| {
             let mut case = Case::running();
             case.journal.down_since.insert(NodeId(0), down_since);
-            case.journal.calm_since = calm_since;
+            case.journal.stable_since = stable_since;
             case.step(Command::RemoveTasks { tasks: vec![] }, INVARIANT.step, |_| {})
         };
         assert!(verdict(50_000, Some(50_000)).unwrap_err().contains("node 0 is lost"));

@@ -1,6 +1,7 @@
-//! What must hold in every history: one file each, with its source and a bad case that trips it.
+//! The invariants. Each file has one, with its rationale and a test that violates it.
 
 mod acknowledged_jobs;
+mod agent_fencing;
 mod back_off;
 mod batch_ends;
 mod capacity;
@@ -8,13 +9,12 @@ mod converged;
 mod exact_once;
 mod fenced_plans;
 mod indexes;
-mod just_down;
+mod justified_down;
 mod known_nodes;
 mod leadership;
 mod lost_nodes;
 mod monotone_states;
 mod no_orphans;
-mod obedience;
 mod one_node_per_task;
 mod orphans;
 mod purged_jobs;
@@ -25,14 +25,14 @@ mod time;
 mod untouched;
 
 #[cfg(test)]
-mod bad;
+mod fixture;
 
 use quorate_model::Term;
 use quorate_state::{Applied, Envelope, Position, State};
 
 use crate::world::{Agent, Journal};
 
-/// `Err` says what was seen.
+/// `Err` describes the violation.
 pub type Verdict = Result<(), String>;
 
 /// One applied entry.
@@ -45,7 +45,7 @@ pub struct Step<'a> {
     pub at: Position,
     /// What was applied.
     pub envelope: &'a Envelope,
-    /// What it gave.
+    /// The result.
     pub applied: &'a Applied,
     /// The world's records, with this entry.
     pub journal: &'a Journal,
@@ -73,13 +73,13 @@ pub struct Scene<'a> {
 pub struct Invariant {
     /// Its name.
     pub name: &'static str,
-    /// Where it comes from.
+    /// The requirement that it checks.
     pub source: &'static str,
     /// Checked after every entry.
     pub step: Option<fn(&Step<'_>) -> Verdict>,
     /// Checked whenever a container starts.
     pub always: Option<fn(&Scene<'_>) -> Verdict>,
-    /// Checked when the cluster was whole for long enough.
+    /// Checked after the cluster has had time to converge.
     pub at_rest: Option<fn(&Scene<'_>) -> Verdict>,
 }
 
@@ -99,13 +99,13 @@ pub const ALL: [Invariant; 23] = [
     exact_once::INVARIANT,
     fenced_plans::INVARIANT,
     indexes::INVARIANT,
-    just_down::INVARIANT,
+    justified_down::INVARIANT,
     known_nodes::INVARIANT,
     leadership::INVARIANT,
     lost_nodes::INVARIANT,
     monotone_states::INVARIANT,
     no_orphans::INVARIANT,
-    obedience::INVARIANT,
+    agent_fencing::INVARIANT,
     one_node_per_task::INVARIANT,
     orphans::INVARIANT,
     purged_jobs::INVARIANT,
@@ -116,20 +116,20 @@ pub const ALL: [Invariant; 23] = [
     untouched::INVARIANT,
 ];
 
-/// Name of a broken invariant and what was seen.
+/// The name of a violated invariant and a description.
 pub type Broken = Option<(&'static str, String)>;
 
-/// The first that an entry breaks.
+/// The first invariant that an entry violates.
 pub fn after_step(step: &Step<'_>) -> Broken {
     ALL.iter().find_map(|one| Some((one.name, one.step?(step).err()?)))
 }
 
-/// The first that the machines break.
+/// The first invariant that the nodes violate.
 pub fn always(scene: &Scene<'_>) -> Broken {
     ALL.iter().find_map(|one| Some((one.name, one.always?(scene).err()?)))
 }
 
-/// The first that the cluster breaks at rest.
+/// The first invariant that the converged cluster violates.
 pub fn at_rest(scene: &Scene<'_>) -> Broken {
     ALL.iter().find_map(|one| Some((one.name, one.at_rest?(scene).err()?)))
 }

@@ -1,10 +1,10 @@
-//! A task only moves forward, stays where it was placed, and never lives again.
+//! A task's state only advances, its node never changes, and terminal states are final.
 
 use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new("task states only grow", "O4: per task the state only moves forward, no resurrection")
+    ..Invariant::new("task states only grow", "per task the state only moves forward, no resurrection")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
@@ -30,17 +30,17 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_step_back_and_on_a_vanished_task() {
         let stop = || Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![TaskId(0)] };
         assert_eq!(Case::running().step(stop(), INVARIANT.step, |_| {}), Ok(()));
-        let back = Case::running().step(stop(), INVARIANT.step, |bent| {
-            std::mem::swap(&mut bent.before, &mut bent.after);
+        let back = Case::running().step(stop(), INVARIANT.step, |parts| {
+            std::mem::swap(&mut parts.before, &mut parts.after);
         });
         assert!(back.unwrap_err().contains("became"));
-        let vanished = Case::running().step(stop(), INVARIANT.step, |bent| bent.after = Case::new().lab);
+        let vanished = Case::running().step(stop(), INVARIANT.step, |parts| parts.after = Case::new().lab);
         assert!(vanished.unwrap_err().contains("vanished while it was running"));
     }
 }

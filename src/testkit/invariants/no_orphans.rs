@@ -1,4 +1,4 @@
-//! At rest what runs is what the state says, on both sides, and nothing else is paid for.
+//! After convergence, containers match the state and no reservation is leaked.
 
 use quorate_model::TaskState;
 
@@ -6,7 +6,7 @@ use super::{Invariant, Scene, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
-    ..Invariant::new("no orphans and no leaks at rest", "O7: no orphan container, no leaked reservation")
+    ..Invariant::new("no orphans and no leaks at rest", "no orphan container, no leaked reservation")
 };
 
 fn check(scene: &Scene<'_>) -> Verdict {
@@ -37,7 +37,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_an_orphan_a_ghost_and_a_leak() {

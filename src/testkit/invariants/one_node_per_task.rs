@@ -9,7 +9,7 @@ use super::{Invariant, Scene, Verdict, ensure};
 pub(super) const INVARIANT: Invariant = Invariant {
     always: Some(check),
     at_rest: Some(check),
-    ..Invariant::new("a task runs on one node", "O3: a task instance runs on at most one node")
+    ..Invariant::new("a task runs on one node", "a task instance runs on at most one node")
 };
 
 fn check(scene: &Scene<'_>) -> Verdict {
@@ -32,7 +32,7 @@ mod tests {
     use quorate_model::TaskId;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_two_copies_and_on_a_foreign_one() {

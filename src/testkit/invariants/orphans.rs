@@ -1,4 +1,4 @@
-//! Tasks count as gone only after their node was lost for the whole time that the settings give it.
+//! Tasks are orphaned only after their node has been down for the configured time.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
     ..Invariant::new(
         "lost nodes get their time to come back",
-        "features 4.3: tasks become orphans when their node was down for the configured time",
+        "tasks become orphans when their node was down for the configured time",
     )
 };
 
@@ -23,11 +23,11 @@ fn check(step: &Step<'_>) -> Verdict {
     else {
         return Ok(());
     };
-    let least = step.before.settings().orphan_after.saturating_sub(SKEW);
+    let min = step.before.settings().orphan_after.saturating_sub(SKEW);
     for task in tasks.iter().filter(|id| !refused.contains(id)).filter_map(|id| step.before.task(*id)) {
         let since = task.node.and_then(|node| step.journal.down_since.get(&node)).copied();
         let lost = since.map(|since| Duration::from_millis(step.now_ms.saturating_sub(since)));
-        ensure(lost >= Some(least), || format!("{} counts as gone after {lost:?}: {task:?}", task.id))?;
+        ensure(lost >= Some(min), || format!("{} counts as gone after {lost:?}: {task:?}", task.id))?;
     }
     Ok(())
 }
@@ -37,7 +37,7 @@ mod tests {
     use quorate_model::{NodeId, NodeStatus, TaskId};
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_task_given_up_too_soon() {

@@ -1,4 +1,4 @@
-//! A purge leaves nothing, and a job that is not wanted runs nothing.
+//! A purge leaves nothing behind, and an inactive job has no running tasks.
 
 use quorate_model::JobStatus;
 
@@ -6,7 +6,7 @@ use super::{Invariant, Scene, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
-    ..Invariant::new("purged jobs leave nothing", "O8: removal leaves nothing")
+    ..Invariant::new("purged jobs leave nothing", "removal leaves nothing")
 };
 
 fn check(scene: &Scene<'_>) -> Verdict {
@@ -28,16 +28,16 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_job_that_stays_and_on_a_task_that_stays() {
-        for (purge, words) in [(true, "is not forgotten"), (false, "is stopped and has")] {
+        for (purge, message) in [(true, "is not forgotten"), (false, "is stopped and has")] {
             let mut case = Case::running();
             assert_eq!(case.scene(INVARIANT.at_rest), Ok(()));
             let (namespace, name) = (Name::default_namespace(), "web".parse().unwrap());
             case.lab.done(Command::DeleteJob { namespace, name, purge, expect: None }).unwrap();
-            assert!(case.scene(INVARIANT.at_rest).unwrap_err().contains(words));
+            assert!(case.scene(INVARIANT.at_rest).unwrap_err().contains(message));
         }
     }
 }

@@ -1,10 +1,10 @@
-//! A cluster at rest writes no plan to the log: nothing flaps, nothing is said twice.
+//! A converged cluster writes no reconciler commands to the log.
 
 use super::{Invariant, Scene, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
-    ..Invariant::new("the log is quiet at rest", "architecture 4: a pass over a settled state gives nothing")
+    ..Invariant::new("the log is quiet at rest", "a pass over a settled state gives nothing")
 };
 
 /// How long nothing must have been planned, in milliseconds.
@@ -21,7 +21,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_plan_at_rest() {

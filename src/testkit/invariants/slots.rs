@@ -1,4 +1,4 @@
-//! One slot, one task: never two that are wanted, never two that run unless one's node was given up.
+//! A slot has at most one live task, and at most one running container unless a node was marked down.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(one_wanted),
     always: Some(one_running),
     at_rest: Some(one_running),
-    ..Invariant::new("a slot has one task", "features 4.2 and 4.6: one task per slot; stop first, then start")
+    ..Invariant::new("a slot has one task", "one task per slot; stop first, then start")
 };
 
 fn one_wanted(step: &Step<'_>) -> Verdict {
@@ -28,7 +28,8 @@ fn one_running(scene: &Scene<'_>) -> Verdict {
     let mut seen = BTreeMap::new();
     let running =
         scene.agents.iter().flat_map(|a| a.containers.iter().map(move |(task, c)| (&a.name, task, c)));
-    for (agent, task, container) in running.filter(|(_, _, c)| c.phase == TaskState::Running && !c.forsaken) {
+    for (agent, task, container) in running.filter(|(_, _, c)| c.phase == TaskState::Running && !c.node_lost)
+    {
         let other = seen.insert((container.job, container.slot), (task, agent));
         ensure(other.is_none(), || {
             format!(
@@ -46,7 +47,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::{Case, with_task};
+    use crate::invariants::fixture::{Case, with_task};
 
     #[test]
     fn trips_on_two_wanted_and_on_two_running() {
@@ -56,13 +57,13 @@ mod tests {
         assert_eq!(case.scene(INVARIANT.always), Ok(()));
         let none = || Command::AssignTasks { placements: vec![] };
         assert_eq!(case.step(none(), INVARIANT.step, |_| {}), Ok(()));
-        let wanted = case.step(none(), INVARIANT.step, |bent| {
-            bent.after.state = with_task(&bent.after.state, TaskId(1), |t| t.slot = Slot(0));
+        let wanted = case.step(none(), INVARIANT.step, |parts| {
+            parts.after.state = with_task(&parts.after.state, TaskId(1), |t| t.slot = Slot(0));
         });
         assert!(wanted.unwrap_err().contains("slot 0 of job 0 has"));
         case.agents[1].containers.values_mut().for_each(|c| c.slot = Slot(0));
         assert!(case.scene(INVARIANT.always).unwrap_err().contains("slot 0 of job 0 runs as"));
-        case.agents[0].containers.values_mut().for_each(|c| c.forsaken = true);
+        case.agents[0].containers.values_mut().for_each(|c| c.node_lost = true);
         assert_eq!(case.scene(INVARIANT.always), Ok(()), "its node was lost in between");
     }
 }

@@ -1,10 +1,10 @@
-//! Every task that waits for a node has one soon, or says why not.
+//! Every pending task is placed or has an explanation.
 
 use super::{Invariant, Scene, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check),
-    ..Invariant::new("waiting tasks say why", "L3: every pending task is placed or has a stated reason")
+    ..Invariant::new("waiting tasks say why", "every pending task is placed or has a stated reason")
 };
 
 fn check(scene: &Scene<'_>) -> Verdict {
@@ -26,7 +26,7 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::{Case, service};
+    use crate::invariants::fixture::{Case, service};
 
     #[test]
     fn trips_without_a_reason_and_on_one_that_does_not_add_up() {

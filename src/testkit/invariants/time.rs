@@ -4,7 +4,7 @@ use super::{Invariant, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
-    ..Invariant::new("replicated time never goes back", "architecture 5: replicated time never goes back")
+    ..Invariant::new("replicated time never goes back", "replicated time never goes back")
 };
 
 fn check(step: &Step<'_>) -> Verdict {
@@ -21,17 +21,18 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_on_a_clock_and_on_a_log_that_go_back() {
         let any = || Command::RemoveManager { id: RaftId(1) };
         assert_eq!(Case::new().step(any(), INVARIANT.step, |_| {}), Ok(()));
-        let stuck = Case::new().step(any(), INVARIANT.step, |bent| bent.after = bent.before.clone());
+        let stuck = Case::new().step(any(), INVARIANT.step, |parts| parts.after = parts.before.clone());
         assert!(stuck.unwrap_err().contains("Position"));
         let mut case = Case::new();
         case.lab.pass(Duration::from_secs(1));
-        let back = case.step(any(), INVARIANT.step, |bent| std::mem::swap(&mut bent.before, &mut bent.after));
+        let back =
+            case.step(any(), INVARIANT.step, |parts| std::mem::swap(&mut parts.before, &mut parts.after));
         assert!(back.unwrap_err().contains('Z'));
     }
 }

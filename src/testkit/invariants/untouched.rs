@@ -1,4 +1,4 @@
-//! What runs on a healthy machine is stopped for a reason in the state, and elections are none.
+//! A task on a healthy node is stopped only for a reason in the state, never because of an election.
 
 use quorate_model::{Job, JobKind, Task, TaskState};
 use quorate_state::{Command, State};
@@ -11,11 +11,11 @@ pub(super) const INVARIANT: Invariant = Invariant {
     at_rest: Some(check_kills),
     ..Invariant::new(
         "nothing is stopped without a reason",
-        "R3: no container on a healthy agent is restarted or moved by a leader change",
+        "no container on a healthy agent is restarted or moved by a leader change",
     )
 };
 
-/// The longest that a plan may be old when it is applied: that of a leader which was cut off.
+/// The maximum age of an applied plan, reached by a partitioned leader.
 const PLAN_AGE_MS: u64 = 4_000;
 
 fn check_kills(scene: &Scene<'_>) -> Verdict {
@@ -65,7 +65,7 @@ mod tests {
     use quorate_model::{JobId, NodeId, TaskId};
 
     use super::*;
-    use crate::invariants::bad::{Case, service};
+    use crate::invariants::fixture::{Case, service};
 
     fn stop() -> Command {
         Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![TaskId(0)] }

@@ -1,4 +1,4 @@
-//! Agents: sessions, obedience, what survives a crash.
+//! Simulated agents: sessions, fencing and crash recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,28 +8,28 @@ use quorate_state::Report;
 
 use super::{
     World,
-    queue::{Body, Downlink, Event, Order, Uplink},
+    queue::{Assignment, Body, Downlink, Event, Uplink},
 };
 use crate::{counters::Sometimes, generate};
 
 /// Period of heartbeats, in milliseconds.
 const BEAT_MS: u64 = 1_000;
-/// Silence after which an agent gives its session up, in milliseconds.
+/// The session timeout, in milliseconds.
 const SILENCE_MS: u64 = 3_000;
 
 /// A machine with its agent.
 pub struct Agent {
     /// Name of the node.
     pub name: Name,
-    /// What it says of its machine.
+    /// The reported node facts.
     pub facts: NodeFacts,
-    /// Number of its data directory; another one is another agent.
+    /// The generation of its data directory, which is part of its identity.
     pub disk: u64,
     /// Whether the agent's process runs.
     pub up: bool,
     /// Whether it reaches the managers.
     pub linked: bool,
-    /// Since when it is both, in milliseconds; meaningless while it is not.
+    /// When it last became both up and linked, in milliseconds.
     pub healthy_since: u64,
     /// Grows with each start.
     pub(super) life: u64,
@@ -40,19 +40,19 @@ pub struct Agent {
     heard: u64,
     /// Number of the set it has applied in this session; `None` = it waits for a complete one.
     applied: Option<u64>,
-    /// Durable: the newest words it obeyed.
+    /// The newest accepted term and sequence number. Survives a crash.
     pub fence: (Term, u64),
-    /// Durable: what it was told to run, with what it saw.
-    pub held: BTreeMap<TaskId, Held>,
-    /// The runtime's: these survive the agent.
+    /// The ledger. Survives a crash.
+    pub assigned: BTreeMap<TaskId, TaskEntry>,
+    /// The containers, which outlive the agent.
     pub containers: BTreeMap<TaskId, Container>,
 }
 
 /// A task in an agent's ledger.
-pub struct Held {
-    /// What the leader wants.
+pub struct TaskEntry {
+    /// The desired state.
     pub desired: TaskState,
-    /// What the agent saw.
+    /// The observed status.
     pub status: TaskStatus,
     /// Number of the newest acknowledged report.
     pub acked: u64,
@@ -62,23 +62,23 @@ pub struct Held {
 /// A container.
 #[derive(Debug, Clone)]
 pub struct Container {
-    /// Whose.
+    /// The job.
     pub job: JobId,
-    /// Which replica.
+    /// The slot.
     pub slot: Slot,
-    /// How far it is.
+    /// The current state.
     pub phase: TaskState,
     /// Whether its node was marked down while it existed: a second copy may run elsewhere.
-    pub forsaken: bool,
-    /// Only the step with this number is still meant.
+    pub node_lost: bool,
+    /// Identifies the pending step. Steps with other tokens are cancelled.
     pub(super) token: u64,
 }
 
 impl Container {
-    /// One that runs.
+    /// A running container.
     #[cfg(test)]
     pub(crate) fn running(job: JobId, slot: Slot) -> Self {
-        Self { job, slot, phase: TaskState::Running, forsaken: false, token: 0 }
+        Self { job, slot, phase: TaskState::Running, node_lost: false, token: 0 }
     }
 }
 
@@ -100,7 +100,7 @@ impl Agent {
             heard: 0,
             applied: None,
             fence: (Term(0), 0),
-            held: BTreeMap::new(),
+            assigned: BTreeMap::new(),
             containers: BTreeMap::new(),
         }
     }
@@ -111,7 +111,7 @@ impl Agent {
         format!("{}-{}", self.name, self.disk)
     }
 
-    /// Whether the leader can hear it.
+    /// Whether it is up and can reach the managers.
     #[must_use]
     pub fn healthy(&self) -> bool {
         self.up && self.linked
@@ -151,9 +151,9 @@ impl World {
         self.crash_agent(index);
         let agent = &mut self.agents[index];
         agent.disk += 1;
-        agent.held.clear();
+        agent.assigned.clear();
         agent.fence = (Term(0), 0);
-        self.counters.note(Sometimes::DiskEmptied);
+        self.counters.record(Sometimes::DiskEmptied);
     }
 
     pub(super) fn link(&mut self, index: usize, linked: bool) {
@@ -175,7 +175,7 @@ impl World {
             self.at(retry, Event::Dial { agent: index, life });
             return;
         }
-        // It may reach one that no longer leads and does not know it.
+        // The agent may reach a deposed leader that has not noticed yet.
         let cut_off = self.leaders.iter().find(|l| !l.leads()).map(|l| l.term);
         let real = self.leader().map(|l| l.term);
         let term = match (real, cut_off) {
@@ -193,7 +193,7 @@ impl World {
         let now = self.now;
         let agent = &mut self.agents[index];
         (agent.conn, agent.session, agent.heard) = (conn, Some(term), now);
-        self.tell(index, Uplink::Hello);
+        self.send_to_leader(index, Uplink::Hello);
     }
 
     pub(super) fn broken(&mut self, index: usize, conn: u64) {
@@ -202,10 +202,10 @@ impl World {
         }
     }
 
-    fn redial(&mut self, index: usize, least: u64, most: u64) {
+    fn redial(&mut self, index: usize, min: u64, max: u64) {
         self.agents[index].hang_up();
         let life = self.agents[index].life;
-        let delay = self.rng.between(least, most);
+        let delay = self.rng.between(min, max);
         self.at(delay, Event::Dial { agent: index, life });
     }
 
@@ -223,67 +223,67 @@ impl World {
             self.redial(index, 1, 300);
         } else if agent.welcomed {
             let applied = agent.applied.unwrap_or(0);
-            self.tell(index, Uplink::Heartbeat { applied });
+            self.send_to_leader(index, Uplink::Heartbeat { applied });
             self.report_unacked(index);
         }
     }
 
-    /// Sends words up: late, out of order, sometimes twice.
-    pub(super) fn tell(&mut self, index: usize, words: Uplink) {
+    /// Sends a message to the leader, with delay, reordering and occasional duplication.
+    pub(super) fn send_to_leader(&mut self, index: usize, message: Uplink) {
         let agent = &self.agents[index];
         let (Some(term), conn, true) = (agent.session, agent.conn, agent.linked) else { return };
         let copies = if self.rng.chance(0.05) { 2 } else { 1 };
         for _ in 0..copies {
             let delay = self.rng.between(1, 60);
-            self.at(delay, Event::ToLeader { term, agent: index, conn, words: words.clone() });
+            self.at(delay, Event::ToLeader { term, agent: index, conn, message: message.clone() });
         }
     }
 
-    /// Every status that is not acknowledged.
+    /// Resends all unacknowledged statuses.
     pub(super) fn report_unacked(&mut self, index: usize) {
-        let unacked = self.agents[index].held.iter().filter(|(_, h)| h.status.seq > h.acked);
+        let unacked = self.agents[index].assigned.iter().filter(|(_, h)| h.status.seq > h.acked);
         let reports: Vec<Report> =
             unacked.map(|(task, h)| Report { task: *task, status: h.status.clone() }).collect();
         if !reports.is_empty() {
-            self.tell(index, Uplink::Statuses(reports));
+            self.send_to_leader(index, Uplink::Statuses(reports));
         }
     }
 
-    pub(super) fn agent_hears(&mut self, index: usize, words: Downlink) {
+    pub(super) fn agent_receives(&mut self, index: usize, message: Downlink) {
         let agent = &mut self.agents[index];
-        if !agent.healthy() || words.conn != agent.conn {
+        if !agent.healthy() || message.conn != agent.conn {
             return;
         }
-        if words.term < agent.fence.0 {
-            self.counters.note(Sometimes::AssignmentRefused);
+        if message.term < agent.fence.0 {
+            self.counters.record(Sometimes::AssignmentRefused);
             self.redial(index, 50, 500);
             return;
         }
-        if !agent.welcomed && !matches!(words.body, Body::Welcome | Body::Refusal) {
-            // The welcome was lost: a session without its beginning is none.
+        if !agent.welcomed && !matches!(message.body, Body::Welcome | Body::Refusal) {
+            // The welcome was lost, so reconnect.
             self.redial(index, 1, 300);
             return;
         }
         agent.heard = self.now;
-        match words.body {
+        match message.body {
             Body::Echo => {}
             Body::Refusal => self.redial(index, 500, 1_500),
             Body::Acks(marks) => {
                 for (task, seq) in marks {
-                    if let Some(held) = agent.held.get_mut(&task) {
-                        held.acked = held.acked.max(seq);
+                    if let Some(assigned) = agent.assigned.get_mut(&task) {
+                        assigned.acked = assigned.acked.max(seq);
                     }
                 }
             }
             Body::Welcome => {
                 agent.welcomed = true;
-                if words.term > agent.fence.0 {
-                    agent.fence = (words.term, 0);
+                if message.term > agent.fence.0 {
+                    agent.fence = (message.term, 0);
                 }
                 self.report_unacked(index);
             }
             Body::Set { applies_to, results_in, orders, removals } => {
-                self.take_set(index, words.term, (applies_to, results_in), &orders, &removals);
+                self.take_set(index, message.term, (applies_to, results_in), &orders, &removals);
             }
         }
     }
@@ -293,34 +293,34 @@ impl World {
         index: usize,
         term: Term,
         (applies_to, results_in): (u64, u64),
-        orders: &[Order],
+        orders: &[Assignment],
         removals: &[TaskId],
     ) {
         let agent = &mut self.agents[index];
         if (term, results_in) <= agent.fence {
-            self.counters.note(Sometimes::AssignmentRefused);
+            self.counters.record(Sometimes::AssignmentRefused);
             return;
         }
         if applies_to != 0 && agent.applied != Some(applies_to) {
-            self.counters.note(Sometimes::GapNoticed);
+            self.counters.record(Sometimes::GapNoticed);
             agent.applied = None;
-            self.tell(index, Uplink::Gap);
+            self.send_to_leader(index, Uplink::Gap);
             return;
         }
-        self.journal.obeys(&agent.identity(), (term, results_in));
+        self.journal.record_fence(&agent.identity(), (term, results_in));
         agent.fence = (term, results_in);
         agent.applied = Some(results_in);
         let mut gone: BTreeSet<TaskId> = removals.iter().copied().collect();
         if applies_to == 0 {
             let listed: BTreeSet<TaskId> = orders.iter().map(|o| o.task).collect();
-            let known = agent.held.keys().chain(agent.containers.keys());
+            let known = agent.assigned.keys().chain(agent.containers.keys());
             gone.extend(known.filter(|task| !listed.contains(task)));
         }
         for task in gone {
             self.drop_task(index, task);
         }
         for order in orders {
-            self.obey(index, *order);
+            self.apply_assignment(index, *order);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Leaders: elections, leases, passes of the reconcilers. None of them remembers anything of an older one.
+//! Simulated leaders: elections, leases and reconciler passes. Each starts without its predecessor's memory.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -9,29 +9,29 @@ use quorate_state::{Applied, Command, Receipt, State};
 use super::{
     World,
     dispatcher::Link,
-    queue::{Answer, Event},
+    queue::{Event, ReplyTo},
 };
 use crate::{counters::Sometimes, generate};
 
-/// How often a leader looks at its leases, in milliseconds.
+/// The lease check interval, in milliseconds.
 const LEASE_CHECK_MS: u64 = 250;
-/// How soon some worlds give up the tasks of a lost node.
+/// A short orphan timeout, used by some seeds.
 const ORPHAN_AFTER: Duration = Duration::from_secs(10);
 
-/// A manager that leads, or still believes so.
+/// A manager that considers itself the leader.
 pub struct Leader {
     /// Its term.
     pub term: Term,
-    /// Since when it leads.
+    /// When it was elected.
     pub(super) since: u64,
-    /// The last state it saw before it was cut off; `None` = it leads.
+    /// Its last view before it was partitioned. `None` for the real leader.
     pub(super) stale: Option<State>,
-    /// Commands of its plan that are on their way.
+    /// The number of commands in flight.
     busy: usize,
     pass_due: Option<u64>,
     passes: Passes,
     pub(super) dispatch_due: bool,
-    /// Last word of each agent.
+    /// The time of each agent's last message.
     pub(super) heard: BTreeMap<usize, u64>,
     pub(super) links: BTreeMap<usize, Link>,
     /// Number of the last assignment set per agent, over all its sessions with this leader.
@@ -62,7 +62,7 @@ impl Leader {
 }
 
 impl World {
-    /// The one that really leads.
+    /// The real leader.
     pub(super) fn leader(&self) -> Option<&Leader> {
         self.leaders.iter().find(|l| l.leads() && l.term == self.term)
     }
@@ -84,7 +84,7 @@ impl World {
         self.term = Term(self.term.0 + self.rng.between(1, 2));
         let term = self.term;
         self.torn = false;
-        self.journal.calm_since = Some(self.now);
+        self.journal.stable_since = Some(self.now);
         if self.entries == 0 {
             self.choose_settings(term);
         }
@@ -93,21 +93,21 @@ impl World {
         self.at(LEASE_CHECK_MS, Event::Lease { term });
     }
 
-    /// In some worlds lost nodes are given up within a run, and little or no history is kept.
+    /// Some seeds use a short orphan timeout and keep little or no task history.
     fn choose_settings(&mut self, term: Term) {
         let orphan_after = if self.rng.chance(0.5) { ORPHAN_AFTER } else { Settings::default().orphan_after };
         let task_history = generate::pick(&mut self.rng, &[5, 1, 0], 5);
         let settings = Settings { orphan_after, task_history, ..Settings::default() };
-        self.propose(term, 1, Command::UpdateSettings { settings }, Answer::Controller);
+        self.propose(term, 1, Command::UpdateSettings { settings }, ReplyTo::Controller);
     }
 
-    /// The leader dies, or is cut off and goes on for a while without knowing.
+    /// Kills the leader, or partitions it so that it keeps acting for a while.
     pub(super) fn lose_leader(&mut self, cut_off: bool) {
         let Some(term) = self.leader().map(|l| l.term) else { return };
         let view = self.state.clone();
-        self.journal.calm_since = None;
+        self.journal.stable_since = None;
         let busy = self.leader_of(term).is_some_and(|l| l.busy > 0);
-        self.counters.note_if(busy, Sometimes::LeaderChangedMidPlan);
+        self.counters.record_if(busy, Sometimes::LeaderChangedMidPlan);
         if cut_off {
             if let Some(leader) = self.leader_of(term) {
                 leader.stale = Some(view);
@@ -134,19 +134,19 @@ impl World {
         }
     }
 
-    /// The leader's controller restarts in its term and forgets what it has on the way.
+    /// Restarts the controller within its term, losing track of commands in flight.
     pub(super) fn forget_plan(&mut self) {
         let Some(term) = self.leader().map(|l| l.term) else { return };
-        self.journal.calm_since = Some(self.now);
+        self.journal.stable_since = Some(self.now);
         let busy = self.leader_of(term).map_or(0, |l| {
             l.passes = Passes::default();
             std::mem::take(&mut l.busy)
         });
-        self.counters.note_if(busy > 0, Sometimes::AmnesiaPlanned);
+        self.counters.record_if(busy > 0, Sometimes::AmnesiaPlanned);
         self.ask_pass(term, 1);
     }
 
-    /// Asks for a pass in at most `delay`; several wishes make one pass.
+    /// Schedules a pass within `delay`. Requests are coalesced.
     pub(super) fn ask_pass(&mut self, term: Term, delay: u64) {
         let at = self.now + delay;
         let Some(leader) = self.leader_of(term) else { return };
@@ -172,7 +172,7 @@ impl World {
         let clock = self.leader_clock(term);
         let Some(leader) = self.leader_of(term) else { return };
         let Outcome { commands, wake_at } = leader.passes.pass(&view, clock, &overdue);
-        self.counters.note_if(stale && !commands.is_empty(), Sometimes::CutOffLeaderPlanned);
+        self.counters.record_if(stale && !commands.is_empty(), Sometimes::CutOffLeaderPlanned);
         if let Some(leader) = self.leader_of(term) {
             leader.busy = commands.len();
         }
@@ -183,7 +183,7 @@ impl World {
         let delay = self.rng.between(2, 40);
         self.line(|| format!("{term:?} plans for in {delay} ms: {commands:?}"));
         for command in commands {
-            self.propose(term, delay, command, Answer::Controller);
+            self.propose(term, delay, command, ReplyTo::Controller);
         }
     }
 
@@ -193,7 +193,7 @@ impl World {
             if applied.outcome.as_ref().is_ok_and(Receipt::is_whole) {
                 return;
             }
-            leader.passes.look_at_all();
+            leader.passes.reset();
         }
     }
 
@@ -209,7 +209,7 @@ impl World {
         self.at(LEASE_CHECK_MS, Event::Lease { term });
     }
 
-    /// Ready nodes that this leader has not heard for a lease; each has a whole one from its election.
+    /// Ready nodes whose lease has expired. Every lease restarts at the election.
     fn overdue(&self, term: Term, view: &State) -> Vec<NodeId> {
         let Some(leader) = self.leaders.iter().find(|l| l.term == term) else { return Vec::new() };
         let lease = view.settings().node_lease.as_millis() as u64;

@@ -7,7 +7,7 @@ use quorate_state::{Applied, Command, Receipt, Report, State};
 
 use super::{
     World,
-    queue::{Answer, Body, Downlink, Event, Order, Uplink},
+    queue::{Assignment, Body, Downlink, Event, ReplyTo, Uplink},
 };
 
 /// Time for a set to be applied and shown by a heartbeat, in milliseconds.
@@ -22,15 +22,15 @@ pub(super) struct Link {
     /// Last set that was sent, with its number; `None` = the complete one is due.
     sent: Option<(u64, BTreeMap<TaskId, TaskState>)>,
     sent_at: u64,
-    /// Words of a connection arrive in order.
+    /// The latest delivery time, which keeps a connection's messages in order.
     last_at: u64,
 }
 
 impl World {
-    pub(super) fn leader_hears(&mut self, term: Term, agent: usize, conn: u64, words: Uplink) {
+    pub(super) fn leader_receives(&mut self, term: Term, agent: usize, conn: u64, message: Uplink) {
         let now = self.now;
         let Some(leader) = self.leader_of(term) else { return };
-        if matches!(words, Uplink::Hello) {
+        if matches!(message, Uplink::Hello) {
             let link = Link { conn, node: None, registering: false, sent: None, sent_at: now, last_at: now };
             leader.links.insert(agent, link);
         }
@@ -39,7 +39,7 @@ impl World {
         if link.node.is_some() {
             leader.heard.insert(agent, now);
         }
-        match words {
+        match message {
             Uplink::Hello => self.open_session(term, agent, conn),
             Uplink::Heartbeat { applied } => self.take_heartbeat(term, agent, applied),
             Uplink::Statuses(reports) => self.take_reports(term, agent, reports),
@@ -47,10 +47,10 @@ impl World {
         }
     }
 
-    /// The last set may be lost without a later one that shows the gap: the heartbeat shows it.
+    /// Heartbeats reveal a lost final increment, which no later increment would.
     fn take_heartbeat(&mut self, term: Term, agent: usize, applied: u64) {
         let now = self.now;
-        self.say(term, agent, Body::Echo);
+        self.send_to_agent(term, agent, Body::Echo);
         let Some(link) = self.link_of(term, agent) else { return };
         let sent = link.sent.as_ref().map(|(number, _)| *number);
         if sent.is_some_and(|number| number != applied) && now > link.sent_at + ACK_MS {
@@ -70,7 +70,7 @@ impl World {
         self.leader_of(term)?.links.get_mut(&agent)
     }
 
-    /// Registers the node, or welcomes the agent at once where its record is as it says.
+    /// Registers the node, or welcomes the agent immediately if its record is current.
     fn open_session(&mut self, term: Term, agent: usize, conn: u64) {
         let view = self.view(term);
         let known = view.node_named(&self.agents[agent].name).filter(|node| {
@@ -94,7 +94,7 @@ impl World {
             link.registering = true;
         }
         let delay = self.rng.between(2, 30);
-        self.propose(term, delay, command, Answer::Session { agent, conn });
+        self.propose(term, delay, command, ReplyTo::Session { agent, conn });
     }
 
     pub(super) fn session_answered(&mut self, term: Term, agent: usize, conn: u64, applied: &Applied) {
@@ -105,7 +105,7 @@ impl World {
                 self.welcome(term, agent, id);
             }
         } else {
-            self.say(term, agent, Body::Refusal);
+            self.send_to_agent(term, agent, Body::Refusal);
             if let Some(leader) = self.leader_of(term) {
                 leader.links.remove(&agent);
             }
@@ -120,7 +120,7 @@ impl World {
         if let Some(link) = self.link_of(term, agent) {
             link.node = Some(node);
         }
-        self.say(term, agent, Body::Welcome);
+        self.send_to_agent(term, agent, Body::Welcome);
         self.ask_dispatch(term);
     }
 
@@ -132,13 +132,13 @@ impl World {
             term,
             delay,
             Command::ReportStatuses { node, reports },
-            Answer::Reports { agent, marks },
+            ReplyTo::Reports { agent, marks },
         );
     }
 
-    /// Statuses are acknowledged after their commit, also those that nobody wanted any more.
+    /// Acknowledges statuses after their commit, including rejected ones.
     pub(super) fn acknowledge(&mut self, term: Term, agent: usize, marks: Vec<(TaskId, u64)>) {
-        self.say(term, agent, Body::Acks(marks));
+        self.send_to_agent(term, agent, Body::Acks(marks));
     }
 
     /// A session that outlives its lease is over: it must not register its node again.
@@ -179,7 +179,7 @@ impl World {
         let Some(leader) = self.leader_of(term) else { return };
         let Some(link) = leader.links.get_mut(&agent) else { return };
         let (applies_to, old) = link.sent.take().unwrap_or_default();
-        let orders: Vec<Order> = set
+        let orders: Vec<Assignment> = set
             .iter()
             .filter(|(task, desired)| applies_to == 0 || old.get(task) != Some(desired))
             .filter_map(|(task, desired)| order(view, *task, *desired))
@@ -194,28 +194,28 @@ impl World {
         let results_in = *number;
         link.sent = Some((results_in, set));
         link.sent_at = now;
-        self.say(term, agent, Body::Set { applies_to, results_in, orders, removals });
+        self.send_to_agent(term, agent, Body::Set { applies_to, results_in, orders, removals });
     }
 
-    /// Sends words down a connection: late, but in order.
-    fn say(&mut self, term: Term, agent: usize, body: Body) {
+    /// Sends a message to an agent, delayed but in order.
+    fn send_to_agent(&mut self, term: Term, agent: usize, body: Body) {
         let delay = self.rng.between(1, 40);
         let now = self.now;
         let Some(link) = self.link_of(term, agent) else { return };
         link.last_at = link.last_at.max(now + delay);
         let (at, conn) = (link.last_at, link.conn);
-        self.at(at - now, Event::ToAgent { agent, words: Downlink { conn, term, body } });
+        self.at(at - now, Event::ToAgent { agent, message: Downlink { conn, term, body } });
     }
 }
 
-/// What a node's agent must run or stop, and what ended there and is not forgotten yet.
+/// The assignment set of a node, including terminal tasks that are not deleted yet.
 fn wanted(view: &State, node: NodeId) -> BTreeMap<TaskId, TaskState> {
     view.tasks_on(node).map(|t| (t.id, t.desired)).collect()
 }
 
-fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Order> {
+fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {
     let record = view.task(task)?;
     let batch = matches!(view.spec_of(record)?.kind, JobKind::Batch { .. });
     let (observed, seq) = (record.status.state, record.status.seq);
-    Some(Order { task, job: record.job, slot: record.slot, desired, observed, seq, batch })
+    Some(Assignment { task, job: record.job, slot: record.slot, desired, observed, seq, batch })
 }

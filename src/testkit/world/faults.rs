@@ -1,10 +1,10 @@
-//! What goes wrong, drawn per seed: some seeds see only leader changes, some only bad agents, some all.
+//! Fault injection. Each seed has its own mix of faults.
 
 use quorate_base::rand::Rng;
 
 use super::{World, queue::Event};
 
-/// How much of what goes wrong in one run.
+/// The fault weights of one run.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Profile {
     leader_dies: u64,
@@ -21,7 +21,7 @@ pub struct Profile {
 
 impl Profile {
     pub(super) fn draw(rng: &mut Rng) -> Self {
-        let mut weight = |most| if rng.chance(0.35) { 0 } else { rng.between(1, most) };
+        let mut weight = |max| if rng.chance(0.35) { 0 } else { rng.between(1, max) };
         Self {
             leader_dies: weight(6),
             leader_cut_off: weight(6),
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// Everything is whole again and stays so.
+    /// Heals all faults for the rest of the run.
     pub(super) fn heal(&mut self) {
         for agent in 0..self.agents.len() {
             self.link(agent, true);

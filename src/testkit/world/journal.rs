@@ -1,4 +1,4 @@
-//! What the world remembers for the invariants, and no part of the product does.
+//! History that the simulator records for the invariants.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use quorate_state::{Applied, Change, Command, Envelope, Object, Receipt, Rejecti
 /// The world's own records.
 #[derive(Debug, Default)]
 pub struct Journal {
-    /// Acknowledged jobs that nobody has asked to purge since: number and least version.
+    /// The ID and minimum version of each acknowledged job with no purge requested.
     pub acknowledged: BTreeMap<Name, (JobId, JobVersion)>,
     /// How often each request took effect.
     pub effects: BTreeMap<RequestId, u32>,
@@ -19,19 +19,19 @@ pub struct Journal {
     pub came_back: BTreeMap<NodeId, u64>,
     /// Since when each down node is down, in milliseconds.
     pub down_since: BTreeMap<NodeId, u64>,
-    /// Since when one leader plans undisturbed, in milliseconds; `None` = nobody does.
-    pub calm_since: Option<u64>,
+    /// When the current stable leadership began, in milliseconds.
+    pub stable_since: Option<u64>,
     /// When a plan of a leader was applied last, in milliseconds.
     pub last_plan: u64,
     /// Slots whose newest task failed by itself: its version and when, in milliseconds.
     pub failed: BTreeMap<(JobId, Slot), (JobVersion, u64)>,
     /// When a user changed each job last, in milliseconds.
     pub last_edit: BTreeMap<JobId, u64>,
-    /// Newest words that each agent obeyed, by its identity.
-    pub obeyed: BTreeMap<String, (Term, u64)>,
-    /// An agent that obeyed older words than before.
-    pub disobedience: Option<String>,
-    /// A running container that was killed though its task is wanted where it ran.
+    /// The newest fence that each agent accepted, by identity.
+    pub fences: BTreeMap<String, (Term, u64)>,
+    /// Set if an agent accepted a stale message.
+    pub fence_violation: Option<String>,
+    /// Set if a container was killed while its task was live on that node.
     pub killed_in_error: Option<String>,
     purges: BTreeMap<Name, Purges>,
     pub(super) connections: u64,
@@ -46,9 +46,9 @@ struct Purges {
 }
 
 impl Journal {
-    /// Takes an applied entry in.
+    /// Records an applied entry.
     pub(crate) fn record(&mut self, now: u64, envelope: &Envelope, applied: &Applied) {
-        // A refusal is an answer as well: a later try must not be run again.
+        // A rejection also counts: a retry must not execute again.
         let counts = applied.outcome.as_ref().map_or_else(Rejection::is_remembered, |_| true);
         if let (Some(request), false, true) = (&envelope.request, applied.replayed, counts) {
             *self.effects.entry(request.id.clone()).or_default() += 1;
@@ -94,13 +94,13 @@ impl Journal {
         self.purges.entry(job.clone()).or_default().unanswered += 1;
     }
 
-    /// A try of a purge is on its way and arrives by `until`, even when another try was answered before.
+    /// Records a purge attempt that arrives by `until`, even if an earlier attempt has completed.
     pub(super) fn purge_sent(&mut self, job: &Name, until: u64) {
         let purges = self.purges.entry(job.clone()).or_default();
         purges.lands_until = purges.lands_until.max(until);
     }
 
-    /// A client has its answer to a call that it first sent at `asked`.
+    /// Records the response to a request first sent at `asked`.
     pub(super) fn acked(&mut self, job: &Name, command: &Command, asked: u64, applied: &Applied) {
         let purges = self.purges.entry(job.clone()).or_default();
         match (command, &applied.outcome) {
@@ -115,11 +115,11 @@ impl Journal {
         }
     }
 
-    /// An agent obeys; older words than before must have been refused.
-    pub(crate) fn obeys(&mut self, agent: &str, fence: (Term, u64)) {
-        let newest = self.obeyed.entry(agent.to_owned()).or_insert(fence);
+    /// Records that an agent accepted a message, and checks its fence.
+    pub(crate) fn record_fence(&mut self, agent: &str, fence: (Term, u64)) {
+        let newest = self.fences.entry(agent.to_owned()).or_insert(fence);
         if fence < *newest {
-            self.disobedience = Some(format!("{agent} obeys {fence:?} after {newest:?}"));
+            self.fence_violation = Some(format!("{agent} accepted {fence:?} after {newest:?}"));
         }
         *newest = fence.max(*newest);
     }

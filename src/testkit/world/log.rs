@@ -1,4 +1,4 @@
-//! The log: what is proposed reaches it later, or never, or in another term.
+//! The simulated log. A proposal can be delayed, lost or committed in another term.
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Name, Term};
@@ -6,7 +6,7 @@ use quorate_state::{Actor, Applied, Command, Envelope, Position, apply};
 
 use super::{
     World,
-    queue::{Answer, Event},
+    queue::{Event, ReplyTo},
 };
 use crate::{
     counters::Sometimes,
@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl World {
-    /// Sends a command of the control plane on its way into the log.
-    pub(super) fn propose(&mut self, term: Term, delay: u64, command: Command, answer: Answer) {
+    /// Proposes a control-plane command.
+    pub(super) fn propose(&mut self, term: Term, delay: u64, command: Command, reply_to: ReplyTo) {
         let envelope = Box::new(Envelope {
             proposed_at: self.leader_clock(term),
             fence: Some(term),
@@ -24,7 +24,7 @@ impl World {
             trace: None,
             command,
         });
-        self.at(delay, Event::Commit { term, envelope, answer });
+        self.at(delay, Event::Commit { term, envelope, reply_to });
     }
 
     /// A leader's clock is off by up to two seconds, in each term by another amount.
@@ -33,27 +33,26 @@ impl World {
         Timestamp::from_millis(self.wall().as_millis() + skew - 2_000)
     }
 
-    /// A proposal arrives.
+    /// Handles a proposal reaching the log.
     ///
-    /// That of a dead leader is lost, or a majority had it before the election and it is committed in
-    /// its own term, or it comes in through the new leader, where its fence must stop it. A log has no
-    /// holes: once one of a term is lost, all later ones of that term are.
-    pub(super) fn commit(&mut self, term: Term, envelope: &Envelope, answer: Answer) {
+    /// A dead leader's proposal is lost, committed in its own term, or appended by the new leader, where its fence
+    /// must reject it. The log has no gaps: once a proposal is lost, so are all later ones of that term.
+    pub(super) fn commit(&mut self, term: Term, envelope: &Envelope, reply_to: ReplyTo) {
         let led = self.leader().is_some();
         if term == self.term && led {
-            self.append(term, envelope, Some(answer));
+            self.append(term, envelope, Some(reply_to));
         } else if term == self.term {
             self.torn |= self.rng.chance(0.4);
             if !self.torn {
-                self.counters.note(Sometimes::OldTermCommitted);
+                self.counters.record(Sometimes::OldTermCommitted);
                 self.append(term, envelope, None);
             }
         } else if led && self.rng.chance(0.5) {
-            self.append(self.term, envelope, Some(answer));
+            self.append(self.term, envelope, Some(reply_to));
         }
     }
 
-    fn append(&mut self, term: Term, envelope: &Envelope, answer: Option<Answer>) {
+    fn append(&mut self, term: Term, envelope: &Envelope, reply_to: Option<ReplyTo>) {
         let at = Position { term, index: self.state.applied().index.next() };
         let before = self.state.clone();
         let applied = apply(&mut self.state, at, envelope);
@@ -74,26 +73,26 @@ impl World {
         };
         let broken = invariants::after_step(&step);
         self.fail(broken);
-        // A dead leader does not learn that its entry was committed, nor does anyone who asked it.
-        if let Some(answer) = answer {
-            self.answered(term, answer, &applied);
+        // Neither a dead leader nor its clients learn of the commit.
+        if let Some(reply_to) = reply_to {
+            self.answered(term, reply_to, &applied);
         }
         self.wake_leader();
     }
 
-    /// The leader's readers are told that there is a newer state.
+    /// Notifies the controller and dispatcher of a new state.
     fn wake_leader(&mut self) {
         let Some(term) = self.leader().map(|l| l.term) else { return };
         self.ask_pass(term, 5);
         self.ask_dispatch(term);
     }
 
-    fn answered(&mut self, term: Term, answer: Answer, applied: &Applied) {
-        match answer {
-            Answer::Controller => self.plan_answered(term, applied),
-            Answer::Reports { agent, marks } => self.acknowledge(term, agent, marks),
-            Answer::Session { agent, conn } => self.session_answered(term, agent, conn, applied),
-            Answer::Client { request } => self.client_answered(request, applied),
+    fn answered(&mut self, term: Term, reply_to: ReplyTo, applied: &Applied) {
+        match reply_to {
+            ReplyTo::Controller => self.plan_answered(term, applied),
+            ReplyTo::Reports { agent, marks } => self.acknowledge(term, agent, marks),
+            ReplyTo::Session { agent, conn } => self.session_answered(term, agent, conn, applied),
+            ReplyTo::Client { request } => self.client_answered(request, applied),
         }
     }
 }

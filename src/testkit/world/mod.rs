@@ -1,8 +1,7 @@
-//! One cluster, one queue, one seed.
+//! The simulated cluster.
 //!
-//! A run has two phases. In the first, faults and users do what the seed says. Then everything is
-//! healed, users fall silent, and the cluster must come to rest. Invariants are checked after every
-//! applied entry and every change of a container; some more at rest.
+//! A run has two phases. First the seed drives faults and user requests. Then both stop and the cluster must
+//! converge. Invariants are checked after each entry, at each container start and at the end.
 
 mod agent;
 mod controller;
@@ -25,7 +24,7 @@ use crate::{
     trace::Trace,
 };
 
-pub use agent::{Agent, Container, Held};
+pub use agent::{Agent, Container, TaskEntry};
 pub use controller::Leader;
 pub use faults::Profile;
 pub use journal::Journal;
@@ -36,7 +35,7 @@ use users::Users;
 pub const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 /// Length of the phase with faults, in milliseconds.
 const SAFETY_MS: u64 = 60_000;
-/// Time to come to rest after the heal, in milliseconds: leases, back-off of 8 s, a few roll-outs.
+/// Time allowed for convergence, in milliseconds. It covers leases, an 8 s backoff and several rollouts.
 const LIVENESS_MS: u64 = 90_000;
 /// Machines of a world.
 const AGENTS: usize = 5;
@@ -50,7 +49,7 @@ pub struct Failure {
     pub at_ms: u64,
     /// Which invariant.
     pub invariant: &'static str,
-    /// What was seen.
+    /// A description of the violation.
     pub detail: String,
 }
 
@@ -65,7 +64,7 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// What a run gave.
+/// The result of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
     /// Hash of all events and of the final state.
@@ -74,7 +73,7 @@ pub struct Summary {
     pub entries: u64,
     /// Events of the queue.
     pub events: u64,
-    /// What the run has seen.
+    /// The situations reached.
     pub counters: Counters,
 }
 
@@ -86,7 +85,7 @@ pub struct World {
     rng: Rng,
     profile: Profile,
     queue: Queue,
-    /// The state of everybody who follows the log.
+    /// The replicated state.
     state: State,
     /// Raft's term; the leader of it is in `leaders` once elected.
     term: Term,
@@ -101,7 +100,7 @@ pub struct World {
     events: u64,
     entries: u64,
     failure: Option<Failure>,
-    story: Option<Vec<String>>,
+    transcript: Option<Vec<String>>,
 }
 
 /// Runs a seed to its end.
@@ -112,14 +111,14 @@ pub fn run(seed: u64) -> Result<Summary, Failure> {
     World::new(seed, None).run().1
 }
 
-/// Runs a seed and tells its events and applied commands, line by line.
-pub fn tell(seed: u64) -> (Vec<String>, Result<Summary, Failure>) {
-    let (story, result) = World::new(seed, Some(Vec::new())).run();
-    (story.unwrap_or_default(), result)
+/// Runs a seed and also returns a transcript of its events and commands.
+pub fn run_with_transcript(seed: u64) -> (Vec<String>, Result<Summary, Failure>) {
+    let (transcript, result) = World::new(seed, Some(Vec::new())).run();
+    (transcript.unwrap_or_default(), result)
 }
 
 impl World {
-    fn new(seed: u64, story: Option<Vec<String>>) -> Self {
+    fn new(seed: u64, transcript: Option<Vec<String>>) -> Self {
         let mut rng = Rng::seeded(seed);
         let profile = Profile::draw(&mut rng);
         let agents = (0..AGENTS).map(|index| Agent::new(index, &mut rng)).collect();
@@ -141,7 +140,7 @@ impl World {
             events: 0,
             entries: 0,
             failure: None,
-            story,
+            transcript,
         };
         world.begin();
         world
@@ -154,17 +153,17 @@ impl World {
         if self.failure.is_none() {
             self.rest();
         }
-        let story = self.story.take();
+        let transcript = self.transcript.take();
         match self.failure.take() {
-            Some(failure) => (story, Err(failure)),
-            None => (story, Ok(self.summary())),
+            Some(failure) => (transcript, Err(failure)),
+            None => (transcript, Ok(self.summary())),
         }
     }
 
-    /// Adds a line to the story, where one is told.
+    /// Adds a line to the transcript, if enabled.
     fn line(&mut self, text: impl FnOnce() -> String) {
-        if let Some(story) = &mut self.story {
-            story.push(format!("{:>7} {}", self.now, text()));
+        if let Some(transcript) = &mut self.transcript {
+            transcript.push(format!("{:>7} {}", self.now, text()));
         }
     }
 
@@ -200,7 +199,7 @@ impl World {
         self.now >= SAFETY_MS
     }
 
-    /// True time on the wall.
+    /// Wall-clock time without skew.
     fn wall(&self) -> Timestamp {
         Timestamp::from_millis(START.as_millis() + self.now)
     }
@@ -210,14 +209,16 @@ impl World {
             self.line(|| format!("{event:?}"));
         }
         match event {
-            Event::Commit { term, envelope, answer } => self.commit(term, &envelope, answer),
+            Event::Commit { term, envelope, reply_to } => self.commit(term, &envelope, reply_to),
             Event::Elect => self.elect(),
             Event::StepDown { term } => self.step_down(term),
             Event::Pass { term } => self.pass(term),
             Event::Lease { term } => self.watch_leases(term),
             Event::Dispatch { term } => self.dispatch(term),
-            Event::ToLeader { term, agent, conn, words } => self.leader_hears(term, agent, conn, words),
-            Event::ToAgent { agent, words } => self.agent_hears(agent, words),
+            Event::ToLeader { term, agent, conn, message } => {
+                self.leader_receives(term, agent, conn, message)
+            }
+            Event::ToAgent { agent, message } => self.agent_receives(agent, message),
             Event::Dial { agent, life } => self.dial(agent, life),
             Event::Broken { agent, conn } => self.broken(agent, conn),
             Event::Beat { agent, life } => self.beat(agent, life),
@@ -243,7 +244,7 @@ impl World {
             let last = |t: &Task| self.state.tasks_of_slot(job.id, t.slot).next_back().map(|l| l.id);
             self.state.tasks_of(job.id).any(|t| last(t) == Some(t.id) && !t.is_live())
         });
-        self.counters.note_if(given_up, Sometimes::GivenUp);
+        self.counters.record_if(given_up, Sometimes::GivenUp);
         let broken = invariants::at_rest(&self.scene());
         self.fail(broken);
     }

@@ -1,13 +1,13 @@
-//! The one queue: what happens next, and in which order at the same moment.
+//! The event queue.
 
 use std::{cmp::Ordering, collections::BinaryHeap};
 
 use quorate_model::{JobId, Slot, TaskId, TaskState, Term};
 use quorate_state::{Envelope, Report};
 
-/// Who waits for an entry's answer.
+/// The recipient of an entry's result.
 #[derive(Debug, Clone)]
-pub(super) enum Answer {
+pub(super) enum ReplyTo {
     /// The controller of the term.
     Controller,
     /// The dispatcher, to acknowledge reports.
@@ -18,7 +18,7 @@ pub(super) enum Answer {
     Client { request: usize },
 }
 
-/// What an agent says.
+/// A message from an agent.
 #[derive(Debug, Clone)]
 pub(super) enum Uplink {
     Hello,
@@ -27,13 +27,13 @@ pub(super) enum Uplink {
         applied: u64,
     },
     Statuses(Vec<Report>),
-    /// The increments do not fit together: send everything.
+    /// An increment was missed, so the complete set is needed.
     Gap,
 }
 
 /// One task of an assignment set.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Order {
+pub(super) struct Assignment {
     pub(super) task: TaskId,
     pub(super) job: JobId,
     pub(super) slot: Slot,
@@ -45,7 +45,7 @@ pub(super) struct Order {
     pub(super) batch: bool,
 }
 
-/// What a leader says to an agent.
+/// A message from a leader to an agent.
 #[derive(Debug, Clone)]
 pub(super) struct Downlink {
     pub(super) conn: u64,
@@ -61,7 +61,7 @@ pub(super) enum Body {
     Set {
         applies_to: u64,
         results_in: u64,
-        orders: Vec<Order>,
+        orders: Vec<Assignment>,
         removals: Vec<TaskId>,
     },
     Acks(Vec<(TaskId, u64)>),
@@ -74,7 +74,7 @@ pub(super) enum Event {
     Commit {
         term: Term,
         envelope: Box<Envelope>,
-        answer: Answer,
+        reply_to: ReplyTo,
     },
     Elect,
     /// A leader that was cut off learns that it no longer leads.
@@ -94,11 +94,11 @@ pub(super) enum Event {
         term: Term,
         agent: usize,
         conn: u64,
-        words: Uplink,
+        message: Uplink,
     },
     ToAgent {
         agent: usize,
-        words: Downlink,
+        message: Downlink,
     },
     Dial {
         agent: usize,
@@ -188,7 +188,7 @@ impl Queue {
 }
 
 impl Ord for Entry {
-    /// The earliest is the greatest: the heap gives the greatest first.
+    /// Reversed, because `BinaryHeap` is a max-heap.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.order).cmp(&(self.at, self.order))
     }

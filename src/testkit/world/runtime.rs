@@ -1,58 +1,58 @@
-//! Containers: how they come, run, fail and go.
+//! The simulated container lifecycle.
 
 use quorate_base::time::Timestamp;
 use quorate_model::{NodeStatus, TaskId, TaskState, TaskStatus};
 
 use super::{
-    Container, Held, World,
-    queue::{Event, Order, Uplink},
+    Container, TaskEntry, World,
+    queue::{Assignment, Event, Uplink},
 };
 use crate::counters::Sometimes;
 
 impl World {
-    /// Takes one order of an assignment set.
-    pub(super) fn obey(&mut self, index: usize, order: Order) {
+    /// Applies one assignment.
+    pub(super) fn apply_assignment(&mut self, index: usize, order: Assignment) {
         let now = self.agent_clock(index);
         let agent = &mut self.agents[index];
         // A leader that was cut off may start here what its successor has replaced elsewhere.
         let node = self.state.node_named(&agent.name);
-        let forsaken = node.is_none_or(|node| node.status == NodeStatus::Down);
+        let node_lost = node.is_none_or(|node| node.status == NodeStatus::Down);
         if order.observed.is_terminal() {
-            return self.obey_end(index, order);
+            return self.apply_terminal(index, order);
         }
-        if let Some(held) = agent.held.get_mut(&order.task) {
-            if order.desired > held.desired {
-                held.desired = order.desired;
-                if order.desired >= TaskState::Shutdown && !held.status.state.is_terminal() {
+        if let Some(assigned) = agent.assigned.get_mut(&order.task) {
+            if order.desired > assigned.desired {
+                assigned.desired = order.desired;
+                if order.desired >= TaskState::Shutdown && !assigned.status.state.is_terminal() {
                     self.schedule(index, order.task, 10, 800);
                 }
             }
             return;
         }
         let status = TaskStatus { seq: order.seq, ..TaskStatus::by_manager(TaskState::Assigned, now) };
-        let held = Held { desired: order.desired, status, acked: order.seq, batch: order.batch };
-        agent.held.insert(order.task, held);
+        let assigned = TaskEntry { desired: order.desired, status, acked: order.seq, batch: order.batch };
+        agent.assigned.insert(order.task, assigned);
         let container =
-            Container { job: order.job, slot: order.slot, phase: TaskState::Accepted, forsaken, token: 0 };
+            Container { job: order.job, slot: order.slot, phase: TaskState::Accepted, node_lost, token: 0 };
         agent.containers.insert(order.task, container);
         self.see(index, order.task, TaskState::Accepted);
         self.schedule(index, order.task, 5, 200);
     }
 
-    /// A task that ended, as far as the managers know: what runs of it is stopped, and nothing is started.
-    fn obey_end(&mut self, index: usize, order: Order) {
+    /// Applies an assignment that the managers consider terminal: stops its container and starts nothing.
+    fn apply_terminal(&mut self, index: usize, order: Assignment) {
         let now = self.agent_clock(index);
         let agent = &mut self.agents[index];
-        let held = agent.held.entry(order.task).or_insert_with(|| {
+        let assigned = agent.assigned.entry(order.task).or_insert_with(|| {
             let status = TaskStatus { seq: order.seq, ..TaskStatus::by_manager(order.observed, now) };
-            Held { desired: order.desired, status, acked: order.seq, batch: order.batch }
+            TaskEntry { desired: order.desired, status, acked: order.seq, batch: order.batch }
         });
-        held.desired = held.desired.max(order.desired);
-        if !held.status.state.is_terminal() {
-            held.status.state = order.observed;
+        assigned.desired = assigned.desired.max(order.desired);
+        if !assigned.status.state.is_terminal() {
+            assigned.status.state = order.observed;
         }
-        // The managers take no word on it any more.
-        held.acked = held.status.seq;
+        // The managers accept no further reports for it.
+        assigned.acked = assigned.status.seq;
         let Some(container) = agent.containers.get_mut(&order.task) else { return };
         container.token = 0;
         if !container.phase.is_terminal() {
@@ -67,7 +67,7 @@ impl World {
     /// Stops and forgets a task that is no longer assigned.
     pub(super) fn drop_task(&mut self, index: usize, task: TaskId) {
         let agent = &mut self.agents[index];
-        agent.held.remove(&task);
+        agent.assigned.remove(&task);
         let Some(container) = agent.containers.remove(&task) else { return };
         if container.phase == TaskState::Running {
             let name = agent.name.clone();
@@ -75,8 +75,8 @@ impl World {
         }
     }
 
-    fn schedule(&mut self, index: usize, task: TaskId, least: u64, most: u64) {
-        let delay = self.rng.between(least, most);
+    fn schedule(&mut self, index: usize, task: TaskId, min: u64, max: u64) {
+        let delay = self.rng.between(min, max);
         self.journal.tokens += 1;
         let token = self.journal.tokens;
         if let Some(container) = self.agents[index].containers.get_mut(&task) {
@@ -90,23 +90,23 @@ impl World {
         let agent = &self.agents[index];
         let Some(container) = agent.containers.get(&task).filter(|c| c.token == token) else { return };
         let phase = container.phase;
-        let Some(held) = agent.held.get(&task).filter(|_| agent.up) else {
-            // Nobody watches. What runs may end all the same.
+        let Some(assigned) = agent.assigned.get(&task).filter(|_| agent.up) else {
+            // A container can exit while its agent is down.
             if phase == TaskState::Running && !self.healed() {
                 self.set_phase(index, task, TaskState::Failed);
             }
             return;
         };
-        if held.desired >= TaskState::Shutdown {
+        if assigned.desired >= TaskState::Shutdown {
             self.see(index, task, TaskState::Shutdown);
             return;
         }
-        let bad = !self.healed() && self.rng.chance(self.profile.failing);
+        let fails = !self.healed() && self.rng.chance(self.profile.failing);
         match phase {
             TaskState::Accepted => self.go_on(index, task, TaskState::Preparing),
-            TaskState::Preparing if bad => self.see(index, task, TaskState::Rejected),
+            TaskState::Preparing if fails => self.see(index, task, TaskState::Rejected),
             TaskState::Preparing => self.go_on(index, task, TaskState::Starting),
-            TaskState::Starting if bad => self.see(index, task, TaskState::Failed),
+            TaskState::Starting if fails => self.see(index, task, TaskState::Failed),
             TaskState::Starting => self.begin_running(index, task),
             TaskState::Running => self.end(index, task),
             _ => {}
@@ -125,7 +125,7 @@ impl World {
     }
 
     fn plan_end(&mut self, index: usize, task: TaskId) {
-        let batch = self.agents[index].held.get(&task).is_some_and(|h| h.batch);
+        let batch = self.agents[index].assigned.get(&task).is_some_and(|h| h.batch);
         if batch {
             self.schedule(index, task, 100, 4_000);
         } else if !self.healed() && self.rng.chance(self.profile.failing * 2.0) {
@@ -135,7 +135,7 @@ impl World {
 
     /// A running container ends, or is restarted in place.
     fn end(&mut self, index: usize, task: TaskId) {
-        let batch = self.agents[index].held.get(&task).is_some_and(|h| h.batch);
+        let batch = self.agents[index].assigned.get(&task).is_some_and(|h| h.batch);
         if self.healed() && !batch {
             return;
         }
@@ -144,7 +144,7 @@ impl World {
         }
         match self.rng.below(10) {
             0..=2 if !batch => {
-                self.counters.note(Sometimes::RestartedInPlace);
+                self.counters.record(Sometimes::RestartedInPlace);
                 self.await_restart(index, task);
             }
             3..=4 => self.see(index, task, TaskState::Failed),
@@ -154,34 +154,35 @@ impl World {
         }
     }
 
-    /// A container ended and is started again after a while; until then the task's state has no beginning.
+    /// Schedules an in-place restart, clearing `running_since` until then.
     fn await_restart(&mut self, index: usize, task: TaskId) {
         self.set_phase(index, task, TaskState::Starting);
         let at = self.agent_clock(index);
-        if let Some(held) = self.agents[index].held.get_mut(&task) {
-            let (seq, restarts) = (held.status.seq + 1, held.status.restarts + 1);
-            held.status = TaskStatus { seq, restarts, at, running_since: None, ..held.status.clone() };
+        if let Some(assigned) = self.agents[index].assigned.get_mut(&task) {
+            let (seq, restarts) = (assigned.status.seq + 1, assigned.status.restarts + 1);
+            assigned.status =
+                TaskStatus { seq, restarts, at, running_since: None, ..assigned.status.clone() };
         }
         self.report(index, task);
         self.schedule(index, task, 50, 3_000);
     }
 
-    /// After a start of the agent: what is in the ledger meets what the runtime has.
+    /// Reconciles the ledger with the containers after an agent start.
     pub(super) fn adopt(&mut self, index: usize) {
         let agent = &self.agents[index];
         let known: Vec<(TaskId, TaskState, bool)> = agent
-            .held
+            .assigned
             .iter()
-            .filter(|(_, held)| !held.status.state.is_terminal())
-            .filter_map(|(task, held)| {
+            .filter(|(_, assigned)| !assigned.status.state.is_terminal())
+            .filter_map(|(task, assigned)| {
                 let phase = agent.containers.get(task)?.phase;
-                Some((*task, phase, held.desired >= TaskState::Shutdown))
+                Some((*task, phase, assigned.desired >= TaskState::Shutdown))
             })
             .collect();
         let mut adopted = false;
         for (task, phase, stop) in known {
             if phase.is_terminal() {
-                self.counters.note(Sometimes::EndedUnseen);
+                self.counters.record(Sometimes::EndedUnseen);
                 self.see(index, task, phase);
             } else if stop || phase < TaskState::Running {
                 self.schedule(index, task, 5, 300);
@@ -189,7 +190,7 @@ impl World {
                 adopted = true;
             }
         }
-        self.counters.note_if(adopted, Sometimes::AgentRestarted);
+        self.counters.record_if(adopted, Sometimes::AgentRestarted);
     }
 
     fn set_phase(&mut self, index: usize, task: TaskId, phase: TaskState) {
@@ -198,22 +199,22 @@ impl World {
         }
     }
 
-    /// The agent sees a state, writes it down and reports it.
+    /// Records and reports a state change.
     fn see(&mut self, index: usize, task: TaskId, state: TaskState) {
         self.set_phase(index, task, state);
         let now = self.agent_clock(index);
         let agent = &mut self.agents[index];
-        let Some(held) = agent.held.get_mut(&task) else { return };
+        let Some(assigned) = agent.assigned.get_mut(&task) else { return };
         let running_since = match state {
             TaskState::Running => Some(now),
-            _ => held.status.running_since,
+            _ => assigned.status.running_since,
         };
-        held.status = TaskStatus {
+        assigned.status = TaskStatus {
             state,
-            seq: held.status.seq + 1,
+            seq: assigned.status.seq + 1,
             at: now,
             running_since,
-            restarts: held.status.restarts,
+            restarts: assigned.status.restarts,
             ..TaskStatus::by_manager(state, now)
         };
         self.report(index, task);
@@ -221,9 +222,9 @@ impl World {
 
     fn report(&mut self, index: usize, task: TaskId) {
         let agent = &self.agents[index];
-        let Some(held) = agent.held.get(&task).filter(|_| agent.welcomed) else { return };
-        let reports = vec![quorate_state::Report { task, status: held.status.clone() }];
-        self.tell(index, Uplink::Statuses(reports));
+        let Some(assigned) = agent.assigned.get(&task).filter(|_| agent.welcomed) else { return };
+        let reports = vec![quorate_state::Report { task, status: assigned.status.clone() }];
+        self.send_to_leader(index, Uplink::Statuses(reports));
     }
 
     /// An agent's clock is off by up to an hour.

@@ -1,4 +1,4 @@
-//! Users: they submit, scale, stop and purge, and retry with one request id until they have an answer.
+//! Simulated users. They submit, scale, stop and purge jobs, retrying with the same request ID.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use quorate_state::{Actor, Applied, Command, Envelope, Request};
 
 use super::{
     World,
-    queue::{Answer, Event},
+    queue::{Event, ReplyTo},
 };
 use crate::generate::{self, BATCHES, SERVICES};
 
@@ -54,7 +54,7 @@ impl World {
         Some(match self.rng.below(10) {
             0..=5 => {
                 let spec = Arc::new(generate::job(&mut self.rng, job.as_str()).ok()?);
-                // Some mean a job that must not be there yet, and are refused where it is.
+                // Some requests are create-only and fail if the job exists.
                 let expect = self.rng.chance(0.15).then_some(Revision(0));
                 Command::ApplyJob { spec, expect }
             }
@@ -67,7 +67,7 @@ impl World {
         })
     }
 
-    /// Sends a request, and again until there is an answer.
+    /// Sends a request and retries until there is a response.
     pub(super) fn send_request(&mut self, request: usize) {
         let Some(call) = self.users.requests.get(request).filter(|c| !c.answered) else { return };
         let envelope = Box::new(Envelope {
@@ -87,8 +87,8 @@ impl World {
             if let Some(job) = purged {
                 self.journal.purge_sent(&job, self.now + delay);
             }
-            let answer = Answer::Client { request };
-            self.at(delay, Event::Commit { term: self.term, envelope, answer });
+            let reply_to = ReplyTo::Client { request };
+            self.at(delay, Event::Commit { term: self.term, envelope, reply_to });
         }
     }
 

@@ -1,4 +1,4 @@
-//! A node is marked down only when its agent could not be heard: elections, however many, take nothing from it.
+//! A node is marked down only if its agent was unreachable, never because of elections.
 
 use quorate_model::NodeStatus;
 
@@ -7,8 +7,8 @@ use super::{Invariant, Step, Verdict, ensure};
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(check),
     ..Invariant::new(
-        "only unheard nodes are marked down",
-        "R3 and P12: a new leader gives every node a whole lease before it counts anything as lost",
+        "only unreachable nodes are marked down",
+        "a new leader gives every node a whole lease before it counts anything as lost",
     )
 };
 
@@ -16,21 +16,21 @@ pub(super) const INVARIANT: Invariant = Invariant {
 const CROSSING_MS: u64 = 100;
 
 /// A lease, and the time a plan takes to be applied. A healthy agent finds a new leader within its lease.
-const MOST_MS: u64 = 5_500;
+const MAX_MS: u64 = 5_500;
 
 fn check(step: &Step<'_>) -> Verdict {
     for node in step.after.nodes().filter(|n| n.status == NodeStatus::Down) {
         let was_ready = step.before.node(node.id).is_some_and(|n| n.status == NodeStatus::Ready);
         let Some(agent) = step.agents.iter().find(|a| a.name == node.name) else { continue };
         let healthy_for = step.now_ms.saturating_sub(agent.healthy_since);
-        // A machine with an emptied disk must wait until its older self is given up.
+        // An agent with a wiped disk must wait for its old identity to expire.
         let came_back = step.journal.came_back.get(&node.id).copied().unwrap_or(0);
         let crossed = came_back > 0 && came_back + CROSSING_MS >= step.now_ms;
         let wronged = was_ready
             && !crossed
             && agent.healthy()
             && agent.identity() == node.agent
-            && healthy_for > MOST_MS;
+            && healthy_for > MAX_MS;
         ensure(!wronged, || {
             format!("{} is marked down though its agent is healthy for {healthy_for} ms", node.name)
         })?;
@@ -44,15 +44,15 @@ mod tests {
     use quorate_state::Command;
 
     use super::*;
-    use crate::invariants::bad::Case;
+    use crate::invariants::fixture::Case;
 
     #[test]
     fn trips_when_a_healthy_agent_is_given_up() {
         let down =
             || Command::SetNodeStatus { node: NodeId(1), status: NodeStatus::Down, reason: "x".into() };
-        let verdict = |bend: &dyn Fn(&mut Case)| {
+        let verdict = |modify: &dyn Fn(&mut Case)| {
             let mut case = Case::new();
-            bend(&mut case);
+            modify(&mut case);
             case.step(down(), INVARIANT.step, |_| {})
         };
         assert!(verdict(&|_| {}).unwrap_err().contains("n1 is marked down"));

@@ -1,4 +1,4 @@
-//! Hand-made cases for the tests of the invariants.
+//! Fixtures for testing that each invariant detects a violation.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use quorate_state::{
 use super::{Scene, Step, Verdict};
 use crate::world::{Agent, Container, Journal};
 
-/// The state with its records changed; its indexes are true.
+/// Rebuilds the state, with consistent indexes, from modified records.
 pub(super) fn rebuilt(state: &State, mut change: impl FnMut(Record) -> Record) -> State {
     let mut builder = Builder::default();
     state.records().for_each(|record| builder.push(change(record)).unwrap());
@@ -31,7 +31,7 @@ pub(super) fn with_task(state: &State, id: TaskId, change: impl Fn(&mut Task)) -
     })
 }
 
-/// A cluster whose parts a test can bend.
+/// A cluster that a test can corrupt.
 pub(super) struct Case {
     pub(super) lab: Lab,
     pub(super) agents: Vec<Agent>,
@@ -93,12 +93,12 @@ impl Case {
         check.unwrap()(&Scene { state: &lab.state, agents, journal, leader: *leader, now_ms: *now_ms })
     }
 
-    /// Applies a command, lets `bend` change what came of it, and checks the step.
+    /// Applies a command, lets `modify` modify the result, and checks the step.
     pub(super) fn step(
         &mut self,
         command: Command,
         check: Option<fn(&Step<'_>) -> Verdict>,
-        bend: impl FnOnce(&mut Bent),
+        modify: impl FnOnce(&mut StepParts),
     ) -> Verdict {
         let before = self.lab.clone();
         let envelope = Envelope {
@@ -111,14 +111,14 @@ impl Case {
         };
         let applied = self.lab.push(&envelope);
         self.journal.record(self.now_ms, &envelope, &applied);
-        let mut bent = Bent { before, after: self.lab.clone(), envelope, applied };
-        bend(&mut bent);
+        let mut parts = StepParts { before, after: self.lab.clone(), envelope, applied };
+        modify(&mut parts);
         check.unwrap()(&Step {
-            before: &bent.before.state,
-            after: &bent.after.state,
-            at: bent.after.at,
-            envelope: &bent.envelope,
-            applied: &bent.applied,
+            before: &parts.before.state,
+            after: &parts.after.state,
+            at: parts.after.at,
+            envelope: &parts.envelope,
+            applied: &parts.applied,
             journal: &self.journal,
             agents: &self.agents,
             now_ms: self.now_ms,
@@ -127,7 +127,7 @@ impl Case {
 }
 
 /// The parts of a step, before it is checked.
-pub(super) struct Bent {
+pub(super) struct StepParts {
     pub(super) before: Lab,
     pub(super) after: Lab,
     pub(super) envelope: Envelope,

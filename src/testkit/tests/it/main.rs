@@ -1,0 +1,5 @@
+//! Integration tests.
+
+#![cfg(test)]
+
+mod world;

@@ -1,0 +1,55 @@
+//! Simulated clusters; see `quorate_testkit::world`.
+
+use quorate_base::Rng;
+use quorate_testkit::{seeds, world};
+
+/// Fixed seeds in each of the two shards. 64 would miss rare situations. `QUORATE_SEEDS` overrides the count.
+const FIXED_SEEDS: u64 = 256;
+/// Seeds per shard with `QUORATE_FRESH_SEEDS=1`.
+const FRESH_SEEDS: u64 = 1_024;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
+}
+
+fn shard(number: u64) {
+    let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
+    let count = setting("QUORATE_SEEDS", if fresh { FRESH_SEEDS } else { FIXED_SEEDS });
+    let first = if fresh { Rng::from_entropy().below(1 << 48) } else { number * count };
+    println!("seeds {first}..{}", first + count);
+    let batch = seeds::run(first, count).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{} seeds, {} entries, {} events", batch.seeds, batch.entries, batch.events);
+    for (count, what) in batch.counters.lines() {
+        println!("{count:>9}  {what}");
+    }
+    assert_eq!(batch.counters.missing(), Vec::<&str>::new(), "situations that no seed has reached");
+}
+
+#[test]
+fn seeds_of_shard_0_keep_every_invariant() {
+    shard(0);
+}
+
+#[test]
+fn seeds_of_shard_1_keep_every_invariant() {
+    shard(1);
+}
+
+#[test]
+fn a_seed_gives_the_same_history_each_time() {
+    for seed in 0..8 {
+        let (first, second) = (world::run(seed).unwrap(), world::run(seed).unwrap());
+        assert_eq!(first, second, "seed {seed}");
+    }
+    assert_ne!(world::run(0).unwrap().trace, world::run(1).unwrap().trace);
+}
+
+/// Replays `QUORATE_SEED` (default 0) and prints its transcript.
+#[test]
+fn one_seed() {
+    let seed = setting("QUORATE_SEED", 0);
+    let (transcript, result) = world::run_with_transcript(seed);
+    transcript.iter().for_each(|line| println!("{line}"));
+    let summary = result.unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(Ok(summary), world::run(seed), "recording a transcript changes nothing");
+}

@@ -24,10 +24,10 @@ struct Admin {
 }
 
 impl Agent {
-    /// Serves probes and metrics on `listener` as long as the agent runs, and logs, where the process logs by `log`.
+    /// Serves probes and metrics on `listener` while the agent runs, and the log routes if `log` is given.
     ///
     /// # Errors
-    /// When no metrics can be kept.
+    /// The metrics recorder cannot be installed.
     pub fn serve_admin(
         &self,
         listener: Listener,
@@ -37,11 +37,12 @@ impl Agent {
         let (session, tasks) = self.watched();
         let common = admin::routes(recorder::install()?, process, log, tasks, || &[]);
         let state = Admin { node: self.status().node.to_string(), session };
-        let routes =
-            Router::new().route("/livez", admin::asked(livez)).route("/readyz", admin::asked(readyz));
+        let routes = Router::new()
+            .route("/livez", admin::probe_route(livez))
+            .route("/readyz", admin::probe_route(readyz));
         let routes = routes.with_state(state).merge(admin::settings(self.settings().clone()));
-        tracing::info!(address = %listener.local_addr(), "probes and metrics are served");
-        self.tell_admin(listener.local_addr().to_string());
+        tracing::info!(address = %listener.local_addr(), "admin server listening");
+        self.set_admin_address(listener.local_addr().to_string());
         tasks.spawn(TaskKind::critical("admin server"), async move {
             axum::serve(listener.into_tcp(), routes.merge(common)).await
         });
@@ -49,8 +50,8 @@ impl Agent {
     }
 }
 
-/// The settings in effect, by the names that the configuration file has for them. Each field is named here, so that nobody
-/// adds one without a thought about whether it is a secret: what is one is told as given or not.
+/// The effective settings, keyed as in the configuration file. The destructuring is exhaustive so that each new
+/// field is checked for secrets, which must only be shown as set or unset.
 pub(crate) fn settings(config: &AgentConfig) -> Value {
     let AgentConfig {
         node,
@@ -63,11 +64,11 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
         max_tasks,
         runtimes,
         orphan_grace,
-        reserve_after: _,
+        standby_after: _,
         pressure,
     } = config;
     let data_dir = match storage {
-        Storage::Folder(path) => Some(path),
+        Storage::Directory(path) => Some(path),
         Storage::Memory => None,
     };
     let amount =
@@ -99,23 +100,23 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
 }
 
 impl Admin {
-    fn answer(&self, headers: &HeaderMap, ok: bool, reason: &str) -> Response {
+    fn response(&self, headers: &HeaderMap, ok: bool, reason: &str) -> Response {
         admin::probe(headers, ok, reason, || json!({ "ok": ok, "reason": reason, "node": self.node }))
     }
 }
 
 async fn livez(Shared(admin): Shared<Admin>, headers: HeaderMap) -> Response {
-    admin.answer(&headers, true, "alive")
+    admin.response(&headers, true, "alive")
 }
 
-/// Ready while a session stands. Its tasks run without one as well.
+/// Ready while a session is established. Tasks keep running without one.
 async fn readyz(Shared(admin): Shared<Admin>, headers: HeaderMap) -> Response {
     let session = admin.session.borrow().clone();
     match session {
         SessionState::Connected { leader, .. } => {
-            admin.answer(&headers, true, &format!("session with {leader}"))
+            admin.response(&headers, true, &format!("session with {leader}"))
         }
-        SessionState::Connecting => admin.answer(&headers, false, "no session yet"),
-        SessionState::Lost { reason } => admin.answer(&headers, false, &format!("no session: {reason}")),
+        SessionState::Connecting => admin.response(&headers, false, "no session yet"),
+        SessionState::Lost { reason } => admin.response(&headers, false, &format!("no session: {reason}")),
     }
 }

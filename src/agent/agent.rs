@@ -1,4 +1,4 @@
-//! The whole agent: start, status, end.
+//! Agent startup, status and shutdown.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
@@ -26,13 +26,13 @@ use crate::runtime::set::{Offer, Runtimes};
 use crate::session::{Session, SessionState};
 use crate::worker::Worker;
 
-/// How long the agent's own work may take to end. Tasks are not its work: they go on.
+/// Shutdown timeout for the agent's own loops. Tasks keep running.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
-/// Why an agent does not start.
+/// An error starting an agent.
 #[derive(Debug, Error)]
 pub enum StartError {
-    /// The configuration cannot work.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The data directory cannot be used.
@@ -40,7 +40,7 @@ pub enum StartError {
     DataDir(#[from] DataDirError),
 }
 
-/// How an agent stands.
+/// The current status of an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentStatus {
     /// The node's name.
@@ -49,18 +49,18 @@ pub struct AgentStatus {
     pub agent_id: String,
     /// Its cluster; empty before the first session.
     pub cluster: Arc<str>,
-    /// The newest fence that it obeyed.
+    /// The newest accepted fence.
     pub fence: Fence,
     /// Its session.
     pub session: SessionState,
-    /// Its tasks as it sees them.
+    /// The local status of each task.
     pub tasks: Vec<(TaskId, TaskStatus)>,
     /// Statuses that the managers have not committed yet.
     pub unacknowledged: usize,
-    /// Runtimes that answer.
+    /// The available runtimes.
     pub runtimes: Offer,
-    /// Why the ledger is not written, if it is not.
-    pub ledger_trouble: Option<String>,
+    /// The last ledger write error, until a write succeeds.
+    pub ledger_error: Option<String>,
 }
 
 /// A running agent.
@@ -72,12 +72,12 @@ pub struct Agent {
     session: watch::Receiver<SessionState>,
     tasks: TaskGroup,
     data_dir: Option<DataDir>,
-    /// Those in effect, for its admin port.
+    /// The effective settings, served on the admin port.
     settings: serde_json::Value,
 }
 
 impl Agent {
-    /// Starts an agent: takes up the tasks of its ledger at once, and the session in the background.
+    /// Starts an agent. It resumes the tasks in its ledger immediately and connects in the background.
     ///
     /// # Errors
     /// [`StartError`], with nothing left running.
@@ -85,7 +85,7 @@ impl Agent {
         Self::start_seeded(config, clock, tasks, Rng::from_entropy()).await
     }
 
-    /// [`Agent::start`] with a chosen stream of randomness.
+    /// [`Agent::start`] with the given random number generator.
     ///
     /// # Errors
     /// As [`Agent::start`].
@@ -106,6 +106,7 @@ impl Agent {
             reporter: Reporter::default(),
             runtimes,
             clock,
+            facts,
             rng: Mutex::new(rng),
             starts: identity.starts,
             admin: std::sync::OnceLock::new(),
@@ -120,8 +121,9 @@ impl Agent {
             node.clone(),
             tasks.child("relays"),
         ));
-        let (held, identified) = (Arc::clone(&worker), identity.clone());
-        let session = Session::new(Arc::clone(&core), held, Arc::clone(&machine), relays, config, identified);
+        let (session_worker, identified) = (Arc::clone(&worker), identity.clone());
+        let session =
+            Session::new(Arc::clone(&core), session_worker, Arc::clone(&machine), relays, config, identified);
         let state = session.state();
         worker.resume();
         spawn_loops(&tasks, &core, worker, machine, session);
@@ -129,7 +131,7 @@ impl Agent {
         Ok(Self { node, identity, core, session: state, tasks, data_dir, settings })
     }
 
-    /// Waits until a session stands and what the leader wants is under way.
+    /// Waits until a session is established and the complete assignment set is applied.
     pub async fn wait_ready(&self) {
         let mut session = self.session.clone();
         let connected = |state: &SessionState| matches!(state, SessionState::Connected { .. });
@@ -144,21 +146,25 @@ impl Agent {
         &self.settings
     }
 
-    /// The managers are told of its admin port from now on.
-    pub(crate) fn tell_admin(&self, address: String) {
+    /// Includes the admin address in future heartbeats.
+    pub(crate) fn set_admin_address(&self, address: String) {
         let _second = self.core.admin.set(address);
     }
 
-    /// What others of this crate follow and live as long as: its session, its tasks.
+    /// The session state and the agent's task group.
     pub(crate) fn watched(&self) -> (watch::Receiver<SessionState>, &TaskGroup) {
         (self.session.clone(), &self.tasks)
     }
 
-    /// How it stands.
+    /// Returns the current status.
     #[must_use]
     pub fn status(&self) -> AgentStatus {
         let contents = self.core.ledger.read();
-        let tasks = contents.tasks.iter().map(|(id, held)| (*id, held.record.status.clone())).collect();
+        let tasks = contents
+            .tasks
+            .iter()
+            .map(|(id, session_worker)| (*id, session_worker.record.status.clone()))
+            .collect();
         AgentStatus {
             node: self.node.clone(),
             agent_id: self.identity.agent_id.clone(),
@@ -168,15 +174,15 @@ impl Agent {
             tasks,
             unacknowledged: self.core.reporter.unacknowledged(),
             runtimes: self.core.runtimes.offer().borrow().clone(),
-            ledger_trouble: self.core.ledger.trouble(),
+            ledger_error: self.core.ledger.write_error(),
         }
     }
 
-    /// Ends the agent. Its tasks go on: the next start takes them up.
+    /// Stops the agent. Its tasks keep running and are adopted at the next start.
     pub async fn shutdown(self) -> ShutdownReport {
         let report = self.tasks.shutdown(SHUTDOWN).await;
         self.core.ledger.flush().await;
-        // Last: only now may another agent have the directory.
+        // Release the directory lock last.
         drop(self.data_dir);
         report
     }
@@ -187,7 +193,7 @@ fn open_storage(
     clock: &Clock,
     rng: &mut Rng,
 ) -> Result<(Option<DataDir>, Identity, Ledger), StartError> {
-    let Storage::Folder(path) = &config.storage else {
+    let Storage::Directory(path) = &config.storage else {
         return Ok((None, Identity::in_memory(&config.node, clock, rng), Ledger::in_memory()));
     };
     let (data_dir, identity) = DataDir::open(path, &config.node, clock, rng)?;
@@ -195,7 +201,8 @@ fn open_storage(
     if let Some(damaged) = damaged {
         tracing::warn!(
             %damaged,
-            "starting without it: what runs goes on and is taken up when a leader says what this node must run"
+            "starting with an empty ledger; running tasks will be adopted once the leader sends \
+             assignments"
         );
     }
     Ok((Some(data_dir), identity, ledger))
@@ -239,9 +246,9 @@ fn spawn_loops(
         machine.measure(&measuring).await;
         Ok::<_, Infallible>(())
     });
-    let noting = Arc::clone(&worker);
+    let recording = Arc::clone(&worker);
     tasks.spawn(TaskKind::critical("health"), async move {
-        noting.note_health().await;
+        recording.watch_health().await;
         Ok::<_, Infallible>(())
     });
     tasks.spawn(TaskKind::critical("sweep"), async move {
@@ -250,7 +257,7 @@ fn spawn_loops(
     });
     let owned = Arc::clone(core);
     tasks.spawn(TaskKind::critical("session"), async move {
-        // So that the first session tells the leader of all runtimes that answer.
+        // Probe first, so that the first session reports every available runtime.
         owned.runtimes.probe_once().await;
         let monitor = owned.runtimes.monitor(owned.fork("runtimes"));
         tokio::join!(monitor, session.run());

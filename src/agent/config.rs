@@ -1,4 +1,4 @@
-//! What an agent is told.
+//! Agent configuration.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,27 +10,27 @@ use thiserror::Error;
 
 use crate::runtime::fake::FakeStore;
 
-/// The most tasks that one agent holds; what is beyond is rejected with a reason. Bounds its memory.
+/// The hard limit on tasks per agent, which bounds its memory. Further tasks are rejected.
 pub const MAX_TASKS: usize = 10_000;
-/// The most tasks that an agent lets the leader place on its node, unless configured otherwise. Without it a zero too many in
-/// the replicas of a job that reserves nothing takes every machine down.
-pub const TASKS_TAKEN: u32 = 1_000;
+/// The default limit on tasks scheduled to a node. It protects nodes from a mistyped replica count in a job
+/// without reservations.
+pub const DEFAULT_MAX_TASKS: u32 = 1_000;
 
-/// Where an agent keeps what it must not forget.
+/// Where an agent persists its state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Storage {
-    /// In this folder, created if missing, for one agent at a time.
-    Folder(PathBuf),
-    /// Nowhere: a restart forgets it. For load experiments; without the process runtime.
+    /// In this directory, which is created if missing and locked.
+    Directory(PathBuf),
+    /// In memory only, for load tests. Excludes the process runtime.
     Memory,
 }
 
-/// How the process runtime starts the supervisor of a process: `program args… FOLDER`.
+/// The command that starts a process supervisor: `program args… DIR`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShimCommand {
     /// The executable: `quorate` itself, outside tests.
     pub program: PathBuf,
-    /// Its arguments before the folder.
+    /// The arguments before the directory.
     pub args: Vec<String>,
 }
 
@@ -38,18 +38,18 @@ impl ShimCommand {
     /// This executable with the subcommand `agent-shim`.
     ///
     /// # Errors
-    /// When the operating system does not say where the executable is.
+    /// The path of the executable cannot be determined.
     pub fn current_exe() -> std::io::Result<Self> {
         Ok(Self { program: std::env::current_exe()?, args: vec!["agent-shim".to_owned()] })
     }
 }
 
-/// Bounds of the output files of a process, per stream.
+/// Log rotation limits of a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogLimits {
-    /// Most bytes of one file.
+    /// Maximum size of one file.
     pub file_bytes: u64,
-    /// Files kept, the one being written included; at least 1.
+    /// Number of files kept, including the current one. At least 1.
     pub files: u32,
 }
 
@@ -65,34 +65,34 @@ impl Default for LogLimits {
 pub struct ProcessConfig {
     /// Its supervisor.
     pub shim: ShimCommand,
-    /// Bounds of output files.
+    /// Log rotation limits.
     pub logs: LogLimits,
 }
 
 /// The Docker runtime's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DockerConfig {
-    /// Path of the engine's socket; `None` = `DOCKER_HOST` or the usual place.
+    /// Path of the engine's socket. Defaults to `DOCKER_HOST`, then the standard path.
     pub socket: Option<PathBuf>,
-    /// Bounds of what the engine keeps of a container's output.
+    /// Default log rotation limits.
     pub logs: LogLimits,
-    /// Logins to registries, in the form of Docker's `config.json`; `None` = that of the agent's user, if it exists.
+    /// Registry credentials in the format of Docker's `config.json`. Defaults to the user's file, if any.
     pub auth_file: Option<PathBuf>,
 }
 
 /// The runtimes that the agent offers.
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeConfig {
-    /// Docker; offered while the engine answers.
+    /// Docker, offered while the engine is reachable.
     pub docker: Option<DockerConfig>,
     /// Processes.
     pub process: Option<ProcessConfig>,
-    /// Simulation, on that machine.
+    /// Simulated containers in this store.
     pub fake: Option<FakeStore>,
 }
 
 impl RuntimeConfig {
-    /// Which are wanted.
+    /// The enabled runtimes.
     #[must_use]
     pub fn wanted(&self) -> Vec<RuntimeKind> {
         let wanted = [
@@ -104,7 +104,7 @@ impl RuntimeConfig {
     }
 }
 
-/// What an agent is told.
+/// The configuration of an agent.
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
     /// The node's name, unique in the cluster.
@@ -113,40 +113,40 @@ pub struct AgentConfig {
     pub storage: Storage,
     /// The operator's labels.
     pub labels: BTreeMap<String, String>,
-    /// Agent addresses of managers, `HOST:PORT`; one that answers is enough, the others are learned.
+    /// Agent addresses of managers, as `HOST:PORT`. One reachable manager is enough to discover the rest.
     pub managers: Vec<String>,
-    /// What protects its traffic.
+    /// Transport security.
     pub security: Security,
-    /// What is kept back from tasks.
+    /// Resources that are not available to tasks.
     pub reserved: Resources,
-    /// What the machine counts as having; `None` = what it has.
+    /// Overrides the detected capacity.
     pub capacity: Option<Resources>,
-    /// The most living tasks that the leader may place there; 0 = any number.
+    /// Maximum number of live tasks on the node. 0 is unlimited.
     pub max_tasks: u32,
     /// The runtimes it offers.
     pub runtimes: RuntimeConfig,
-    /// How long a container that no task has is left alone.
+    /// How long an orphaned container is kept.
     pub orphan_grace: Duration,
-    /// How long a session has to last, at least and at most, before the other managers are asked to hold a stream, too.
-    pub reserve_after: [Duration; 2],
-    /// When disk and memory count as short; `None` = never (simulated machines).
+    /// Minimum and maximum session age before standby streams are opened to the other managers.
+    pub standby_after: [Duration; 2],
+    /// Disk and memory pressure thresholds. `None` disables the checks.
     pub pressure: Option<Pressure>,
 }
 
-/// How long a container that no task has is left alone, unless configured otherwise.
+/// How long an orphaned container is kept by default.
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(60);
-/// How long a session usually lasts before further streams are opened: managers that thousands of agents come to at once, and
-/// whose sessions break for that, must not be dialled three times by each.
-pub const RESERVE_AFTER: [Duration; 2] = [Duration::from_secs(20), Duration::from_secs(180)];
+/// The default delay before opening standby streams. It avoids tripling the connections while thousands of agents
+/// reconnect at once.
+pub const STANDBY_AFTER: [Duration; 2] = [Duration::from_secs(20), Duration::from_secs(180)];
 
-/// When a machine counts as short of disk or memory: it then takes no new tasks.
+/// Thresholds for disk and memory pressure. A node under pressure gets no new tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pressure {
-    /// Used share of a file system from which it is short, in percent.
+    /// Disk pressure starts at this percentage used.
     pub disk_used_percent: u8,
-    /// Free bytes of a file system below which it is short.
+    /// Disk pressure starts below this many free bytes.
     pub disk_free_bytes: u64,
-    /// Share of memory that is available below which it is short, in percent.
+    /// Memory pressure starts below this percentage available.
     pub memory_available_percent: u8,
 }
 
@@ -157,42 +157,42 @@ impl Default for Pressure {
     }
 }
 
-/// Why a configuration cannot work.
+/// An invalid configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConfigError {
-    /// Nobody to dial.
-    #[error("no manager is given: name at least one agent address, like 127.0.0.1:7421")]
+    /// No manager address is configured.
+    #[error("no manager is configured: set at least one agent address, such as 127.0.0.1:7421")]
     NoManager,
-    /// An address that cannot be dialled.
+    /// A manager address is invalid.
     #[error(transparent)]
     Manager(#[from] EndpointError),
-    /// A node that can run nothing.
-    #[error("no runtime is wanted: choose at least one of docker, process")]
+    /// No runtime is enabled.
+    #[error("no runtime is enabled: choose at least one of docker, process")]
     NoRuntime,
-    /// Labels and the like that the managers would refuse.
+    /// The node's labels or other facts are invalid.
     #[error("{0}")]
     Facts(InvalidList),
     /// Nothing would be left for tasks.
-    #[error("reserved ({reserved}) does not fit into the machine's capacity ({capacity}): reserve less")]
+    #[error("reserved ({reserved}) exceeds the machine's capacity ({capacity}): reserve less")]
     Reserved {
         /// As configured.
         reserved: Resources,
-        /// What there is.
+        /// The node's capacity.
         capacity: Resources,
     },
-    /// Processes need folders.
+    /// The process runtime is enabled without a data directory.
     #[error("the process runtime needs a data directory: configure one")]
-    ProcessWithoutFolder,
-    /// Would keep nothing.
-    #[error("log files must be at least 1, with at least 1 byte each")]
+    ProcessWithoutDataDir,
+    /// A log limit is zero.
+    #[error("logs.max_files and logs.max_size must be at least 1")]
     LogLimits,
 }
 
 impl AgentConfig {
-    /// Checks all that can be checked before anything is opened. `facts` are those of the machine.
+    /// Validates the configuration against the machine's `facts`, without opening anything.
     ///
     /// # Errors
-    /// The first thing that cannot work.
+    /// The first problem found.
     pub fn validate(&self, facts: &NodeFacts) -> Result<(), ConfigError> {
         if self.managers.is_empty() {
             return Err(ConfigError::NoManager);
@@ -208,7 +208,7 @@ impl AgentConfig {
             return Err(ConfigError::Reserved { reserved: self.reserved, capacity: facts.capacity });
         }
         if self.runtimes.process.is_some() && self.storage == Storage::Memory {
-            return Err(ConfigError::ProcessWithoutFolder);
+            return Err(ConfigError::ProcessWithoutDataDir);
         }
         let process = self.runtimes.process.as_ref().map(|process| process.logs);
         let docker = self.runtimes.docker.as_ref().map(|docker| docker.logs);
@@ -232,10 +232,10 @@ mod tests {
             security: Security::default(),
             reserved: Resources::default(),
             capacity: None,
-            max_tasks: TASKS_TAKEN,
+            max_tasks: DEFAULT_MAX_TASKS,
             runtimes: RuntimeConfig { fake: Some(FakeStore::new()), ..RuntimeConfig::default() },
             orphan_grace: ORPHAN_GRACE,
-            reserve_after: RESERVE_AFTER,
+            standby_after: STANDBY_AFTER,
             pressure: None,
         }
     }
@@ -252,10 +252,10 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_is_refused_with_what_to_do() {
+    fn invalid_configurations_are_refused_with_a_hint() {
         let good = config();
         assert_eq!(good.validate(&facts(&good)), Ok(()));
-        assert!(refusal(|c| c.managers.clear()).contains("name at least one agent address"));
+        assert!(refusal(|c| c.managers.clear()).contains("set at least one agent address"));
         assert!(refusal(|c| c.managers = vec!["nowhere".to_owned()]).contains("\"nowhere\" is invalid"));
         assert!(refusal(|c| c.managers = vec!["192.0.2.1:7421".to_owned()]).contains("plain text"));
         assert!(
@@ -263,16 +263,16 @@ mod tests {
         );
         assert!(
             refusal(|c| drop(c.labels.insert("a b".to_owned(), String::new())))
-                .contains("\"a b\" is no label key")
+                .contains("invalid label key \"a b\"")
         );
-        let most = Resources { cpu_millis: 2_000, memory_bytes: 0 };
-        assert!(refusal(|c| c.reserved = most).contains("reserve less"));
+        let max = Resources { cpu_millis: 2_000, memory_bytes: 0 };
+        assert!(refusal(|c| c.reserved = max).contains("reserve less"));
         let shim = ShimCommand { program: "quorate".into(), args: Vec::new() };
         let process = |logs| Some(ProcessConfig { shim: shim.clone(), logs });
         let message = refusal(|c| c.runtimes.process = process(LogLimits::default()));
         assert!(message.contains("needs a data directory"));
         let message = refusal(|c| {
-            c.storage = Storage::Folder("/nowhere".into());
+            c.storage = Storage::Directory("/nowhere".into());
             c.runtimes.process = process(LogLimits { file_bytes: 1, files: 0 });
         });
         assert!(message.contains("at least 1"));

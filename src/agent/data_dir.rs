@@ -1,6 +1,6 @@
-//! The agent's data directory: whose it is, and that one agent at a time has it.
+//! The agent's data directory: identity and locking.
 //!
-//! `lock` (held while the agent lives, names its pid), `identity.json`, `ledger`, `tasks/` (the process runtime's).
+//! It contains `lock` (with the agent's PID), `identity.json`, `ledger` and the process runtime's `tasks/`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -14,7 +14,7 @@ use thiserror::Error;
 
 use crate::durable;
 
-/// Who the agent is.
+/// The identity file.
 const IDENTITY: &str = "identity.json";
 /// The format of the directory that this agent writes and reads.
 const FORMAT: u32 = 1;
@@ -22,35 +22,35 @@ const FORMAT: u32 = 1;
 /// Why a data directory cannot be used.
 #[derive(Debug, Error)]
 pub enum DataDirError {
-    /// The operating system refuses.
-    #[error("cannot {what} {path}: {reason}; give the agent a data directory that it may write to")]
+    /// A file operation failed.
+    #[error("cannot {what} {path}: {reason}; give the agent a writable data directory")]
     Io {
-        /// What was tried.
+        /// The operation.
         what: &'static str,
-        /// On what.
+        /// The file or directory.
         path: PathBuf,
-        /// The operating system's word.
+        /// The operating system's error.
         reason: String,
     },
-    /// Another agent lives there.
+    /// Another agent holds the lock.
     #[error(
         "the data directory {path} is in use by process {pid}; stop that agent or choose another directory"
     )]
     InUse {
         /// The directory.
         path: PathBuf,
-        /// Who has it; `?` when it did not say.
+        /// The PID of the holder, or `?` if unknown.
         pid: String,
     },
-    /// It holds files, and no agent's.
+    /// The directory contains unrelated files.
     #[error(
-        "{path} is not empty and no agent's data directory: it has no identity.json, it looks like {looks}; choose an \
-         empty directory for the agent"
+        "{path} is not empty and has no identity.json: it looks like {looks}; choose an empty directory \
+         for the agent"
     )]
     NotOurs {
         /// The directory.
         path: PathBuf,
-        /// What it seems to be.
+        /// A guess at what it contains.
         looks: String,
     },
     /// It belongs to another node.
@@ -61,14 +61,15 @@ pub enum DataDirError {
     OtherNode {
         /// The directory.
         path: PathBuf,
-        /// Whose it is.
+        /// The node that owns it.
         owner: String,
-        /// Who asked.
+        /// The configured node.
         node: Name,
     },
     /// A newer agent wrote it.
     #[error(
-        "the data directory {path} has format {found}, this agent knows {FORMAT}: run the newer version again"
+        "the data directory {path} has format {found}, but this agent supports format {FORMAT}: run the \
+         newer version"
     )]
     Newer {
         /// The directory.
@@ -78,8 +79,8 @@ pub enum DataDirError {
     },
     /// The identity is damaged.
     #[error(
-        "{path} is damaged ({reason}): restore it from a backup, or move the data directory away; the node then starts \
-         as a new one and its processes must be ended by hand"
+        "{path} is damaged ({reason}): restore it from a backup, or move the data directory away to start \
+         as a new node and stop its old processes manually"
     )]
     Damaged {
         /// The file.
@@ -89,12 +90,12 @@ pub enum DataDirError {
     },
 }
 
-/// Who the agent is.
+/// The persistent identity of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     format: u32,
     node: String,
-    /// Drawn once for a data directory.
+    /// Generated once per data directory.
     pub agent_id: String,
     /// Grows with every start.
     pub incarnation: u64,
@@ -117,14 +118,14 @@ impl Identity {
         }
     }
 
-    /// The identity of an agent that keeps nothing.
+    /// The identity of an agent without a data directory.
     #[must_use]
     pub(crate) fn in_memory(node: &Name, clock: &Clock, rng: &mut Rng) -> Self {
         Self::fresh(node, rng).next(clock, rng)
     }
 }
 
-/// A data directory, locked while this lives.
+/// A data directory, locked until dropped.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
@@ -159,7 +160,7 @@ impl DataDir {
             Ok(mut lock) => {
                 let pid = std::process::id();
                 let written = lock.set_len(0).and_then(|()| writeln!(lock, "{pid}"));
-                // A full disk must not keep an agent from looking after what runs.
+                // A full disk must not prevent the agent from supervising its tasks.
                 if let Err(error) = written {
                     tracing::warn!(path = %lock_path.display(), %error, "cannot write the pid into the lock file");
                 }
@@ -205,30 +206,30 @@ impl DataDir {
                 let reason = durable::text(&error);
                 return Err(DataDirError::Io { what: "write", path: file, reason });
             }
-            // Known already: on a full disk it goes on with an incarnation that may repeat.
-            Err(error) => tracing::warn!(path = %file.display(), %error, "cannot count this start"),
+            // The identity exists, so continue on a full disk, although the incarnation may repeat.
+            Err(error) => tracing::warn!(path = %file.display(), %error, "cannot update the identity file"),
             Ok(()) => {}
         }
         Ok((Self { path: path.to_owned(), _lock: lock }, identity))
     }
 
-    /// Where the ledger lies.
+    /// The path of the ledger.
     pub(crate) fn ledger(&self) -> PathBuf {
         self.path.join("ledger")
     }
 
-    /// Where the process runtime's folders lie.
+    /// The process runtime's root directory.
     pub(crate) fn tasks(&self) -> PathBuf {
         self.path.join("tasks")
     }
 }
 
-/// What a directory that no agent wrote looks like; `None` for an agent's or an empty one.
+/// Describes a directory with unrelated contents. `None` if it is empty or belongs to an agent.
 fn foreign(path: &Path) -> io::Result<Option<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        // A first start that was cut off leaves its lock and a part of its identity, a new file system its own folder.
+        // Ignore `lost+found` and the leftovers of an interrupted first start.
         if !matches!(name.as_str(), "lock" | "lost+found" | "identity.tmp" | IDENTITY) {
             names.push(name);
         }
@@ -241,9 +242,9 @@ fn foreign(path: &Path) -> io::Result<Option<String>> {
     Ok(Some(if has("header") && (has("log") || has("images")) {
         "a manager's data directory".to_owned()
     } else if has("ledger") || has("tasks") {
-        "an agent's that lost this file".to_owned()
+        "an agent's data directory that lost this file".to_owned()
     } else {
-        format!("something else's (it has {first:?})")
+        format!("an unrelated directory (it contains {first:?})")
     }))
 }
 
@@ -259,8 +260,8 @@ mod tests {
 
     #[test]
     fn an_identity_stays_and_its_incarnation_grows() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("deep/agent");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("deep/agent");
         let (first, a) = open(&path, "n1").unwrap();
         drop(first);
         let (_second, b) = open(&path, "n1").unwrap();
@@ -271,19 +272,19 @@ mod tests {
 
     #[test]
     fn two_agents_on_one_directory_are_refused_with_the_pid() {
-        let folder = tempfile::tempdir().unwrap();
-        let _first = open(folder.path(), "n1").unwrap();
-        let message = open(folder.path(), "n1").unwrap_err().to_string();
+        let dir = tempfile::tempdir().unwrap();
+        let _first = open(dir.path(), "n1").unwrap();
+        let message = open(dir.path(), "n1").unwrap_err().to_string();
         assert!(message.contains(&format!("is in use by process {};", std::process::id())), "{message}");
     }
 
     #[test]
     fn the_directory_of_another_node_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(open(folder.path(), "n1").unwrap());
-        let message = open(folder.path(), "n2").unwrap_err().to_string();
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "n1").unwrap());
+        let message = open(dir.path(), "n2").unwrap_err().to_string();
         assert!(message.contains("belongs to node \"n1\", not to \"n2\""), "{message}");
-        open(folder.path(), "n1").unwrap();
+        open(dir.path(), "n1").unwrap();
     }
 
     #[test]
@@ -291,46 +292,46 @@ mod tests {
         let managers: &[&str] = &["header", "lock", "log"];
         for (names, looks) in [
             (managers, "looks like a manager's data directory"),
-            (&["ledger"], "looks like an agent's that lost this file"),
-            (&["notes.txt", "photos"], "looks like something else's (it has \"notes.txt\")"),
+            (&["ledger"], "looks like an agent's data directory that lost this file"),
+            (&["notes.txt", "photos"], "looks like an unrelated directory (it contains \"notes.txt\")"),
         ] {
-            let folder = tempfile::tempdir().unwrap();
-            names.iter().for_each(|name| fs::write(folder.path().join(name), "x").unwrap());
-            let message = open(folder.path(), "n1").unwrap_err().to_string();
-            assert!(message.starts_with(&format!("{} is not empty", folder.path().display())), "{message}");
+            let dir = tempfile::tempdir().unwrap();
+            names.iter().for_each(|name| fs::write(dir.path().join(name), "x").unwrap());
+            let message = open(dir.path(), "n1").unwrap_err().to_string();
+            assert!(message.starts_with(&format!("{} is not empty", dir.path().display())), "{message}");
             assert!(message.contains(looks) && message.contains("choose an empty directory"), "{message}");
             let mut left: Vec<_> =
-                fs::read_dir(folder.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
+                fs::read_dir(dir.path()).unwrap().map(|e| e.unwrap().file_name()).collect();
             left.sort();
             assert_eq!(left, names, "nothing was written");
         }
     }
 
     #[test]
-    fn a_first_start_that_was_cut_off_is_gone_on_with() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("lock"), "7\n").unwrap();
-        fs::write(folder.path().join("identity.tmp"), "{").unwrap();
-        fs::create_dir(folder.path().join("lost+found")).unwrap();
-        open(folder.path(), "n1").unwrap();
+    fn an_interrupted_first_start_is_resumed() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("lock"), "7\n").unwrap();
+        fs::write(dir.path().join("identity.tmp"), "{").unwrap();
+        fs::create_dir(dir.path().join("lost+found")).unwrap();
+        open(dir.path(), "n1").unwrap();
     }
 
     #[test]
     fn a_damaged_or_newer_identity_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        drop(open(folder.path(), "n1").unwrap());
-        let file = folder.path().join("identity.json");
+        let dir = tempfile::tempdir().unwrap();
+        drop(open(dir.path(), "n1").unwrap());
+        let file = dir.path().join("identity.json");
         let text = fs::read_to_string(&file).unwrap();
         fs::write(&file, text.replace("\"format\": 1", "\"format\": 2")).unwrap();
-        assert!(open(folder.path(), "n1").unwrap_err().to_string().contains("has format 2"));
+        assert!(open(dir.path(), "n1").unwrap_err().to_string().contains("has format 2"));
         fs::write(&file, "{").unwrap();
-        assert!(open(folder.path(), "n1").unwrap_err().to_string().contains("identity.json is damaged"));
+        assert!(open(dir.path(), "n1").unwrap_err().to_string().contains("identity.json is damaged"));
     }
 
     #[test]
     fn a_path_that_cannot_be_had_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("file");
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("file");
         fs::write(&file, "").unwrap();
         let message = open(&file, "n1").unwrap_err().to_string();
         assert!(message.starts_with(&format!("cannot create {}", file.display())), "{message}");

@@ -1,23 +1,23 @@
-//! Files that a power cut leaves whole: old or new, never half.
+//! Atomic, crash-safe file replacement.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// Replaces `path` by `bytes`: temporary file, fsync, rename, fsync of the folder.
+/// Replaces `path` with `bytes`: write a temporary file, fsync, rename, fsync the directory.
 ///
 /// # Errors
-/// The operating system's, with nothing replaced; the temporary file is gone again.
+/// Any I/O error. The temporary file is removed.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     let written = write_new(&temporary, bytes).and_then(|()| fs::rename(&temporary, path));
     if let Err(error) = written {
-        // What is left of it may be what fills the disk.
+        // The partial file may be what filled the disk.
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
     match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
+        Some(dir) => File::open(dir)?.sync_all(),
         None => Ok(()),
     }
 }
@@ -28,7 +28,7 @@ fn write_new(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()
 }
 
-/// An error of the operating system without its number: "No such file or directory".
+/// Formats an I/O error without its number, as in "No such file or directory".
 pub(crate) fn text(error: &io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
@@ -40,23 +40,23 @@ mod tests {
 
     #[test]
     fn replaces_and_leaves_nothing_else_behind() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("ledger");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("ledger");
         replace(&path, b"one").unwrap();
         replace(&path, b"two").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"two");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]
     fn a_failed_replacement_keeps_the_old_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let target = folder.path().join("ledger");
+        let dir = tempfile::tempdir().unwrap();
+        let target = dir.path().join("ledger");
         fs::create_dir(&target).unwrap();
         fs::write(target.join("old"), b"old").unwrap();
         replace(&target, b"new").unwrap_err();
         assert_eq!(fs::read(target.join("old")).unwrap(), b"old");
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the agent says of its machine.
+//! The node facts that the agent reports.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use quorate_model::{NodeFacts, Resources, RuntimeKind};
 use sysinfo::System;
 
 use crate::config::AgentConfig;
-use crate::machine::Shape;
+use crate::machine::MachineState;
 
-/// The facts of this machine as `config` shapes them, with the runtimes that answer and how it is at the moment.
+/// Builds the facts from the configuration, the available runtimes and the machine's state.
 #[must_use]
 pub(crate) fn gather(
     config: &AgentConfig,
     runtimes: BTreeMap<RuntimeKind, String>,
-    Shape { capacity, conditions }: Shape,
+    MachineState { capacity, conditions }: MachineState,
 ) -> NodeFacts {
     NodeFacts {
         hostname: System::host_name().unwrap_or_default(),
@@ -26,14 +26,15 @@ pub(crate) fn gather(
         reserved: config.reserved,
         conditions,
         max_tasks: config.max_tasks,
+        capabilities: quorate_model::capability::supported(),
     }
 }
 
-/// Processors and memory, of the container that the agent runs in if it runs in one.
+/// Detects CPU and memory capacity, honouring cgroup limits.
 pub(crate) fn capacity() -> Resources {
     let memory_bytes = System::new().map_or_else(
         |error| {
-            tracing::error!(%error, "cannot read how much memory the machine has: configure the node's capacity");
+            tracing::error!(%error, "cannot detect the machine's memory: configure the node's capacity");
             0
         },
         |mut system| {

@@ -1,4 +1,4 @@
-//! Many agents in one process, on simulated machines: load for the managers.
+//! Many simulated agents in one process, for load tests.
 
 use std::collections::BTreeMap;
 
@@ -9,38 +9,38 @@ use quorate_pki::Security;
 use thiserror::Error;
 
 use crate::agent::{Agent, AgentStatus, StartError};
-use crate::config::{AgentConfig, MAX_TASKS, ORPHAN_GRACE, RESERVE_AFTER, RuntimeConfig, Storage};
+use crate::config::{AgentConfig, MAX_TASKS, ORPHAN_GRACE, RuntimeConfig, STANDBY_AFTER, Storage};
 use crate::runtime::fake::FakeStore;
 
-/// What a fleet is made of.
+/// The configuration of a fleet.
 #[derive(Debug, Clone)]
 pub struct FleetConfig {
     /// How many agents.
     pub count: u32,
-    /// Their nodes are named by this and a number from 1 up.
+    /// Nodes are named with this prefix and a number, starting at 1.
     pub prefix: String,
     /// Agent addresses of managers.
     pub managers: Vec<String>,
-    /// What protects the traffic.
+    /// Transport security.
     pub security: Security,
-    /// What each node counts as having.
+    /// The capacity of each node.
     pub capacity: Resources,
     /// Labels of each node.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Why a fleet does not start.
+/// An error starting a fleet.
 #[derive(Debug, Error)]
 pub enum FleetError {
-    /// The prefix makes no names of nodes.
+    /// The prefix does not form valid node names.
     #[error("fleet prefix: {0}")]
     Name(#[from] Invalid),
-    /// One of its agents does not start.
-    #[error("agent {node} of the fleet does not start: {source}")]
+    /// An agent failed to start.
+    #[error("cannot start fleet agent {node}: {source}")]
     Start {
-        /// Which.
+        /// The agent's node.
         node: Name,
-        /// Why.
+        /// The cause.
         source: StartError,
     },
 }
@@ -52,10 +52,10 @@ pub struct FakeFleet {
 }
 
 impl FakeFleet {
-    /// Starts all agents; their sessions come in the background.
+    /// Starts all agents. They connect in the background.
     ///
     /// # Errors
-    /// [`FleetError`]; what was started ends with `tasks`.
+    /// [`FleetError`]. Agents already started stop with `tasks`.
     pub async fn start(config: &FleetConfig, clock: &Clock, tasks: &TaskGroup) -> Result<Self, FleetError> {
         let mut agents = Vec::new();
         for number in 1..=config.count {
@@ -74,13 +74,13 @@ impl FakeFleet {
         join_all(self.agents.iter().map(|(agent, _)| agent.wait_ready())).await;
     }
 
-    /// How each agent stands.
+    /// The status of each agent.
     #[must_use]
     pub fn statuses(&self) -> Vec<AgentStatus> {
         self.agents.iter().map(|(agent, _)| agent.status()).collect()
     }
 
-    /// Tasks that run, on all agents.
+    /// The number of running tasks on all agents.
     #[must_use]
     pub fn running(&self) -> usize {
         let running = |status: AgentStatus| {
@@ -89,12 +89,12 @@ impl FakeFleet {
         self.statuses().into_iter().map(running).sum()
     }
 
-    /// The simulated machines, for faults.
+    /// The simulated machines, for fault injection.
     pub fn machines(&self) -> impl Iterator<Item = &FakeStore> {
         self.agents.iter().map(|(_, store)| store)
     }
 
-    /// Ends all agents, and with them all that they simulate.
+    /// Stops all agents and their simulated tasks.
     pub async fn shutdown(self) {
         join_all(self.agents.into_iter().map(|(agent, _)| agent.shutdown())).await;
     }
@@ -109,11 +109,11 @@ fn member(config: &FleetConfig, node: Name, store: &FakeStore) -> AgentConfig {
         security: config.security.clone(),
         reserved: Resources::default(),
         capacity: Some(config.capacity),
-        // Simulated ones cost next to nothing.
+        // Simulated tasks are cheap.
         max_tasks: MAX_TASKS as u32,
         runtimes: RuntimeConfig { fake: Some(store.clone()), ..RuntimeConfig::default() },
         orphan_grace: ORPHAN_GRACE,
-        reserve_after: RESERVE_AFTER,
+        standby_after: STANDBY_AFTER,
         pressure: None,
     }
 }

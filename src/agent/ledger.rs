@@ -1,8 +1,8 @@
-//! What the agent must not forget: its cluster, the newest fence it obeyed, the managers, its tasks.
+//! The agent's persistent state: cluster ID, newest fence, manager addresses and tasks.
 //!
-//! In memory, with an image on disk that follows it: one writer replaces the file as a whole, and whatever changed
-//! meanwhile is in the next image (group commit). A disk that fails stops no task: the memory goes on, the writer tries
-//! again, and the agent's status says why.
+//! The state lives in memory. One writer replaces the file with a snapshot, and concurrent changes go into the
+//! next one (group commit). A disk failure stops no task: the writer retries and the agent's status shows the
+//! error.
 
 mod file;
 
@@ -22,48 +22,48 @@ use crate::step::Record;
 
 pub(crate) use file::Damaged;
 
-/// How long a failed write waits for the next one.
+/// Backoff between failed writes.
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_secs(30));
 
-/// A task that the agent holds.
+/// A task in the ledger.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Held {
-    /// What the managers said; its workload is always there.
+pub(crate) struct TaskEntry {
+    /// The assignment. Its workload is always set.
     pub(crate) assigned: AssignedTask,
-    /// The cluster's epoch in which its container got its name.
+    /// The cluster epoch in its container's name.
     pub(crate) epoch: Epoch,
-    /// What became of it.
+    /// Its local state.
     pub(crate) record: Record,
 }
 
-/// All that is remembered.
+/// The persisted state.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Contents {
     /// The cluster; empty before the first session.
     pub(crate) cluster: Arc<str>,
-    /// The newest fence that was obeyed.
+    /// The newest accepted fence.
     pub(crate) fence: Fence,
-    /// Agent addresses of the managers, as the last leader named them.
+    /// Agent addresses of the managers, from the last leader.
     pub(crate) managers: Vec<String>,
     /// The tasks.
-    pub(crate) tasks: BTreeMap<TaskId, Held>,
+    pub(crate) tasks: BTreeMap<TaskId, TaskEntry>,
 }
 
-/// The contents and how far the disk follows them.
+/// The contents and their write progress.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     file: Option<PathBuf>,
     contents: Mutex<Contents>,
     /// Changes so far.
     changed: watch::Sender<u64>,
-    /// Changes on disk, and why it lags, if it does.
+    /// The number of changes on disk, and the last write error.
     written: watch::Sender<Written>,
 }
 
 #[derive(Debug, Clone, Default)]
 struct Written {
     changes: u64,
-    trouble: Option<String>,
+    write_error: Option<String>,
 }
 
 /// A change's number, for [`Ledger::durable`].
@@ -76,7 +76,7 @@ impl Ledger {
         Self::new(None, Contents::default())
     }
 
-    /// The ledger of `file`; an empty one, and what was wrong, when the file is damaged.
+    /// Loads `file`. If it is damaged, returns an empty ledger and the error.
     pub(crate) fn open(file: PathBuf) -> (Self, Option<Damaged>) {
         match file::read(&file) {
             Ok(contents) => (Self::new(Some(file), contents), None),
@@ -93,7 +93,7 @@ impl Ledger {
         }
     }
 
-    /// Looks at the contents. Keep it short.
+    /// Locks the contents. Hold the guard briefly.
     pub(crate) fn read(&self) -> MutexGuard<'_, Contents> {
         lock(&self.contents)
     }
@@ -103,33 +103,34 @@ impl Ledger {
         self.change_if(|contents| (change(contents), true))
     }
 
-    /// Changes the contents, or only looks at them: `change` says whether it changed anything.
+    /// Like [`Self::change`], but `change` also returns whether it modified anything.
     pub(crate) fn change_if<T>(&self, change: impl FnOnce(&mut Contents) -> (T, bool)) -> (T, Change) {
         let mut contents = lock(&self.contents);
         let (result, changed) = change(&mut contents);
-        // Under the lock: an image that is taken later holds this change.
+        // Count under the lock, so that any later snapshot includes this change.
         if changed {
             self.changed.send_modify(|changes| *changes += 1);
         }
         (result, Change(*self.changed.borrow()))
     }
 
-    /// Waits until `change` is on disk, or until a write has failed since: the agent then goes on without.
+    /// Waits until `change` is on disk or a write has failed.
     pub(crate) async fn durable(&self, change: Change) {
         if self.file.is_none() {
             return;
         }
         let mut written = self.written.subscribe();
-        // An error means that the sender is gone, and `self` holds it.
-        let _ = written.wait_for(|written| written.changes >= change.0 || written.trouble.is_some()).await;
+        // Cannot fail: `self` owns the sender.
+        let _ =
+            written.wait_for(|written| written.changes >= change.0 || written.write_error.is_some()).await;
     }
 
-    /// Why the disk does not follow; `None` when it does.
-    pub(crate) fn trouble(&self) -> Option<String> {
-        self.written.borrow().trouble.clone()
+    /// The last write error, until a write succeeds.
+    pub(crate) fn write_error(&self) -> Option<String> {
+        self.written.borrow().write_error.clone()
     }
 
-    /// Writes images for as long as it is polled.
+    /// Writes snapshots until cancelled.
     pub(crate) async fn write(&self, clock: &Clock, rng: Rng) {
         let Some(file) = &self.file else { return std::future::pending().await };
         let mut changed = self.changed.subscribe();
@@ -141,22 +142,23 @@ impl Ledger {
             }
             match self.write_once(file).await {
                 Ok(()) => retry.reset(),
-                Err(trouble) => {
-                    tracing::error!(path = %file.display(), %trouble, "cannot write the ledger: tasks go on, but a restart of the agent would forget the newest changes");
-                    self.written.send_modify(|written| written.trouble = Some(trouble));
+                Err(write_error) => {
+                    tracing::error!(path = %file.display(), %write_error, "cannot write the ledger; tasks keep running, but recent changes will be lost if the \
+                     agent restarts");
+                    self.written.send_modify(|written| written.write_error = Some(write_error));
                     clock.sleep(retry.next_delay()).await;
                 }
             }
         }
     }
 
-    /// Writes what is not on disk yet, for the end of the agent.
+    /// Writes pending changes at shutdown.
     pub(crate) async fn flush(&self) {
         let (Some(file), changes) = (&self.file, *self.changed.borrow()) else { return };
         if self.written.borrow().changes < changes
-            && let Err(trouble) = self.write_once(file).await
+            && let Err(write_error) = self.write_once(file).await
         {
-            tracing::error!(path = %file.display(), %trouble, "cannot write the ledger");
+            tracing::error!(path = %file.display(), %write_error, "cannot write the ledger");
         }
     }
 
@@ -166,13 +168,13 @@ impl Ledger {
             (file::encode(&contents), *self.changed.borrow())
         };
         let path = file.to_owned();
-        // An fsync may take long; the agent's other work goes on.
+        // An fsync can block for a long time.
         let replaced = tokio::task::spawn_blocking(move || durable::replace(&path, &bytes)).await;
         let result = match replaced {
             Ok(result) => result.map_err(|error| durable::text(&error)),
             Err(error) => Err(error.to_string()),
         };
-        result.map(|()| self.written.send_modify(|written| *written = Written { changes, trouble: None }))
+        result.map(|()| self.written.send_modify(|written| *written = Written { changes, write_error: None }))
     }
 }
 

@@ -1,9 +1,9 @@
-//! The agent: runs the tasks of one machine, with or without managers.
+//! The agent runs the tasks of one node, whether or not a manager is reachable.
 //!
-//! [`Agent::start`] opens the data directory, takes up what runs, and keeps one session with the leader. The parts, in
-//! the order in which an assignment passes them: `session` (the stream to the leader) → `worker` (the set of tasks) →
-//! `ledger` (what survives a restart) → `runner` (one per task) ⇄ [`step`] (pure) ⇄ [`runtime`] (docker, process, fake)
-//! → `reporter` (newest statuses until they are acknowledged) → `session`.
+//! [`Agent::start`] opens the data directory, adopts running tasks and maintains a session with the leader. An
+//! assignment flows through `session` → `worker` (the task set) → `ledger` (persistence) → `runner` (one per task)
+//! ⇄ [`step`] (pure decisions) ⇄ [`runtime`] (docker, process, fake) → `reporter` (unacknowledged statuses) →
+//! `session`.
 
 mod admin;
 mod agent;

@@ -1,4 +1,4 @@
-//! What the machine and its tasks use, and whether it is short of anything.
+//! Samples node and task resource usage and detects pressure.
 
 mod jobs;
 mod pressure;
@@ -20,73 +20,73 @@ use crate::facts;
 use crate::runtime::Counters;
 use crate::worker::Worker;
 use jobs::Jobs;
-pub(crate) use jobs::Part;
-use pressure::{Disk, Sample, judge};
-pub(crate) use proc::groups as groups_use;
+pub(crate) use jobs::TaskInfo;
+use pressure::{Disk, Sample, evaluate};
+pub(crate) use proc::groups as group_usage;
 
-/// Between two measurements.
+/// The sampling interval.
 const PERIOD: Duration = Duration::from_secs(10);
-/// Tasks that a measurement names, at most: the busiest.
-const MOST_TASKS: usize = 100;
+/// A sample lists at most this many of the busiest tasks.
+const MAX_TASKS: usize = 100;
 
 /// A measurement.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Measured {
     /// When it was made.
     pub(crate) at: Timestamp,
-    /// As it is told.
-    pub(crate) told: NodeUsage,
+    /// The usage to send in a heartbeat.
+    pub(crate) usage: NodeUsage,
 }
 
-/// What may change of a machine while its agent runs.
+/// The node facts that can change while the agent runs.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Shape {
-    /// Its processors and memory.
+pub(crate) struct MachineState {
+    /// CPU and memory.
     pub(crate) capacity: Resources,
-    /// Its troubles.
+    /// Active pressure conditions.
     pub(crate) conditions: BTreeMap<NodeCondition, String>,
 }
 
-/// The machine, measured again and again.
+/// The periodic sampler.
 #[derive(Debug)]
 pub(crate) struct Machine {
-    /// The agent's data directory; `None` = a simulated machine, which uses what its tasks use.
-    folder: Option<PathBuf>,
+    /// The data directory. `None` for a simulated machine, whose usage is the sum of its tasks.
+    dir: Option<PathBuf>,
     limits: Option<Pressure>,
-    /// Whether the configuration says what the machine has.
+    /// Whether the capacity is configured rather than detected.
     configured: bool,
-    shape: watch::Sender<Shape>,
+    shape: watch::Sender<MachineState>,
     usage: Mutex<Option<Measured>>,
 }
 
-/// What the next measurement is compared with.
-struct Before {
+/// Cumulative counters at one point in time.
+struct Totals {
     at: Mono,
     busy: Duration,
     tasks: BTreeMap<TaskId, Counters>,
 }
 
 impl Machine {
-    /// The machine of that agent, looked at once.
+    /// Detects the initial capacity and conditions.
     pub(crate) fn new(config: &AgentConfig) -> Self {
-        let folder = match &config.storage {
-            Storage::Folder(path) => Some(path.clone()),
+        let dir = match &config.storage {
+            Storage::Directory(path) => Some(path.clone()),
             Storage::Memory => None,
         };
         let capacity = config.capacity.unwrap_or_else(facts::capacity);
         let machine = Self {
-            folder,
+            dir,
             limits: config.pressure,
             configured: config.capacity.is_some(),
-            shape: watch::Sender::new(Shape { capacity, conditions: BTreeMap::new() }),
+            shape: watch::Sender::new(MachineState { capacity, conditions: BTreeMap::new() }),
             usage: Mutex::default(),
         };
-        machine.judge(&[]);
+        machine.evaluate(&[]);
         machine
     }
 
-    /// How it is, whenever that changes.
-    pub(crate) fn shape(&self) -> watch::Receiver<Shape> {
+    /// Subscribes to changes in capacity and conditions.
+    pub(crate) fn shape(&self) -> watch::Receiver<MachineState> {
         self.shape.subscribe()
     }
 
@@ -95,45 +95,45 @@ impl Machine {
         lock(&self.usage).clone()
     }
 
-    /// Measures for as long as it is polled.
+    /// Samples until cancelled.
     pub(crate) async fn measure(&self, worker: &Worker) {
         let clock = worker.clock();
         let mut before =
-            Before { at: clock.monotonic(), busy: proc::busy().unwrap_or_default(), tasks: BTreeMap::new() };
+            Totals { at: clock.monotonic(), busy: proc::busy().unwrap_or_default(), tasks: BTreeMap::new() };
         let mut jobs = Jobs::default();
-        jobs.look(&worker.parts(), &worker.counters().await);
-        // Agents that started together measure apart: all of them tell the same leader.
+        jobs.sample(&worker.task_infos(), &worker.counters().await);
+        // Add jitter, so that agents started together do not all report at once.
         let mut pause = worker.fork("measure").duration_between(PERIOD / 10, PERIOD);
         loop {
             clock.sleep(std::mem::replace(&mut pause, PERIOD)).await;
             if !self.configured {
                 self.resize(facts::capacity());
             }
-            self.judge(&worker.data_roots());
+            self.evaluate(&worker.data_roots());
             let tasks = worker.counters().await;
-            jobs.look(&worker.parts(), &tasks);
-            jobs.tell();
-            let now = Before { at: clock.monotonic(), busy: proc::busy().unwrap_or_default(), tasks };
+            jobs.sample(&worker.task_infos(), &tasks);
+            jobs.export();
+            let now = Totals { at: clock.monotonic(), busy: proc::busy().unwrap_or_default(), tasks };
             let at = clock.now();
-            *lock(&self.usage) = Some(Measured { at, told: self.told(&before, &now, at) });
+            *lock(&self.usage) = Some(Measured { at, usage: self.usage_between(&before, &now, at) });
             before = now;
         }
     }
 
-    fn told(&self, before: &Before, now: &Before, at: Timestamp) -> NodeUsage {
+    fn usage_between(&self, before: &Totals, now: &Totals, at: Timestamp) -> NodeUsage {
         let span = now.at.since(before.at);
         let tasks = busiest(&before.tasks, &now.tasks, span);
         let mut usage = NodeUsage { time: Some(timestamp(at)), ..NodeUsage::default() };
-        match &self.folder {
+        match &self.dir {
             None => {
                 usage.cpu_millis = tasks.iter().map(|task| task.cpu_millis).sum();
                 usage.memory_bytes = now.tasks.values().map(|task| task.memory_bytes).sum();
             }
-            Some(folder) => {
+            Some(dir) => {
                 usage.cpu_millis = millis(now.busy.saturating_sub(before.busy), span);
                 usage.memory_bytes =
                     proc::memory().map_or(0, |memory| memory.total.saturating_sub(memory.available));
-                if let Some(disk) = proc::disk(folder) {
+                if let Some(disk) = proc::disk(dir) {
                     (usage.disk_bytes, usage.disk_capacity_bytes) = (disk.used, disk.capacity);
                 }
             }
@@ -142,34 +142,33 @@ impl Machine {
         usage
     }
 
-    /// Takes over what the machine has by now: processors and memory come and go, above all those of a container or a
-    /// virtual machine.
+    /// Updates the capacity, which can change in a container or virtual machine.
     fn resize(&self, capacity: Resources) {
         let changed =
             self.shape.send_if_modified(|shape| std::mem::replace(&mut shape.capacity, capacity) != capacity);
         if changed {
-            tracing::info!(%capacity, "the machine has another size");
+            tracing::info!(%capacity, "node capacity changed");
         }
     }
 
-    /// Looks at disk and memory. What changed is told to all who follow [`Self::shape`].
-    fn judge(&self, roots: &[PathBuf]) {
-        let (Some(limits), Some(folder)) = (&self.limits, &self.folder) else { return };
-        let named = std::iter::once(folder).chain(roots);
+    /// Checks disk and memory pressure and notifies subscribers of changes.
+    fn evaluate(&self, roots: &[PathBuf]) {
+        let (Some(limits), Some(dir)) = (&self.limits, &self.dir) else { return };
+        let named = std::iter::once(dir).chain(roots);
         let disks = named.filter_map(|path| Some(Disk { path: path.clone(), space: proc::disk(path)? }));
         let sample = Sample { disks: disks.collect(), memory: proc::memory() };
         self.shape.send_if_modified(|shape| {
             let known = &mut shape.conditions;
-            let now = judge(known, &sample, limits);
+            let now = evaluate(known, &sample, limits);
             for (condition, text) in now.iter().filter(|(condition, _)| !known.contains_key(condition)) {
                 tracing::warn!(
                     condition = condition.as_str(),
                     text,
-                    "the node takes no new tasks; running ones go on"
+                    "node is under pressure and accepts no new tasks; running tasks continue"
                 );
             }
             for condition in known.keys().filter(|condition| !now.contains_key(condition)) {
-                tracing::info!(condition = condition.as_str(), "the node's trouble is over");
+                tracing::info!(condition = condition.as_str(), "node pressure cleared");
             }
             let changed = *known != now;
             *known = now;
@@ -178,14 +177,14 @@ impl Machine {
     }
 }
 
-/// What each task used between two counts, the busiest first.
+/// Usage per task between two samples, busiest first.
 fn busiest(
     before: &BTreeMap<TaskId, Counters>,
     now: &BTreeMap<TaskId, Counters>,
     span: Duration,
 ) -> Vec<TaskUsage> {
     let used = |(id, counters): (&TaskId, &Counters)| {
-        // A count that went back began anew with a restart.
+        // A counter that decreased was reset by a restart.
         let earlier = before.get(id).map(|old| old.cpu).filter(|cpu| *cpu <= counters.cpu);
         let spent = earlier.map_or(Duration::ZERO, |earlier| counters.cpu.saturating_sub(earlier));
         TaskUsage {
@@ -197,11 +196,11 @@ fn busiest(
     };
     let mut all: Vec<TaskUsage> = now.iter().map(used).collect();
     all.sort_by_key(|task| std::cmp::Reverse((task.cpu_millis, task.memory_bytes)));
-    all.truncate(MOST_TASKS);
+    all.truncate(MAX_TASKS);
     all
 }
 
-/// Thousandths of a core that `spent` is of `span`.
+/// Converts CPU time `spent` during `span` to millicores.
 fn millis(spent: Duration, span: Duration) -> u64 {
     let share = spent.as_micros().saturating_mul(1_000).checked_div(span.as_micros()).unwrap_or(0);
     u64::try_from(share).unwrap_or(u64::MAX)
@@ -216,9 +215,9 @@ mod tests {
     }
 
     #[test]
-    fn another_size_of_the_machine_is_news_and_the_same_one_is_none() {
+    fn only_a_changed_capacity_is_reported() {
         let machine = Machine {
-            folder: None,
+            dir: None,
             limits: None,
             configured: false,
             shape: watch::Sender::default(),
@@ -240,17 +239,17 @@ mod tests {
             (TaskId(2), counters(10, 5)),
             (TaskId(3), counters(4_000, 9)),
         ]);
-        let told = busiest(&before, &now, Duration::from_secs(10));
+        let usage = busiest(&before, &now, Duration::from_secs(10));
         let seen: Vec<_> =
-            told.iter().map(|task| (task.task_id, task.cpu_millis, task.memory_bytes)).collect();
+            usage.iter().map(|task| (task.task_id, task.cpu_millis, task.memory_bytes)).collect();
         assert_eq!(
             seen,
             [(1, 500, 7), (3, 0, 9), (2, 0, 5)],
             "a first count and one that went back tell nothing"
         );
         let many = (0..500).map(|id| (TaskId(id), counters(id, 1))).collect();
-        let told = busiest(&BTreeMap::new(), &many, Duration::from_secs(10));
-        assert_eq!(told.len(), MOST_TASKS);
+        let usage = busiest(&BTreeMap::new(), &many, Duration::from_secs(10));
+        assert_eq!(usage.len(), MAX_TASKS);
         assert_eq!(millis(Duration::from_secs(1), Duration::ZERO), 0);
     }
 }

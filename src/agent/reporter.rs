@@ -21,7 +21,7 @@ pub(crate) struct Reporter {
 
 impl Default for Reporter {
     fn default() -> Self {
-        // Twice the bound: tasks that are being removed still count.
+        // Tasks being removed also need room, hence twice the limit.
         Self { waiting: CoalescingQueue::new(2 * MAX_TASKS), sent: Mutex::default() }
     }
 }
@@ -30,7 +30,7 @@ impl Reporter {
     /// Queues a task's newest status.
     pub(crate) fn report(&self, task: TaskId, status: TaskStatus) {
         if let Err(full) = self.waiting.push(task, status) {
-            // Unreachable while the worker keeps its bound; the next complete set would bring the status up again.
+            // Unreachable within the worker's task limit. The next complete set would trigger another report.
             tracing::error!(%task, %full, "a status was dropped");
         }
     }
@@ -40,20 +40,20 @@ impl Reporter {
         self.waiting.ready().await;
     }
 
-    /// Takes up to `most` statuses to send.
-    pub(crate) fn take(&self, most: usize) -> Vec<(TaskId, TaskStatus)> {
-        let batch = self.waiting.take_batch(most);
+    /// Takes up to `max` statuses to send.
+    pub(crate) fn take(&self, max: usize) -> Vec<(TaskId, TaskStatus)> {
+        let batch = self.waiting.take_batch(max);
         lock(&self.sent).extend(batch.iter().cloned());
         batch
     }
 
-    /// The session is over: what it did not acknowledge is to be sent again.
+    /// Requeues unacknowledged statuses after a session ends.
     pub(crate) fn rewind(&self) {
         let sent = std::mem::take(&mut *lock(&self.sent));
         self.waiting.put_back(sent.into_iter().collect());
     }
 
-    /// The managers know everything up to `seq` of `task`.
+    /// Records that statuses of `task` up to `seq` are committed.
     pub(crate) fn acknowledge(&self, task: TaskId, seq: u64) {
         let mut sent = lock(&self.sent);
         if sent.get(&task).is_some_and(|status| status.seq <= seq) {

@@ -1,4 +1,4 @@
-//! Drives one task: asks `step` for the next move, writes down, reports, performs.
+//! Drives one task: gets the next action from `step`, records and reports the status, then performs the action.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -6,29 +6,32 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Delays, Rng};
-use quorate_model::{RestartPolicy, TaskEventKind, TaskId, TaskState, TraceContext};
+use quorate_model::{NodeFacts, TaskEventKind, TaskId, TaskState, TraceContext};
 use quorate_telemetry::metrics;
+use quorate_wire::agent::Workload;
 use tokio::sync::watch;
 
 use crate::ledger::{Change, Contents, Ledger};
 use crate::reporter::Reporter;
 use crate::runtime::set::Runtimes;
-use crate::runtime::{Runtime, Work};
+use crate::runtime::{Runtime, Unit, Work};
 use crate::start::{Operation, Start};
-use crate::step::{Action, Fault, FaultClass, Order, Seen, Step, View, is_news, step};
+use crate::step::{Action, Fault, FaultClass, Goal, Observed, Step, View, needs_report, step};
 
-/// Between looks at a runtime in trouble.
-const TROUBLE: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
-/// Reports of one life of the agent, at most, before they could meet those of the next.
+/// Backoff while the runtime is failing.
+const FAULT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
+/// Each agent start gets a range of this many bits for report sequence numbers.
 const SEQ_BITS: u32 = 20;
 
-/// What all parts of an agent share.
+/// State shared by all parts of an agent.
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) ledger: Ledger,
     pub(crate) reporter: Reporter,
     pub(crate) runtimes: Runtimes,
     pub(crate) clock: Clock,
+    /// The node facts at startup, for runtime variables.
+    pub(crate) facts: NodeFacts,
     pub(crate) rng: std::sync::Mutex<Rng>,
     /// Starts of this agent so far.
     pub(crate) starts: u64,
@@ -37,8 +40,8 @@ pub(crate) struct Core {
 }
 
 impl Core {
-    /// The number of a task's next report. An agent that was killed may have reported more than its ledger holds: each
-    /// start leaves a gap that nobody fills.
+    /// The sequence number of a task's next report. A killed agent may have sent more reports than its ledger
+    /// records, so each start skips to a new range.
     pub(crate) fn next_seq(&self, last: u64) -> u64 {
         last.saturating_add(1).max(self.starts.checked_shl(SEQ_BITS).unwrap_or(u64::MAX))
     }
@@ -49,18 +52,18 @@ impl Core {
     }
 }
 
-/// What the leader wants of a task, as far as it changes.
+/// The mutable part of a task's assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct Intent {
     pub(crate) desired: TaskState,
     pub(crate) removed: bool,
     pub(crate) restarts_asked: u32,
 }
 
-/// What a step came to.
-struct Turn {
+/// The result of one step.
+struct Decision {
     action: Action,
-    /// Whether a restart that a user asked for is now done for good.
+    /// Whether this step completed a user-requested restart.
     restarts: bool,
     change: Change,
 }
@@ -70,51 +73,54 @@ struct Turn {
 pub(crate) struct Runner {
     core: Arc<Core>,
     id: TaskId,
-    work: Work,
+    unit: Unit,
+    /// Shared with the ledger, so that a waiting runner holds no copy of the spec.
+    workload: Arc<Workload>,
     runtime: Arc<dyn Runtime>,
-    order: Order,
-    wish: watch::Receiver<Wish>,
+    goal: Goal,
+    intent: watch::Receiver<Intent>,
     view: View,
-    trouble: Delays,
-    /// The task's first start, if it is new; gone once it reported that it runs.
+    backoff: Delays,
+    /// Times the first start of a new task.
     start: Option<Start>,
 }
 
 impl Runner {
-    /// A runner for `work`; its task is in the ledger. Its start belongs to `trace`.
+    /// Creates a runner for a task in the ledger. Its start is recorded under `trace`.
     pub(crate) fn new(
         core: Arc<Core>,
-        work: Work,
-        restart: RestartPolicy,
+        unit: Unit,
+        workload: Arc<Workload>,
         trace: Option<TraceContext>,
         runtime: Arc<dyn Runtime>,
-        wish: watch::Receiver<Wish>,
+        intent: watch::Receiver<Intent>,
     ) -> Self {
-        let pull = work.spec.image.is_some();
-        let order = Order { desired: TaskState::Ready, removed: false, restart, pull, restarts_asked: 0 };
-        let trouble = TROUBLE.delays(core.fork("trouble"));
-        let id = work.unit.task;
+        let pull = workload.containers.get(&unit.container).is_some_and(|spec| spec.image.is_some());
+        let restart = workload.restart;
+        let goal = Goal { desired: TaskState::Ready, removed: false, restart, pull, restarts_asked: 0 };
+        let backoff = FAULT_BACKOFF.delays(core.fork("trouble"));
+        let id = unit.task;
         let fresh = core
             .ledger
             .read()
             .tasks
             .get(&id)
-            .is_some_and(|held| held.record.status.state <= TaskState::Accepted);
-        let node = work.unit.owner.node.as_str();
+            .is_some_and(|entry| entry.record.status.state <= TaskState::Accepted);
+        let node = unit.owner.node.as_str();
         let start = fresh.then(|| Start::new(core.clock.clone(), id, node, trace));
         let view = View { adopting: !fresh, ..View::default() };
-        Self { core, id, work, runtime, order, wish, view, trouble, start }
+        Self { core, id, unit, workload, runtime, goal, intent, view, backoff, start }
     }
 
-    /// Runs until the task is forgotten, or until nobody wishes anything any more.
+    /// Runs until the task is removed or the worker drops its sender.
     pub(crate) async fn run(&mut self) {
         loop {
-            let Wish { desired, removed, restarts_asked } = *self.wish.borrow_and_update();
-            (self.order.desired, self.order.removed) = (desired, removed);
-            self.order.restarts_asked = restarts_asked;
-            let Some(Turn { action, restarts, change }) = self.decide() else { return };
+            let Intent { desired, removed, restarts_asked } = *self.intent.borrow_and_update();
+            (self.goal.desired, self.goal.removed) = (desired, removed);
+            self.goal.restarts_asked = restarts_asked;
+            let Some(Decision { action, restarts, change }) = self.decide() else { return };
             if restarts {
-                // Before it is started: an agent that dies now must not restart it once more.
+                // Persist before starting, so that an agent crash cannot repeat the restart.
                 self.core.ledger.durable(change).await;
             }
             if action == Action::Forget {
@@ -127,33 +133,33 @@ impl Runner {
         }
     }
 
-    /// One step, written down and reported. `None` when the task is gone.
-    fn decide(&mut self) -> Option<Turn> {
+    /// Computes, records and reports one step. `None` if the task has left the ledger.
+    fn decide(&mut self) -> Option<Decision> {
         let now = self.core.clock.now();
         let core = &self.core;
-        let take_turn = |contents: &mut Contents| {
-            let Some(held) = contents.tasks.get_mut(&self.id) else { return (None, false) };
-            let Step { mut record, action } = step(&self.order, &held.record, &self.view, now);
-            let news = is_news(&held.record.status, &record.status);
+        let advance = |contents: &mut Contents| {
+            let Some(entry) = contents.tasks.get_mut(&self.id) else { return (None, false) };
+            let Step { mut record, action } = step(&self.goal, &entry.record, &self.view, now);
+            let news = needs_report(&entry.record.status, &record.status);
             if news {
-                record.status.seq = core.next_seq(held.record.status.seq);
+                record.status.seq = core.next_seq(entry.record.status.seq);
                 let status = &record.status;
                 tracing::info!(task = %self.id, state = %status.state, reason = &*status.reason, "task");
-                // Under the ledger's lock, so that reports of a task never overtake each other.
-                if !self.order.removed {
+                // Report under the ledger lock to keep a task's reports in order.
+                if !self.goal.removed {
                     core.reporter.report(self.id, status.clone());
                 }
             }
             let state = record.status.state;
             let settled = news && (state == TaskState::Running || state.is_terminal());
             let settled = settled.then(|| (state, Arc::clone(&record.status.reason)));
-            let changed = record != held.record;
-            let restarts = record.restarts_done != held.record.restarts_done;
-            held.record = record;
+            let changed = record != entry.record;
+            let restarts = record.restarts_done != entry.record.restarts_done;
+            entry.record = record;
             (Some((action, settled, restarts)), changed)
         };
-        let (turn, change) = core.ledger.change_if(take_turn);
-        let (action, settled, restarts) = turn?;
+        let (decision, change) = core.ledger.change_if(advance);
+        let (action, settled, restarts) = decision?;
         if let Some((state, reason)) = settled
             && let Some(start) = self.start.take()
         {
@@ -161,81 +167,93 @@ impl Runner {
         }
         (self.view.fault, self.view.started, self.view.done) = (None, false, None);
         self.view.adopting &= self.view.seen.is_none();
-        Some(Turn { action, restarts, change })
+        Some(Decision { action, restarts, change })
     }
 
-    /// Performs an action. False when nobody wishes anything any more.
+    /// Performs an action. Returns false if the worker has dropped its sender.
     async fn perform(&mut self, action: Action) -> bool {
         let runtime = Arc::clone(&self.runtime);
         match action {
             Action::Inspect => {
-                let seen = runtime.inspect(&self.work.unit).await;
-                self.saw("inspect", seen.map_err(unavailable));
+                let seen = runtime.inspect(&self.unit).await;
+                self.record_result("inspect", seen.map_err(unavailable));
             }
             Action::Pull => {
                 let part = self.start.as_ref().map(|start| start.begin("pull"));
-                let pulled = changed_or(&mut self.wish, runtime.pull(&self.work)).await;
+                let work = self.work();
+                let pulled = changed_or(&mut self.intent, runtime.pull(&work)).await;
                 let error = pulled.as_ref().map_or(Some("left".to_owned()), fault_of);
                 self.phase(part, "pulled", error);
                 match pulled {
                     Some(Ok(())) => (self.view.pulled, self.view.done) = (true, Some(TaskEventKind::Pulled)),
-                    Some(Err(fault)) => self.saw("pull", Err(fault)),
+                    Some(Err(fault)) => self.record_result("pull", Err(fault)),
                     None => {}
                 }
             }
             Action::Create => {
                 let part = self.start.as_ref().map(|start| start.begin("create"));
-                let seen = runtime.create(&self.work).await;
+                let seen = self.create().await;
                 self.phase(part, "created", fault_of(&seen));
-                self.view.done = matches!(seen, Ok(Seen::Created)).then_some(TaskEventKind::Created);
-                self.saw("create", seen);
+                self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
+                self.record_result("create", seen);
             }
             Action::Start => {
                 let part = self.start.as_ref().map(|start| start.begin("start"));
-                let seen = runtime.start(&self.work).await;
+                let seen = runtime.start(&self.work()).await;
                 self.phase(part, "started", fault_of(&seen));
                 // Absent: there was nothing to start.
-                self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Seen::Absent);
-                self.saw("start", seen);
+                self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);
+                self.record_result("start", seen);
             }
             Action::AwaitExit => {
-                if let Some(seen) = changed_or(&mut self.wish, runtime.wait(&self.work.unit)).await {
-                    self.saw("wait", seen.map_err(unavailable));
+                if let Some(seen) = changed_or(&mut self.intent, runtime.wait(&self.unit)).await {
+                    self.record_result("wait", seen.map_err(unavailable));
                 }
             }
             Action::Stop => {
-                let seen = runtime.stop(&self.work.unit, Some(&self.work.spec.stop)).await;
-                self.saw("stop", seen);
+                let seen = runtime.stop(&self.unit, Some(&self.work().spec.stop)).await;
+                self.record_result("stop", seen);
             }
             Action::Remove => {
-                let removed = runtime.remove(&self.work.unit).await;
-                self.saw("remove", removed.map(|()| Seen::Absent));
+                let removed = runtime.remove(&self.unit).await;
+                self.record_result("remove", removed.map(|()| Observed::Absent));
             }
             Action::Wait(span) => {
-                changed_or(&mut self.wish, self.core.clock.sleep(span)).await;
+                changed_or(&mut self.intent, self.core.clock.sleep(span)).await;
             }
             Action::BackOff => {
-                let span = self.trouble.next_delay();
-                changed_or(&mut self.wish, self.core.clock.sleep(span)).await;
+                let span = self.backoff.next_delay();
+                changed_or(&mut self.intent, self.core.clock.sleep(span)).await;
             }
-            Action::Rest | Action::Forget => return self.wish.changed().await.is_ok(),
+            Action::Rest | Action::Forget => return self.intent.changed().await.is_ok(),
         }
-        // The worker drops its end when it is gone itself.
-        self.wish.has_changed().is_ok()
+        // Fails once the worker has dropped its sender.
+        self.intent.has_changed().is_ok()
     }
 
-    /// A part of the task's first start is over.
+    /// The input of one runtime operation, boxed to keep the runner's long-lived future small.
+    fn work(&self) -> Box<Work> {
+        Box::new(Work::new(self.unit.clone(), &self.workload))
+    }
+
+    /// Creates the container. Variables are expanded only here, so changing a node label cannot fail a running task.
+    async fn create(&self) -> Result<Observed, Fault> {
+        let work = Box::new(self.work().expand(&self.core.facts)?);
+        self.runtime.create(&work).await
+    }
+
+    /// Records the end of a phase of the task's first start.
     fn phase(&self, part: Option<Operation>, phase: &str, error: Option<String>) {
         if let (Some(start), Some(part)) = (&self.start, part) {
             start.end(part, phase, error);
         }
     }
 
-    fn saw(&mut self, operation: &str, result: Result<Seen, Fault>) {
+    fn record_result(&mut self, operation: &str, result: Result<Observed, Fault>) {
         match result {
             Ok(seen) => {
                 self.view.seen = Some(seen);
-                self.trouble.reset();
+                self.backoff.reset();
             }
             Err(fault) => {
                 let runtime = self.runtime.kind().as_str();
@@ -258,16 +276,16 @@ fn fault_of<T>(result: &Result<T, Fault>) -> Option<String> {
     result.as_ref().err().map(ToString::to_string)
 }
 
-/// A look that failed says nothing about the task, whatever the runtime makes of it.
+/// A failed inspection must never fail the task, however the runtime classifies it.
 fn unavailable(fault: Fault) -> Fault {
     Fault { class: FaultClass::Unavailable, ..fault }
 }
 
-/// Awaits `future` unless the wish changes first, which drops it.
-async fn changed_or<T>(wish: &mut watch::Receiver<Wish>, future: impl Future<Output = T>) -> Option<T> {
+/// Awaits `future`, cancelling it if the desired state changes.
+async fn changed_or<T>(intent: &mut watch::Receiver<Intent>, future: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
-        _ = wish.changed() => None,
+        _ = intent.changed() => None,
         result = future => Some(result),
     }
 }

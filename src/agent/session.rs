@@ -1,6 +1,6 @@
-//! The one stream to the leader: found by redirects, dialled again with growing waits, fenced against older leaders.
+//! The session with the leader: discovery by redirect, reconnection with backoff, and fencing of stale leaders.
 
-mod converse;
+mod exchange;
 mod link;
 mod set;
 mod silence;
@@ -34,35 +34,35 @@ use set::Set;
 use standby::Standbys;
 use target::Targets;
 
-/// Waits after failed attempts: short at first, since a new leader is elected within a second.
+/// Reconnect backoff. It starts short because an election takes under a second.
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(3));
-/// A session that lasted this long was a sound one: the next waits begin anew. One that breaks at once must not.
-const SOUND: Duration = Duration::from_secs(2);
-/// Waits after a refusal, which only an operator can lift.
+/// A session must last this long to reset the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(2);
+/// Backoff after a refusal, which needs an operator to resolve.
 const REFUSED: Backoff = Backoff::doubling(Duration::from_secs(5), Duration::from_secs(60));
-/// The longest that a manager may take to take a stream and to say its first word.
-const FIRST_WORD: Duration = Duration::from_secs(10);
-/// After so long without a first word another manager is dialled beside the silent one. Well below any lease: a manager
-/// that starts or is frozen takes the connection and says nothing, and waiting for it would cost the node its tasks. Not
-/// sooner: while thousands of agents come to a new leader at once, each further dial makes all of them wait longer.
-const BESIDE: Duration = Duration::from_secs(1);
-/// The wait doubles from one to the next: an overloaded cluster must not drown in dials.
-const LONGEST_BESIDE: Duration = Duration::from_secs(4);
-/// Managers that are dialled at once.
-const MOST_AT_ONCE: usize = 3;
-/// Redirects in a row that are followed at once; managers that disagree must not make an agent spin.
-const MOST_REDIRECTS: u32 = 3;
-/// Reasons of failed attempts that are remembered, so that each is logged once.
-const MOST_REASONS: usize = 32;
-/// Largest message that is taken: a complete set of very many tasks.
-const MOST_BYTES: usize = 64 << 20;
+/// Timeout for connecting and receiving the first message.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before dialling another manager in parallel. It is well below a lease, because a starting or frozen
+/// manager accepts connections without responding. A shorter delay would add load while thousands of agents
+/// reconnect.
+const PARALLEL_DIAL_DELAY: Duration = Duration::from_secs(1);
+/// The delay doubles up to this limit, to protect an overloaded cluster.
+const MAX_PARALLEL_DIAL_DELAY: Duration = Duration::from_secs(4);
+/// Maximum parallel connection attempts.
+const MAX_PARALLEL_DIALS: usize = 3;
+/// Consecutive redirects followed without backoff. Prevents spinning when managers disagree.
+const MAX_REDIRECTS: u32 = 3;
+/// Number of failure reasons remembered to deduplicate log messages.
+const MAX_REASONS: usize = 32;
+/// Maximum inbound message size, enough for a very large complete set.
+const MAX_BYTES: usize = 64 << 20;
 
-/// How the session stands.
+/// The state of the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SessionState {
-    /// None since the start.
+    /// No session has been established yet.
     Connecting,
-    /// One stands, and the complete set was applied.
+    /// Established, with the complete set applied.
     Connected {
         /// Address of the leader.
         address: String,
@@ -71,7 +71,7 @@ pub enum SessionState {
     },
     /// The last one ended.
     Lost {
-        /// Why.
+        /// Why it ended.
         reason: String,
     },
 }
@@ -79,18 +79,18 @@ pub enum SessionState {
 /// Why a session, or the attempt at one, ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum End {
-    /// The manager is not the leader; perhaps it knows who is.
+    /// The manager is not the leader. Holds the leader's address, if known.
     Redirected(Option<String>),
-    /// The manager will not have this agent, or it is of another cluster.
+    /// The manager refused this agent or belongs to another cluster.
     Refused(String),
-    /// Could not be had, or broke.
+    /// The connection failed.
     Broken(String),
-    /// What was said cannot be continued: ask for the complete set.
+    /// An increment did not apply, so the complete set is needed.
     Gap(String),
 }
 
 impl End {
-    /// For the metric: few fixed words.
+    /// The metric label.
     const fn label(&self) -> &'static str {
         match self {
             Self::Redirected(_) => "redirected",
@@ -109,7 +109,7 @@ impl End {
     }
 }
 
-/// Keeps the session.
+/// Maintains the session.
 #[derive(Debug)]
 pub(crate) struct Session {
     core: Arc<Core>,
@@ -120,7 +120,7 @@ pub(crate) struct Session {
     relays: Arc<Relays>,
     state: watch::Sender<SessionState>,
     targets: Mutex<Targets>,
-    /// What leaders want to run here. It outlives the sessions.
+    /// The assignment set, kept across sessions.
     set: Mutex<Set>,
 }
 
@@ -142,39 +142,39 @@ impl Session {
         self.state.subscribe()
     }
 
-    /// Keeps a session for as long as it is polled.
+    /// Maintains a session until cancelled.
     pub(crate) async fn run(&self) {
         let mut retry = RETRY.delays(self.core.fork("retry"));
         let mut refused = REFUSED.delays(self.core.fork("refused"));
         let (mut redirects, mut known) = (0, BTreeSet::new());
-        let (mut standbys, mut called) = (Standbys::new(self), None);
+        let (mut standbys, mut handover) = (Standbys::new(self), None);
         let (mut wait, mut lost) = (Duration::ZERO, None);
         loop {
-            let (address, opened) = match called.take() {
+            let (address, opened) = match handover.take() {
                 Some((address, opened)) => (address, Ok(opened)),
                 None => self.next_session(&mut standbys, wait, lost.take(), &mut known).await,
             };
             let (end, welcomed);
-            (end, welcomed, called) = self.keep(&address, opened, &mut standbys).await;
+            (end, welcomed, handover) = self.run_once(&address, opened, &mut standbys).await;
             self.core.reporter.rewind();
             if welcomed.is_some() {
                 known.clear();
             }
-            self.note(&address, &end, &mut known);
-            let sound = welcomed.is_some_and(|at| self.core.clock.monotonic().since(at) >= SOUND);
-            if sound {
+            self.record_end(&address, &end, &mut known);
+            let stable = welcomed.is_some_and(|at| self.core.clock.monotonic().since(at) >= STABLE_AFTER);
+            if stable {
                 retry.reset();
                 refused.reset();
                 redirects = 0;
             }
             redirects = if matches!(end, End::Redirected(Some(_))) { redirects + 1 } else { 0 };
             wait = match end {
-                // Its stream is here already.
-                End::Redirected(_) if called.is_some() => Duration::ZERO,
+                // The new leader's stream is already open.
+                End::Redirected(_) if handover.is_some() => Duration::ZERO,
                 End::Redirected(Some(leader)) => {
-                    let wait = standbys.patience(Some(&leader));
+                    let wait = standbys.welcome_wait(Some(&leader));
                     lock(&self.targets).prefer(leader);
-                    if redirects <= MOST_REDIRECTS { wait } else { retry.next_delay() }
+                    if redirects <= MAX_REDIRECTS { wait } else { retry.next_delay() }
                 }
                 End::Refused(_) => refused.next_delay(),
                 End::Gap(_) => {
@@ -185,16 +185,17 @@ impl Session {
                     let learned = self.core.ledger.read().managers.clone();
                     lock(&self.targets).lost(address.clone(), &learned, &self.config.managers);
                     lost = Some(address);
-                    // The next leader calls, or the next manager is dialled at once; only what fails again waits.
-                    if sound { standbys.patience(None) } else { retry.next_delay() }
+                    // After a stable session, wait for a standby stream or redial at once. Back off only on
+                    // repeated failure.
+                    if stable { standbys.welcome_wait(None) } else { retry.next_delay() }
                 }
                 End::Redirected(None) | End::Broken(_) => retry.next_delay(),
             };
         }
     }
 
-    /// Waits for a leader to call, and after `wait` dials managers as well; at once if the `lost` one is still there: then the
-    /// session broke for another reason, and perhaps nobody is about to lead.
+    /// Waits for a welcome on a standby stream, and starts dialling after `wait`. Dials immediately if the `lost`
+    /// manager is still reachable, since there may then be no election.
     async fn next_session(
         &self,
         standbys: &mut Standbys<'_>,
@@ -205,49 +206,49 @@ impl Session {
         let dialled = async {
             tokio::select! {
                 () = self.core.clock.sleep(wait) => {}
-                () = answers(lost) => {}
+                () = reachable(lost) => {}
             }
-            self.reach(known).await
+            self.connect(known).await
         };
         tokio::select! {
             biased;
-            (address, opened) = standbys.called() => (address, Ok(opened)),
+            (address, opened) = standbys.handover() => (address, Ok(opened)),
             reached = dialled => reached,
         }
     }
 
-    /// One session, or the attempt at one, until it ends or another manager leads and calls. Tells why it ended, since when
-    /// it stood, and who called.
-    async fn keep(
+    /// Runs a session until it ends or a new leader takes over. Returns the reason, the time of the welcome and
+    /// the new leader's stream.
+    async fn run_once(
         &self,
         address: &str,
         opened: Result<Opened, End>,
         standbys: &mut Standbys<'_>,
-    ) -> (End, Option<Mono>, Option<Called>) {
+    ) -> (End, Option<Mono>, Option<Handover>) {
         let mut welcomed = None;
-        standbys.beside(address);
+        standbys.session_started(address);
         let ended = {
-            let attending = self.attend(address, opened, &mut welcomed);
-            tokio::pin!(attending);
+            let serving = self.serve(address, opened, &mut welcomed);
+            tokio::pin!(serving);
             loop {
                 tokio::select! {
                     biased;
-                    called = standbys.called() => if self.follows(&called.1) {
-                        break Ok(called);
+                    handover = standbys.handover() => if self.is_valid_welcome(&handover.1) {
+                        break Ok(handover);
                     },
-                    ended = &mut attending => break ended,
+                    ended = &mut serving => break ended,
                 }
             }
         };
-        standbys.alone();
+        standbys.session_ended();
         match ended {
-            Ok(called) => (End::Redirected(Some(called.0.clone())), welcomed, Some(called)),
+            Ok(handover) => (End::Redirected(Some(handover.0.clone())), welcomed, Some(handover)),
             Err(end) => (end, welcomed, None),
         }
     }
 
-    /// Whether the first word on a stream is that of a leader who may be obeyed.
-    fn follows(&self, (_, first): &Opened) -> bool {
+    /// Whether a stream's first message is a welcome with an acceptable fence.
+    fn is_valid_welcome(&self, (_, first): &Opened) -> bool {
         let session_response::Body::Welcome(welcome) = first else { return false };
         self.check_fence(welcome.fence.unwrap_or_default()).is_ok()
     }
@@ -257,7 +258,7 @@ impl Session {
         lock(&self.targets).next(&learned, &self.config.managers)
     }
 
-    /// The next one that is not `address`, if there is any.
+    /// The next target other than `address`, if any.
     fn next_target_but(&self, address: &str) -> Option<String> {
         let learned = self.core.ledger.read().managers.clone();
         let mut targets = lock(&self.targets);
@@ -267,26 +268,26 @@ impl Session {
             .find(|other| other != address && !other.is_empty())
     }
 
-    fn note(&self, address: &str, end: &End, known: &mut BTreeSet<String>) {
+    fn record_end(&self, address: &str, end: &End, known: &mut BTreeSet<String>) {
         metrics::agent_reconnects(end.label(), 1);
         let reason = format!("{address}: {}", end.reason());
         self.state.send_replace(SessionState::Lost { reason: reason.clone() });
-        if known.len() >= MOST_REASONS {
+        if known.len() >= MAX_REASONS {
             known.clear();
         }
-        // What failed like this since the last session is no news.
+        // Warn about each reason only once between sessions.
         let news = known.insert(reason.clone());
         match end {
-            End::Refused(_) => tracing::error!(reason, "the manager refuses this agent"),
-            End::Broken(_) | End::Gap(_) if news => tracing::warn!(reason, "no session; tasks go on"),
+            End::Refused(_) => tracing::error!(reason, "the manager refused this agent"),
+            End::Broken(_) | End::Gap(_) if news => tracing::warn!(reason, "no session; tasks keep running"),
             _ => tracing::debug!(reason, "no session"),
         }
     }
 
-    /// Dials managers until one has said its first word, or none that was dialled is left to say one.
-    async fn reach(&self, known: &mut BTreeSet<String>) -> (String, Result<Opened, End>) {
+    /// Dials managers until one responds or all attempts have failed.
+    async fn connect(&self, known: &mut BTreeSet<String>) -> (String, Result<Opened, End>) {
         let (mut tries, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut patience = BESIDE;
+        let mut timeout = PARALLEL_DIAL_DELAY;
         loop {
             let address = self.next_target();
             if dialled.insert(address.clone()) {
@@ -299,17 +300,17 @@ impl Session {
                 let next = tokio::select! {
                     biased;
                     next = tries.next() => next,
-                    () = self.core.clock.sleep(patience), if tries.len() < MOST_AT_ONCE => {
-                        patience = (patience * 2).min(LONGEST_BESIDE);
+                    () = self.core.clock.sleep(timeout), if tries.len() < MAX_PARALLEL_DIALS => {
+                        timeout = (timeout * 2).min(MAX_PARALLEL_DIAL_DELAY);
                         break;
                     }
                 };
                 match next {
                     Some((address, Err(end))) if !tries.is_empty() => {
-                        self.note(&address, &end, known);
+                        self.record_end(&address, &end, known);
                         dialled.remove(&address);
                     }
-                    // It names the one that is waited for: a leader that is only slow is not left for that.
+                    // The redirect points to a manager already being dialled, so keep waiting for it.
                     Some((address, Ok((_, session_response::Body::Redirect(redirect)))))
                         if !tries.is_empty() && dialled.contains(&redirect.leader_address) =>
                     {
@@ -323,17 +324,17 @@ impl Session {
         }
     }
 
-    /// One session, or the attempt at one.
-    async fn attend(
+    /// Completes the handshake and runs the session.
+    async fn serve(
         &self,
         address: &str,
         opened: Result<Opened, End>,
         welcomed: &mut Option<Mono>,
-    ) -> Result<Called, End> {
+    ) -> Result<Handover, End> {
         let (link, first) = opened?;
         let welcome = self.welcome(address, first).await?;
         *welcomed = Some(self.core.clock.monotonic());
-        self.converse(address, link, welcome).await
+        self.exchange(address, link, welcome).await
     }
 
     async fn open(&self, address: &str) -> Result<Opened, End> {
@@ -342,8 +343,8 @@ impl Session {
             let first = link.next().await?;
             Ok((link, first))
         };
-        let late = |_| End::Broken("it does not answer".to_owned());
-        tokio::time::timeout(FIRST_WORD, open).await.map_err(late)?
+        let late = |_| End::Broken("timed out waiting for a response".to_owned());
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, open).await.map_err(late)?
     }
 
     /// Opens a stream.
@@ -353,12 +354,12 @@ impl Session {
         let endpoint = endpoint.map_err(|error| broken("cannot dial", &error))?;
         let channel =
             endpoint.connect().await.map_err(|error| broken("cannot connect", &innermost(&error)))?;
-        let client = AgentServiceClient::new(channel).max_decoding_message_size(MOST_BYTES);
+        let client = AgentServiceClient::new(channel).max_decoding_message_size(MAX_BYTES);
         let link = Link::open(client, hello).await;
         link.map_err(|status| End::Broken(status.message().to_owned()))
     }
 
-    /// The machine as it is now.
+    /// The current node facts.
     fn facts(&self) -> NodeFacts {
         let (offer, shape) = (self.core.runtimes.offer(), self.machine.shape());
         facts::gather(&self.config, offer.borrow().clone(), shape.borrow().clone())
@@ -375,11 +376,11 @@ impl Session {
             cluster_id: contents.cluster.to_string(),
             fence: Some(contents.fence),
             standby: false,
-            holds_set: lock(&self.set).is_held(),
+            holds_set: lock(&self.set).is_applied(),
         }
     }
 
-    /// Checks a manager's first word, and remembers what it says of the cluster.
+    /// Validates a manager's first message and persists its cluster information.
     async fn welcome(&self, address: &str, first: session_response::Body) -> Result<Welcome, End> {
         let welcome = match first {
             session_response::Body::Welcome(welcome) => welcome,
@@ -387,24 +388,30 @@ impl Session {
             session_response::Body::Refusal(refusal) => {
                 return Err(End::Refused(format!("{}: {}", refusal.reason, refusal.message)));
             }
-            _ => return Err(End::Broken("its first word was none of welcome, redirect, refusal".to_owned())),
+            _ => {
+                return Err(End::Broken(
+                    "expected a welcome, redirect or refusal as the first message".to_owned(),
+                ));
+            }
         };
         let fence = welcome.fence.unwrap_or_default();
         self.check_fence(fence)?;
         let cluster = Arc::clone(&self.core.ledger.read().cluster);
         if welcome.cluster_id.is_empty() {
-            return Err(End::Broken("it does not name its cluster".to_owned()));
+            return Err(End::Broken("the welcome has no cluster ID".to_owned()));
         }
         if !cluster.is_empty() && *cluster != *welcome.cluster_id {
             return Err(End::Refused(format!(
-                "it belongs to cluster {}, this agent's data directory to cluster {cluster}: correct the managers in the \
-                 agent's configuration, or give it an empty data directory to join the other cluster",
+                "it belongs to cluster {}, but this agent's data directory belongs to cluster {cluster}: \
+                 correct the managers in the agent's configuration, or give it an empty data directory to \
+                 join the other cluster",
                 welcome.cluster_id
             )));
         }
         let heartbeat =
             welcome.heartbeat.map(|sent| link::span(sent.seconds, sent.nanos)).filter(|span| !span.is_zero());
-        let heartbeat = heartbeat.ok_or_else(|| End::Broken("it names no heartbeat".to_owned()))?;
+        let heartbeat =
+            heartbeat.ok_or_else(|| End::Broken("the welcome has no heartbeat interval".to_owned()))?;
         let lease =
             welcome.lease.map(|sent| link::span(sent.seconds, sent.nanos)).unwrap_or_default().max(heartbeat);
         let ((), change) = self.core.ledger.change(|contents| {
@@ -418,14 +425,14 @@ impl Session {
         Ok(Welcome { leader: welcome.leader, heartbeat, lease })
     }
 
-    /// Refuses the word of an older leader than one that was obeyed.
+    /// Rejects a fence older than the newest accepted one.
     fn check_fence(&self, fence: Fence) -> Result<(), End> {
         let newest = self.core.ledger.read().fence;
         if fence >= newest {
             return Ok(());
         }
         Err(End::Broken(format!(
-            "it leads in epoch {} term {}, and this agent has obeyed epoch {} term {}: an older leader is not followed",
+            "stale leader at epoch {} term {}: this agent has accepted epoch {} term {}",
             fence.epoch, fence.term, newest.epoch, newest.term
         )))
     }
@@ -448,12 +455,12 @@ impl Session {
     }
 }
 
-/// A stream, and the manager's first word on it.
+/// A stream and the manager's first message.
 type Opened = (Link, session_response::Body);
-/// The same of the manager that the next session is with, and its address.
-type Called = (String, Opened);
+/// The address and open stream of the next session's manager.
+type Handover = (String, Opened);
 
-/// A leader's welcome, checked.
+/// A validated welcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Welcome {
     leader: String,
@@ -461,8 +468,8 @@ struct Welcome {
     lease: Duration,
 }
 
-/// Until the manager at `address` takes a connection, if it does so at once.
-async fn answers(address: Option<String>) {
+/// Completes only if the manager at `address` accepts a connection on the first attempt.
+async fn reachable(address: Option<String>) {
     let taken = match address {
         Some(address) => quorate_pki::knock(&address).await.is_ok(),
         None => false,
@@ -472,7 +479,7 @@ async fn answers(address: Option<String>) {
     }
 }
 
-/// The cause that says something: tonic's own texts are "transport error".
+/// The root cause. tonic's own message is only "transport error".
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {

@@ -1,4 +1,4 @@
-//! How long a new task takes until it runs, and where the time goes.
+//! Metrics and spans for task startup.
 
 use quorate_base::{Clock, Mono};
 use quorate_model::{TaskId, TaskState, TraceContext};
@@ -12,7 +12,7 @@ pub(crate) struct Start {
     span: Option<Span>,
 }
 
-/// One operation of it, under way.
+/// A runtime operation in progress.
 #[derive(Debug)]
 pub(crate) struct Operation {
     began: Mono,
@@ -20,7 +20,7 @@ pub(crate) struct Operation {
 }
 
 impl Start {
-    /// The task was taken now.
+    /// Starts timing a newly accepted task.
     pub(crate) fn new(clock: Clock, task: TaskId, node: &str, trace: Option<TraceContext>) -> Self {
         let (taken, now) = (clock.monotonic(), clock.now());
         let span = Span::begin("agent.start", trace, now);
@@ -28,13 +28,13 @@ impl Start {
         Self { clock, taken, span }
     }
 
-    /// An operation of the runtime begins.
+    /// Starts timing a runtime operation.
     pub(crate) fn begin(&self, name: &'static str) -> Operation {
         let span = Span::begin(name, self.span.as_ref().map(Span::context), self.clock.now());
         Operation { began: self.clock.monotonic(), span }
     }
 
-    /// It is over; when it did what it should, the task has come to `phase`.
+    /// Finishes an operation. On success, records that the task reached `phase`.
     pub(crate) fn end(&self, operation: Operation, phase: &str, error: Option<String>) {
         let now = self.clock.monotonic();
         if error.is_none() {
@@ -45,7 +45,7 @@ impl Start {
         }
     }
 
-    /// The task runs, or will not in this life of it.
+    /// Finishes when the task is running or terminal.
     pub(crate) fn over(self, state: TaskState, reason: &str) {
         let took = self.clock.monotonic().since(self.taken);
         let runs = state == TaskState::Running;

@@ -1,11 +1,11 @@
-//! The pure heart of a task: from what is wanted and what is seen to the next move.
+//! The pure task state machine.
 //!
-//! [`step`] knows no clock, no runtime and no network. The runner feeds it, stores the [`Record`] it returns (which is
-//! what gets reported) and performs the [`Action`]. Every rule of a task's life on a node is here: the ladder of
-//! observed states, restarts in place, what counts as rejected and what as failed.
+//! [`step`] maps the desired and observed state to the next action, without a clock or I/O. The runner stores and
+//! reports the returned [`Record`] and performs the [`Action`]. All node-local lifecycle rules are here: state
+//! transitions, in-place restarts, and rejection versus failure.
 
 mod history;
-mod seen;
+mod observed;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,49 +13,48 @@ use std::time::Duration;
 use quorate_base::{Timestamp, format_duration};
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus};
 
-pub(crate) use history::is_news;
+pub(crate) use history::needs_report;
 use history::with_event;
-pub use seen::{Cause, Exit, Seen};
+pub use observed::{Cause, Exit, Observed};
 
-/// Attempts that are remembered. A policy that allows more of them within its window allows them without end.
-const MOST_REMEMBERED: usize = 256;
+/// Maximum attempts tracked. A policy that allows more within its window is effectively unlimited.
+const MAX_REMEMBERED: usize = 256;
 
-/// Ends that are remembered: that of a task which ended for good, and those around the run before its last.
-const MOST_ENDS: usize = 3;
+/// Exit times kept: the final exit and the two that delimit the previous run.
+const MAX_ENDS: usize = 3;
 
-/// What the leader wants of a task.
+/// The desired state and policies of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Order {
+pub struct Goal {
     /// The desired state; only grows.
     pub desired: TaskState,
-    /// Whether the managers gave the task up: stop it, remove its container, forget it.
+    /// Whether the task was unassigned and must be stopped and removed.
     pub removed: bool,
     /// Restarts in place.
     pub restart: RestartPolicy,
-    /// Whether something must be fetched before the container can be created.
+    /// Whether an image must be pulled first.
     pub pull: bool,
     /// How often a user asked for a restart in place; only grows.
     pub restarts_asked: u32,
 }
 
-/// What the agent remembers of a task across its own restarts.
+/// The persisted state of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The observed side, as reported. Its `seq` belongs to the runner.
+    /// The reported status. The runner sets `seq`.
     pub status: TaskStatus,
-    /// Set while an end or a fault is answered by another attempt: not before this moment.
+    /// The earliest time of a pending retry.
     pub retry_at: Option<Timestamp>,
     /// When the attempts within the window of the restart policy were granted, oldest first.
     pub recent: Vec<Timestamp>,
-    /// How many of the restarts that a user asked for are done: each is done once, whoever dies meanwhile.
+    /// Completed user-requested restarts, persisted so that each happens once.
     pub restarts_done: u32,
-    /// When the newest runs ended, oldest first. Nothing is written between an end and the next start, so they part the
-    /// runs in the log.
+    /// Recent exit times, oldest first. They delimit the runs in the log.
     pub ends: Vec<Timestamp>,
 }
 
 impl Record {
-    /// A task that was just taken.
+    /// The record of a newly accepted task.
     #[must_use]
     pub fn accepted(now: Timestamp) -> Self {
         let mut status = TaskStatus::by_manager(TaskState::Accepted, now);
@@ -63,10 +62,10 @@ impl Record {
         Self { status, retry_at: None, recent: Vec::new(), restarts_done: 0, ends: Vec::new() }
     }
 
-    /// When the run before the last restart in place began, at the earliest, and ended; `None` when there was none.
+    /// The time range of the run before the last in-place restart, if any.
     #[must_use]
     pub fn previous_run(&self) -> Option<(Timestamp, Timestamp)> {
-        // While it waits to be restarted, or cannot be, the newest end is that of the run before.
+        // If the restart is pending or failed, the latest exit belongs to the previous run.
         let last_is_over = self.status.state.is_terminal() && self.status.running_since.is_some();
         let mut ends = self.ends.iter().rev().skip(usize::from(last_is_over)).copied();
         let until = ends.next()?;
@@ -77,19 +76,19 @@ impl Record {
 /// What an operation's failure means for the task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultClass {
-    /// The runtime does not answer: says nothing about the task, try again until it does.
+    /// The runtime is unreachable. Retry indefinitely without failing the task.
     Unavailable,
-    /// May pass by itself: another attempt by the restart policy.
+    /// Retry according to the restart policy.
     Transient,
-    /// Will not pass: the task ends.
+    /// Retrying cannot help, so the task ends.
     Permanent,
 }
 
-/// An operation of a runtime that failed.
+/// A failed runtime operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Fault {
-    /// What it means.
+    /// How to handle it.
     pub class: FaultClass,
     /// What failed and why, for users.
     pub message: String,
@@ -112,88 +111,88 @@ impl Fault {
     }
 }
 
-/// What the runner knows at the moment.
+/// The runner's current observations.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct View {
-    /// The container; `None` = must be looked at.
-    pub seen: Option<Seen>,
-    /// Whether the fetch was done in this life of the runner.
+    /// The container's state. `None` requires an inspection.
+    pub seen: Option<Observed>,
+    /// Whether this runner has pulled the image.
     pub pulled: bool,
     /// Whether the last action was a start that succeeded.
     pub started: bool,
-    /// What the last action brought about, for the history.
+    /// The event to record for the last action.
     pub done: Option<TaskEventKind>,
-    /// Whether the runner has not looked yet at a task that an earlier life of the agent, or of its ledger, began.
+    /// Whether the task predates this runner and has not been inspected yet.
     pub adopting: bool,
-    /// What the last action ended with, if it failed.
+    /// The last action's fault, if any.
     pub fault: Option<Fault>,
 }
 
-/// The next move.
+/// The next action for the runner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
-    /// Nothing until the order changes.
+    /// Wait until the desired state changes.
     Rest,
-    /// Look at the container.
+    /// Inspect the container.
     Inspect,
-    /// Fetch what the container needs.
+    /// Pull the image.
     Pull,
     /// Create the container.
     Create,
     /// Start the container.
     Start,
-    /// Nothing until the container ends or the order changes.
+    /// Wait until the container exits or the desired state changes.
     AwaitExit,
-    /// Nothing for this long, or until the order changes.
+    /// Wait this long, or until the desired state changes.
     Wait(Duration),
-    /// The runtime is in trouble: nothing for a growing while, then look again.
+    /// Back off after a runtime failure, then inspect again.
     BackOff,
-    /// Signal, grace, SIGKILL.
+    /// Stop the container gracefully.
     Stop,
     /// Remove the container.
     Remove,
-    /// Nothing is left of the task: drop its record.
+    /// Delete the task's record.
     Forget,
 }
 
-/// The record as it is now, and the next move.
+/// The updated record and the next action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// To be stored and, where its status changed, reported, before the action is performed.
+    /// Store this, and report any status change, before performing the action.
     pub record: Record,
-    /// To be performed.
+    /// The action to perform.
     pub action: Action,
 }
 
-/// Decides the next move of a task.
+/// Decides a task's next action.
 #[must_use]
-pub fn step(order: &Order, record: &Record, view: &View, now: Timestamp) -> Step {
+pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
     let ended = record.status.state.is_terminal();
-    let mut turn = Turn { order, record: record.clone(), ended, now };
+    let mut transition = Transition { goal, record: record.clone(), ended, now };
     // A clock that was set back must not lengthen the window.
-    turn.record.recent.iter_mut().for_each(|at| *at = (*at).min(now));
+    transition.record.recent.iter_mut().for_each(|at| *at = (*at).min(now));
     if let Some(kind) = view.done {
-        turn.event(kind, None, "");
+        transition.event(kind, None, "");
     }
-    let action = turn.decide(view);
-    if is_news(&record.status, &turn.record.status) {
-        turn.record.status.at = now;
+    let action = transition.decide(view);
+    if needs_report(&record.status, &transition.record.status) {
+        transition.record.status.at = now;
     }
-    Step { record: turn.record, action }
+    Step { record: transition.record, action }
 }
 
-struct Turn<'a> {
-    order: &'a Order,
+struct Transition<'a> {
+    goal: &'a Goal,
     record: Record,
-    /// Whether it had ended before: nothing happens to it any more.
+    /// Whether the task was already terminal, in which case no events are added.
     ended: bool,
     now: Timestamp,
 }
 
-impl Turn<'_> {
+impl Transition<'_> {
     fn decide(&mut self, view: &View) -> Action {
-        let winding_down = self.order.removed
-            || self.order.desired >= TaskState::Shutdown
+        let winding_down = self.goal.removed
+            || self.goal.desired >= TaskState::Shutdown
             || self.record.status.state.is_terminal();
         if let Some(fault) = &view.fault {
             let ending = winding_down || self.restart_due();
@@ -204,44 +203,44 @@ impl Turn<'_> {
             return self.wind_down(seen);
         }
         if view.started {
-            // The attempt was made: an end that is seen now is its end.
+            // The retry has started, so any exit observed now belongs to it.
             self.record.retry_at = None;
         }
         if self.restart_due() { self.restart(seen, view) } else { self.advance(seen, view) }
     }
 
-    /// Whether a restart in place that a user asked for is still to be done.
+    /// Whether a user-requested restart is pending.
     fn restart_due(&self) -> bool {
-        self.order.restarts_asked > self.record.restarts_done
+        self.goal.restarts_asked > self.record.restarts_done
     }
 
-    /// Stops what runs; what does not run is started at once, and that is no failure.
-    fn restart(&mut self, seen: &Seen, view: &View) -> Action {
-        if let Seen::Running { .. } = seen {
+    /// Performs a requested restart, without delay and without counting a failure.
+    fn restart(&mut self, seen: &Observed, view: &View) -> Action {
+        if let Observed::Running { .. } = seen {
             self.raise(TaskState::Running);
             self.record.status.running_since = None;
-            self.reason("restarting as asked");
-            self.event(TaskEventKind::Stopping, None, "to restart it as asked");
+            self.reason("restart requested");
+            self.event(TaskEventKind::Stopping, None, "restart requested");
             return Action::Stop;
         }
-        self.record.restarts_done = self.order.restarts_asked;
+        self.record.restarts_done = self.goal.restarts_asked;
         if self.record.status.state < TaskState::Starting {
             // It is about to start anyway; the next attempt comes at once.
             self.record.retry_at = None;
             return self.advance(seen, view);
         }
-        if let (Seen::Exited(exit), None) = (seen, self.record.retry_at) {
+        if let (Observed::Exited(exit), None) = (seen, self.record.retry_at) {
             self.exited(exit);
         }
         let status = &mut self.record.status;
         (status.running_since, status.restarts) = (None, status.restarts.saturating_add(1));
-        self.reason("restarting as asked");
-        self.event(TaskEventKind::Restarting, None, "as asked");
+        self.reason("restart requested");
+        self.event(TaskEventKind::Restarting, None, "as requested");
         self.record.retry_at = Some(self.now);
         self.advance(seen, view)
     }
 
-    /// Whatever keeps a container from being stopped or removed is tried for ever: it must not be left behind.
+    /// Stop and remove are retried forever, so that no container leaks.
     fn cannot_end(&mut self, fault: &Fault) -> Action {
         if !self.record.status.state.is_terminal() && fault.class != FaultClass::Unavailable {
             self.reason(&fault.message);
@@ -250,47 +249,47 @@ impl Turn<'_> {
         Action::BackOff
     }
 
-    fn wind_down(&mut self, seen: &Seen) -> Action {
-        if let Seen::Running { .. } = seen {
+    fn wind_down(&mut self, seen: &Observed) -> Action {
+        if let Observed::Running { .. } = seen {
             self.event(TaskEventKind::Stopping, None, "");
             return Action::Stop;
         }
         if !self.record.status.state.is_terminal() {
-            if let Seen::Exited(exit) = seen {
+            if let Observed::Exited(exit) = seen {
                 self.exited(exit);
             }
             self.end(TaskState::Shutdown, "stopped as desired");
         }
-        let remove = self.order.removed || self.order.desired >= TaskState::Remove;
+        let remove = self.goal.removed || self.goal.desired >= TaskState::Remove;
         match (remove, seen) {
-            (true, Seen::Absent) if self.order.removed => Action::Forget,
-            (true, Seen::Created | Seen::Exited(_)) => Action::Remove,
+            (true, Observed::Absent) if self.goal.removed => Action::Forget,
+            (true, Observed::Created | Observed::Exited(_)) => Action::Remove,
             _ => Action::Rest,
         }
     }
 
-    fn advance(&mut self, seen: &Seen, view: &View) -> Action {
+    fn advance(&mut self, seen: &Observed, view: &View) -> Action {
         match (seen, self.wait()) {
-            (Seen::Running { instance, since }, _) => self.running(instance, *since, view),
+            (Observed::Running { instance, since }, _) => self.running(instance, *since, view),
             (_, Some(wait)) if !wait.is_zero() => Action::Wait(wait),
-            (Seen::Exited(_), Some(_)) => self.start(),
-            (Seen::Exited(exit), None) => {
+            (Observed::Exited(_), Some(_)) => self.start(),
+            (Observed::Exited(exit), None) => {
                 if view.started {
-                    // It was over before anybody saw it run.
+                    // It exited before it was observed running.
                     self.event(TaskEventKind::Started, None, "");
                 }
                 self.ended(exit)
             }
-            (Seen::Created, None) if view.started || self.record.status.state >= TaskState::Running => {
-                self.ended(&Exit::unseen("ended, and nobody saw how"))
+            (Observed::Created, None) if view.started || self.record.status.state >= TaskState::Running => {
+                self.ended(&Exit::unseen("exited with unknown status"))
             }
-            (Seen::Created, _) => self.start(),
-            (Seen::Absent, None) if self.record.status.state >= TaskState::Starting => {
+            (Observed::Created, _) => self.start(),
+            (Observed::Absent, None) if self.record.status.state >= TaskState::Starting => {
                 self.ended(&Exit::unseen("its container is gone"))
             }
-            (Seen::Absent, _) => {
+            (Observed::Absent, _) => {
                 self.raise(TaskState::Preparing);
-                if self.order.pull && !view.pulled {
+                if self.goal.pull && !view.pulled {
                     self.event(TaskEventKind::Pulling, None, "");
                     Action::Pull
                 } else {
@@ -300,11 +299,10 @@ impl Turn<'_> {
         }
     }
 
-    /// What is left of the wait before the next attempt, never longer than the policy's longest wait, so that a clock
-    /// that was set back cannot park a task; `None` when no attempt is due.
+    /// The time until the pending retry, if any. It is capped at the maximum delay in case the clock was set back.
     fn wait(&self) -> Option<Duration> {
         let at = self.record.retry_at?;
-        Some(at.since(self.now).min(self.order.restart.max_delay))
+        Some(at.since(self.now).min(self.goal.restart.max_delay))
     }
 
     fn running(&mut self, instance: &Arc<str>, since: Option<Timestamp>, view: &View) -> Action {
@@ -332,7 +330,7 @@ impl Turn<'_> {
 
     fn start(&mut self) -> Action {
         self.raise(TaskState::Ready);
-        if self.order.desired < TaskState::Running {
+        if self.goal.desired < TaskState::Running {
             return Action::Rest;
         }
         self.raise(TaskState::Starting);
@@ -342,7 +340,7 @@ impl Turn<'_> {
     fn ended(&mut self, exit: &Exit) -> Action {
         let started = self.record.status.state >= TaskState::Starting;
         if !started {
-            // It ran while nobody watched, so it began to run.
+            // It started and exited unobserved.
             self.raise(TaskState::Running);
         }
         self.exited(exit);
@@ -350,10 +348,10 @@ impl Turn<'_> {
         match self.grant(exit.is_failure()) {
             Some((attempt, wait)) => {
                 self.record.status.restarts = self.record.status.restarts.saturating_add(1);
-                // The state cannot go back; that nothing runs is said by the beginning it lacks.
+                // The state cannot go backwards, so clearing `running_since` marks the task as down.
                 self.record.status.running_since = None;
-                let most = self.order.restart.attempts;
-                let when = format!("in {} ({attempt} of {most})", format_duration(wait));
+                let max = self.goal.restart.attempts;
+                let when = format!("in {} ({attempt} of {max})", format_duration(wait));
                 self.reason(&format!("{text}, restarting {when}"));
                 self.event(TaskEventKind::Restarting, None, &when);
                 Action::Wait(wait)
@@ -364,7 +362,7 @@ impl Turn<'_> {
 
     fn exited(&mut self, exit: &Exit) {
         self.record.status.exit_code = exit.code;
-        if self.record.ends.len() >= MOST_ENDS {
+        if self.record.ends.len() >= MAX_ENDS {
             self.record.ends.remove(0);
         }
         self.record.ends.push(self.now);
@@ -373,7 +371,7 @@ impl Turn<'_> {
     }
 
     fn give_up(&mut self, exit: &Exit, text: &str) -> Action {
-        let policy = self.order.restart;
+        let policy = self.goal.restart;
         let used_up = policy.attempts > 0 && policy.covers(exit.is_failure());
         if used_up {
             let window = format_duration(policy.window);
@@ -401,7 +399,7 @@ impl Turn<'_> {
         }
         match fault.class {
             FaultClass::Unavailable => {
-                // A task that runs goes on running while its runtime is silent: nothing to tell.
+                // A running task is unaffected by an unreachable runtime.
                 if !running {
                     self.reason(&fault.message);
                 }
@@ -413,9 +411,9 @@ impl Turn<'_> {
             }
             FaultClass::Transient => match self.grant(true) {
                 Some((attempt, wait)) => {
-                    let most = self.order.restart.attempts;
+                    let max = self.goal.restart.attempts;
                     self.reason(&format!(
-                        "{}; trying again in {} ({attempt} of {most})",
+                        "{}; trying again in {} ({attempt} of {max})",
                         fault.message,
                         format_duration(wait)
                     ));
@@ -429,9 +427,9 @@ impl Turn<'_> {
         }
     }
 
-    /// Grants another attempt if the policy has one left: its number within the window and the wait before it.
+    /// Grants a retry if the policy allows one. Returns its number within the window and its delay.
     fn grant(&mut self, failure: bool) -> Option<(u32, Duration)> {
-        let policy = self.order.restart;
+        let policy = self.goal.restart;
         self.record.retry_at = None;
         self.record.recent.retain(|at| self.now.since(*at) < policy.window);
         let used = u32::try_from(self.record.recent.len()).unwrap_or(u32::MAX);
@@ -439,7 +437,7 @@ impl Turn<'_> {
             return None;
         }
         let attempt = used.saturating_add(1);
-        if self.record.recent.len() >= MOST_REMEMBERED {
+        if self.record.recent.len() >= MAX_REMEMBERED {
             self.record.recent.remove(0);
         }
         let wait = policy.wait(attempt);
@@ -459,7 +457,7 @@ impl Turn<'_> {
         self.record.status.state = self.record.status.state.max(state);
     }
 
-    /// Enters an event into the history.
+    /// Records a task event.
     fn event(&mut self, kind: TaskEventKind, code: Option<i32>, detail: &str) {
         if !self.ended {
             with_event(&mut self.record.status, kind, self.now, code, detail);

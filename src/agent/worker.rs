@@ -1,7 +1,7 @@
-//! Holds the tasks: turns what the leader says into runners, and removes what nobody wants.
+//! Applies assignments to the ledger and manages one runner per task.
 
+mod events;
 mod measure;
-mod notes;
 mod orphans;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,17 +17,16 @@ use tokio::sync::watch;
 use tracing::Instrument as _;
 
 use crate::config::MAX_TASKS;
-use crate::ledger::{Contents, Held};
-use crate::runner::{Core, Runner, Wish};
+use crate::ledger::{Contents, TaskEntry};
+use crate::runner::{Core, Intent, Runner};
 use crate::runtime::{Owner, Runtime, Unit, Work};
 use crate::step::Record;
 use orphans::Orphans;
 
-/// Ended tasks that are kept beside the living ones, so that their logs can be read: what the managers keep above that
-/// is left to them.
+/// Maximum terminal tasks kept for their logs, in addition to live tasks.
 const MAX_ENDED: usize = MAX_TASKS;
 
-/// What the leader says of a task that this agent cannot even read.
+/// An assignment that could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Unreadable {
     pub(crate) task: TaskId,
@@ -35,7 +34,7 @@ pub(crate) struct Unreadable {
     pub(crate) reason: String,
 }
 
-/// A set of assignments, complete or a change.
+/// A complete or incremental assignment set.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Changes {
     pub(crate) fence: Fence,
@@ -46,61 +45,61 @@ pub(crate) struct Changes {
     pub(crate) unreadable: Vec<Unreadable>,
 }
 
-/// What a task runs and what runs it, or why nothing here can.
+/// A task's container and runtime, or the reason it cannot run here.
 pub(crate) type Found = Result<(Work, Arc<dyn Runtime>), String>;
 
-/// Holds the tasks.
+/// Manages the node's tasks.
 #[derive(Debug)]
 pub(crate) struct Worker {
     core: Arc<Core>,
     node: Name,
     tasks: TaskGroup,
-    wishes: Mutex<BTreeMap<TaskId, watch::Sender<Wish>>>,
+    intents: Mutex<BTreeMap<TaskId, watch::Sender<Intent>>>,
     orphans: Orphans,
-    /// The epoch in which a leader last said all that the node must run. Without that nothing is a stranger.
-    told: watch::Sender<Option<u64>>,
+    /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
+    synced_epoch: watch::Sender<Option<u64>>,
 }
 
 impl Worker {
-    /// A worker; containers that no task has are removed after `grace`.
+    /// Creates a worker that removes orphans after `grace`.
     pub(crate) fn new(core: Arc<Core>, node: Name, tasks: TaskGroup, grace: Duration) -> Self {
-        let told = watch::Sender::new(None);
-        Self { core, node, tasks, wishes: Mutex::default(), orphans: Orphans::new(grace), told }
+        let synced_epoch = watch::Sender::new(None);
+        Self { core, node, tasks, intents: Mutex::default(), orphans: Orphans::new(grace), synced_epoch }
     }
 
-    /// Takes up the tasks of the ledger where they were left, with or without managers.
+    /// Resumes the tasks in the ledger. Needs no manager.
     pub(crate) fn resume(self: &Arc<Self>) {
-        let held: Vec<Held> = self.core.ledger.read().tasks.values().cloned().collect();
-        for held in held {
-            self.core.reporter.report(held.assigned.id, held.record.status.clone());
-            self.drive(&held);
+        let entry: Vec<TaskEntry> = self.core.ledger.read().tasks.values().cloned().collect();
+        for entry in entry {
+            self.core.reporter.report(entry.assigned.id, entry.record.status.clone());
+            self.drive(&entry);
         }
     }
 
-    /// Tasks held now.
+    /// The number of tasks in the ledger.
     pub(crate) fn count(&self) -> usize {
         self.core.ledger.read().tasks.len()
     }
 
-    /// Does what the leader says. Returns when it is written down and under way.
+    /// Persists the changes and notifies the runners.
     pub(crate) async fn apply(self: &Arc<Self>, changes: Changes) {
         for unreadable in &changes.unreadable {
             self.reject(unreadable.task, unreadable.observed_seq, &unreadable.reason);
         }
         let adopted = self.adoptable(&changes).await;
-        let all_told = changes.complete.then_some(changes.fence.epoch);
+        let complete_epoch = changes.complete.then_some(changes.fence.epoch);
         let (touched, change) = self.core.ledger.change(|contents| self.merge(contents, changes, &adopted));
         self.core.ledger.durable(change).await;
         for (id, removed) in touched {
-            let held = self.core.ledger.read().tasks.get(&id).cloned();
-            match held {
-                Some(held) => self.wish(&held, removed),
-                // Its runner lets go of it.
-                None => drop(lock(&self.wishes).remove(&id)),
+            let entry = self.core.ledger.read().tasks.get(&id).cloned();
+            match entry {
+                Some(entry) => self.notify_runner(&entry, removed),
+                // Dropping the sender stops the runner.
+                None => drop(lock(&self.intents).remove(&id)),
             }
         }
-        if all_told.is_some() {
-            self.told.send_replace(all_told);
+        if complete_epoch.is_some() {
+            self.synced_epoch.send_replace(complete_epoch);
         }
     }
 
@@ -108,8 +107,7 @@ impl Worker {
         Owner { cluster: Arc::clone(&self.core.ledger.read().cluster), node: self.node.clone() }
     }
 
-    /// What the runtimes have of tasks that the ledger does not know: an agent that lost its ledger adopts them under
-    /// the names that they have, and so are orphans that become wanted within their grace.
+    /// Existing containers that new assignments may adopt, after a lost ledger or during an orphan's grace period.
     async fn adoptable(&self, changes: &Changes) -> Vec<Unit> {
         let is_new = |task: &AssignedTask| !self.core.ledger.read().tasks.contains_key(&task.id);
         if !changes.assigned.iter().any(is_new) {
@@ -122,14 +120,14 @@ impl Worker {
         found.into_iter().map(|(_, unit)| unit).collect()
     }
 
-    /// Enters the changes into the ledger. Returns the tasks that must hear of it, and whether each is removed.
+    /// Merges the changes into the ledger. Returns the affected tasks and whether each was removed.
     fn merge(&self, contents: &mut Contents, changes: Changes, adopted: &[Unit]) -> Vec<(TaskId, bool)> {
         contents.fence = contents.fence.max(changes.fence);
         let mut touched = BTreeMap::new();
         let mut removals: BTreeSet<TaskId> = changes.removals.into_iter().collect();
         if changes.complete {
             let wanted: BTreeSet<TaskId> = changes.assigned.iter().map(|task| task.id).collect();
-            if *self.told.borrow() != Some(contents.fence.epoch) {
+            if *self.synced_epoch.borrow() != Some(contents.fence.epoch) {
                 for id in abandon(contents, |id| !wanted.contains(id) && !removals.contains(id)) {
                     self.core.reporter.acknowledge(id, u64::MAX);
                     touched.insert(id, true);
@@ -144,16 +142,16 @@ impl Worker {
             }
         }
         for id in removals {
-            if let Some(held) = contents.tasks.get_mut(&id) {
-                // Also a restart without managers must not start it anew.
-                held.assigned.desired = TaskState::Remove;
+            if let Some(entry) = contents.tasks.get_mut(&id) {
+                // Persist the removal, so that an agent restart does not revive the task.
+                entry.assigned.desired = TaskState::Remove;
                 touched.insert(id, true);
             }
         }
         touched.into_iter().collect()
     }
 
-    /// False when the task is not taken.
+    /// Returns false if the task is not accepted.
     fn merge_one(
         &self,
         contents: &mut Contents,
@@ -161,53 +159,58 @@ impl Worker {
         complete: bool,
         adopted: &[Unit],
     ) -> bool {
-        if let Some(held) = contents.tasks.get_mut(&new.id) {
-            held.assigned.desired = held.assigned.desired.max(new.desired);
-            held.assigned.restarts_asked = held.assigned.restarts_asked.max(new.restarts_asked);
-            self.reconcile(held, new.observed, new.observed_seq, complete);
+        if let Some(entry) = contents.tasks.get_mut(&new.id) {
+            entry.assigned.desired = entry.assigned.desired.max(new.desired);
+            entry.assigned.restarts_asked = entry.assigned.restarts_asked.max(new.restarts_asked);
+            self.reconcile(entry, new.observed, new.observed_seq, complete);
             return true;
         }
         if new.workload.is_none() {
-            self.reject(new.id, new.observed_seq, "the assignment does not say what to run");
+            self.reject(new.id, new.observed_seq, "the assignment has no task spec");
             return false;
         }
         let has_ended = new.observed.is_terminal();
-        let ended = |held: &&Held| held.record.status.state.is_terminal();
-        let most = if has_ended { MAX_ENDED } else { MAX_TASKS };
-        if contents.tasks.len() >= most
-            && contents.tasks.values().filter(|held| ended(held) == has_ended).count() >= most
+        let ended = |entry: &&TaskEntry| entry.record.status.state.is_terminal();
+        let max = if has_ended { MAX_ENDED } else { MAX_TASKS };
+        if contents.tasks.len() >= max
+            && contents.tasks.values().filter(|entry| ended(entry) == has_ended).count() >= max
         {
             if !has_ended {
-                self.reject(new.id, new.observed_seq, &format!("this agent holds {MAX_TASKS} tasks already"));
+                self.reject(
+                    new.id,
+                    new.observed_seq,
+                    &format!("this agent is at its limit of {MAX_TASKS} tasks"),
+                );
             }
             return false;
         }
         let mut record = Record::accepted(self.core.clock.now());
-        // What was asked for before this ledger knew the task is done, or was done by its start.
+        // Restarts requested before the task entered this ledger count as done.
         record.restarts_done = new.restarts_asked;
-        let mut held = Held { epoch: quorate_model::Epoch(contents.fence.epoch), assigned: new, record };
-        if let Some(unit) = self.unit(&held, &contents.cluster)
+        let mut entry =
+            TaskEntry { epoch: quorate_model::Epoch(contents.fence.epoch), assigned: new, record };
+        if let Some(unit) = self.unit(&entry, &contents.cluster)
             && let Some(found) = adopted.iter().find(|found| found.is_same_task(&unit))
         {
-            held.epoch = found.epoch;
+            entry.epoch = found.epoch;
         }
-        let status = &mut held.record.status;
-        status.seq = self.core.next_seq(held.assigned.observed_seq);
-        if held.assigned.observed > TaskState::Assigned {
-            // An earlier life of this agent ran it. Its runner reports what has become of it, once it has looked.
-            status.state = status.state.max(held.assigned.observed);
+        let status = &mut entry.record.status;
+        status.seq = self.core.next_seq(entry.assigned.observed_seq);
+        if entry.assigned.observed > TaskState::Assigned {
+            // The task ran here before. Its runner reports after inspecting the container.
+            status.state = status.state.max(entry.assigned.observed);
             status.events = Arc::default();
         } else {
-            self.core.reporter.report(held.assigned.id, status.clone());
+            self.core.reporter.report(entry.assigned.id, status.clone());
         }
-        contents.tasks.insert(held.assigned.id, held);
+        contents.tasks.insert(entry.assigned.id, entry);
         true
     }
 
-    /// Brings the agent's memory and the managers' together: a state never goes below what either saw, and a report is
-    /// numbered above all that the managers have.
-    fn reconcile(&self, held: &mut Held, observed: TaskState, observed_seq: u64, complete: bool) {
-        let (id, status) = (held.assigned.id, &mut held.record.status);
+    /// Reconciles the local status with the managers': the state is the greater of the two, and the next report is
+    /// numbered above theirs.
+    fn reconcile(&self, entry: &mut TaskEntry, observed: TaskState, observed_seq: u64, complete: bool) {
+        let (id, status) = (entry.assigned.id, &mut entry.record.status);
         if observed.may_be_reported() || observed == TaskState::Orphaned {
             status.state = status.state.max(observed);
         }
@@ -226,98 +229,97 @@ impl Worker {
         }
     }
 
-    /// Tells the managers that a task is not taken. Nothing of it is kept: asked again, the agent answers again.
+    /// Reports a task as rejected without storing it. A repeated assignment is rejected again.
     fn reject(&self, task: TaskId, observed_seq: u64, reason: &str) {
         let status = TaskStatus::by_manager(TaskState::Rejected, self.core.clock.now()).with_reason(reason);
         tracing::error!(%task, reason, "task rejected");
         self.core.reporter.report(task, TaskStatus { seq: self.core.next_seq(observed_seq), ..status });
     }
 
-    fn wish(self: &Arc<Self>, held: &Held, removed: bool) {
-        let wish = Wish { removed, ..wish_of(held) };
-        let known = match lock(&self.wishes).get(&held.assigned.id) {
+    fn notify_runner(self: &Arc<Self>, entry: &TaskEntry, removed: bool) {
+        let intent = Intent { removed, ..intent_of(entry) };
+        let known = match lock(&self.intents).get(&entry.assigned.id) {
             Some(sender) => {
-                sender.send_if_modified(|old| std::mem::replace(old, wish) != wish);
+                sender.send_if_modified(|old| std::mem::replace(old, intent) != intent);
                 true
             }
             None => false,
         };
         if !known {
-            self.drive(held);
-            if removed && let Some(sender) = lock(&self.wishes).get(&held.assigned.id) {
-                sender.send_replace(wish);
+            self.drive(entry);
+            if removed && let Some(sender) = lock(&self.intents).get(&entry.assigned.id) {
+                sender.send_replace(intent);
             }
         }
     }
 
-    /// Starts the runner of a task, or rejects the task if none can be had.
-    fn drive(self: &Arc<Self>, held: &Held) {
-        let id = held.assigned.id;
-        let (work, runtime) = match self.work(held) {
+    /// Starts a task's runner, or rejects the task if it cannot run here.
+    fn drive(self: &Arc<Self>, entry: &TaskEntry) {
+        let id = entry.assigned.id;
+        let (work, runtime) = match self.work(entry) {
             Ok(found) => found,
             Err(reason) => return self.cannot_drive(id, &reason),
         };
-        let restart = held.assigned.workload.as_ref().map(|workload| workload.restart).unwrap_or_default();
-        // At every level: also a warning says whose task it is about.
+        let Some(workload) = entry.assigned.workload.clone() else { return };
+        // An error-level span is enabled under every filter, so warnings also name the task.
         let job = format!("{}/{}", work.unit.namespace, work.unit.job);
-        let trace = held.assigned.trace;
+        let trace = entry.assigned.trace;
         let trace_id = trace.map(|trace| trace.trace_id_text());
         let span = tracing::error_span!("drive", task = %id, job, trace_id);
-        let (sender, wish) = watch::channel(wish_of(held));
-        let own = wish.clone();
-        lock(&self.wishes).insert(id, sender);
-        let mut runner = Runner::new(Arc::clone(&self.core), work, restart, trace, runtime, wish);
+        let (sender, intent) = watch::channel(intent_of(entry));
+        let own = intent.clone();
+        lock(&self.intents).insert(id, sender);
+        let mut runner = Runner::new(Arc::clone(&self.core), work.unit, workload, trace, runtime, intent);
         let worker = Arc::clone(self);
         self.tasks.spawn(TaskKind::best_effort("task"), async move {
             runner.run().instrument(span).await;
-            let mut wishes = lock(&worker.wishes);
-            // The place of one that was abandoned is free already, or has another runner.
+            let mut intents = lock(&worker.intents);
+            // An abandoned task's entry is already removed or belongs to another runner.
             if own.has_changed().is_ok() {
-                wishes.remove(&id);
+                intents.remove(&id);
             }
             Ok::<_, Infallible>(())
         });
     }
 
-    /// A task that no runtime of this agent can run ends as rejected, and is forgotten as soon as it is removed.
+    /// Removes a task that cannot run here from the ledger and reports it as rejected.
     fn cannot_drive(&self, id: TaskId, reason: &str) {
         let reject = |contents: &mut Contents| {
-            let held = contents.tasks.remove(&id)?;
-            (!held.record.status.state.is_terminal()).then_some(held.record.status.seq)
+            let entry = contents.tasks.remove(&id)?;
+            (!entry.record.status.state.is_terminal()).then_some(entry.record.status.seq)
         };
         if let (Some(seq), _) = self.core.ledger.change(reject) {
             self.reject(id, seq, reason);
         }
     }
 
-    /// A task that is held: what it runs and what runs it, or why nothing can. `None` when it is not held.
+    /// Looks up a task's container and runtime. `None` if the task is not in the ledger.
     pub(crate) fn find(&self, id: TaskId) -> Option<Found> {
-        let held = self.core.ledger.read().tasks.get(&id).cloned()?;
-        Some(self.work(&held))
+        let entry = self.core.ledger.read().tasks.get(&id).cloned()?;
+        Some(self.work(&entry))
     }
 
-    fn work(&self, held: &Held) -> Found {
+    fn work(&self, entry: &TaskEntry) -> Found {
         let cluster = Arc::clone(&self.core.ledger.read().cluster);
-        let (Some(unit), Some(workload)) = (self.unit(held, &cluster), &held.assigned.workload) else {
+        let (Some(unit), Some(workload)) = (self.unit(entry, &cluster), &entry.assigned.workload) else {
             return Err("this agent runs one container per task: upgrade it".to_owned());
         };
-        let spec = workload.containers.get(&unit.container).map(|spec| (**spec).clone()).unwrap_or_default();
-        let runtime = self.core.runtimes.get(spec.runtime);
+        let work = Work::new(unit, workload);
+        let runtime = self.core.runtimes.get(work.spec.runtime);
         let Some(runtime) = runtime else {
-            return Err(format!("this node offers no {} runtime", spec.runtime.as_str()));
+            return Err(format!("this node offers no {} runtime", work.spec.runtime.as_str()));
         };
-        let work = Work { unit, spec, volumes: workload.volumes.clone(), ports: workload.ports.clone() };
         Ok((work, Arc::clone(runtime)))
     }
 
     /// The name of a task's container; `None` unless there is exactly one.
-    fn unit(&self, held: &Held, cluster: &Arc<str>) -> Option<Unit> {
-        let assigned = &held.assigned;
+    fn unit(&self, entry: &TaskEntry, cluster: &Arc<str>) -> Option<Unit> {
+        let assigned = &entry.assigned;
         let mut containers = assigned.workload.as_ref()?.containers.keys();
         let (Some(container), None) = (containers.next(), containers.next()) else { return None };
         Some(Unit {
             owner: Owner { cluster: Arc::clone(cluster), node: self.node.clone() },
-            epoch: held.epoch,
+            epoch: entry.epoch,
             task: assigned.id,
             container: container.clone(),
             namespace: assigned.namespace.clone(),
@@ -328,11 +330,11 @@ impl Worker {
     }
 }
 
-/// Takes the `unwanted` tasks from the ledger that are from before its epoch: the managers may have begun this one with an old
-/// backup, so that what runs is stopped only after the grace of containers that no task has.
+/// Drops `unwanted` tasks of earlier epochs from the ledger. The cluster may have been restored from an old
+/// backup, so their containers get the orphan grace period instead of being stopped immediately.
 fn abandon(contents: &mut Contents, unwanted: impl Fn(&TaskId) -> bool) -> Vec<TaskId> {
     let epoch = quorate_model::Epoch(contents.fence.epoch);
-    let old = contents.tasks.iter().filter(|(id, held)| held.epoch < epoch && unwanted(id));
+    let old = contents.tasks.iter().filter(|(id, entry)| entry.epoch < epoch && unwanted(id));
     let old: Vec<TaskId> = old.map(|(id, _)| *id).collect();
     for id in &old {
         contents.tasks.remove(id);
@@ -340,8 +342,8 @@ fn abandon(contents: &mut Contents, unwanted: impl Fn(&TaskId) -> bool) -> Vec<T
     old
 }
 
-/// What the ledger wants of a task.
-fn wish_of(held: &Held) -> Wish {
-    let assigned = &held.assigned;
-    Wish { desired: assigned.desired, removed: false, restarts_asked: assigned.restarts_asked }
+/// A task's desired state according to the ledger.
+fn intent_of(entry: &TaskEntry) -> Intent {
+    let assigned = &entry.assigned;
+    Intent { desired: assigned.desired, removed: false, restarts_asked: assigned.restarts_asked }
 }

@@ -1,4 +1,4 @@
-//! The ledger's bytes: magic, length, checksum, then protobuf (unknown fields are skipped, numbers are never reused).
+//! The ledger's file format: magic, length, checksum, then protobuf. Field numbers are never reused.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use quorate_wire::agent;
 use quorate_wire::agent::{AssignedTask, Report};
 use thiserror::Error;
 
-use super::{Contents, Held};
+use super::{Contents, TaskEntry};
 use crate::durable;
 use crate::step::Record;
 
@@ -20,7 +20,7 @@ const MAGIC: &[u8; 8] = b"QRTLEDG1";
 /// Magic, length (8 bytes) and CRC-32 (4 bytes), little-endian.
 const HEADER: usize = 20;
 
-/// Why a ledger cannot be used. The agent starts without and asks the managers and its runtimes.
+/// An unreadable ledger. The agent rebuilds its state from the managers and its runtimes.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("the ledger {path} is damaged: {reason}")]
 pub(crate) struct Damaged {
@@ -31,7 +31,7 @@ pub(crate) struct Damaged {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Image {
+struct Snapshot {
     #[prost(string, tag = "1")]
     cluster: String,
     #[prost(message, optional, tag = "2")]
@@ -63,16 +63,16 @@ struct Task {
     ends: Vec<u64>,
 }
 
-/// The bytes of a whole file.
+/// Encodes the whole file.
 pub(super) fn encode(contents: &Contents) -> Vec<u8> {
-    let image = Image {
+    let snapshot = Snapshot {
         cluster: contents.cluster.to_string(),
         fence: Some(contents.fence),
         managers: contents.managers.clone(),
-        tasks: contents.tasks.iter().map(|(id, held)| encode_task(*id, held)).collect(),
+        tasks: contents.tasks.iter().map(|(id, entry)| encode_task(*id, entry)).collect(),
     };
     let mut bytes = vec![0; HEADER];
-    image.encode_raw(&mut bytes);
+    snapshot.encode_raw(&mut bytes);
     let body = bytes.len() - HEADER;
     let sum = crc32fast::hash(&bytes[HEADER..]);
     bytes[..8].copy_from_slice(MAGIC);
@@ -81,19 +81,19 @@ pub(super) fn encode(contents: &Contents) -> Vec<u8> {
     bytes
 }
 
-fn encode_task(id: TaskId, held: &Held) -> Task {
+fn encode_task(id: TaskId, entry: &TaskEntry) -> Task {
     Task {
-        assignment: Some((&held.assigned).into()),
-        epoch: held.epoch.0,
-        status: Some((&Report { task: id, status: held.record.status.clone() }).into()),
-        retry_at: held.record.retry_at.map(Timestamp::as_millis),
-        recent: held.record.recent.iter().map(|at| at.as_millis()).collect(),
-        restarts_done: held.record.restarts_done,
-        ends: held.record.ends.iter().map(|at| at.as_millis()).collect(),
+        assignment: Some((&entry.assigned).into()),
+        epoch: entry.epoch.0,
+        status: Some((&Report { task: id, status: entry.record.status.clone() }).into()),
+        retry_at: entry.record.retry_at.map(Timestamp::as_millis),
+        recent: entry.record.recent.iter().map(|at| at.as_millis()).collect(),
+        restarts_done: entry.record.restarts_done,
+        ends: entry.record.ends.iter().map(|at| at.as_millis()).collect(),
     }
 }
 
-/// Reads a file; an absent one is empty.
+/// Reads a ledger file. A missing file is an empty ledger.
 pub(super) fn read(path: &Path) -> Result<Contents, Damaged> {
     let read = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::default()),
@@ -105,29 +105,29 @@ pub(super) fn read(path: &Path) -> Result<Contents, Damaged> {
 
 fn decode(bytes: &[u8]) -> Result<Contents, String> {
     let Some((header, body)) = bytes.split_at_checked(HEADER) else {
-        return Err(format!("{} bytes are too few", bytes.len()));
+        return Err(format!("the file is only {} bytes long", bytes.len()));
     };
     if !header.starts_with(MAGIC) {
-        return Err("it is no ledger".to_owned());
+        return Err("not a ledger file".to_owned());
     }
     let length = header[8..16].try_into().map_or(0, u64::from_le_bytes);
     if length != body.len() as u64 {
-        return Err(format!("it should hold {length} bytes and holds {}", body.len()));
+        return Err(format!("expected {length} bytes, found {}", body.len()));
     }
     if header[16..] != crc32fast::hash(body).to_le_bytes() {
-        return Err("its checksum is wrong".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
-    let image = Image::decode(body).map_err(|error| error.to_string())?;
-    let tasks = image.tasks.into_iter().map(decode_task).collect::<Result<BTreeMap<_, _>, _>>()?;
+    let snapshot = Snapshot::decode(body).map_err(|error| error.to_string())?;
+    let tasks = snapshot.tasks.into_iter().map(decode_task).collect::<Result<BTreeMap<_, _>, _>>()?;
     Ok(Contents {
-        cluster: Arc::from(image.cluster),
-        fence: image.fence.unwrap_or_default(),
-        managers: image.managers,
+        cluster: Arc::from(snapshot.cluster),
+        fence: snapshot.fence.unwrap_or_default(),
+        managers: snapshot.managers,
         tasks,
     })
 }
 
-fn decode_task(task: Task) -> Result<(TaskId, Held), String> {
+fn decode_task(task: Task) -> Result<(TaskId, TaskEntry), String> {
     let assignment = task.assignment.ok_or("a task without an assignment")?;
     let assigned = AssignedTask::try_from(assignment).map_err(|error| error.to_string())?;
     let status = task.status.ok_or("a task without a status")?;
@@ -142,5 +142,5 @@ fn decode_task(task: Task) -> Result<(TaskId, Held), String> {
         restarts_done: task.restarts_done,
         ends: task.ends.into_iter().map(Timestamp::from_millis).collect(),
     };
-    Ok((id, Held { assigned, epoch: Epoch(task.epoch), record }))
+    Ok((id, TaskEntry { assigned, epoch: Epoch(task.epoch), record }))
 }

@@ -1,17 +1,24 @@
-//! What the ledger keeps, and what it does with damage and a full disk.
+//! Ledger persistence, corruption and write failures.
 
 use super::*;
 use quorate_base::Timestamp;
-use quorate_model::{ContainerSpec, JobVersion, Name, RestartPolicy, Slot, TaskState};
+use quorate_model::{ContainerSpec, JobVersion, Name, Port, RestartPolicy, Slot, TaskState, Volume};
 use quorate_wire::agent::Workload;
+use serde_json::{from_value, json};
 
 fn contents() -> Contents {
     let name = |text: &str| Name::parse("name", text).unwrap();
-    let container = ContainerSpec { command: vec!["sleep".to_owned()], ..ContainerSpec::default() };
+    let options = from_value(json!({"init": false, "security": {"capDrop": ["ALL"]}})).unwrap();
+    let container = ContainerSpec { command: vec!["sleep".to_owned()], options, ..ContainerSpec::default() };
+    let options = from_value(json!({"driver": "nfs"})).unwrap();
+    let volume = Volume::Named { source: "data".to_owned(), options };
+    let options = from_value(json!({"count": 2})).unwrap();
+    let port = Port { container: 80, host: None, udp: false, options };
     let workload = Workload {
         containers: BTreeMap::from([(name("main"), Box::new(container))]),
-        volumes: BTreeMap::new(),
-        ports: BTreeMap::new(),
+        volumes: [(name("data"), volume)].into(),
+        ports: [(name("http"), port)].into(),
+        options: from_value(json!({"network": {"mode": "host"}})).unwrap(),
         restart: RestartPolicy::default(),
     };
     let assigned = AssignedTask {
@@ -38,7 +45,7 @@ fn contents() -> Contents {
         cluster: "01ARYZ6S41TSV4RRFFQ69G5FAV".into(),
         fence: Fence { epoch: 1, term: 4 },
         managers: vec!["127.0.0.1:7421".to_owned()],
-        tasks: BTreeMap::from([(TaskId(7), Held { assigned, epoch: Epoch(1), record })]),
+        tasks: BTreeMap::from([(TaskId(7), TaskEntry { assigned, epoch: Epoch(1), record })]),
     }
 }
 
@@ -53,8 +60,8 @@ async fn write(ledger: &Ledger, change: Change) {
 
 #[tokio::test]
 async fn everything_is_there_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("ledger");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("ledger");
     let (ledger, damage) = Ledger::open(path.clone());
     assert_eq!((damage, ledger.read().clone()), (None, Contents::default()));
     let ((), change) = ledger.change(|all| *all = contents());
@@ -64,8 +71,8 @@ async fn everything_is_there_after_a_restart() {
 
 #[tokio::test]
 async fn a_flush_writes_what_the_writer_did_not() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("ledger");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("ledger");
     let (ledger, _) = Ledger::open(path.clone());
     ledger.change(|all| *all = contents());
     ledger.flush().await;
@@ -74,16 +81,16 @@ async fn a_flush_writes_what_the_writer_did_not() {
 
 #[tokio::test]
 async fn damage_is_named_and_the_agent_starts_without() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("ledger");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("ledger");
     let good = file::encode(&contents());
     let mut flipped = good.clone();
     flipped[30] ^= 1;
     let table: [(&[u8], &str); 4] = [
-        (&good[..10], "10 bytes are too few"),
-        (&good[..good.len() - 3], "it should hold"),
-        (&flipped, "its checksum is wrong"),
-        (b"something else altogether", "it is no ledger"),
+        (&good[..10], "only 10 bytes long"),
+        (&good[..good.len() - 3], "bytes, found"),
+        (&flipped, "checksum mismatch"),
+        (b"something else altogether", "not a ledger file"),
     ];
     for (bytes, reason) in table {
         std::fs::write(&path, bytes).unwrap();
@@ -95,19 +102,19 @@ async fn damage_is_named_and_the_agent_starts_without() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_disk_is_told_and_recovers() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("missing").join("ledger");
+async fn a_write_failure_is_reported_and_retried() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("missing").join("ledger");
     let (ledger, _) = Ledger::open(path.clone());
     let ((), change) = ledger.change(|all| *all = contents());
     write(&ledger, change).await;
-    assert_eq!(ledger.trouble().as_deref(), Some("No such file or directory"));
+    assert_eq!(ledger.write_error().as_deref(), Some("No such file or directory"));
     std::fs::create_dir(path.parent().unwrap()).unwrap();
     let clock = Clock::system();
     let mut written = ledger.written.subscribe();
     tokio::select! {
         () = ledger.write(&clock, Rng::seeded(1)) => {}
-        recovered = written.wait_for(|written| written.trouble.is_none()) => drop(recovered.unwrap()),
+        recovered = written.wait_for(|written| written.write_error.is_none()) => drop(recovered.unwrap()),
     }
     assert_eq!(*Ledger::open(path).0.read(), contents());
 }
@@ -118,5 +125,18 @@ async fn without_a_file_everything_is_durable_at_once() {
     let ((), change) = ledger.change(|all| *all = contents());
     ledger.durable(change).await;
     ledger.flush().await;
-    assert_eq!(ledger.trouble(), None);
+    assert_eq!(ledger.write_error(), None);
+}
+
+/// The file was written by a 0.1.0 agent. Never regenerate it.
+#[test]
+fn a_released_ledger_loads_without_loss() {
+    let bytes = include_bytes!("golden-0.1.0.bin");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("ledger");
+    std::fs::write(&path, bytes).unwrap();
+    let contents = file::read(&path).unwrap();
+    let task = contents.tasks.values().next().unwrap();
+    assert_eq!((task.assigned.job.as_str(), task.record.status.state), ("web", TaskState::Running));
+    assert_eq!(file::encode(&contents), bytes);
 }

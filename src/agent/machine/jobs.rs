@@ -1,4 +1,4 @@
-//! What the tasks of each job use, as metrics tell it.
+//! Per-job resource usage metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,28 +8,28 @@ use quorate_telemetry::metrics;
 
 use crate::runtime::Counters;
 
-/// Jobs with series of their own, in one life of the agent. A series stays, so that later jobs share one.
-const MOST: usize = 1_000;
-/// The name that later jobs share: none that a job can have.
+/// Maximum number of jobs with their own series. Series are never removed, so later jobs share one.
+const MAX_JOBS: usize = 1_000;
+/// The label of the shared series. It is not a valid job name.
 const OTHERS: &str = "(others)";
 
-/// What is known of a task.
+/// The task attributes that metrics need.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct TaskInfo {
     /// Namespace and name of its job.
     pub(crate) job: (Name, Name),
     /// Its restarts in place so far.
     pub(crate) restarts: u32,
 }
 
-/// The numbers of a task when it was looked at last.
+/// A task's counters at the previous sample.
 #[derive(Debug, Clone, Copy, Default)]
 struct Last {
     cpu: Duration,
     restarts: u32,
 }
 
-/// What the tasks of a job have used since it was told last.
+/// A job's usage since the last export.
 #[derive(Debug, Default, PartialEq)]
 struct Used {
     cpu: Duration,
@@ -46,15 +46,19 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
-    /// Looks at all tasks of the node. What they had used before the first look was not used in this life of the agent.
-    pub(super) fn look(&mut self, parts: &BTreeMap<TaskId, Part>, counters: &BTreeMap<TaskId, Counters>) {
+    /// Samples all tasks. Usage from before the first sample is not counted.
+    pub(super) fn sample(
+        &mut self,
+        task_infos: &BTreeMap<TaskId, TaskInfo>,
+        counters: &BTreeMap<TaskId, Counters>,
+    ) {
         self.used.values_mut().for_each(|used| used.memory_bytes = 0);
         let before = self.tasks.take();
         let mut tasks = BTreeMap::new();
-        for (id, part) in parts {
+        for (id, part) in task_infos {
             let counted = counters.get(id);
             let known = before.as_ref().map(|before| before.get(id).copied().unwrap_or_default());
-            // One that does not run at the moment keeps its count, which begins anew with its next start.
+            // A stopped task keeps its counter until the next start resets it.
             let cpu = counted.map_or(known.unwrap_or_default().cpu, |counted| counted.cpu);
             let now = Last { cpu, restarts: part.restarts };
             let last = known.unwrap_or(now);
@@ -70,15 +74,15 @@ impl Jobs {
     }
 
     fn key(&mut self, job: &(Name, Name)) -> (String, String) {
-        if self.named.contains(job) || self.named.len() < MOST {
+        if self.named.contains(job) || self.named.len() < MAX_JOBS {
             self.named.insert(job.clone());
             return (job.0.to_string(), job.1.to_string());
         }
         (OTHERS.to_owned(), OTHERS.to_owned())
     }
 
-    /// Tells what was used since the last time: of processor time whole seconds, the rest next time.
-    pub(super) fn tell(&mut self) {
+    /// Exports usage since the last call. Fractions of a CPU second carry over.
+    pub(super) fn export(&mut self) {
         for ((namespace, job), used) in &mut self.used {
             let seconds = used.cpu.as_secs();
             used.cpu = used.cpu.saturating_sub(Duration::from_secs(seconds));
@@ -93,8 +97,8 @@ impl Jobs {
 mod tests {
     use super::*;
 
-    fn part(job: &str, restarts: u32) -> Part {
-        Part { job: (Name::default_namespace(), Name::parse("job", job).unwrap()), restarts }
+    fn part(job: &str, restarts: u32) -> TaskInfo {
+        TaskInfo { job: (Name::default_namespace(), Name::parse("job", job).unwrap()), restarts }
     }
 
     fn counters(millis: u64, memory_bytes: u64) -> Counters {
@@ -102,15 +106,15 @@ mod tests {
     }
 
     #[test]
-    fn a_jobs_series_grow_by_what_its_tasks_used_in_this_life_of_the_agent() {
+    fn job_metrics_count_usage_since_the_agent_started() {
         let mut jobs = Jobs::default();
         let (one, two) = (TaskId(1), TaskId(2));
-        jobs.look(&[(one, part("web", 3))].into(), &[(one, counters(60_000, 5))].into());
+        jobs.sample(&[(one, part("web", 3))].into(), &[(one, counters(60_000, 5))].into());
         let both = BTreeMap::from([(one, part("web", 4)), (two, part("web", 1))]);
-        jobs.look(&both, &[(one, counters(61_500, 6)), (two, counters(2_000, 7))].into());
+        jobs.sample(&both, &[(one, counters(61_500, 6)), (two, counters(2_000, 7))].into());
         let recorder = quorate_telemetry::recorder::install().unwrap();
-        let told = |jobs: &mut Jobs| {
-            jobs.tell();
+        let usage = |jobs: &mut Jobs| {
+            jobs.export();
             let text = recorder.render();
             ["cpu_seconds_total", "restarts_total", "memory_bytes"].map(|name| {
                 let series = format!("quorate_task_{name}{{namespace=\"default\",job=\"web\"}} ");
@@ -118,19 +122,20 @@ mod tests {
                 line.parse::<u64>().unwrap()
             })
         };
-        assert_eq!(told(&mut jobs), [3, 2, 13]);
+        assert_eq!(usage(&mut jobs), [3, 2, 13]);
         // Restarted in place: its count began anew.
-        jobs.look(&both, &[(one, counters(500, 1))].into());
-        assert_eq!(told(&mut jobs), [4, 2, 1]);
-        jobs.look(&BTreeMap::new(), &BTreeMap::new());
-        assert_eq!(told(&mut jobs), [4, 2, 0], "nothing runs");
+        jobs.sample(&both, &[(one, counters(500, 1))].into());
+        assert_eq!(usage(&mut jobs), [4, 2, 1]);
+        jobs.sample(&BTreeMap::new(), &BTreeMap::new());
+        assert_eq!(usage(&mut jobs), [4, 2, 0], "nothing runs");
     }
 
     #[test]
     fn only_so_many_jobs_have_series_of_their_own() {
         let mut jobs = Jobs::default();
-        let parts = (0..MOST as u64 + 50).map(|id| (TaskId(id), part(&format!("job-{id}"), 0))).collect();
-        jobs.look(&parts, &BTreeMap::new());
-        assert_eq!(jobs.used.len(), MOST + 1);
+        let task_infos =
+            (0..MAX_JOBS as u64 + 50).map(|id| (TaskId(id), part(&format!("job-{id}"), 0))).collect();
+        jobs.sample(&task_infos, &BTreeMap::new());
+        assert_eq!(jobs.used.len(), MAX_JOBS + 1);
     }
 }

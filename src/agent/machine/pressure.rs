@@ -1,4 +1,4 @@
-//! Whether a machine is short of disk or memory: pure.
+//! Pure evaluation of disk and memory pressure.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,25 +8,26 @@ use quorate_model::{NodeCondition, quantity};
 use super::proc::{Memory, Space};
 use crate::config::Pressure;
 
-/// Percent by which a figure must be better than its limit before the trouble is over.
-const EASE: u64 = 3;
+/// Percentage points by which usage must recover before a condition clears.
+const HYSTERESIS: u64 = 3;
 
-/// A file system that matters.
+/// A monitored file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Disk {
     pub(super) path: PathBuf,
     pub(super) space: Space,
 }
 
-/// A look at the machine.
+/// Disk and memory readings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Sample {
     pub(super) disks: Vec<Disk>,
     pub(super) memory: Option<Memory>,
 }
 
-/// The troubles now. One that lasts keeps its words: figures that change all the time are no news to the managers.
-pub(super) fn judge(
+/// Returns the current conditions. An ongoing condition keeps its message, so that changing figures cause no
+/// updates.
+pub(super) fn evaluate(
     known: &BTreeMap<NodeCondition, String>,
     sample: &Sample,
     limits: &Pressure,
@@ -43,7 +44,7 @@ pub(super) fn judge(
 }
 
 fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
-    let ease = if lasts { EASE } else { 0 };
+    let ease = if lasts { HYSTERESIS } else { 0 };
     let most_used = u64::from(limits.disk_used_percent).saturating_sub(ease);
     let least_free =
         limits.disk_free_bytes.saturating_add(if lasts { limits.disk_free_bytes / 4 } else { 0 });
@@ -53,7 +54,7 @@ fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
     };
     let Disk { path, space } = sample.disks.iter().find(short)?;
     Some(format!(
-        "{} % of the disk of {} is used and {} is free (short from {} % or below {})",
+        "{} % of the disk of {} is used and {} is free (thresholds: {} % used, {} free)",
         percent(space.used, space.used.saturating_add(space.available)),
         path.display(),
         quantity::memory(space.available),
@@ -64,18 +65,18 @@ fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
 
 fn memory(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
     let Memory { total, available } = sample.memory?;
-    let least = u64::from(limits.memory_available_percent) + if lasts { EASE } else { 0 };
+    let min = u64::from(limits.memory_available_percent) + if lasts { HYSTERESIS } else { 0 };
     let left = percent(available, total);
-    (left < least).then(|| {
+    (left < min).then(|| {
         format!(
-            "{left} % of the memory ({}) is available (short below {} %)",
+            "{left} % of the memory ({}) is available (threshold: {} %)",
             quantity::memory(available),
             limits.memory_available_percent
         )
     })
 }
 
-/// Of nothing everything is used.
+/// Returns 100 if `whole` is zero.
 fn percent(part: u64, whole: u64) -> u64 {
     let share = u128::from(part).saturating_mul(100).checked_div(u128::from(whole)).unwrap_or(100);
     u64::try_from(share).unwrap_or(100)
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn troubles_begin_at_the_limit_and_end_well_below_it() {
+    fn pressure_has_hysteresis() {
         let limits = Pressure::default();
         let mut known = BTreeMap::new();
         let table = [
@@ -117,20 +118,20 @@ mod tests {
             (Sample::default(), vec![]),
         ];
         for (sample, expected) in table {
-            known = judge(&known, &sample, &limits);
+            known = evaluate(&known, &sample, &limits);
             assert_eq!(words(&known), expected, "{sample:?}");
         }
     }
 
     #[test]
-    fn the_words_have_figures_and_stay_while_the_trouble_lasts() {
+    fn the_message_is_stable_while_pressure_lasts() {
         let limits = Pressure::default();
-        let first = judge(&BTreeMap::new(), &sample(95, 5, 50), &limits);
+        let first = evaluate(&BTreeMap::new(), &sample(95, 5, 50), &limits);
         let text = &first[&NodeCondition::DiskPressure];
         assert_eq!(
-            text, "95 % of the disk of /data is used and 5GiB is free (short from 90 % or below 2GiB)",
+            text, "95 % of the disk of /data is used and 5GiB is free (thresholds: 90 % used, 2GiB free)",
             "figures and limits"
         );
-        assert_eq!(judge(&first, &sample(97, 3, 50), &limits), first);
+        assert_eq!(evaluate(&first, &sample(97, 3, 50), &limits), first);
     }
 }

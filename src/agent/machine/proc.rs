@@ -1,4 +1,4 @@
-//! The kernel's figures.
+//! Reads kernel statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,7 +9,7 @@ use nix::sys::statvfs::statvfs;
 
 use crate::runtime::Counters;
 
-/// One tick of the kernel's processor times: the same on all Linux machines.
+/// The unit of CPU times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 
 /// Memory, in bytes.
@@ -19,7 +19,7 @@ pub(crate) struct Memory {
     pub(crate) available: u64,
 }
 
-/// A file system, in bytes. What is kept back for root is neither used nor available.
+/// File system space in bytes. Blocks reserved for root count as neither used nor available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Space {
     pub(crate) used: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Space {
     pub(crate) capacity: u64,
 }
 
-/// Time that all processors together were busy since the boot.
+/// Total busy time of all CPUs since boot.
 pub(crate) fn busy() -> Option<Duration> {
     parse_busy(&fs::read_to_string("/proc/stat").ok()?)
 }
@@ -71,7 +71,7 @@ pub(crate) fn disk(path: &Path) -> Option<Space> {
     })
 }
 
-/// What the processes of each process group use together; a group without any is left out.
+/// Total usage of each process group. Empty groups are omitted.
 pub(crate) fn groups(wanted: &BTreeSet<i32>) -> BTreeMap<i32, Counters> {
     let mut all: BTreeMap<i32, Counters> = BTreeMap::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -91,7 +91,7 @@ pub(crate) fn groups(wanted: &BTreeSet<i32>) -> BTreeMap<i32, Counters> {
 
 /// Process group and processor time of a `/proc/<pid>/stat`.
 fn parse_process(stat: &str) -> Option<(i32, Duration)> {
-    // The name before it may hold anything, parentheses included.
+    // The process name can contain any character, including parentheses.
     let (_, rest) = stat.rsplit_once(") ")?;
     let words: Vec<&str> = rest.split(' ').collect();
     let number = |at: usize| words.get(at)?.parse::<u64>().ok();

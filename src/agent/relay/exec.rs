@@ -1,84 +1,84 @@
-//! Commands.
+//! The exec relay.
 
 use quorate_model::TaskEventKind;
 use quorate_wire::agent::{ExecOrder, RelayResponse, RelayStarted, relay_request, relay_response};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Streaming;
 
-use super::{Ended, Relays, Speaker, signal};
+use super::{Ended, Outbound, Relays, signal};
 use crate::runtime::streams::{Exec, ExecInput, ExecOutput};
 
-/// Messages that may wait in either direction.
+/// Queue capacity in each direction.
 const QUEUE: usize = 4;
 
 impl Relays {
-    /// Runs a command. When the manager goes away, or is none any more, the command is ended, and that is waited for.
+    /// Runs a command. If the manager disconnects or is superseded, terminates the command and waits for it.
     pub(super) async fn exec(
         &self,
         order: ExecOrder,
-        speaker: &Speaker,
-        heard: &mut Streaming<RelayResponse>,
+        outbound: &Outbound,
+        inbound: &mut Streaming<RelayResponse>,
         superseded: impl Future<Output = ()>,
     ) -> Result<(), Ended> {
         let (work, runtime) = self.task(order.task_id)?;
-        let (say, input) = mpsc::channel(QUEUE);
-        let (output, said) = mpsc::channel(QUEUE);
+        let (sender, input) = mpsc::channel(QUEUE);
+        let (output, received) = mpsc::channel(QUEUE);
         let exec = Exec { unit: &work.unit, spec: &work.spec, order, input, output };
         let (hang_up, hung_up) = oneshot::channel::<()>();
-        let speaking = async {
-            // Dropped when the caller is gone: so the runtime learns of it, whatever it is waiting for.
-            let mut said = said;
+        let sending = async {
+            // Dropping the receiver notifies the runtime that the caller has disconnected.
+            let mut received = received;
             tokio::select! {
-                () = pass_on(&mut said, speaker) => {}
+                () = forward_output(&mut received, outbound) => {}
                 _ = hung_up => {}
             }
         };
         let mut end = None;
         let listening = async {
             end = Some(tokio::select! {
-                () = listen(heard, say) => Ended::Gone,
-                // Also while the command takes no input, and nothing more is listened to.
-                () = speaker.gone() => Ended::Gone,
+                () = forward_input(inbound, sender) => Ended::Gone,
+                // Detects a disconnect even while input forwarding is blocked.
+                () = outbound.gone() => Ended::Gone,
                 () = superseded => Ended::Superseded,
             });
             drop(hang_up);
             std::future::pending::<()>().await;
         };
         let code = tokio::select! {
-            (code, ()) = async { tokio::join!(runtime.exec(exec), speaking) } => code,
+            (code, ()) = async { tokio::join!(runtime.exec(exec), sending) } => code,
             () = listening => return Err(Ended::Gone),
         };
         match end {
             Some(end) => {
                 if let Err(error) = code {
-                    // Nobody hears of it otherwise.
-                    self.worker.note(work.unit.task, TaskEventKind::Fault, None, &error.message);
+                    // The caller has disconnected, so record the error as a task event.
+                    self.worker.record_event(work.unit.task, TaskEventKind::Fault, None, &error.message);
                 }
                 Err(end)
             }
-            None => Ok(speaker.say(relay_request::Body::ExitCode(code?)).await?),
+            None => Ok(outbound.send(relay_request::Body::ExitCode(code?)).await?),
         }
     }
 }
 
-/// Passes on what the command says until it says no more, or nobody hears it.
-async fn pass_on(said: &mut mpsc::Receiver<ExecOutput>, speaker: &Speaker) {
-    while let Some(said) = said.recv().await {
-        let body = match said {
+/// Forwards output until it closes or the manager disconnects.
+async fn forward_output(received: &mut mpsc::Receiver<ExecOutput>, outbound: &Outbound) {
+    while let Some(received) = received.recv().await {
+        let body = match received {
             ExecOutput::Started => relay_request::Body::Started(RelayStarted {}),
             ExecOutput::Stdout(bytes) => relay_request::Body::Stdout(bytes),
             ExecOutput::Stderr(bytes) => relay_request::Body::Stderr(bytes),
         };
-        if speaker.say(body).await.is_err() {
+        if outbound.send(body).await.is_err() {
             return;
         }
     }
 }
 
-/// Passes on what the caller says until it goes away.
-async fn listen(heard: &mut Streaming<RelayResponse>, say: mpsc::Sender<ExecInput>) {
+/// Forwards input until the caller disconnects.
+async fn forward_input(inbound: &mut Streaming<RelayResponse>, sender: mpsc::Sender<ExecInput>) {
     loop {
-        let body = match heard.message().await {
+        let body = match inbound.message().await {
             Ok(Some(message)) => message.body,
             Ok(None) | Err(_) => return,
         };
@@ -95,7 +95,7 @@ async fn listen(heard: &mut Streaming<RelayResponse>, say: mpsc::Sender<ExecInpu
             },
             Some(relay_response::Body::Order(_)) | None => continue,
         };
-        if say.send(input).await.is_err() {
+        if sender.send(input).await.is_err() {
             return;
         }
     }

@@ -1,4 +1,4 @@
-//! Logs.
+//! The log relay.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,28 +11,28 @@ use quorate_wire::common::{moment, timestamp};
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;
 
-use super::{Ended, Gone, Relays, Speaker};
+use super::{Ended, Gone, Outbound, Relays};
 use crate::runtime::streams::{LogItem, LogLine, LogRead};
 use crate::runtime::{Runtime, Work};
 
-/// Lines that may wait between a runtime and the relay: 4 MiB at most, and far less usually.
+/// Lines buffered between the runtime and the relay: at most 4 MiB.
 const AHEAD: usize = 256;
-/// Bytes of one message.
-const MOST_BYTES: usize = 256 * 1024;
-/// What a line weighs beside its data.
+/// Maximum size of one message.
+const MAX_BYTES: usize = 256 * 1024;
+/// Estimated encoding overhead of a line.
 const LINE: usize = 64;
-/// Bytes of the last lines that are kept for who asks for them alone.
-const MOST_TAIL: usize = 8 << 20;
-/// Between signs of life while nothing is found that is wanted: far less than managers wait (10 s).
-const PULSE: Duration = Duration::from_secs(2);
-/// Between looks at a task that does not run at the moment: at first, and at last.
-const LOOK: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// Maximum bytes buffered for a tail request.
+const MAX_TAIL: usize = 8 << 20;
+/// Keepalive interval while no line matches. Managers time out after 10 s.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Initial and maximum polling interval for a task that is not running.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
-/// Which lines are wanted.
+/// Selects log lines.
 #[derive(Debug, Clone, Default)]
 struct Filter {
     since: Option<Timestamp>,
-    /// Of the run in between: after the one, and not after the other.
+    /// The time range of one run: exclusive start, inclusive end.
     run: Option<(Timestamp, Timestamp)>,
     without_stdout: bool,
     without_stderr: bool,
@@ -54,28 +54,28 @@ fn time(line: &LogLine) -> Timestamp {
     Timestamp::from_millis(seconds.saturating_mul(1_000).saturating_add(millis))
 }
 
-/// How a task stands to who reads its log.
-enum Stand {
-    /// It is forgotten.
+/// A task's state as it affects a log reader.
+enum Liveness {
+    /// Removed from the ledger.
     Gone,
-    /// It ended for good.
+    /// In a terminal state.
     Over,
-    /// It runs, or is yet to run.
+    /// Running or not yet started.
     Alive,
 }
 
-/// One reading.
+/// One log request in progress.
 struct Reading<'a> {
     relays: &'a Relays,
     work: Work,
     runtime: Arc<dyn Runtime>,
     filter: Filter,
     read: LogRead,
-    speaker: &'a Speaker,
+    outbound: &'a Outbound,
 }
 
 impl Relays {
-    pub(super) async fn logs(&self, order: LogOrder, speaker: &Speaker) -> Result<(), Ended> {
+    pub(super) async fn logs(&self, order: LogOrder, outbound: &Outbound) -> Result<(), Ended> {
         let (work, runtime) = self.task(order.task_id)?;
         let since = order.since.as_ref().map(moment);
         let run = if order.previous { Some(self.previous(work.unit.task)?) } else { None };
@@ -84,8 +84,8 @@ impl Relays {
         let from = since.max(run.map(|(after, _)| after));
         let since = from.map_or(0, |at| i64::try_from(at.as_millis() / 1_000).unwrap_or(i64::MAX));
         let read = LogRead { cursor: order.cursor, follow: false, since };
-        let mut reading = Reading { relays: self, work, runtime, filter, read, speaker };
-        // A run that is over is not followed.
+        let mut reading = Reading { relays: self, work, runtime, filter, read, outbound };
+        // The previous run has ended, so there is nothing to follow.
         let follow = order.follow && !order.previous;
         if let Some(tail) = order.tail {
             let wait = follow && !reading.is_over();
@@ -94,7 +94,7 @@ impl Relays {
                 other => other?,
             }
             if wait {
-                reading.tell_position().await?;
+                reading.send_cursor().await?;
             }
         }
         match (follow, order.tail) {
@@ -102,8 +102,8 @@ impl Relays {
             (false, None) => {
                 let any = reading.pass(false).await?;
                 if order.previous && !any {
-                    let text = "nothing of that run is kept".to_owned();
-                    speaker.say(relay_request::Body::Notice(text)).await?;
+                    let text = "no logs remain from that run".to_owned();
+                    outbound.send(relay_request::Body::Notice(text)).await?;
                 }
                 Ok(())
             }
@@ -111,18 +111,18 @@ impl Relays {
         }
     }
 
-    fn stand(&self, task: TaskId) -> Stand {
+    fn liveness(&self, task: TaskId) -> Liveness {
         match self.core.ledger.read().tasks.get(&task) {
-            None => Stand::Gone,
-            Some(held) if held.record.status.state.is_terminal() => Stand::Over,
-            Some(_) => Stand::Alive,
+            None => Liveness::Gone,
+            Some(entry) if entry.record.status.state.is_terminal() => Liveness::Over,
+            Some(_) => Liveness::Alive,
         }
     }
 
-    /// When the run before the last restart in place began, at the earliest, and ended.
+    /// The time range of the run before the last in-place restart.
     fn previous(&self, task: TaskId) -> Result<(Timestamp, Timestamp), ApiError> {
         let contents = self.core.ledger.read();
-        let run = contents.tasks.get(&task).and_then(|held| held.record.previous_run());
+        let run = contents.tasks.get(&task).and_then(|entry| entry.record.previous_run());
         run.ok_or_else(|| {
             ApiError::new(Reason::LogNotFound, format!("task {task} was not restarted in place"))
         })
@@ -131,26 +131,26 @@ impl Relays {
 
 impl Reading<'_> {
     fn is_over(&self) -> bool {
-        !matches!(self.relays.stand(self.work.unit.task), Stand::Alive)
+        !matches!(self.relays.liveness(self.work.unit.task), Liveness::Alive)
     }
 
-    /// Goes on until the task has ended and everything was sent, over restarts in place.
+    /// Follows the log across in-place restarts until the task has ended and all lines are sent.
     async fn follow(&mut self) -> Result<(), Ended> {
-        let (mut wait, mut told) = (LOOK.0, false);
+        let (mut wait, mut notified) = (POLL_INTERVAL.0, false);
         loop {
-            // Asked before: what it wrote until its end is then read.
+            // Check before reading, so that the final output is not missed.
             let over = self.is_over();
             match self.pass(true).await {
-                Ok(true) => wait = LOOK.0,
+                Ok(true) => wait = POLL_INTERVAL.0,
                 Ok(false) => {}
                 Err(Ended::Failed(error)) if error.reason == Reason::LogNotFound => {
                     if over {
-                        // Removed meanwhile: nothing more can come.
+                        // The container has been removed.
                         return Ok(());
                     }
-                    if !std::mem::replace(&mut told, true) {
+                    if !std::mem::replace(&mut notified, true) {
                         let text = "not started yet".to_owned();
-                        self.speaker.say(relay_request::Body::Notice(text)).await?;
+                        self.outbound.send(relay_request::Body::Notice(text)).await?;
                     }
                 }
                 Err(ended) => return Err(ended),
@@ -159,16 +159,16 @@ impl Reading<'_> {
                 return Ok(());
             }
             self.relays.core.clock.sleep(wait).await;
-            wait = (wait * 2).min(LOOK.1);
+            wait = (wait * 2).min(POLL_INTERVAL.1);
         }
     }
 
-    /// Passes on what the runtime gives. Whether there was anything.
+    /// Forwards the runtime's output. Returns whether there was any.
     async fn pass(&mut self, follow: bool) -> Result<bool, Ended> {
         let read = LogRead { follow, ..self.read.clone() };
         let (sink, items) = mpsc::channel(AHEAD);
-        let pulse = Pulse::new(&self.relays.core.clock);
-        let sending = send_on(items, &self.filter, &mut self.read.cursor, self.speaker, pulse);
+        let keepalive = Keepalive::new(&self.relays.core.clock);
+        let sending = send_on(items, &self.filter, &mut self.read.cursor, self.outbound, keepalive);
         let reading = async {
             let read = self.runtime.logs(&self.work.unit, &read, &sink).await;
             drop(sink);
@@ -180,19 +180,18 @@ impl Reading<'_> {
         Ok(any)
     }
 
-    /// Says from where what is written later is read: who comes back after a break must miss nothing of it, also when there
-    /// was no line so far.
-    async fn tell_position(&self) -> Result<(), Gone> {
+    /// Sends the current cursor, so that a client can resume without gaps even if it has received no line.
+    async fn send_cursor(&self) -> Result<(), Gone> {
         let reached = RelayLines { lines: Vec::new(), cursor: Some(self.read.cursor.clone()) };
-        self.speaker.say(relay_request::Body::Lines(reached)).await
+        self.outbound.send(relay_request::Body::Lines(reached)).await
     }
 
-    /// The last `count` lines of what there is.
+    /// Sends the last `count` lines.
     async fn tail(&mut self, count: usize) -> Result<(), Ended> {
         let read = self.read.clone();
         let (sink, items) = mpsc::channel(AHEAD);
-        let pulse = Pulse::new(&self.relays.core.clock);
-        let keeping = keep(items, &self.filter, &mut self.read.cursor, count, self.speaker, pulse);
+        let keepalive = Keepalive::new(&self.relays.core.clock);
+        let keeping = keep(items, &self.filter, &mut self.read.cursor, count, self.outbound, keepalive);
         let reading = async {
             let read = self.runtime.logs(&self.work.unit, &read, &sink).await;
             drop(sink);
@@ -203,33 +202,33 @@ impl Reading<'_> {
         read?;
         if tail.cut {
             let text = format!("only the last {} lines fit", tail.lines);
-            self.speaker.say(relay_request::Body::Notice(text)).await?;
+            self.outbound.send(relay_request::Body::Notice(text)).await?;
         }
         let mut batch = Batch::default();
         for line in tail.kept {
             batch.add(line);
             if batch.is_full() {
-                batch.send(self.speaker).await?;
+                batch.send(self.outbound).await?;
             }
         }
-        Ok(batch.send(self.speaker).await?)
+        Ok(batch.send(self.outbound).await?)
     }
 }
 
-/// Says what is wanted of `items`. Whether there was anything at all.
+/// Sends the matching `items`. Returns whether any item was received.
 async fn send_on(
     mut items: mpsc::Receiver<LogItem>,
     filter: &Filter,
     cursor: &mut String,
-    speaker: &Speaker,
-    mut pulse: Pulse<'_>,
+    outbound: &Outbound,
+    mut keepalive: Keepalive<'_>,
 ) -> Result<bool, Gone> {
     let mut any = false;
     while let Some(item) = items.recv().await {
         any = true;
         let mut batch = Batch::default();
         let mut next = Some(item);
-        // What is there already goes along; nothing is waited for.
+        // Batch the items that are ready, without waiting for more.
         while let Some(item) = next.take() {
             match item {
                 LogItem::Line(line) => {
@@ -239,17 +238,17 @@ async fn send_on(
                     }
                 }
                 LogItem::Notice(text) => {
-                    batch.send(speaker).await?;
-                    speaker.say(relay_request::Body::Notice(text)).await?;
+                    batch.send(outbound).await?;
+                    outbound.send(relay_request::Body::Notice(text)).await?;
                 }
             }
             if batch.is_full() {
-                batch.send(speaker).await?;
+                batch.send(outbound).await?;
             }
-            pulse.beat(speaker).await?;
+            keepalive.beat(outbound).await?;
             next = items.try_recv().ok();
         }
-        batch.send(speaker).await?;
+        batch.send(outbound).await?;
     }
     Ok(any)
 }
@@ -260,8 +259,8 @@ async fn keep(
     filter: &Filter,
     cursor: &mut String,
     count: usize,
-    speaker: &Speaker,
-    mut pulse: Pulse<'_>,
+    outbound: &Outbound,
+    mut keepalive: Keepalive<'_>,
 ) -> Result<Tail, Gone> {
     let mut tail = Tail::new(count);
     while let Some(item) = items.recv().await {
@@ -271,32 +270,31 @@ async fn keep(
                 tail.push(line);
             }
         }
-        pulse.beat(speaker).await?;
+        keepalive.beat(outbound).await?;
     }
     Ok(tail)
 }
 
-/// Signs of life: managers take a log for cut off of which they hear nothing for a while, and a long one may be read for
-/// longer before the first line that is wanted. Only what comes from the runtime keeps it going, so a runtime that hangs
-/// shows.
-struct Pulse<'a> {
+/// Keepalives for long scans without a matching line. They are driven by the runtime's output, so the manager
+/// still detects a hung runtime.
+struct Keepalive<'a> {
     clock: &'a Clock,
     last: Mono,
 }
 
-impl<'a> Pulse<'a> {
+impl<'a> Keepalive<'a> {
     fn new(clock: &'a Clock) -> Self {
         Self { clock, last: clock.monotonic() }
     }
 
-    /// Says that reading goes on, if the last time was a while ago: lines, but none.
-    async fn beat(&mut self, speaker: &Speaker) -> Result<(), Gone> {
+    /// Sends an empty batch if a keepalive is due.
+    async fn beat(&mut self, outbound: &Outbound) -> Result<(), Gone> {
         let now = self.clock.monotonic();
-        if now.since(self.last) < PULSE {
+        if now.since(self.last) < KEEPALIVE_INTERVAL {
             return Ok(());
         }
         self.last = now;
-        speaker.say(relay_request::Body::Lines(RelayLines::default())).await
+        outbound.send(relay_request::Body::Lines(RelayLines::default())).await
     }
 }
 
@@ -312,22 +310,22 @@ impl Batch {
         self.bytes += weight(&line);
         let mut at = timestamp(time(&line));
         let LogLine { time: (_, nanos), stderr, data, unfinished, cursor } = line;
-        // Finer than what the product counts in.
+        // `Timestamp` has only millisecond precision.
         at.nanos = nanos;
         self.lines.push(RelayLine { time: Some(at), stderr, data, unfinished, cursor });
     }
 
-    /// Whether another line may be too much.
+    /// Whether another line could exceed the message size.
     const fn is_full(&self) -> bool {
-        self.bytes + crate::runtime::streams::MOST_PIECE + 2 * LINE > MOST_BYTES
+        self.bytes + crate::runtime::streams::MAX_PIECE + 2 * LINE > MAX_BYTES
     }
 
-    async fn send(&mut self, speaker: &Speaker) -> Result<(), Gone> {
+    async fn send(&mut self, outbound: &Outbound) -> Result<(), Gone> {
         let Self { lines, .. } = std::mem::take(self);
         if lines.is_empty() {
             return Ok(());
         }
-        speaker.say(relay_request::Body::Lines(RelayLines { lines, cursor: None })).await
+        outbound.send(relay_request::Body::Lines(RelayLines { lines, cursor: None })).await
     }
 }
 
@@ -339,25 +337,25 @@ fn weight(line: &LogLine) -> usize {
 #[derive(Debug)]
 struct Tail {
     kept: VecDeque<LogLine>,
-    most: usize,
-    /// Whole lines among them, and the one that is being written.
+    max: usize,
+    /// The number of lines, including an unfinished one.
     lines: usize,
     bytes: usize,
-    /// Whether fewer lines are kept than were asked for, for lack of room.
+    /// Whether the byte limit dropped requested lines.
     cut: bool,
 }
 
 impl Tail {
-    const fn new(most: usize) -> Self {
-        Self { kept: VecDeque::new(), most, lines: 0, bytes: 0, cut: false }
+    const fn new(max: usize) -> Self {
+        Self { kept: VecDeque::new(), max, lines: 0, bytes: 0, cut: false }
     }
 
     fn push(&mut self, line: LogLine) {
         self.bytes += weight(&line);
         self.lines += usize::from(self.kept.back().is_none_or(|last| !last.unfinished));
         self.kept.push_back(line);
-        while self.lines > self.most || self.bytes > MOST_TAIL {
-            self.cut = self.lines <= self.most || (self.cut && self.bytes > MOST_TAIL);
+        while self.lines > self.max || self.bytes > MAX_TAIL {
+            self.cut = self.lines <= self.max || (self.cut && self.bytes > MAX_TAIL);
             self.drop_line();
         }
     }
@@ -385,8 +383,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_tail_is_the_last_lines(pieces in prop::collection::vec(any::<bool>(), 0..30), most in 0_usize..10) {
-            let mut tail = Tail::new(most);
+        fn a_tail_is_the_last_lines(pieces in prop::collection::vec(any::<bool>(), 0..30), max in 0_usize..10) {
+            let mut tail = Tail::new(max);
             let (mut lines, mut open): (Vec<Vec<usize>>, bool) = (Vec::new(), false);
             for (index, unfinished) in pieces.into_iter().enumerate() {
                 tail.push(line(&index.to_string(), unfinished));
@@ -398,7 +396,7 @@ mod tests {
             }
             let kept: Vec<usize> = tail.kept.iter().map(|l| std::str::from_utf8(&l.data).unwrap().parse().unwrap()).collect();
             // A line that goes on is cut with its beginning; with none at all wanted nothing is kept.
-            let expected: Vec<usize> = lines[lines.len().saturating_sub(most)..].concat();
+            let expected: Vec<usize> = lines[lines.len().saturating_sub(max)..].concat();
             prop_assert_eq!(kept, expected);
         }
     }
@@ -407,9 +405,9 @@ mod tests {
     async fn signs(steps: &[u64], tail: bool) -> Vec<usize> {
         let clock = Clock::manual(Timestamp::from_millis(0));
         let (sink, items) = mpsc::channel(AHEAD);
-        let (outbound, mut heard) = mpsc::channel(AHEAD);
-        let (speaker, filter) = (Speaker(outbound), Filter { without_stdout: true, ..Filter::default() });
-        let (mut cursor, pulse) = (String::new(), Pulse::new(&clock));
+        let (outbound, mut inbound) = mpsc::channel(AHEAD);
+        let (outbound, filter) = (Outbound(outbound), Filter { without_stdout: true, ..Filter::default() });
+        let (mut cursor, keepalive) = (String::new(), Keepalive::new(&clock));
         let feeding = async {
             for step in steps {
                 clock.advance(Duration::from_secs(*step));
@@ -423,14 +421,16 @@ mod tests {
             drop(sink);
         };
         if tail {
-            let kept = keep(items, &filter, &mut cursor, 5, &speaker, pulse);
+            let kept = keep(items, &filter, &mut cursor, 5, &outbound, keepalive);
             assert_eq!(tokio::join!(kept, feeding).0.unwrap().kept, []);
         } else {
-            assert!(tokio::join!(send_on(items, &filter, &mut cursor, &speaker, pulse), feeding).0.unwrap());
+            assert!(
+                tokio::join!(send_on(items, &filter, &mut cursor, &outbound, keepalive), feeding).0.unwrap()
+            );
         }
-        drop(speaker);
+        drop(outbound);
         let mut signs = Vec::new();
-        while let Some(request) = heard.recv().await {
+        while let Some(request) = inbound.recv().await {
             match request.body {
                 Some(relay_request::Body::Lines(lines)) => signs.push(lines.lines.len()),
                 other => panic!("{other:?}"),
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_search_gives_signs_of_life() {
+    async fn a_long_scan_sends_keepalives() {
         for tail in [false, true] {
             assert_eq!(signs(&[1, 0, 0], tail).await, [0_usize; 0], "a short one needs none");
             assert_eq!(signs(&[1, 1, 1, 1, 9, 0], tail).await, [0, 0, 0], "at most one in two seconds");
@@ -453,6 +453,6 @@ mod tests {
         for _ in 0..10_000 {
             tail.push(line(&"x".repeat(1_024), false));
         }
-        assert!(tail.cut && tail.bytes <= MOST_TAIL && tail.lines < 10_000);
+        assert!(tail.cut && tail.bytes <= MAX_TAIL && tail.lines < 10_000);
     }
 }

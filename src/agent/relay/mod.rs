@@ -1,12 +1,12 @@
-//! Relays: what the leader asks of this agent beside the session. Logs, commands, signals, digests of images.
+//! Relays serve the leader's requests for logs, exec, signals and image digests.
 //!
-//! The leader asks for one over the session; the agent dials the same manager, on a connection of its own, so that a
-//! reader that does not read holds up nothing else. One relay carries one order, in a task of its own, through bounded
-//! queues; it ends when either end ends, when a newer leader is obeyed, or with the agent.
+//! The leader requests a relay over the session and the agent dials back on a separate connection, so a slow
+//! reader blocks nothing else. Each relay serves one request through bounded queues. It ends when either side
+//! closes, a newer leader is accepted or the agent stops.
 
+mod dedup;
 mod exec;
 mod logs;
-mod once;
 
 use std::convert::Infallible;
 use std::str::FromStr as _;
@@ -31,25 +31,25 @@ use tonic::{Status, Streaming};
 use crate::runner::Core;
 use crate::runtime::{Runtime, Work};
 use crate::worker::Worker;
-use once::Once;
+use dedup::Dedup;
 
-/// Relays of one agent at once.
-const MOST: usize = 64;
-/// Logs among them: commands and signals find a seat however many readers there are.
-const MOST_LOGS: usize = 48;
-/// Relays beyond that whose refusal is being told.
-const MOST_REFUSED: usize = 64;
-/// Messages to a manager that may wait in one relay.
+/// Maximum concurrent relays.
+const CAPACITY: usize = 64;
+/// Maximum concurrent log relays, which leaves room for exec and signals.
+const MAX_LOGS: usize = 48;
+/// Maximum additional relays opened only to report overload.
+const MAX_REFUSED: usize = 64;
+/// Capacity of a relay's outbound queue.
 const OUTBOX: usize = 4;
-/// The longest that a manager may take to take the call and to say its order.
-const ORDER: Duration = Duration::from_secs(5);
-/// How long what was said last may wait to be read: longer than managers wait for their own readers (30 s), so that the end
-/// of a log is not lost on a slow one.
-const LAST_WORDS: Duration = Duration::from_secs(40);
-/// The same for what is said to a manager that leads no more.
-const OLD_WORDS: Duration = Duration::from_secs(5);
-/// How often a relay looks whether a newer leader is obeyed.
-const FENCE: Duration = Duration::from_millis(500);
+/// Timeout for connecting and receiving the request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long final messages may stay unread. It exceeds the managers' 30 s client timeout, so slow readers get the
+/// end of a log.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(40);
+/// The same timeout for a superseded leader.
+const SUPERSEDED_DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a relay checks for a newer leader.
+const FENCE_POLL: Duration = Duration::from_millis(500);
 
 /// Serves relays.
 #[derive(Debug)]
@@ -59,26 +59,26 @@ pub(crate) struct Relays {
     security: Security,
     node: Name,
     tasks: TaskGroup,
-    seats: Arc<Semaphore>,
-    log_seats: Semaphore,
+    permits: Arc<Semaphore>,
+    log_permits: Semaphore,
     refusals: Arc<Semaphore>,
-    /// Signals that were sent.
-    once: Arc<Once>,
+    /// Deduplicates signal requests.
+    dedup: Arc<Dedup>,
 }
 
-/// An open relay: the way to the manager.
+/// The sending half of a relay.
 #[derive(Debug, Clone)]
-struct Speaker(mpsc::Sender<RelayRequest>);
+struct Outbound(mpsc::Sender<RelayRequest>);
 
-/// The manager went away.
+/// The manager disconnected.
 #[derive(Debug)]
 struct Gone;
 
-/// Why an order was not carried out to its end.
+/// Why a request did not complete.
 #[derive(Debug)]
 enum Ended {
     Gone,
-    /// A newer leader is obeyed.
+    /// A newer leader was accepted.
     Superseded,
     Failed(ApiError),
 }
@@ -95,12 +95,12 @@ impl From<ApiError> for Ended {
     }
 }
 
-impl Speaker {
-    async fn say(&self, body: relay_request::Body) -> Result<(), Gone> {
+impl Outbound {
+    async fn send(&self, body: relay_request::Body) -> Result<(), Gone> {
         self.0.send(RelayRequest { body: Some(body) }).await.map_err(|_| Gone)
     }
 
-    /// Returns when the manager hears nothing more.
+    /// Waits until the manager disconnects.
     async fn gone(&self) {
         self.0.closed().await;
     }
@@ -114,23 +114,24 @@ impl Relays {
         node: Name,
         tasks: TaskGroup,
     ) -> Self {
-        let (seats, refusals) = (Arc::new(Semaphore::new(MOST)), Arc::new(Semaphore::new(MOST_REFUSED)));
-        let log_seats = Semaphore::new(MOST_LOGS);
-        Self { core, worker, security, node, tasks, seats, log_seats, refusals, once: Arc::default() }
+        let (permits, refusals) = (Arc::new(Semaphore::new(CAPACITY)), Arc::new(Semaphore::new(MAX_REFUSED)));
+        let log_permits = Semaphore::new(MAX_LOGS);
+        Self { core, worker, security, node, tasks, permits, log_permits, refusals, dedup: Arc::default() }
     }
 
-    /// Dials the manager at `address` for the relay that it asked for. Returns at once.
+    /// Opens the requested relay to the manager at `address` in the background.
     pub(crate) fn open(self: &Arc<Self>, address: &str, relay_id: String) {
-        let seat = Arc::clone(&self.seats).try_acquire_owned().ok();
-        let refusal = if seat.is_none() { Arc::clone(&self.refusals).try_acquire_owned().ok() } else { None };
-        if seat.is_none() && refusal.is_none() {
-            // The manager hears of it by its own deadline.
-            tracing::warn!(address, "too many relays: not dialled");
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
+        let refusal =
+            if permit.is_none() { Arc::clone(&self.refusals).try_acquire_owned().ok() } else { None };
+        if permit.is_none() && refusal.is_none() {
+            // The manager's request will time out.
+            tracing::warn!(address, "too many relays; dropping the request");
             return;
         }
         let (relays, address) = (Arc::clone(self), address.to_owned());
         self.tasks.spawn(TaskKind::best_effort("relay"), async move {
-            relays.relay(&address, relay_id, seat).await?;
+            relays.relay(&address, relay_id, permit).await?;
             drop(refusal);
             Ok::<(), Status>(())
         });
@@ -140,50 +141,50 @@ impl Relays {
         &self,
         address: &str,
         relay_id: String,
-        mut seat: Option<OwnedSemaphorePermit>,
+        mut permit: Option<OwnedSemaphorePermit>,
     ) -> Result<(), Status> {
         let fence = self.core.ledger.read().fence;
-        let call = tokio::time::timeout(ORDER, self.dial(address, relay_id)).await;
-        let late = |_| Status::deadline_exceeded(format!("{address} gave no order within 5s"));
-        let (speaker, mut heard, order) = call.map_err(late)??;
-        // Kept until the last words are read, like the seat itself: or logs would take those of commands.
-        let mut log_seat = None;
-        let served = if seat.is_none() {
-            let text = format!("this agent serves {MOST} logs and commands already");
+        let call = tokio::time::timeout(REQUEST_TIMEOUT, self.dial(address, relay_id)).await;
+        let late = |_| Status::deadline_exceeded(format!("{address} sent no request within 5s"));
+        let (outbound, mut inbound, order) = call.map_err(late)??;
+        // Hold this as long as the relay permit, or draining logs could use up the capacity left for exec.
+        let mut log_permit = None;
+        let served = if permit.is_none() {
+            let text = format!("this agent is at its limit of {CAPACITY} concurrent log and exec streams");
             Err(Ended::Failed(ApiError::new(Reason::Overloaded, text)))
         } else {
             let superseded = async {
                 self.superseded(fence).await;
-                // The new leader's relays need not wait until the old one has read its last words.
-                seat = None;
+                // Release the permit now, so that the new leader need not wait for this relay to drain.
+                permit = None;
             };
             match order {
-                Order::Exec(order) => self.exec(order, &speaker, &mut heard, superseded).await,
+                Order::Exec(order) => self.exec(order, &outbound, &mut inbound, superseded).await,
                 other => tokio::select! {
-                    served = self.serve(other, &speaker, &mut log_seat) => served,
-                    () = ended(&mut heard) => Err(Ended::Gone),
+                    served = self.serve(other, &outbound, &mut log_permit) => served,
+                    () = ended(&mut inbound) => Err(Ended::Gone),
                     () = superseded => Err(Ended::Superseded),
                 },
             }
         };
-        let (error, patience) = match served {
-            Ok(()) | Err(Ended::Gone) => (None, LAST_WORDS),
-            Err(Ended::Failed(error)) => (Some(error), LAST_WORDS),
+        let (error, timeout) = match served {
+            Ok(()) | Err(Ended::Gone) => (None, DRAIN_TIMEOUT),
+            Err(Ended::Failed(error)) => (Some(error), DRAIN_TIMEOUT),
             Err(Ended::Superseded) => {
-                log_seat = None;
-                let text = "a newer leader is obeyed by now: ask again";
-                (Some(ApiError::new(Reason::AgentUnreachable, text)), OLD_WORDS)
+                log_permit = None;
+                let text = "the leader changed: try again";
+                (Some(ApiError::new(Reason::AgentUnreachable, text)), SUPERSEDED_DRAIN_TIMEOUT)
             }
         };
         let last = async {
             if let Some(ApiError { reason, message, .. }) = error {
                 let fault = RelayFault { reason: reason.as_str().to_owned(), message };
-                let _gone = speaker.say(relay_request::Body::Fault(fault)).await;
+                let _gone = outbound.send(relay_request::Body::Fault(fault)).await;
             }
-            farewell(speaker, &mut heard).await;
+            close(outbound, &mut inbound).await;
         };
-        let _late = tokio::time::timeout(patience, last).await;
-        drop(log_seat);
+        let _late = tokio::time::timeout(timeout, last).await;
+        drop(log_permit);
         Ok(())
     }
 
@@ -191,53 +192,53 @@ impl Relays {
         &self,
         address: &str,
         relay_id: String,
-    ) -> Result<(Speaker, Streaming<RelayResponse>, Order), Status> {
+    ) -> Result<(Outbound, Streaming<RelayResponse>, Order), Status> {
         let endpoint = self.security.endpoint(Profile::Agent, address);
         let endpoint = endpoint.map_err(|error| Status::unavailable(format!("cannot dial: {error}")))?;
         let channel = endpoint.connect().await;
         let channel = channel.map_err(|error| Status::unavailable(format!("cannot connect: {error}")))?;
         let (outbound, messages) = mpsc::channel(OUTBOX);
-        let speaker = Speaker(outbound);
+        let outbound = Outbound(outbound);
         let hello = RelayHello { relay_id, node: self.node.to_string() };
-        // Its queue is empty, and the other end is here.
-        let _ = speaker.say(relay_request::Body::Hello(hello)).await;
-        let mut heard =
+        // Cannot fail: the queue is empty and the receiver is alive.
+        let _ = outbound.send(relay_request::Body::Hello(hello)).await;
+        let mut inbound =
             AgentServiceClient::new(channel).relay(ReceiverStream::new(messages)).await?.into_inner();
-        match heard.message().await?.and_then(|message| message.body) {
+        match inbound.message().await?.and_then(|message| message.body) {
             Some(relay_response::Body::Order(order)) => match order.order {
-                Some(order) => Ok((speaker, heard, order)),
+                Some(order) => Ok((outbound, inbound, order)),
                 None => {
-                    let message = "this agent does not know the order: upgrade it".to_owned();
+                    let message = "this agent does not support the request: upgrade it".to_owned();
                     let fault = RelayFault { reason: Reason::Unsupported.as_str().to_owned(), message };
-                    let _gone = speaker.say(relay_request::Body::Fault(fault)).await;
-                    let _late = tokio::time::timeout(ORDER, farewell(speaker, &mut heard)).await;
-                    Err(Status::unimplemented("an order of an unknown kind"))
+                    let _gone = outbound.send(relay_request::Body::Fault(fault)).await;
+                    let _late = tokio::time::timeout(REQUEST_TIMEOUT, close(outbound, &mut inbound)).await;
+                    Err(Status::unimplemented("unknown relay request"))
                 }
             },
-            _ => Err(Status::invalid_argument("the first word of a relay was no order")),
+            _ => Err(Status::invalid_argument("the first relay message was not a request")),
         }
     }
 
     async fn serve<'a>(
         &'a self,
         order: Order,
-        speaker: &Speaker,
-        log_seat: &mut Option<SemaphorePermit<'a>>,
+        outbound: &Outbound,
+        log_permit: &mut Option<SemaphorePermit<'a>>,
     ) -> Result<(), Ended> {
         match order {
             Order::Logs(order) => {
-                let free = self.log_seats.try_acquire().map_err(|_| {
-                    let text = format!("this agent serves {MOST_LOGS} logs already");
+                let free = self.log_permits.try_acquire().map_err(|_| {
+                    let text = format!("this agent is at its limit of {MAX_LOGS} concurrent log streams");
                     ApiError::new(Reason::Overloaded, text)
                 })?;
-                *log_seat = Some(free);
-                self.logs(order, speaker).await?;
-                // Without it the manager takes the log for one that was cut off.
-                Ok(speaker.say(relay_request::Body::Done(RelayDone {})).await?)
+                *log_permit = Some(free);
+                self.logs(order, outbound).await?;
+                // Without `Done`, the manager treats the log as truncated.
+                Ok(outbound.send(relay_request::Body::Done(RelayDone {})).await?)
             }
             Order::Signal(order) => {
                 self.signal(&order).await?;
-                Ok(speaker.say(relay_request::Body::Done(RelayDone {})).await?)
+                Ok(outbound.send(relay_request::Body::Done(RelayDone {})).await?)
             }
             Order::Resolve(order) => {
                 let runtime = self.core.runtimes.get(RuntimeKind::Docker);
@@ -247,14 +248,14 @@ impl Relays {
                     return Err(ApiError::new(Reason::Unsupported, text).into());
                 };
                 let digest = runtime.resolve(&order.image, order.fresh).await?;
-                Ok(speaker.say(relay_request::Body::Image(ResolvedImage { digest })).await?)
+                Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest })).await?)
             }
-            // Served by itself: it listens, too.
+            // Handled by the caller, because exec also reads the inbound stream.
             Order::Exec(_) => Ok(()),
         }
     }
 
-    /// A task of this node, with what runs it.
+    /// Looks up a local task and its runtime.
     fn task(&self, id: u64) -> Result<(Work, Arc<dyn Runtime>), ApiError> {
         let unknown =
             || ApiError::new(Reason::TaskNotFound, format!("node {} does not have task t{id}", self.node));
@@ -264,48 +265,48 @@ impl Relays {
 
     async fn signal(&self, order: &SignalOrder) -> Result<(), ApiError> {
         let (found, signal) = (self.task(order.task_id), signal(&order.signal)?);
-        let (once, worker, request) =
-            (Arc::clone(&self.once), Arc::clone(&self.worker), order.request_id.clone());
-        let (say, said) = oneshot::channel();
-        // By itself: a manager that goes away in the middle must not leave open whether the signal was sent.
+        let (dedup, worker, request) =
+            (Arc::clone(&self.dedup), Arc::clone(&self.worker), order.request_id.clone());
+        let (sender, received) = oneshot::channel();
+        // Use a separate task, so that a disconnect cannot cancel it between sending and recording the signal.
         self.tasks.spawn(TaskKind::best_effort("signal"), async move {
             let send = async {
-                // Asked for only now: the task may have ended by this very signal, sent before.
+                // Check after deduplication: an earlier attempt of this request may have ended the task.
                 let (work, runtime) = found?;
                 runtime.signal(&work.unit, signal).await?;
                 let (number, name) = (Some(signal as i32), signal.as_str());
-                worker.note(work.unit.task, TaskEventKind::Signaled, number, name);
+                worker.record_event(work.unit.task, TaskEventKind::Signaled, number, name);
                 Ok(())
             };
-            let _gone = say.send(once.run(&request, send).await);
+            let _gone = sender.send(dedup.run(&request, send).await);
             Ok::<(), Infallible>(())
         });
         let stopping = |_| Err(ApiError::new(Reason::AgentUnreachable, "the agent is stopping"));
-        said.await.unwrap_or_else(stopping)
+        received.await.unwrap_or_else(stopping)
     }
 
     async fn superseded(&self, fence: Fence) {
         while self.core.ledger.read().fence <= fence {
-            self.core.clock.sleep(FENCE).await;
+            self.core.clock.sleep(FENCE_POLL).await;
         }
     }
 }
 
-/// Lets the manager read what was said: dropping the call at once would take it back.
-async fn farewell(speaker: Speaker, heard: &mut Streaming<RelayResponse>) {
-    drop(speaker);
-    ended(heard).await;
+/// Closes the stream gracefully. Dropping the call would discard unread messages.
+async fn close(outbound: Outbound, inbound: &mut Streaming<RelayResponse>) {
+    drop(outbound);
+    ended(inbound).await;
 }
 
-/// Returns when the manager says nothing more.
-async fn ended(heard: &mut Streaming<RelayResponse>) {
-    while let Ok(Some(_)) = heard.message().await {}
+/// Waits until the inbound stream closes.
+async fn ended(inbound: &mut Streaming<RelayResponse>) {
+    while let Ok(Some(_)) = inbound.message().await {}
 }
 
-/// A signal by its name.
+/// Parses a signal name.
 fn signal(name: &str) -> Result<Signal, ApiError> {
     Signal::from_str(name).map_err(|_| {
-        let text = format!("{name:?} is no signal of this node: names are those of kill(1), such as SIGHUP");
+        let text = format!("unknown signal {name:?}: use a name from kill(1), such as SIGHUP");
         ApiError::new(Reason::ArgumentInvalid, text)
     })
 }

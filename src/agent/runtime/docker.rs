@@ -1,7 +1,7 @@
-//! Containers of the node's Docker engine. Only this module and those below it name bollard.
+//! The Docker runtime. Only this module and its submodules use bollard.
 //!
-//! A container is found again by its name and its labels; it is not removed when it ends, so its exit code is there for
-//! an agent that was away. Ends arrive by the engine's wait call: nothing polls.
+//! Containers are identified by name and labels. They are kept after they exit, so a restarted agent can still
+//! read the exit code. Exits are detected with the engine's wait call, without polling.
 
 mod auth;
 mod create;
@@ -9,10 +9,12 @@ mod exec;
 mod fault;
 mod health;
 mod image;
+mod inspect;
 mod logs;
-mod look;
 mod oom;
+mod options;
 mod stats;
+mod tty;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -36,43 +38,43 @@ use tokio::sync::mpsc;
 use super::streams::{Exec, LogItem, LogRead};
 use super::{Counters, Health, Owner, PullProgress, Runtime, Unit, Work};
 use crate::config::DockerConfig;
-use crate::step::{Fault, Seen};
-use fault::{Trouble, is_status};
+use crate::step::{Fault, Observed};
+use fault::{Operation, is_status};
 
-/// The longest that the engine may take to answer a call, in seconds.
+/// Timeout of an engine call, in seconds.
 const CALL_SECONDS: u64 = 60;
-/// The longest that a container may live on after SIGKILL before the stop counts as failed.
+/// How long a container may survive SIGKILL before the stop fails.
 const KILL_DEADLINE: Duration = Duration::from_secs(30);
-/// How long the event of a lack of memory may come after the container's end: more than a second on a busy machine.
-const LATE: Duration = Duration::from_secs(3);
-/// Between looks at an engine that ended a wait without an answer.
-const AGAIN: Duration = Duration::from_millis(200);
+/// How long to wait for an OOM event after an exit. On a busy machine it can be over a second late.
+const OOM_EVENT_DELAY: Duration = Duration::from_secs(3);
+/// Delay before retrying a stream that the engine closed early.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs containers in the Docker engine.
 #[derive(Debug)]
 pub struct DockerRuntime {
     config: DockerConfig,
     clock: Clock,
-    /// The client, once the engine has answered.
+    /// The client, once connected.
     engine: RwLock<Option<Docker>>,
-    /// What the engine said of itself.
+    /// Cached from the last connection.
     host: RwLock<Host>,
     images: image::Images,
     ooms: oom::Ooms,
-    health: health::Findings,
+    health: health::HealthEvents,
 }
 
-/// What an engine says of itself.
+/// The parts of `docker info` that the agent uses.
 #[derive(Debug, Clone, Default)]
 struct Host {
-    /// Where it keeps images and containers.
+    /// The engine's data directory.
     root: Option<PathBuf>,
-    /// The registry of images whose names say none, as logins are kept under it.
+    /// The key under which credentials for the default registry are stored.
     index: String,
 }
 
 impl DockerRuntime {
-    /// A runtime; the engine need not answer yet.
+    /// Creates the runtime without connecting to the engine.
     #[must_use]
     pub fn new(config: DockerConfig, clock: Clock) -> Self {
         Self {
@@ -82,7 +84,7 @@ impl DockerRuntime {
             host: RwLock::default(),
             images: image::Images::default(),
             ooms: oom::Ooms::default(),
-            health: health::Findings::default(),
+            health: health::HealthEvents::default(),
         }
     }
 
@@ -91,12 +93,12 @@ impl DockerRuntime {
             Some(path) => Docker::connect_with_unix(&socket_text(path), CALL_SECONDS, API_DEFAULT_VERSION),
             None => Docker::connect_with_defaults(),
         };
-        let client = client.map_err(|error| Trouble::Connect.fault(&error))?;
+        let client = client.map_err(|error| Operation::Connect.fault(&error))?;
         let client = client.with_timeout(Duration::from_secs(CALL_SECONDS));
-        // An older engine refuses the newest version of the interface.
-        let client = client.negotiate_version().await.map_err(|error| Trouble::Connect.fault(&error))?;
-        let version = client.version().await.map_err(|error| Trouble::Connect.fault(&error))?;
-        let info = client.info().await.map_err(|error| Trouble::Connect.fault(&error))?;
+        // Older engines reject the newest API version.
+        let client = client.negotiate_version().await.map_err(|error| Operation::Connect.fault(&error))?;
+        let version = client.version().await.map_err(|error| Operation::Connect.fault(&error))?;
+        let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
         let (root, index) = (info.docker_root_dir.map(PathBuf::from), info.index_server_address);
         *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
             Host { root, index: index.unwrap_or_default() };
@@ -104,7 +106,7 @@ impl DockerRuntime {
         Ok(version.version.unwrap_or_default())
     }
 
-    /// A client; connects first where that was not done yet.
+    /// Returns the client, connecting first if needed.
     async fn engine(&self) -> Result<Docker, Fault> {
         let known = self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
         if let Some(client) = known {
@@ -112,14 +114,14 @@ impl DockerRuntime {
         }
         self.connect().await?;
         let known = self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        known.ok_or_else(|| Fault::unavailable("the Docker engine does not answer"))
+        known.ok_or_else(|| Fault::unavailable("the Docker engine is unreachable"))
     }
 
     fn host(&self) -> Host {
         self.host.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 
-    /// Gets the image that `spec` means, with the login that its registry wants.
+    /// Ensures that the image of `spec` is present, using the credentials for its registry.
     async fn provide(&self, spec: &ContainerSpec) -> Result<(), Fault> {
         let engine = self.engine().await?;
         let reference = image::reference(spec);
@@ -132,31 +134,31 @@ impl DockerRuntime {
         match engine.inspect_container(&unit.to_string(), None).await {
             Ok(container) => Ok(Some(container)),
             Err(error) if is_status(&error, 404) => Ok(None),
-            Err(error) => Err(Trouble::Inspect.fault(&error)),
+            Err(error) => Err(Operation::Inspect.fault(&error)),
         }
     }
 
-    async fn see(&self, unit: &Unit) -> Result<Seen, Fault> {
-        let Some(container) = self.inspect_container(unit).await? else { return Ok(Seen::Absent) };
-        let lacked_memory = self.ooms.has(container.id.as_deref().unwrap_or_default());
-        look::seen(&container, lacked_memory)
+    async fn observe(&self, unit: &Unit) -> Result<Observed, Fault> {
+        let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
+        let was_oom_killed = self.ooms.has(container.id.as_deref().unwrap_or_default());
+        inspect::seen(&container, was_oom_killed)
     }
 
-    /// What is seen of a container that has just ended.
-    async fn see_ended(&self, unit: &Unit) -> Result<Seen, Fault> {
-        let Some(container) = self.inspect_container(unit).await? else { return Ok(Seen::Absent) };
+    /// Inspects a container that has just exited, checking for an OOM kill.
+    async fn observe_exit(&self, unit: &Unit) -> Result<Observed, Fault> {
+        let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
         let id = container.id.as_deref().unwrap_or_default();
-        let lacked_memory =
-            look::may_have_lacked_memory(&container) && self.lacked_memory(&container, id).await;
-        look::seen(&container, lacked_memory)
+        let was_oom_killed =
+            inspect::may_be_oom_kill(&container) && self.was_oom_killed(&container, id).await;
+        inspect::seen(&container, was_oom_killed)
     }
 
-    /// Asks the engine for the event of the container's last run. It is asked for the past too: the stream that
-    /// [`Self::follow`] reads may not have stood when the event was sent.
-    async fn lacked_memory(&self, container: &ContainerInspectResponse, id: &str) -> bool {
+    /// Looks for an OOM event of the container's last run. The query includes past events, because
+    /// [`Self::follow`] may have been disconnected when the event was sent.
+    async fn was_oom_killed(&self, container: &ContainerInspectResponse, id: &str) -> bool {
         let (Ok(engine), Some(state)) = (self.engine().await, &container.state) else { return false };
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["oom"])]);
-        let end = self.clock.now().saturating_add(LATE);
+        let end = self.clock.now().saturating_add(OOM_EVENT_DELAY);
         let options = EventsOptionsBuilder::new()
             .since(state.started_at.as_deref().unwrap_or("0"))
             .until(&end.as_millis().div_ceil(1000).to_string())
@@ -167,29 +169,29 @@ impl DockerRuntime {
                 if let Some(Ok(_)) = engine.events(Some(options.clone())).next().await {
                     return true;
                 }
-                // The stream ended before its time.
-                self.clock.sleep(AGAIN).await;
+                // The stream closed early.
+                self.clock.sleep(RETRY_DELAY).await;
             }
             false
         };
-        let lacked = tokio::time::timeout(LATE * 3, found).await.unwrap_or(false);
-        if lacked {
-            self.ooms.note(id.to_owned());
+        let killed = tokio::time::timeout(OOM_EVENT_DELAY * 3, found).await.unwrap_or(false);
+        if killed {
+            self.ooms.record(id.to_owned());
         }
-        lacked
+        killed
     }
 
-    async fn make(&self, work: &Work) -> Result<Seen, Fault> {
+    async fn create_container(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string()).build();
-        match engine.create_container(Some(options), create::body(work, self.config.logs)).await {
-            Ok(_) => Ok(Seen::Created),
-            Err(error) if is_status(&error, 409) => self.see(&work.unit).await,
-            Err(error) => Err(Trouble::Create(&image::reference(&work.spec)).fault(&error)),
+        match engine.create_container(Some(options), create::body(work, self.config.logs)?).await {
+            Ok(_) => Ok(Observed::Created),
+            Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
+            Err(error) => Err(Operation::Create(&image::reference(&work.spec)).fault(&error)),
         }
     }
 
-    async fn launch(&self, work: &Work) -> Result<Seen, Fault> {
+    async fn launch(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
         if let Some(ContainerInspectResponse { id: Some(id), .. }) =
             self.inspect_container(&work.unit).await?
@@ -197,59 +199,60 @@ impl DockerRuntime {
             self.ooms.forget(&id);
         }
         match engine.start_container(&work.unit.to_string(), None).await {
-            Ok(()) => self.see(&work.unit).await,
-            Err(error) if is_status(&error, 404) => Ok(Seen::Absent),
-            Err(error) => Err(Trouble::Start.fault(&error)),
+            Ok(()) => self.observe(&work.unit).await,
+            Err(error) if is_status(&error, 404) => Ok(Observed::Absent),
+            Err(error) => Err(Operation::Start.fault(&error)),
         }
     }
 
-    /// Returns once it has ended; `killed` by us it did not run out of memory.
-    async fn wait_for_end(&self, unit: &Unit, killed: bool) -> Result<Seen, Fault> {
+    /// Waits for the container to exit. The OOM check is skipped if the agent `killed` it.
+    async fn wait_for_end(&self, unit: &Unit, killed: bool) -> Result<Observed, Fault> {
         loop {
             let engine = self.engine().await?;
             let options = WaitContainerOptionsBuilder::new().condition("not-running").build();
-            // Its answer, an exit code, counts as an error when it is not 0; the look afterwards tells more.
-            let answer = engine.wait_container(&unit.to_string(), Some(options)).next().await;
-            match if killed { self.see(unit).await? } else { self.see_ended(unit).await? } {
-                Seen::Running { .. } => {
-                    tracing::debug!(%unit, ?answer, "the engine ended a wait for a container that runs");
-                    self.clock.sleep(AGAIN).await;
+            // bollard reports a non-zero exit code as an error, so rely on inspecting the container instead.
+            let response = engine.wait_container(&unit.to_string(), Some(options)).next().await;
+            match if killed { self.observe(unit).await? } else { self.observe_exit(unit).await? } {
+                Observed::Running { .. } => {
+                    tracing::debug!(%unit, ?response, "the engine's wait call returned while the container is running");
+                    self.clock.sleep(RETRY_DELAY).await;
                 }
                 ended => return Ok(ended),
             }
         }
     }
 
-    async fn end(&self, unit: &Unit, policy: Option<&StopPolicy>) -> Result<Seen, Fault> {
+    async fn end(&self, unit: &Unit, policy: Option<&StopPolicy>) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
-        let Some(container) = self.inspect_container(unit).await? else { return Ok(Seen::Absent) };
-        let seen = look::seen(&container, false)?;
-        let Seen::Running { .. } = seen else { return Ok(seen) };
-        let StopPolicy { signal, grace } = policy.cloned().unwrap_or_else(|| look::stop_policy(&container));
-        for (signal, patience) in [(signal.as_str(), grace), ("SIGKILL", KILL_DEADLINE)] {
+        let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
+        let seen = inspect::seen(&container, false)?;
+        let Observed::Running { .. } = seen else { return Ok(seen) };
+        let StopPolicy { signal, grace } =
+            policy.cloned().unwrap_or_else(|| inspect::stop_policy(&container));
+        for (signal, timeout) in [(signal.as_str(), grace), ("SIGKILL", KILL_DEADLINE)] {
             let options = KillContainerOptionsBuilder::new().signal(signal).build();
             match engine.kill_container(&unit.to_string(), Some(options)).await {
                 Ok(()) => {}
-                // Not running any more, or gone.
+                // Already stopped or removed.
                 Err(error) if is_status(&error, 409) || is_status(&error, 404) => {}
-                Err(error) => return Err(Trouble::Stop.fault(&error)),
+                Err(error) => return Err(Operation::Stop.fault(&error)),
             }
             tokio::select! {
                 ended = self.wait_for_end(unit, signal == "SIGKILL") => return ended,
-                () = self.clock.sleep(patience) => {}
+                () = self.clock.sleep(timeout) => {}
             }
         }
-        Err(Fault::transient(format!("container {unit} outlives SIGKILL")))
+        Err(Fault::transient(format!("container {unit} is still running after SIGKILL")))
     }
 
     async fn delete(&self, unit: &Unit) -> Result<(), Fault> {
         let engine = self.engine().await?;
-        // With the anonymous volumes that the image made for it; named ones stay.
+        // Also removes anonymous volumes. Named volumes are kept.
         let options = RemoveContainerOptionsBuilder::new().v(true).build();
         match engine.remove_container(&unit.to_string(), Some(options)).await {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
-            Err(error) => Err(Trouble::Remove.fault(&error)),
+            Err(error) => Err(Operation::Remove.fault(&error)),
         }
     }
 
@@ -258,14 +261,14 @@ impl DockerRuntime {
         let filters = HashMap::from([("label", create::owner_labels(owner))]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         let listed =
-            engine.list_containers(Some(options)).await.map_err(|error| Trouble::List.fault(&error))?;
+            engine.list_containers(Some(options)).await.map_err(|error| Operation::List.fault(&error))?;
         let labels = listed.iter().filter_map(|container| container.labels.as_ref());
         let mut all: Vec<Unit> = labels.filter_map(create::read_labels).collect();
         all.sort();
         Ok(all)
     }
 
-    /// Follows the engine's events, and returns when it ends.
+    /// Follows the engine's events until the stream closes.
     async fn follow(&self) {
         let Ok(engine) = self.engine().await else { return };
         let kinds = vec!["oom", "health_status"];
@@ -277,7 +280,7 @@ impl DockerRuntime {
                 if !self.health.take(&engine, &event).await
                     && let Some(id) = event.actor.and_then(|actor| actor.id)
                 {
-                    self.ooms.note(id);
+                    self.ooms.record(id);
                 }
             }
         };
@@ -285,7 +288,7 @@ impl DockerRuntime {
     }
 }
 
-/// bollard takes paths as text; a socket with another name could not be written into a configuration either.
+/// bollard takes the path as a string. Configured paths are always UTF-8.
 fn socket_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
@@ -311,19 +314,19 @@ impl Runtime for DockerRuntime {
         Box::pin(self.provide(&work.spec))
     }
 
-    fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Seen, Fault>> {
-        Box::pin(self.make(work))
+    fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(self.create_container(work))
     }
 
-    fn start<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Seen, Fault>> {
+    fn start<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(self.launch(work))
     }
 
-    fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Seen, Fault>> {
-        Box::pin(self.see(unit))
+    fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(self.observe(unit))
     }
 
-    fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Seen, Fault>> {
+    fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(self.wait_for_end(unit, false))
     }
 
@@ -331,7 +334,7 @@ impl Runtime for DockerRuntime {
         &'a self,
         unit: &'a Unit,
         policy: Option<&'a StopPolicy>,
-    ) -> BoxFuture<'a, Result<Seen, Fault>> {
+    ) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(self.end(unit, policy))
     }
 
@@ -366,7 +369,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn exec<'a>(&'a self, exec: Exec<'a>) -> BoxFuture<'a, Result<i32, ApiError>> {
-        Box::pin(self.run_in(exec))
+        Box::pin(self.run_exec(exec))
     }
 
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>> {

@@ -29,9 +29,9 @@ use tokio::sync::{Notify, mpsc};
 
 use super::streams::{Exec, LogItem, LogRead};
 use super::{Counters, Owner, Runtime, Unit, Work};
-use crate::step::{Cause, Exit, Fault, Seen};
+use crate::step::{Cause, Exit, Fault, Observed};
 
-/// The simulated machine. A clone is the same machine.
+/// A simulated machine. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub struct FakeStore(Arc<Store>);
 
@@ -45,11 +45,11 @@ struct Fake {
     spec: Work,
     starts: u64,
     state: State,
-    /// What it wrote.
+    /// The log.
     output: Vec<streams::Written>,
-    /// Signals that it got.
+    /// The signals received.
     signals: Vec<Signal>,
-    /// Something changed that a waiter may wait for.
+    /// Wakes waiters on any change.
     changed: Arc<Notify>,
 }
 
@@ -67,7 +67,7 @@ impl FakeStore {
         Self::default()
     }
 
-    /// Ends a running container from outside with `code`, as a crash would. False when it does not run.
+    /// Makes a running container exit with `code`. Returns false if it is not running.
     pub fn crash(&self, unit: &Unit, code: i32) -> bool {
         match lock(&self.0.containers).get_mut(unit) {
             Some(fake) if matches!(fake.state, State::Running { .. }) => {
@@ -85,28 +85,28 @@ impl FakeStore {
         lock(&self.0.containers).iter().map(|(unit, fake)| (unit.clone(), fake.starts)).collect()
     }
 
-    /// Runs `change` on the container and says what is then seen.
-    fn with(&self, clock: &Clock, unit: &Unit, change: impl FnOnce(&mut Fake)) -> Seen {
+    /// Applies `change` to the container and returns its state.
+    fn with(&self, clock: &Clock, unit: &Unit, change: impl FnOnce(&mut Fake)) -> Observed {
         let mut containers = lock(&self.0.containers);
-        let Some(fake) = containers.get_mut(unit) else { return Seen::Absent };
+        let Some(fake) = containers.get_mut(unit) else { return Observed::Absent };
         fake.settle(clock);
         change(fake);
         fake.changed.notify_waiters();
         fake.seen(unit)
     }
 
-    /// Like [`FakeStore::with`], but wakes nobody.
-    fn with_quietly(&self, clock: &Clock, unit: &Unit) -> Seen {
+    /// Returns the container's state without waking waiters.
+    fn observe(&self, clock: &Clock, unit: &Unit) -> Observed {
         let mut containers = lock(&self.0.containers);
-        let Some(fake) = containers.get_mut(unit) else { return Seen::Absent };
+        let Some(fake) = containers.get_mut(unit) else { return Observed::Absent };
         fake.settle(clock);
         fake.seen(unit)
     }
 
-    /// The next change of a running container, and when it ends by itself; else what is seen of it.
-    fn next_change(&self, clock: &Clock, unit: &Unit) -> Result<(OwnedNotified, Option<Mono>), Seen> {
+    /// A running container's change notification and scheduled exit, or the state of any other container.
+    fn next_change(&self, clock: &Clock, unit: &Unit) -> Result<(OwnedNotified, Option<Mono>), Observed> {
         let mut containers = lock(&self.0.containers);
-        let fake = containers.get_mut(unit).ok_or(Seen::Absent)?;
+        let fake = containers.get_mut(unit).ok_or(Observed::Absent)?;
         fake.settle(clock);
         match fake.state {
             State::Running { ends, .. } => Ok((Arc::clone(&fake.changed).notified_owned(), ends)),
@@ -125,7 +125,7 @@ impl Fake {
         self.spec.spec.env.get(key).map(String::as_str)
     }
 
-    /// Ends what has run its time.
+    /// Exits the container if its run time has elapsed.
     fn settle(&mut self, clock: &Clock) {
         if let State::Running { ends: Some(ends), .. } = self.state
             && clock.monotonic() >= ends
@@ -154,14 +154,14 @@ impl Fake {
         Ok(())
     }
 
-    fn seen(&self, unit: &Unit) -> Seen {
+    fn seen(&self, unit: &Unit) -> Observed {
         match &self.state {
-            State::Created => Seen::Created,
-            State::Running { since, .. } => Seen::Running {
+            State::Created => Observed::Created,
+            State::Running { since, .. } => Observed::Running {
                 instance: format!("fake:{}:{}", unit.task, self.starts).into(),
                 since: Some(*since),
             },
-            State::Exited(exit) => Seen::Exited(exit.clone()),
+            State::Exited(exit) => Observed::Exited(exit.clone()),
         }
     }
 }
@@ -174,13 +174,13 @@ pub struct FakeRuntime {
 }
 
 impl FakeRuntime {
-    /// A runtime of that machine.
+    /// Creates a runtime backed by `store`.
     #[must_use]
     pub fn new(store: FakeStore, clock: Clock) -> Self {
         Self { store, clock }
     }
 
-    async fn wait_for_end(&self, unit: &Unit) -> Seen {
+    async fn wait_for_end(&self, unit: &Unit) -> Observed {
         loop {
             let (changed, ends) = match self.store.next_change(&self.clock, unit) {
                 Ok(running) => running,
@@ -196,8 +196,8 @@ impl FakeRuntime {
         }
     }
 
-    /// Signal and grace: what ignores the signal runs until its grace is over.
-    async fn stop_gracefully(&self, unit: &Unit, policy: Option<&StopPolicy>) -> Seen {
+    /// Stops a container, waiting out the grace period if it ignores the signal.
+    async fn stop_gracefully(&self, unit: &Unit, policy: Option<&StopPolicy>) -> Observed {
         let default = StopPolicy::default();
         let policy = policy.unwrap_or(&default);
         let mut ignores = false;
@@ -248,7 +248,7 @@ impl Runtime for FakeRuntime {
         })
     }
 
-    fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Seen, Fault>> {
+    fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(async move {
             let mut containers = lock(&self.store.0.containers);
             let fresh = || Fake::new(work.clone());
@@ -258,7 +258,7 @@ impl Runtime for FakeRuntime {
         })
     }
 
-    fn start<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Seen, Fault>> {
+    fn start<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(async move {
             let mut started = Ok(());
             let seen = self.store.with(&self.clock, &work.unit, |fake| started = fake.start(&self.clock));
@@ -266,11 +266,11 @@ impl Runtime for FakeRuntime {
         })
     }
 
-    fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Seen, Fault>> {
-        Box::pin(async move { Ok(self.store.with_quietly(&self.clock, unit)) })
+    fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(async move { Ok(self.store.observe(&self.clock, unit)) })
     }
 
-    fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Seen, Fault>> {
+    fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(async move { Ok(self.wait_for_end(unit).await) })
     }
 
@@ -278,7 +278,7 @@ impl Runtime for FakeRuntime {
         &'a self,
         unit: &'a Unit,
         policy: Option<&'a StopPolicy>,
-    ) -> BoxFuture<'a, Result<Seen, Fault>> {
+    ) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(async move { Ok(self.stop_gracefully(unit, policy).await) })
     }
 
@@ -314,7 +314,7 @@ impl Runtime for FakeRuntime {
         Box::pin(async move { self.note_signal(unit, signal) })
     }
 
-    /// All images are on the node alone.
+    /// Simulated images are local and have no digest.
     fn resolve<'a>(&'a self, _image: &'a str, _fresh: bool) -> BoxFuture<'a, Result<String, ApiError>> {
         Box::pin(async { Ok(String::new()) })
     }

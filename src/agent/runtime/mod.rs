@@ -1,7 +1,7 @@
-//! What runs containers: one trait, three implementations.
+//! The [`Runtime`] trait and its implementations.
 //!
-//! Every operation is idempotent, since an agent may die between performing it and remembering it: "already created",
-//! "already running", "already gone" are successes. Nothing here decides; that is `step`'s.
+//! Every operation is idempotent, because the agent can crash between performing and recording it. Runtimes make
+//! no decisions; `step` does.
 
 pub mod docker;
 pub mod fake;
@@ -20,15 +20,17 @@ use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::Clock;
 use quorate_model::{
-    ContainerSpec, Epoch, JobVersion, Name, Port, RuntimeKind, Slot, StopPolicy, TaskId, Volume,
+    ContainerSpec, Epoch, JobVersion, Name, NodeFacts, Port, RuntimeKind, Slot, StopPolicy, TaskId,
+    TaskOptions, Volume, template,
 };
+use quorate_wire::agent::Workload;
 use quorate_wire::status::ApiError;
 use tokio::sync::mpsc;
 
-use crate::step::{Cause, Exit, Fault, Seen};
+use crate::step::{Cause, Exit, Fault, Observed};
 use streams::{Exec, LogItem, LogRead};
 
-/// Whose containers: those of one node in one cluster. Agents of several nodes may share one engine.
+/// The node and cluster that own a container. Several agents can share one engine.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
     /// The cluster's identity.
@@ -37,10 +39,10 @@ pub struct Owner {
     pub node: Name,
 }
 
-/// Names one container of one task for ever: in the runtime's own naming, its labels and its folder.
+/// The permanent identity of a task's container, used in its name, labels and directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Unit {
-    /// Whose it is.
+    /// The owning node.
     pub owner: Owner,
     /// The cluster's epoch in which it was created; task ids repeat after a disaster recovery.
     pub epoch: Epoch,
@@ -54,12 +56,12 @@ pub struct Unit {
     pub job: Name,
     /// Version of its job.
     pub version: JobVersion,
-    /// Which replica.
+    /// The replica's slot.
     pub slot: Slot,
 }
 
 impl Unit {
-    /// Whether both name the same container, whatever the epoch in which each was written down.
+    /// Whether both identify the same container, ignoring the epoch.
     #[must_use]
     pub fn is_same_task(&self, other: &Self) -> bool {
         Self { epoch: self.epoch, ..other.clone() } == *self
@@ -69,7 +71,7 @@ impl Unit {
 impl fmt::Display for Unit {
     /// `quorate-<cluster, short>-<epoch>-t<id>-<container>`: unique on a machine, legal as a container's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The end of a ULID is its random part; the start is the time, alike for clusters of one day.
+        // Use the random end of the ULID. Its start is a timestamp.
         let cluster = &self.owner.cluster;
         let short = cluster.get(cluster.len().saturating_sub(8)..).unwrap_or(cluster).to_ascii_lowercase();
         write!(f, "quorate-{short}-{}-{}-{}", self.epoch, self.task, self.container)
@@ -79,107 +81,138 @@ impl fmt::Display for Unit {
 /// A container to run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Work {
-    /// Which.
+    /// Its identity.
     pub unit: Unit,
-    /// What.
+    /// Its spec. Runtime variables are expanded only for [`Runtime::create`].
     pub spec: ContainerSpec,
     /// The job's volumes by name.
     pub volumes: BTreeMap<Name, Volume>,
     /// The job's ports by name.
     pub ports: BTreeMap<Name, Port>,
+    /// The options of the whole task.
+    pub options: TaskOptions,
 }
 
-/// What a container has used so far.
+impl Work {
+    /// Copies the container that `unit` names out of its task's workload.
+    pub(crate) fn new(unit: Unit, workload: &Workload) -> Self {
+        let Workload { containers, volumes, ports, options, restart: _ } = workload;
+        let spec = containers.get(&unit.container).map(|spec| (**spec).clone()).unwrap_or_default();
+        Self { unit, spec, volumes: volumes.clone(), ports: ports.clone(), options: options.clone() }
+    }
+
+    /// A copy with the runtime variables expanded for this node.
+    ///
+    /// # Errors
+    /// A permanent fault if a variable has no value.
+    pub(crate) fn expand(&self, facts: &NodeFacts) -> Result<Self, Fault> {
+        let unit = &self.unit;
+        let context = template::Context {
+            namespace: &unit.namespace,
+            job: &unit.job,
+            version: unit.version,
+            task: unit.task,
+            slot: unit.slot,
+            node: &unit.owner.node,
+            facts,
+            ports: &self.ports,
+        };
+        let spec = template::expand(&self.spec, &context)
+            .map_err(|errors| Fault::permanent(format!("cannot expand variables: {errors}")))?;
+        Ok(Self { spec, ..self.clone() })
+    }
+}
+
+/// A container's resource usage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counters {
     /// Processor time since its start.
     pub cpu: Duration,
     /// Bytes of memory in use now, without caches that can be dropped.
     pub memory_bytes: u64,
-    /// Processes now; 0 = not known.
+    /// The number of processes, or 0 if unknown.
     pub pids: u64,
 }
 
-/// What the check of an image finds of a container.
+/// The result of an image's health check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// Which container.
+    /// The container.
     pub unit: Unit,
-    /// Whether it is well.
+    /// Whether the check passed.
     pub healthy: bool,
-    /// What the check said, when it is not.
+    /// The output of a failed check.
     pub detail: String,
 }
 
-/// How far a pull is.
+/// The progress of an image pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PullProgress {
-    /// Bytes that are here.
+    /// Bytes downloaded.
     pub done_bytes: u64,
-    /// Bytes in all, as far as known by now.
+    /// Total bytes known so far.
     pub total_bytes: u64,
 }
 
 /// Runs containers. All operations are idempotent.
 ///
-/// Dropping a `pull` or a `wait` is safe; the others are run to their end.
+/// `pull` and `wait` are cancel safe. The others must run to completion.
 pub trait Runtime: Send + Sync + fmt::Debug {
     /// Which runtime it is.
     fn kind(&self) -> RuntimeKind;
 
-    /// Whether it answers: its version.
+    /// Checks that the runtime is available and returns its version.
     fn probe(&self) -> BoxFuture<'_, Result<String, Fault>>;
 
-    /// Returns when an answer of [`Runtime::probe`] may have changed. Never, where it cannot change.
+    /// Waits until the result of [`Runtime::probe`] may have changed.
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
 
-    /// All containers of `owner`, for adoption and for the removal of strangers.
+    /// Lists the containers of `owner`, for adoption and orphan removal.
     fn list<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<Vec<Unit>, Fault>>;
 
-    /// Fetches what `work` needs by its pull policy.
+    /// Pulls the image according to the pull policy.
     fn pull<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// Creates the container, not started.
-    fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Seen, Fault>>;
+    /// Creates the container without starting it.
+    fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>>;
 
-    /// Starts it, or starts it anew after its end.
-    fn start<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Seen, Fault>>;
+    /// Starts the container, or restarts it after an exit.
+    fn start<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>>;
 
-    /// Looks at it.
-    fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Seen, Fault>>;
+    /// Returns the container's state.
+    fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>>;
 
-    /// Waits until it does not run.
-    fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Seen, Fault>>;
+    /// Waits until the container is not running.
+    fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>>;
 
-    /// Signal, grace, SIGKILL; returns what is then seen. Without a policy (a stranger's container, whose specification
-    /// nobody knows any more) the policy with which it was created counts.
+    /// Sends the stop signal, then SIGKILL after the grace period, and returns the resulting state. Without
+    /// `policy`, as for an orphan, uses the policy that the container was created with.
     fn stop<'a>(
         &'a self,
         unit: &'a Unit,
         policy: Option<&'a StopPolicy>,
-    ) -> BoxFuture<'a, Result<Seen, Fault>>;
+    ) -> BoxFuture<'a, Result<Observed, Fault>>;
 
-    /// Removes it and all that belongs to it alone.
+    /// Removes the container and its private data.
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// The next change of a container's health. The present health comes again after a loss of touch. Never, where
-    /// containers are not checked.
+    /// Waits for the next health change. The current health is repeated after a reconnect.
     fn health(&self) -> BoxFuture<'_, Health> {
         Box::pin(std::future::pending())
     }
 
-    /// How far the pull is that a task with this container waits for; `None` when none is under way.
+    /// The progress of the pull for this container, if one is running.
     fn pulling(&self, _spec: &ContainerSpec) -> Option<PullProgress> {
         None
     }
 
-    /// What containers have used so far; those that do not run, or cannot be asked, are left out.
+    /// Returns resource usage, omitting containers that are stopped or cannot be queried.
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>>;
 
-    /// Gives the output of a container, of all its runs, in order. Returns at the end of what there is, or, when it is
-    /// followed, when the container does not run. A sink that is full is waited for; one that is closed ends it.
+    /// Sends the output of all runs of a container to `sink`, in order and with backpressure. Returns at the end
+    /// of the log, or at the container's exit when following, or when `sink` closes.
     fn logs<'a>(
         &'a self,
         unit: &'a Unit,
@@ -187,19 +220,19 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         sink: &'a mpsc::Sender<LogItem>,
     ) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// Runs a command in a container and returns its exit code, 128 and more for one that a signal ended.
+    /// Runs a command in a container and returns its exit code: 128 + n if killed by signal n.
     fn exec<'a>(&'a self, exec: Exec<'a>) -> BoxFuture<'a, Result<i32, ApiError>>;
 
     /// Signals the main process of a container.
     fn signal<'a>(&'a self, unit: &'a Unit, signal: Signal) -> BoxFuture<'a, Result<(), ApiError>>;
 
-    /// The digest that an image reference stands for; empty when the image is on the node alone and has none. When
-    /// `fresh`, its registry is asked whatever the node has.
+    /// Resolves an image reference to its digest, which is empty for a local-only image. `fresh` always queries
+    /// the registry.
     fn resolve<'a>(&'a self, _image: &'a str, _fresh: bool) -> BoxFuture<'a, Result<String, ApiError>> {
         Box::pin(async { Err(streams::unsupported("this runtime has no images")) })
     }
 
-    /// The folder that fills up with containers, where the runtime has one beside the agent's data.
+    /// The runtime's own data directory, if any, to monitor for disk pressure.
     fn data_root(&self) -> Option<PathBuf> {
         None
     }
@@ -214,7 +247,7 @@ pub(crate) async fn within<T>(clock: &Clock, span: Duration, future: impl Future
     }
 }
 
-/// The exit of a container that ended by `signal`, as shells number it.
+/// The exit of a container killed by `signal`, with the shell's exit code convention.
 pub(crate) fn by_signal(signal: i32) -> Exit {
     let name =
         nix::sys::signal::Signal::try_from(signal).map_or("an unknown signal", |signal| signal.as_str());

@@ -1,4 +1,4 @@
-//! The runtimes of one agent, and which of them answer.
+//! An agent's runtimes and their availability.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,19 +12,19 @@ use tokio::sync::watch;
 use super::{Owner, Runtime, Unit};
 use crate::step::Fault;
 
-/// The longest that a start waits for a runtime's first answer.
+/// Timeout of the probe at startup.
 const FIRST_PROBE: Duration = Duration::from_secs(5);
-/// The longest that one may take to list its containers: a set of assignments waits for it.
+/// Timeout for listing containers, which blocks applying assignments.
 const LIST: Duration = Duration::from_secs(10);
-/// How often a silent runtime is asked again.
+/// Backoff between probes of an unavailable runtime.
 const PROBE: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_secs(15));
-/// How long a runtime that answered may be silent before the node no longer offers it: longer than the engine's restart.
+/// How long a runtime may be unavailable before the node stops offering it. This outlasts an engine restart.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
-/// Runtimes that answer, with their versions.
+/// The available runtimes and their versions.
 pub(crate) type Offer = BTreeMap<RuntimeKind, String>;
 
-/// The runtimes that an agent was told to offer.
+/// The enabled runtimes.
 #[derive(Debug)]
 pub(crate) struct Runtimes {
     all: BTreeMap<RuntimeKind, Arc<dyn Runtime>>,
@@ -38,27 +38,26 @@ impl Runtimes {
         Self { all, offer: watch::Sender::default(), clock }
     }
 
-    /// The runtime of that kind, whether it answers or not; `None` when the agent was not told to offer it.
+    /// The runtime of this kind if it is enabled, even if it is unavailable.
     pub(crate) fn get(&self, kind: RuntimeKind) -> Option<&Arc<dyn Runtime>> {
         self.all.get(&kind)
     }
 
-    /// All that the agent was told to offer.
+    /// All enabled runtimes.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<dyn Runtime>> {
         self.all.values()
     }
 
-    /// Which answer.
+    /// Subscribes to the set of available runtimes.
     pub(crate) fn offer(&self) -> watch::Receiver<Offer> {
         self.offer.subscribe()
     }
 
-    /// All containers of `owner`, each with its runtime. A runtime that does not answer is left out; it is asked again
-    /// when it answers.
+    /// Lists the containers of `owner` with their runtimes, skipping unavailable runtimes.
     pub(crate) async fn list(&self, owner: &Owner) -> Vec<(Arc<dyn Runtime>, Unit)> {
         let lists = self.all.values().map(|runtime| async move {
             let listed = tokio::time::timeout(LIST, runtime.list(owner)).await;
-            match listed.unwrap_or_else(|_| Err(Fault::unavailable("no answer yet"))) {
+            match listed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
                 Ok(units) => units.into_iter().map(|unit| (Arc::clone(runtime), unit)).collect(),
                 Err(fault) => {
                     tracing::warn!(runtime = runtime.kind().as_str(), %fault, "cannot list containers");
@@ -69,17 +68,17 @@ impl Runtimes {
         join_all(lists).await.concat()
     }
 
-    /// Asks each runtime once, so that the first session tells the leader of all.
+    /// Probes each runtime once.
     pub(crate) async fn probe_once(&self) {
         let probes = self.all.values().map(|runtime| async move {
-            let answer = tokio::time::timeout(FIRST_PROBE, runtime.probe()).await;
-            let late = || Err(Fault::unavailable("no answer yet"));
-            self.note(runtime.kind(), answer.unwrap_or_else(|_| late()).as_ref());
+            let response = tokio::time::timeout(FIRST_PROBE, runtime.probe()).await;
+            let late = || Err(Fault::unavailable("timed out"));
+            self.record(runtime.kind(), response.unwrap_or_else(|_| late()).as_ref());
         });
         join_all(probes).await;
     }
 
-    /// Keeps the offer true for as long as it is polled.
+    /// Tracks availability until cancelled.
     pub(crate) async fn monitor(&self, mut rng: Rng) {
         let watches =
             self.all.values().map(|runtime| self.watch(runtime.as_ref(), rng.fork(runtime.kind().as_str())));
@@ -90,9 +89,9 @@ impl Runtimes {
         let mut delays = PROBE.delays(rng);
         let mut answered = self.clock.monotonic();
         loop {
-            let answer = runtime.probe().await;
-            if answer.is_ok() {
-                self.note(runtime.kind(), answer.as_ref());
+            let response = runtime.probe().await;
+            if response.is_ok() {
+                self.record(runtime.kind(), response.as_ref());
                 delays.reset();
                 runtime.changed().await;
                 answered = self.clock.monotonic();
@@ -100,22 +99,22 @@ impl Runtimes {
             }
             let offered = self.offer.borrow().contains_key(&runtime.kind());
             if offered && self.clock.monotonic().since(answered) >= LOST_AFTER {
-                self.note(runtime.kind(), answer.as_ref());
+                self.record(runtime.kind(), response.as_ref());
             }
             self.clock.sleep(delays.next_delay()).await;
         }
     }
 
-    fn note(&self, kind: RuntimeKind, answer: Result<&String, &Fault>) {
+    fn record(&self, kind: RuntimeKind, response: Result<&String, &Fault>) {
         let name = kind.as_str();
-        let changed = self.offer.send_if_modified(|offer| match answer {
+        let changed = self.offer.send_if_modified(|offer| match response {
             Ok(version) => offer.insert(kind, version.clone()).as_ref() != Some(version),
             Err(_) => offer.remove(&kind).is_some(),
         });
-        match answer {
-            Ok(version) if changed => tracing::info!(runtime = name, version, "runtime answers"),
+        match response {
+            Ok(version) if changed => tracing::info!(runtime = name, version, "runtime is available"),
             Err(fault) => {
-                tracing::warn!(runtime = name, %fault, "runtime does not answer: not offered until it does");
+                tracing::warn!(runtime = name, %fault, "runtime is unavailable and will not be offered until it recovers");
             }
             Ok(_) => {}
         }

@@ -1,9 +1,9 @@
-//! The supervisor of one process: what makes it outlive the agent.
+//! The shim, which supervises one process independently of the agent.
 //!
-//! The agent may be killed at any moment, and who is not a process's parent can never learn its exit code. So each
-//! process has a tiny parent of its own, `quorate agent-shim FOLDER`, in a session of its own. It starts the command,
-//! copies its output into bounded files, waits, ends what is left of the process group, and writes down durably how it
-//! ended. While it lives it holds the folder's `alive` pipe open: whoever reads that pipe learns of its end at once.
+//! Only a parent can collect an exit code, and the agent can be killed at any time. Each process therefore has a
+//! small parent, `quorate agent-shim DIR`, in its own session. The shim starts the command, writes its output to
+//! rotating files, kills the rest of the process group after the exit, and persists the exit status. It holds the
+//! `alive` pipe open, so a reader notices immediately when it exits.
 
 pub(crate) mod log;
 pub(crate) mod terminal;
@@ -37,14 +37,14 @@ use log::{Lines, OUTPUT, RotatingLog, record};
 pub(crate) const ALIVE: &str = "alive";
 /// What to run, written by the agent.
 pub(crate) const RUN: &str = "run.json";
-/// What became of it, written by the shim.
+/// The process status, written by the shim.
 pub(crate) const STATE: &str = "state.json";
-/// Bytes of [`STATE`], blanks included: each state fits over the one before.
+/// The padded size of [`STATE`], which allows overwriting it in place.
 const STATE_BYTES: usize = 512;
 /// Keeps a second shim out.
 const LOCK: &str = "lock";
-/// How long output may still trickle in after the end: a process that left the group may hold the pipe for ever.
-const LAST_OUTPUT: Duration = Duration::from_secs(2);
+/// How long to drain output after the exit. A process that left the group could keep the pipe open forever.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a shim runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,30 +53,30 @@ pub(crate) struct Run {
     pub(crate) argv: Vec<String>,
     /// The whole environment.
     pub(crate) env: BTreeMap<String, String>,
-    /// Working directory; the folder's own when absent.
+    /// The working directory. Defaults to the task directory.
     pub(crate) workdir: Option<PathBuf>,
-    /// User and group to become.
+    /// The UID and GID to run as.
     pub(crate) user: Option<(u32, u32)>,
-    /// Most bytes of one log file.
+    /// Maximum size of one log file.
     pub(crate) log_bytes: u64,
-    /// Log files kept per stream, the one being written included.
+    /// Number of log files kept, including the current one.
     pub(crate) log_files: u32,
 }
 
-/// A process, named so that a reused pid is not mistaken for it.
+/// A process identity that is safe against PID reuse.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Process {
-    /// Its pid, and its group's.
+    /// The PID, which is also the process group ID.
     pub(crate) pid: i32,
     /// When it started, in clock ticks since the boot (field 22 of `/proc/<pid>/stat`).
     pub(crate) start_time: u64,
-    /// Which boot.
+    /// The boot ID.
     pub(crate) boot: String,
     /// When it started, in milliseconds since 1970.
     pub(crate) since: u64,
 }
 
-/// What became of a run.
+/// The status of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum State {
@@ -84,7 +84,7 @@ pub(crate) enum State {
     Running(Process),
     /// It could not be started.
     Failed {
-        /// Why, for users.
+        /// The reason shown to users.
         message: String,
         /// Whether the same attempt may succeed later.
         transient: bool,
@@ -99,18 +99,18 @@ pub(crate) enum State {
 }
 
 impl State {
-    /// What the folder's state file says; `None` when there is none.
-    pub(crate) fn read(folder: &Path) -> io::Result<Option<Self>> {
-        match fs::read(folder.join(STATE)) {
+    /// Reads the state file, if it exists.
+    pub(crate) fn read(dir: &Path) -> io::Result<Option<Self>> {
+        match fs::read(dir.join(STATE)) {
             Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Writes it down: as a new file, or over the old one where the disk has no room for another.
-    fn write(&self, folder: &Path) -> io::Result<()> {
-        let (path, text) = (folder.join(STATE), format!("{:STATE_BYTES$}", serde_json::to_string(self)?));
+    /// Persists the state atomically, or in place if the disk is full.
+    fn write(&self, dir: &Path) -> io::Result<()> {
+        let (path, text) = (dir.join(STATE), format!("{:STATE_BYTES$}", serde_json::to_string(self)?));
         durable::replace(&path, text.as_bytes()).or_else(|_| {
             let mut file = OpenOptions::new().write(true).open(path)?;
             file.write_all(text.as_bytes())?;
@@ -120,7 +120,7 @@ impl State {
 }
 
 impl Process {
-    /// The child `pid`, which may have ended already but was not waited for.
+    /// Identifies the child `pid`, which must not have been reaped.
     fn of(pid: i32, clock: &Clock) -> io::Result<Self> {
         let since = clock.now().as_millis();
         Ok(Self { pid, start_time: stat(pid)?.1, boot: boot()?, since })
@@ -133,12 +133,12 @@ impl Process {
         stat(self.pid).is_ok_and(is_it) && !self.is_of_another_boot()
     }
 
-    /// Whether it belongs to an earlier life of the machine.
+    /// Whether it was started before the last reboot.
     pub(crate) fn is_of_another_boot(&self) -> bool {
         boot().is_ok_and(|boot| boot != self.boot)
     }
 
-    /// Signals it alone, if it is still the same process. False when it is not.
+    /// Signals the process. Returns false if it has exited.
     pub(crate) fn signal(&self, signal: Signal) -> Result<bool, Errno> {
         if !self.is_alive() {
             return Ok(false);
@@ -164,7 +164,7 @@ impl Process {
 /// Fields 3 and 22 of `/proc/<pid>/stat`: the state, and when it started.
 fn stat(pid: i32) -> io::Result<(char, u64)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in field 2 may hold blanks and parentheses; fields count from 3 behind the last one.
+    // The name in field 2 can contain spaces and parentheses. Field 3 follows the last parenthesis.
     let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     let state = fields.next().and_then(|state| state.chars().next());
     let start_time = fields.nth(18).and_then(|ticks| ticks.parse().ok());
@@ -175,102 +175,101 @@ fn boot() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// The whole life of a shim. `args` are those behind the subcommand: the folder, or what is to get a terminal.
+/// The shim's entry point. `args` follow the subcommand: a task directory, or a command to run in a terminal.
 ///
-/// Prints the run's first state as one line of JSON to standard output, for the agent that waits for it, if that still
-/// lives. Prints nothing if another shim has the folder already.
+/// Prints the initial state as one line of JSON for the agent, or nothing if another shim holds the directory.
 #[must_use]
 pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
     if args.next_if(|first| first == terminal::TERMINAL).is_some() {
         return terminal::become_command(args);
     }
-    let (Some(folder), None) = (args.next().map(PathBuf::from), args.next()) else {
-        eprintln!("usage: agent-shim FOLDER; the agent starts it, people do not");
+    let (Some(dir), None) = (args.next().map(PathBuf::from), args.next()) else {
+        eprintln!("usage: agent-shim DIR (an internal command of the agent)");
         return ExitCode::from(2);
     };
-    match supervise(&folder) {
+    match supervise(&dir) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("agent-shim {}: {error}", folder.display());
+            eprintln!("agent-shim {}: {error}", dir.display());
             ExitCode::FAILURE
         }
     }
 }
 
-fn supervise(folder: &Path) -> io::Result<()> {
-    // A session of its own: neither the agent's terminal nor its process group reaches it. Fails only for a group
-    // leader, which is apart already.
+fn supervise(dir: &Path) -> io::Result<()> {
+    // Detach from the agent's terminal and process group. This fails only for a group leader, which is already
+    // separate.
     let _ = setsid();
-    let Some(_hold) = Hold::take(folder)? else { return Ok(()) };
-    hear_signals();
-    // The state of the run before would be taken for this one's.
-    match fs::remove_file(folder.join(STATE)) {
+    let Some(_hold) = Claim::take(dir)? else { return Ok(()) };
+    reset_ignored_signals();
+    // Remove the previous run's state.
+    match fs::remove_file(dir.join(STATE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let run: Run = serde_json::from_slice(&fs::read(folder.join(RUN))?)?;
-    let mut child = match start(folder, &run) {
+    let run: Run = serde_json::from_slice(&fs::read(dir.join(RUN))?)?;
+    let mut child = match start(dir, &run) {
         Ok(child) => child,
-        Err(state) => return announce(folder, &state),
+        Err(state) => return announce(dir, &state),
     };
-    let log = RotatingLog::new(folder.join(OUTPUT), run.log_bytes, run.log_files);
+    let log = RotatingLog::new(dir.join(OUTPUT), run.log_bytes, run.log_files);
     let log = Arc::new(Mutex::new(log));
     let outputs =
         [pump(child.stdout.take(), false, Arc::clone(&log))?, pump(child.stderr.take(), true, log)?];
     let pid = i32::try_from(child.id()).unwrap_or(i32::MAX);
-    // On a full disk the process runs all the same: the agent sees a shim without a state, and then its end.
-    let announced = Process::of(pid, &Clock::system()).and_then(|p| announce(folder, &State::Running(p)));
+    // On a full disk the process still runs. The agent sees a shim without a state, and later its exit.
+    let announced = Process::of(pid, &Clock::system()).and_then(|p| announce(dir, &State::Running(p)));
     if let Err(error) = &announced {
-        eprintln!("agent-shim {}: {error}", folder.display());
+        eprintln!("agent-shim {}: {error}", dir.display());
     }
     let status = child.wait()?;
-    // Whatever it left behind in its group ends with it.
+    // Kill any processes left in the group.
     let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
     for output in outputs {
-        let _ = output.recv_timeout(LAST_OUTPUT);
+        let _ = output.recv_timeout(DRAIN_TIMEOUT);
     }
-    State::Exited { code: status.code(), signal: status.signal() }.write(folder)
+    State::Exited { code: status.code(), signal: status.signal() }.write(dir)
 }
 
-/// What a shim holds of its folder. Fields fall in this order, and so do the files of a killed process: who sees the
-/// pipe end may start another shim at once.
-struct Hold {
+/// A shim's claim on its directory. The lock is released before the pipe, both on drop and on a kill, so another
+/// shim can start as soon as the pipe closes.
+struct Claim {
     _lock: Flock<File>,
     _alive: File,
 }
 
-impl Hold {
-    /// Takes the folder; `None` when another shim has it.
-    fn take(folder: &Path) -> io::Result<Option<Self>> {
-        let lock = File::create(folder.join(LOCK))?;
+impl Claim {
+    /// Claims the directory. `None` if another shim holds it.
+    fn take(dir: &Path) -> io::Result<Option<Self>> {
+        let lock = File::create(dir.join(LOCK))?;
         let Ok(lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else { return Ok(None) };
-        let path = folder.join(ALIVE);
+        let path = dir.join(ALIVE);
         match mkfifo(&path, Mode::S_IRUSR | Mode::S_IWUSR) {
             Ok(()) | Err(Errno::EEXIST) => {}
             Err(error) => return Err(error.into()),
         }
-        // For both directions: that never blocks. The child does not inherit it.
+        // Opening read-write never blocks. The child does not inherit the descriptor.
         let alive = OpenOptions::new().read(true).write(true).open(path)?;
         Ok(Some(Self { _lock: lock, _alive: alive }))
     }
 }
 
-/// Who starts an agent with `nohup`, or behind a script, has it ignore signals, and so would all that it starts. What a
-/// process handles instead is back at its default in a program that it starts.
-fn hear_signals() {
+/// An agent started by `nohup` or a script ignores some signals, and children inherit that. Installing handlers
+/// makes exec reset them to their defaults.
+fn reset_ignored_signals() {
     for signal in [SIGHUP, SIGINT, SIGQUIT] {
-        // Fails for no signal that there is.
+        // Cannot fail for these signals.
         let _heard = signal_hook::flag::register(signal, Arc::default());
     }
 }
 
-fn start(folder: &Path, run: &Run) -> Result<Child, State> {
+fn start(dir: &Path, run: &Run) -> Result<Child, State> {
     let failed = |message: String, transient| State::Failed { message, transient };
     let [program, args @ ..] = run.argv.as_slice() else {
         return Err(failed("cannot start: the command is empty".to_owned(), false));
     };
-    let workdir = run.workdir.as_deref().unwrap_or(folder);
+    let workdir = run.workdir.as_deref().unwrap_or(dir);
     if let Err(error) = fs::read_dir(workdir) {
         let text = durable::text(&error);
         return Err(failed(
@@ -285,22 +284,22 @@ fn start(folder: &Path, run: &Run) -> Result<Child, State> {
         command.uid(uid).gid(gid);
     }
     command.spawn().map_err(|error| {
-        // Too many processes or too little memory pass; a missing program does not.
+        // Running out of processes or memory is transient. A missing program is not.
         let transient = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory);
         failed(format!("cannot start {program}: {}", durable::text(&error)), transient)
     })
 }
 
-/// Writes the state down, then tells the agent, whether it listens or not.
-fn announce(folder: &Path, state: &State) -> io::Result<()> {
-    let written = state.write(folder);
+/// Persists the state and prints it for the agent.
+fn announce(dir: &Path, state: &State) -> io::Result<()> {
+    let written = state.write(dir);
     let line = serde_json::to_string(state)?;
     let mut stdout = io::stdout().lock();
     let _ = writeln!(stdout, "{line}").and_then(|()| stdout.flush());
     written
 }
 
-/// Copies a stream into the log on a thread of its own; the receiver hears of the stream's end.
+/// Copies a stream to the log on a new thread. The receiver is notified at end of file.
 fn pump(
     stream: Option<impl Read + Send + 'static>,
     stderr: bool,

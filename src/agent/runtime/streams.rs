@@ -1,4 +1,4 @@
-//! What runtimes say of the output of containers, and of commands that are run in them.
+//! Log and exec types shared by all runtimes.
 
 use std::io;
 
@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use super::Unit;
 use crate::step::Fault;
 
-/// The most bytes of one piece of a line.
-pub const MOST_PIECE: usize = 16 * 1024;
+/// Maximum size of one piece of a line.
+pub const MAX_PIECE: usize = 16 * 1024;
 
 /// A piece of a container's output: a line, or a part of one that is too long.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,35 +22,35 @@ pub struct LogLine {
     pub time: (i64, i32),
     /// Whether it was written to standard error.
     pub stderr: bool,
-    /// At most [`MOST_PIECE`] bytes, without the end of the line.
+    /// At most [`MAX_PIECE`] bytes, without the line terminator.
     pub data: Bytes,
-    /// Whether the line goes on in the next piece of its stream.
+    /// Whether the line continues in the stream's next piece.
     pub unfinished: bool,
-    /// Position after it; only its runtime reads it.
+    /// The runtime-specific position after this piece.
     pub cursor: String,
 }
 
-/// What comes when a log is read.
+/// An item of a log stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LogItem {
     /// A piece of output.
     Line(LogLine),
-    /// Something that the reader should know.
+    /// A notice for the reader.
     Notice(String),
 }
 
 /// Which part of a log is read.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogRead {
-    /// Go on after this position; empty = from the oldest line that there is.
+    /// Resume after this cursor. Empty starts at the oldest line.
     pub cursor: String,
-    /// Wait for more until the container does not run.
+    /// Follow until the container exits.
     pub follow: bool,
-    /// What was written before then need not be read, in seconds since 1970; it may come all the same.
+    /// A hint, in Unix seconds, that earlier lines may be skipped.
     pub since: i64,
 }
 
-/// What the caller of a command says.
+/// Input to an exec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecInput {
     /// Standard input.
@@ -63,10 +63,10 @@ pub enum ExecInput {
     Signal(nix::sys::signal::Signal),
 }
 
-/// What a command says.
+/// Output from an exec.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecOutput {
-    /// It runs.
+    /// The command has started.
     Started,
     /// Standard output.
     Stdout(Bytes),
@@ -74,13 +74,12 @@ pub enum ExecOutput {
     Stderr(Bytes),
 }
 
-/// A command to run in a container, with what its caller says and hears. When `input` ends, or nobody receives `output`,
-/// the caller is gone, and the command is ended.
+/// A command to run in a container. Closing `input` or `output` terminates it.
 #[derive(Debug)]
 pub struct Exec<'a> {
     /// The container.
     pub unit: &'a Unit,
-    /// What it was made of.
+    /// The container's spec.
     pub spec: &'a ContainerSpec,
     /// The command.
     pub order: ExecOrder,
@@ -90,41 +89,42 @@ pub struct Exec<'a> {
     pub output: mpsc::Sender<ExecOutput>,
 }
 
-/// The container is not there, or does not run.
+/// The error for a missing or stopped container.
 pub(crate) fn not_running(unit: &Unit) -> ApiError {
-    let text = format!("task {} does not run on this node at the moment", unit.task);
+    let text = format!("task {} is not running on this node", unit.task);
     ApiError::new(Reason::TaskNotRunning, text)
 }
 
-/// A log that cannot be had.
+/// The error for a missing log.
 pub(crate) fn no_log(unit: &Unit) -> ApiError {
-    let text =
-        format!("task {} has no output on this node: it was not started here yet, or is removed", unit.task);
+    let text = format!("task {} has no logs on this node: it has not started yet or was removed", unit.task);
     ApiError::new(Reason::LogNotFound, text)
 }
 
-/// A cursor that this runtime did not write.
+/// The error for an unrecognised cursor.
 pub(crate) fn bad_cursor(cursor: &str) -> ApiError {
-    let text = format!("log position {cursor:?} is none of this task's log: read without it");
+    let text = format!("invalid log cursor {cursor:?} for this task: retry without it");
     ApiError::new(Reason::ArgumentInvalid, text)
 }
 
-/// What a runtime's failure means to who asked.
+/// Converts a runtime fault to an API error.
 pub(crate) fn failed(fault: &Fault) -> ApiError {
     ApiError::new(Reason::AgentUnreachable, fault.message.clone())
 }
 
-/// The exit code of a program that is not there, as shells and ssh give it.
-pub(crate) const NO_PROGRAM: u8 = 127;
-/// The exit code of a program that is there and cannot be run.
-pub(crate) const NO_RUN: u8 = 126;
+/// The shell's exit code for a missing program.
+pub(crate) const NOT_FOUND: u8 = 127;
+/// The shell's exit code for a program that cannot be executed.
+pub(crate) const NOT_EXECUTABLE: u8 = 126;
 
-/// The exit code of a program that cannot be run for a reason of its own; `None` when the machine is the reason.
+/// The exit code for a spawn error caused by the program. `None` for a system error.
 pub(crate) fn not_run_code(error: &io::Error) -> Option<u8> {
     match error.raw_os_error().map(Errno::from_raw)? {
-        Errno::ENOENT => Some(NO_PROGRAM),
-        Errno::EACCES | Errno::EPERM | Errno::ENOEXEC | Errno::ENOTDIR | Errno::EISDIR => Some(NO_RUN),
-        Errno::ELOOP | Errno::E2BIG | Errno::ETXTBSY | Errno::ENAMETOOLONG => Some(NO_RUN),
+        Errno::ENOENT => Some(NOT_FOUND),
+        Errno::EACCES | Errno::EPERM | Errno::ENOEXEC | Errno::ENOTDIR | Errno::EISDIR => {
+            Some(NOT_EXECUTABLE)
+        }
+        Errno::ELOOP | Errno::E2BIG | Errno::ETXTBSY | Errno::ENAMETOOLONG => Some(NOT_EXECUTABLE),
         _ => None,
     }
 }
@@ -132,9 +132,9 @@ pub(crate) fn not_run_code(error: &io::Error) -> Option<u8> {
 /// Why a command was not started.
 #[derive(Debug)]
 pub(crate) enum NotStarted {
-    /// For a reason of its own: what is said on standard error, and the exit code.
+    /// The command is at fault: a message for stderr, and an exit code.
     Command(String, u8),
-    /// For another one.
+    /// Any other error.
     Other(ApiError),
 }
 
@@ -145,8 +145,8 @@ impl From<ApiError> for NotStarted {
 }
 
 impl NotStarted {
-    /// Tells the caller: as shells and ssh do it where the command is the reason.
-    pub(crate) async fn tell(self, output: &mpsc::Sender<ExecOutput>) -> Result<i32, ApiError> {
+    /// Reports the failure, as a shell would if the command is at fault.
+    pub(crate) async fn report(self, output: &mpsc::Sender<ExecOutput>) -> Result<i32, ApiError> {
         match self {
             Self::Command(text, code) => {
                 let _gone = output.send(ExecOutput::Stderr(Bytes::from(format!("{text}\n")))).await;
@@ -157,7 +157,7 @@ impl NotStarted {
     }
 }
 
-/// What this runtime cannot do.
+/// The error for an unsupported operation.
 pub(crate) fn unsupported(what: &str) -> ApiError {
     ApiError::new(Reason::Unsupported, what)
 }

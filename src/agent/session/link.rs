@@ -13,7 +13,7 @@ use tonic::{Status, Streaming};
 
 use super::End;
 
-/// Messages that may wait for the network; the reporter waits behind it, coalescing.
+/// Capacity of the outbound queue. The reporter coalesces statuses while it is full.
 const QUEUE: usize = 4;
 
 /// An open stream with a manager.
@@ -21,7 +21,7 @@ const QUEUE: usize = 4;
 pub(super) struct Link {
     outbound: mpsc::Sender<SessionRequest>,
     inbound: Streaming<SessionResponse>,
-    /// What was said of the machine.
+    /// The facts sent in the hello.
     pub(super) facts: Option<NodeFacts>,
 }
 
@@ -29,32 +29,34 @@ impl Link {
     /// Opens the stream with its first message.
     pub(super) async fn open(mut client: AgentServiceClient<Channel>, hello: Hello) -> Result<Self, Status> {
         let (outbound, messages) = mpsc::channel(QUEUE);
-        // Cannot fail: the queue is empty and its other end is here.
+        // The send cannot fail: the queue is empty and the receiver is alive.
         let facts = hello.facts.clone();
         let _ = outbound.try_send(SessionRequest { body: Some(session_request::Body::Hello(hello)) });
         let inbound = client.session(ReceiverStream::new(messages)).await?.into_inner();
         Ok(Self { outbound, inbound, facts })
     }
 
-    /// The next message. Safe to cancel. An empty one, of a kind that only newer managers know, is passed over.
+    /// Receives the next message, skipping unknown kinds from newer managers. Cancel safe.
     pub(super) async fn next(&mut self) -> Result<session_response::Body, End> {
         loop {
             match self.inbound.message().await {
                 Ok(Some(SessionResponse { body: Some(body) })) => return Ok(body),
                 Ok(Some(SessionResponse { body: None })) => {}
-                Ok(None) => return Err(End::Broken("it ended the session".to_owned())),
-                Err(status) => return Err(End::Broken(format!("the session broke: {}", status.message()))),
+                Ok(None) => return Err(End::Broken("the manager closed the session".to_owned())),
+                Err(status) => {
+                    return Err(End::Broken(format!("the connection was lost: {}", status.message())));
+                }
             }
         }
     }
 
-    /// A place in the queue; so that what is sent is chosen when it can be sent.
+    /// The sender, which lets the caller reserve capacity before building a message.
     pub(super) fn outbound(&self) -> mpsc::Sender<SessionRequest> {
         self.outbound.clone()
     }
 }
 
-/// A span as sent; a negative one is zero.
+/// Converts a protobuf duration, clamping negative values to zero.
 pub(super) fn span(seconds: i64, nanos: i32) -> Duration {
     Duration::new(u64::try_from(seconds).unwrap_or(0), u32::try_from(nanos).unwrap_or(0).min(999_999_999))
 }

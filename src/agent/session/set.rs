@@ -1,5 +1,5 @@
-//! The chain of assignment sets: complete first, then changes that must fit. It goes on in the next session if the leader there
-//! means the same set.
+//! Tracks the assignment set: a complete set, then chained increments. The next session reuses it if the leader's
+//! hash matches.
 
 use std::collections::BTreeMap;
 
@@ -8,44 +8,44 @@ use quorate_wire::agent::{AssignedTask, Assignment, AssignmentSet, SetCheck, Wan
 
 use crate::worker::{Changes, Unreadable};
 
-/// What leaders have said, as far as later words build on it.
+/// The state needed to verify increments.
 #[derive(Debug, Default)]
 pub(super) struct Set {
     /// Number of the set in this session; `None` before the complete one.
     number: Option<u64>,
     members: BTreeMap<TaskId, Wanted>,
     hash: u64,
-    /// The epoch of the last word. In another one, managers may have forgotten statuses that they had acknowledged: only with
-    /// the complete set does the agent learn which.
+    /// The epoch of the last message. After an epoch change, managers may have lost acknowledged statuses, and
+    /// only a complete set reveals which.
     epoch: u64,
-    /// The worker has all of it.
+    /// Whether the worker has applied the set.
     applied: bool,
-    /// The leader means another one, and was asked for it.
+    /// Whether a complete set has been requested.
     asked: bool,
 }
 
 impl Set {
-    /// Hash over the set, as the leader counts it.
+    /// The set's hash, computed as on the leader.
     pub(super) const fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// Whether there is one that the next leader may check.
-    pub(super) const fn is_held(&self) -> bool {
+    /// Whether there is an applied set for the next leader to check.
+    pub(super) const fn is_applied(&self) -> bool {
         self.applied
     }
 
-    /// Another session begins: its numbers are others.
+    /// Resets the sequence number for a new session.
     pub(super) const fn begin(&mut self) {
         (self.number, self.asked) = (None, false);
     }
 
-    /// The worker has done what was taken last.
+    /// Marks the last message as applied.
     pub(super) const fn applied(&mut self) {
         self.applied = true;
     }
 
-    /// Whether the set at hand is the one that the leader means; it goes on from that one.
+    /// Compares the set with the leader's, and adopts the leader's sequence number if they match.
     pub(super) fn fits(&mut self, check: &SetCheck) -> bool {
         let epoch = check.fence.unwrap_or_default().epoch;
         let fits = self.applied && (self.epoch, self.hash) == (epoch, check.set_hash);
@@ -53,15 +53,15 @@ impl Set {
         fits
     }
 
-    /// Whether a change is of no use, as the complete set is on its way.
-    pub(super) const fn is_asked(&self) -> bool {
+    /// Whether a complete set is pending, so increments can be ignored.
+    pub(super) const fn awaits_complete(&self) -> bool {
         self.asked
     }
 
-    /// Takes a message over. After an error the set is not to be used any more.
+    /// Applies a message to the set.
     ///
     /// # Errors
-    /// What does not fit, in words: the caller asks for the complete set.
+    /// A description of the mismatch. The set is then invalid and the caller must request a complete one.
     pub(super) fn take(&mut self, message: AssignmentSet, complete: bool) -> Result<Changes, String> {
         self.applied = false;
         if complete {
@@ -69,7 +69,7 @@ impl Set {
         } else if self.number != Some(message.applies_to) {
             let have = self.number.map_or("none".to_owned(), |number| number.to_string());
             return Err(format!(
-                "a change of set {} arrived, but the set at hand is {have}",
+                "received an increment for set {}, but the current set is {have}",
                 message.applies_to
             ));
         }
@@ -85,10 +85,7 @@ impl Set {
             changes.removals.push(id);
         }
         if self.hash != message.set_hash {
-            return Err(format!(
-                "set {} does not have the contents that the leader means",
-                message.results_in
-            ));
+            return Err(format!("set {} does not match the leader's hash", message.results_in));
         }
         (self.number, self.epoch) = (Some(message.results_in), changes.fence.epoch);
         Ok(changes)
@@ -98,8 +95,8 @@ impl Set {
         let (id, observed_seq) = (TaskId(assignment.task_id), assignment.observed_seq);
         let number = assignment.desired_state;
         let desired = u16::try_from(number).ok().and_then(TaskState::from_number);
-        let desired =
-            desired.ok_or_else(|| format!("task {id} is desired in state {number}: upgrade this agent"))?;
+        let desired = desired
+            .ok_or_else(|| format!("task {id} has unknown desired state {number}: upgrade this agent"))?;
         let wanted = Wanted { desired, restarts_asked: assignment.restarts_asked };
         if let Some(old) = self.members.insert(id, wanted) {
             self.hash = self.hash.wrapping_sub(member_hash(id, old));
@@ -161,12 +158,12 @@ mod tests {
     fn what_does_not_chain_is_a_gap() {
         let mut set = Set::default();
         let before = set.take(message(0, &[1], &[], &[1]), false).unwrap_err();
-        assert_eq!(before, "a change of set 0 arrived, but the set at hand is none");
+        assert_eq!(before, "received an increment for set 0, but the current set is none");
         set.take(message(0, &[1], &[], &[1]), true).unwrap();
         let skipped = set.take(message(2, &[2], &[], &[1, 2]), false).unwrap_err();
-        assert_eq!(skipped, "a change of set 2 arrived, but the set at hand is 1");
+        assert_eq!(skipped, "received an increment for set 2, but the current set is 1");
         let other = set.take(message(1, &[2], &[], &[1, 2, 3]), false).unwrap_err();
-        assert!(other.contains("does not have the contents"), "{other}");
+        assert!(other.contains("does not match the leader's hash"), "{other}");
     }
 
     #[test]

@@ -1,9 +1,8 @@
-//! What a leader's silence means: nothing as long as the other managers name it, or an old leader that froze.
+//! Distinguishes a slow leader from a failed one.
 //!
-//! A leader answers every second heartbeat. One that is short of processors answers late, and one that is frozen has a
-//! successor within a second: the other managers know which it is. After a whole lease the way to it may be lost as well, and
-//! nobody knows that. So it is dialled again while the session goes on: a slow leader that hears no heartbeats would count
-//! the node as lost, and give its tasks to others.
+//! A leader responds to every second heartbeat. If it goes silent, the agent asks another manager who leads. After
+//! a full lease the connection itself may be dead, so the agent dials a second one. It keeps the first open,
+//! because a slow leader that stopped receiving heartbeats would reschedule the node's tasks.
 
 use std::time::Duration;
 
@@ -11,45 +10,45 @@ use futures::future::BoxFuture;
 use quorate_base::{Clock, Mono};
 use quorate_wire::agent::session_response;
 
-use super::converse::pending_or;
-use super::{Called, End, LONGEST_BESIDE, Opened, Session};
+use super::exchange::pending_or;
+use super::{End, Handover, MAX_PARALLEL_DIAL_DELAY, Opened, Session};
 
-/// A timer that is late by more than this part of a lease tells that this process is short of processors itself.
+/// A timer that is late by a lease divided by this means that the agent itself is starved of CPU.
 const LATE: u32 = 50;
 
-/// A leader that says nothing for so many leases and takes no second session either is left.
-const MOST_LEASES: u32 = 2;
-/// The part of a lease between two dials of a silent leader.
+/// Leases of silence after which the agent abandons a leader that accepts no second session.
+const MAX_LEASES: u32 = 2;
+/// The redial interval is a lease divided by this.
 const PAUSE: u32 = 5;
 
-/// The leader's last word, and what was done about its silence since.
+/// Tracks the leader's last message and the probes made since.
 pub(super) struct Silence<'a> {
     lease: Duration,
-    heard: Mono,
+    last_message: Mono,
     /// When another manager is asked next.
     ask: Mono,
     asking: Option<BoxFuture<'a, Option<String>>>,
     /// When the leader is dialled next.
     dial: Mono,
-    /// A second session with the same leader: it is finished even if the leader speaks meanwhile, since a leader that has
-    /// taken it ends the first one.
+    /// A second connection attempt. It completes even if the leader responds meanwhile, because accepting it
+    /// closes the first session.
     second: Option<BoxFuture<'a, Result<Opened, End>>>,
 }
 
 impl<'a> Silence<'a> {
-    /// Begins with a word at `now`.
+    /// Starts with a message received at `now`.
     pub(super) fn since(now: Mono, lease: Duration) -> Self {
-        let (ask, dial) = (now.saturating_add(patience(lease)), now.saturating_add(lease));
-        Self { lease, heard: now, ask, asking: None, dial, second: None }
+        let (ask, dial) = (now.saturating_add(probe_delay(lease)), now.saturating_add(lease));
+        Self { lease, last_message: now, ask, asking: None, dial, second: None }
     }
 
-    /// The leader spoke.
-    pub(super) fn broken(&mut self, now: Mono) {
+    /// Records a message from the leader.
+    pub(super) fn reset(&mut self, now: Mono) {
         *self = Self { second: self.second.take(), ..Self::since(now, self.lease) };
     }
 
-    /// Waits until the silence of the leader at `address` ends the session, or another one takes its place. Safe to cancel.
-    pub(super) async fn ends(&mut self, session: &'a Session, address: &'a str) -> Result<Called, End> {
+    /// Waits until silence ends the session or a second session replaces it. Cancel safe.
+    pub(super) async fn ends(&mut self, session: &'a Session, address: &'a str) -> Result<Handover, End> {
         let clock = &session.core.clock;
         loop {
             let ask = self.asking.is_none().then_some(self.ask);
@@ -59,20 +58,20 @@ impl<'a> Silence<'a> {
                     self.second = None;
                     let now = clock.monotonic();
                     match opened {
-                        Ok(opened) if session.follows(&opened) => return Ok((address.to_owned(), opened)),
+                        Ok(opened) if session.is_valid_welcome(&opened) => return Ok((address.to_owned(), opened)),
                         Ok((_, first)) if let Some(leader) = other_leader(&first, address) => {
                             return Err(End::Redirected(Some(leader)));
                         }
-                        _ if now.since(self.heard) >= self.lease * MOST_LEASES => {
-                            return Err(End::Broken(format!("it was silent for {MOST_LEASES} leases")));
+                        _ if now.since(self.last_message) >= self.lease * MAX_LEASES => {
+                            return Err(End::Broken(format!("no response for {MAX_LEASES} leases")));
                         }
-                        // One that has too much to do may take nobody at the moment, and hear this agent all the time.
+                        // An overloaded leader may refuse new sessions while still receiving heartbeats.
                         _ => self.dial = now.saturating_add(self.lease / PAUSE),
                     }
                 }
                 found = pending_or(self.asking.as_mut()) => {
                     self.asking = None;
-                    self.ask = clock.monotonic().saturating_add(patience(self.lease));
+                    self.ask = clock.monotonic().saturating_add(probe_delay(self.lease));
                     if let Some(leader) = found {
                         return Err(End::Redirected(Some(leader)));
                     }
@@ -80,10 +79,10 @@ impl<'a> Silence<'a> {
                 late = pending_or(due.map(|due| Box::pin(lateness(clock, due)))) => {
                     let now = clock.monotonic();
                     if late >= self.lease / LATE {
-                        // This process did not run: what was said in the meantime is not read yet.
-                        self.broken(now);
+                        // The agent was stalled, so messages may be waiting unread.
+                        self.reset(now);
                     } else if now >= self.dial && self.second.is_none() {
-                        tracing::info!(address, "the leader was silent for a whole lease; dialling it beside the session");
+                        tracing::info!(address, "no response from the leader for a full lease; opening a second connection");
                         self.second = Some(Box::pin(session.open(address)));
                     } else {
                         self.asking = Some(Box::pin(session.leader_elsewhere(address)));
@@ -93,30 +92,35 @@ impl<'a> Silence<'a> {
         }
     }
 
-    /// What follows on a session that ended by itself: the second one, if it stands soon.
-    pub(super) async fn after(&mut self, session: &Session, address: &str, end: End) -> Result<Called, End> {
+    /// After the session ends, briefly waits for a pending second session.
+    pub(super) async fn after(
+        &mut self,
+        session: &Session,
+        address: &str,
+        end: End,
+    ) -> Result<Handover, End> {
         let Some(second) = self.second.take() else { return Err(end) };
         tokio::select! {
             opened = second => opened.map(|opened| (address.to_owned(), opened)).map_err(|_| end),
-            () = session.core.clock.sleep(LONGEST_BESIDE) => Err(end),
+            () = session.core.clock.sleep(MAX_PARALLEL_DIAL_DELAY) => Err(end),
         }
     }
 }
 
-/// Waits until `due`, and tells how late this process noticed.
+/// Sleeps until `due` and returns how late the wakeup was.
 async fn lateness(clock: &Clock, due: Mono) -> Duration {
     clock.sleep_until(due).await;
     clock.monotonic().since(due)
 }
 
-/// Two answers that did not come. Whoever is asked has to be dialled: asking sooner would load an overloaded cluster with
-/// thousands of dials a second. A new leader calls by itself, and sooner.
-fn patience(lease: Duration) -> Duration {
+/// The time of two missed responses. Asking sooner would add thousands of connections per second to an overloaded
+/// cluster, and a new leader uses its standby streams first anyway.
+fn probe_delay(lease: Duration) -> Duration {
     lease * 4 / 5
 }
 
 impl Session {
-    /// Asks another manager whether the one at `address` still leads: the address of the leader, if it is another one.
+    /// Asks another manager for the leader. Returns its address if it differs from `address`.
     async fn leader_elsewhere(&self, address: &str) -> Option<String> {
         let other = self.next_target_but(address)?;
         tracing::debug!(address, other, "the leader is silent; asking another manager");
@@ -127,7 +131,7 @@ impl Session {
     }
 }
 
-/// Who leads in place of the manager at `address`, if a first word says that.
+/// The target of a redirect, unless it is `address`.
 fn other_leader(first: &session_response::Body, address: &str) -> Option<String> {
     let session_response::Body::Redirect(redirect) = first else { return None };
     Some(redirect.leader_address.clone()).filter(|leader| !leader.is_empty() && leader != address)

@@ -1,7 +1,7 @@
-//! Streams that the other managers hold until they lead.
+//! Standby streams to followers.
 //!
-//! When a leader is lost, its successor has the agents at once: thousands of them would need seconds to dial, and most of
-//! them would first dial a manager that does not lead either.
+//! A new leader welcomes agents on these streams immediately. Otherwise thousands of agents would need seconds to
+//! reconnect, and most would dial a follower first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,76 +13,76 @@ use futures::future::BoxFuture;
 use quorate_base::{Backoff, Mono, Rng};
 use quorate_wire::agent::{Hello, session_response};
 
-use super::{Called, End, FIRST_WORD, Opened, Session};
+use super::{End, HANDSHAKE_TIMEOUT, Handover, Opened, Session};
 
-/// Managers that hold a stream of this agent, at most: a cluster of seven has six followers.
-const MOST: usize = 6;
-/// How often it is looked at which managers there are.
+/// Maximum standby streams. A cluster of seven has six followers.
+const MAX_STREAMS: usize = 6;
+/// How often the streams are reconciled with the manager list.
 const REVIEW: Duration = Duration::from_secs(10);
-/// Waits after failed attempts.
+/// Reconnect backoff.
 const RETRY: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(30));
-/// How long a lost agent waits to be called before it dials: elections take less than a second, thousands of dials take
-/// longer than that.
-const PATIENCE: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_millis(2_500)];
+/// How long to wait for a welcome before dialling. An election is faster than a mass reconnect.
+const WELCOME_WAIT: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_millis(2_500)];
 
-/// The streams that are held, or being opened.
+/// The open and opening standby streams.
 pub(super) struct Standbys<'a> {
     session: &'a Session,
     rng: Rng,
-    held: Vec<Held<'a>>,
+    standby: Vec<Standby<'a>>,
     /// The manager that the agent has a session with.
-    beside: String,
-    /// When to look at the managers again; never without a session.
+    current: String,
+    /// The time of the next reconciliation. `None` without a session.
     review: Option<Mono>,
 }
 
-struct Held<'a> {
+struct Standby<'a> {
     address: String,
-    /// The manager has taken the stream.
-    stands: Arc<AtomicBool>,
-    /// Its first word as a leader.
+    /// Whether the manager has accepted the stream.
+    is_open: Arc<AtomicBool>,
+    /// Completes when the manager becomes leader and sends a welcome.
     call: BoxFuture<'a, Opened>,
 }
 
 impl<'a> Standbys<'a> {
     pub(super) fn new(session: &'a Session) -> Self {
         let rng = session.core.fork("standbys");
-        Self { session, rng, held: Vec::new(), beside: String::new(), review: None }
+        Self { session, rng, standby: Vec::new(), current: String::new(), review: None }
     }
 
-    /// The agent tries for a session with the manager at `address`.
-    pub(super) fn beside(&mut self, address: &str) {
-        self.beside = address.to_owned();
-        let [least, most] = self.session.config.reserve_after;
-        let first = self.rng.duration_between(least, most);
+    /// Records that a session with `address` is starting.
+    pub(super) fn session_started(&mut self, address: &str) {
+        self.current = address.to_owned();
+        let [min, max] = self.session.config.standby_after;
+        let first = self.rng.duration_between(min, max);
         self.review = Some(self.session.core.clock.monotonic().saturating_add(first));
     }
 
-    /// The agent has no session.
-    pub(super) fn alone(&mut self) {
+    /// Records that the session has ended.
+    pub(super) fn session_ended(&mut self) {
         self.review = None;
     }
 
-    /// How long to wait for a call before dialling: of `leader`, if it is known; else of whoever is elected.
-    pub(super) fn patience(&mut self, leader: Option<&str>) -> Duration {
-        let stands =
-            |address: &str| self.held.iter().any(|held| held.address == address && held.stands.load(Relaxed));
+    /// How long to wait for a welcome from `leader`, or from any manager if it is unknown, before dialling.
+    pub(super) fn welcome_wait(&mut self, leader: Option<&str>) -> Duration {
+        let is_open = |address: &str| {
+            self.standby.iter().any(|standby| standby.address == address && standby.is_open.load(Relaxed))
+        };
         let sure = match leader {
-            Some(leader) => stands(leader),
+            Some(leader) => is_open(leader),
             None => {
                 let others = self.others();
-                !others.is_empty() && others.iter().all(|other| stands(other))
+                !others.is_empty() && others.iter().all(|other| is_open(other))
             }
         };
-        if sure { self.rng.duration_between(PATIENCE[0], PATIENCE[1]) } else { Duration::ZERO }
+        if sure { self.rng.duration_between(WELCOME_WAIT[0], WELCOME_WAIT[1]) } else { Duration::ZERO }
     }
 
-    /// The next manager that leads and says so. Safe to cancel.
-    pub(super) async fn called(&mut self) -> Called {
+    /// Waits for a welcome on any standby stream. Cancel safe.
+    pub(super) async fn handover(&mut self) -> Handover {
         let clock = &self.session.core.clock;
         loop {
-            let held = &mut self.held;
-            let call = std::future::poll_fn(|context| first_of(held, context));
+            let standby = &mut self.standby;
+            let call = std::future::poll_fn(|context| first_of(standby, context));
             let review = async {
                 match self.review {
                     Some(at) => clock.sleep_until(at).await,
@@ -90,69 +90,69 @@ impl<'a> Standbys<'a> {
                 }
             };
             tokio::select! {
-                called = call => return called,
+                handover = call => return handover,
                 () = review => {}
             }
             self.review = Some(clock.monotonic().saturating_add(REVIEW));
-            self.look();
+            self.reconcile();
         }
     }
 
     /// The managers that should hold a stream.
     fn others(&self) -> BTreeSet<String> {
         let learned = self.session.core.ledger.read().managers.clone();
-        learned.into_iter().filter(|other| *other != self.beside).take(MOST).collect()
+        learned.into_iter().filter(|other| *other != self.current).take(MAX_STREAMS).collect()
     }
 
-    fn look(&mut self) {
+    fn reconcile(&mut self) {
         let others = self.others();
-        self.held.retain(|held| others.contains(&held.address));
+        self.standby.retain(|standby| others.contains(&standby.address));
         for address in others {
-            if self.held.iter().any(|held| held.address == address) {
+            if self.standby.iter().any(|standby| standby.address == address) {
                 continue;
             }
-            let stands = Arc::new(AtomicBool::new(false));
-            let call = Box::pin(self.session.held(address.clone(), stands.clone()));
-            self.held.push(Held { address, stands, call });
+            let is_open = Arc::new(AtomicBool::new(false));
+            let call = Box::pin(self.session.run_standby(address.clone(), is_open.clone()));
+            self.standby.push(Standby { address, is_open, call });
         }
     }
 }
 
-/// Takes out the first one that has called.
-fn first_of(held: &mut Vec<Held<'_>>, context: &mut Context<'_>) -> Poll<Called> {
-    for at in 0..held.len() {
-        if let Some(one) = held.get_mut(at)
+/// Removes and returns the first stream that has received a welcome.
+fn first_of(standby: &mut Vec<Standby<'_>>, context: &mut Context<'_>) -> Poll<Handover> {
+    for at in 0..standby.len() {
+        if let Some(one) = standby.get_mut(at)
             && let Poll::Ready(opened) = one.call.as_mut().poll(context)
         {
-            return Poll::Ready((held.swap_remove(at).address, opened));
+            return Poll::Ready((standby.swap_remove(at).address, opened));
         }
     }
     Poll::Pending
 }
 
 impl Session {
-    /// Keeps a stream with the manager at `address` until it leads and says its first word.
-    async fn held(&self, address: String, stands: Arc<AtomicBool>) -> Opened {
+    /// Maintains a standby stream to `address` until it receives a welcome.
+    async fn run_standby(&self, address: String, is_open: Arc<AtomicBool>) -> Opened {
         let mut retry = RETRY.delays(self.core.fork("standby"));
         loop {
-            // There is a session now, and with it a set.
+            // Standby streams are opened during a session, so the agent has a set.
             let hello = Hello { standby: true, holds_set: true, ..self.hello() };
-            let dialled = tokio::time::timeout(FIRST_WORD, self.dial(&address, hello)).await;
+            let dialled = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.dial(&address, hello)).await;
             let ended = match dialled {
                 Ok(Ok(mut link)) => {
-                    stands.store(true, Relaxed);
+                    is_open.store(true, Relaxed);
                     match link.next().await {
                         Ok(first @ session_response::Body::Welcome(_)) => return (link, first),
-                        // One of a version that holds no streams.
+                        // This manager's version does not support standby streams.
                         Ok(_) => End::Redirected(None),
                         Err(end) => end,
                     }
                 }
                 Ok(Err(end)) => end,
-                Err(_) => End::Broken("it does not answer".to_owned()),
+                Err(_) => End::Broken("timed out waiting for a response".to_owned()),
             };
-            stands.store(false, Relaxed);
-            tracing::debug!(address, reason = ended.reason(), "no stream in reserve");
+            is_open.store(false, Relaxed);
+            tracing::debug!(address, reason = ended.reason(), "standby stream closed");
             self.core.clock.sleep(retry.next_delay()).await;
         }
     }

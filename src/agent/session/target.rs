@@ -2,12 +2,12 @@
 
 use quorate_base::Rng;
 
-/// Walks over all managers that were ever named, in an order of this agent's own, the presumed leader first.
+/// Cycles through the known managers in random order, starting with the presumed leader.
 #[derive(Debug)]
 pub(super) struct Targets {
     rng: Rng,
     preferred: Option<String>,
-    /// What is left of the present round, the next one last.
+    /// The rest of the current round, in reverse order.
     round: Vec<String>,
 }
 
@@ -28,8 +28,8 @@ impl Targets {
         self.preferred = Some(address);
     }
 
-    /// The next address. `learned` came from the managers; `seeds`, from the configuration, stay for ever: they are the
-    /// last resort when all that was learned is outdated.
+    /// Returns the next address. The configured `seeds` are always included, in case all `learned` addresses are
+    /// stale.
     pub(super) fn next(&mut self, learned: &[String], seeds: &[String]) -> String {
         if let Some(address) = self.preferred.take() {
             return address;

@@ -1,4 +1,4 @@
-//! What happened to a task, as it is kept with its status.
+//! The event history in a task's status.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use quorate_model::{TaskEvent, TaskEventKind, TaskStatus};
 
 use super::{Cause, Exit};
 
-/// Whether `new` is worth a report: events alone are not, they ride on the next one.
-pub(crate) fn is_news(old: &TaskStatus, new: &TaskStatus) -> bool {
+/// Whether `new` needs a report. Events alone do not; they are sent with the next report.
+pub(crate) fn needs_report(old: &TaskStatus, new: &TaskStatus) -> bool {
     TaskStatus { events: Arc::clone(&old.events), ..new.clone() } != *old
 }
 
-/// Enters an event. One that repeats the last one is left out, and of adoptions in a row the last one is kept: neither
-/// silent engines nor restarts of the agent push out what matters.
+/// Appends an event. Consecutive duplicates and adoptions are collapsed, so that engine outages and agent restarts
+/// do not evict useful events.
 pub(super) fn with_event(
     status: &mut TaskStatus,
     kind: TaskEventKind,
@@ -37,7 +37,7 @@ pub(super) fn with_event(
     *status = status.clone().with_event(event);
 }
 
-/// How an end is told: its kind, with the exit code or the number of the signal.
+/// The event kind for an exit, with the exit code or signal number.
 pub(super) fn of_exit(exit: &Exit) -> (TaskEventKind, Option<i32>) {
     match exit.cause {
         Cause::Itself => (TaskEventKind::Exited, exit.code),

@@ -1,4 +1,4 @@
-//! What the tasks use, and how far their starts are.
+//! Task resource usage and pull progress.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,12 +10,12 @@ use quorate_model::{ContainerSpec, RuntimeKind, TaskId, TaskState};
 use quorate_wire::common::TaskProgress;
 
 use super::Worker;
-use crate::ledger::Held;
-use crate::machine::Part;
+use crate::ledger::TaskEntry;
+use crate::machine::TaskInfo;
 use crate::runtime::{Counters, Unit};
 
-/// Starts that a heartbeat tells of, at most.
-const MOST_STARTS: usize = 100;
+/// Maximum progress entries per heartbeat.
+const MAX_STARTS: usize = 100;
 
 impl Worker {
     /// The agent's clock.
@@ -33,13 +33,13 @@ impl Worker {
         self.core.runtimes.all().filter_map(|runtime| runtime.data_root()).collect()
     }
 
-    /// What the running tasks have used so far. A runtime that does not answer is left out.
+    /// The resource usage of running tasks, skipping unavailable runtimes.
     pub(crate) async fn counters(&self) -> BTreeMap<TaskId, Counters> {
         let mut running: BTreeMap<RuntimeKind, Vec<Unit>> = BTreeMap::new();
         {
             let contents = self.core.ledger.read();
-            for held in contents.tasks.values().filter(|held| held.record.status.is_up()) {
-                let (Some(unit), Some(spec)) = (self.unit(held, &contents.cluster), spec_of(held)) else {
+            for entry in contents.tasks.values().filter(|entry| entry.record.status.is_up()) {
+                let (Some(unit), Some(spec)) = (self.unit(entry, &contents.cluster), spec_of(entry)) else {
                     continue;
                 };
                 running.entry(spec.runtime).or_default().push(unit);
@@ -52,22 +52,22 @@ impl Worker {
         join_all(counted.collect::<Vec<_>>()).await.into_iter().flatten().collect()
     }
 
-    /// All tasks of the node, as their metrics need them.
-    pub(crate) fn parts(&self) -> BTreeMap<TaskId, Part> {
+    /// The metric attributes of all tasks.
+    pub(crate) fn task_infos(&self) -> BTreeMap<TaskId, TaskInfo> {
         let contents = self.core.ledger.read();
-        let part = |held: &Held| Part {
-            job: (held.assigned.namespace.clone(), held.assigned.job.clone()),
-            restarts: held.record.status.restarts,
+        let part = |entry: &TaskEntry| TaskInfo {
+            job: (entry.assigned.namespace.clone(), entry.assigned.job.clone()),
+            restarts: entry.record.status.restarts,
         };
-        contents.tasks.iter().map(|(id, held)| (*id, part(held))).collect()
+        contents.tasks.iter().map(|(id, entry)| (*id, part(entry))).collect()
     }
 
     /// The pulls that tasks wait for.
     pub(crate) fn progress(&self) -> Vec<TaskProgress> {
         let contents = self.core.ledger.read();
-        let preparing = |held: &&Held| held.record.status.state == TaskState::Preparing;
-        let pulls = contents.tasks.iter().filter(|(_, held)| preparing(held)).filter_map(|(id, held)| {
-            let spec = spec_of(held)?;
+        let preparing = |entry: &&TaskEntry| entry.record.status.state == TaskState::Preparing;
+        let pulls = contents.tasks.iter().filter(|(_, entry)| preparing(entry)).filter_map(|(id, entry)| {
+            let spec = spec_of(entry)?;
             let pull = self.core.runtimes.get(spec.runtime)?.pulling(spec)?;
             Some(TaskProgress {
                 task_id: id.0,
@@ -76,11 +76,11 @@ impl Worker {
                 total_bytes: pull.total_bytes,
             })
         });
-        pulls.take(MOST_STARTS).collect()
+        pulls.take(MAX_STARTS).collect()
     }
 }
 
-/// What the task's one container runs.
-fn spec_of(held: &Held) -> Option<&ContainerSpec> {
-    held.assigned.workload.as_ref().map(Arc::as_ref)?.containers.values().next().map(AsRef::as_ref)
+/// The spec of the task's only container.
+fn spec_of(entry: &TaskEntry) -> Option<&ContainerSpec> {
+    entry.assigned.workload.as_ref().map(Arc::as_ref)?.containers.values().next().map(AsRef::as_ref)
 }

@@ -1,7 +1,8 @@
-//! Containers of this node that no task has: told to the leader, and removed after a grace.
+//! Orphans: containers of this node without a task. They are reported to the leader and removed after a grace
+//! period.
 //!
-//! A leader that was restored from an old image, or a set that is on its way, may yet want them: so they are never
-//! removed at once, and what becomes wanted within the grace is taken up under the name that it has.
+//! The grace period covers restores from an old snapshot and assignments in flight. An orphan that is assigned in
+//! time is adopted under its existing name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -17,16 +18,16 @@ use quorate_wire::common::timestamp;
 
 use super::Worker;
 use crate::runtime::{Runtime, Unit};
-use crate::step::Seen;
+use crate::step::Observed;
 
-/// Between attempts to remove a container that nobody wants.
+/// Backoff between removal attempts.
 const PURGE: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
-/// Between looks for containers that nothing announces.
-const LOOKS: Duration = Duration::from_secs(60);
-/// Orphans that a heartbeat names, at most.
-const MOST_TOLD: usize = 100;
+/// Interval of the periodic scan.
+const SCAN_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum orphans per heartbeat.
+const MAX_REPORTED: usize = 100;
 
-/// Since when a container is known to have no task.
+/// When an orphan was found and when it expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Found {
     runtime: RuntimeKind,
@@ -34,7 +35,7 @@ struct Found {
     due: Mono,
 }
 
-/// The containers that no task has.
+/// The known orphans.
 #[derive(Debug)]
 pub(super) struct Orphans {
     grace: Duration,
@@ -48,26 +49,26 @@ impl Orphans {
         Self { grace, known: Mutex::default(), purging: Mutex::default() }
     }
 
-    /// All of them.
+    /// Lists the orphans.
     pub(super) fn units(&self) -> Vec<Unit> {
         lock(&self.known).keys().cloned().collect()
     }
 
-    /// Compares with what is found and held now. Returns those whose grace is over.
+    /// Updates the orphans from the existing and assigned containers. Returns the expired ones.
     fn update(
         &self,
         found: &BTreeMap<Unit, RuntimeKind>,
-        held: &BTreeSet<Unit>,
+        assigned: &BTreeSet<Unit>,
         now: (Timestamp, Mono),
     ) -> Vec<Unit> {
         let mut known = lock(&self.known);
-        known.retain(|unit, _| found.contains_key(unit) && !held.contains(unit));
-        let strangers = found.iter().filter(|(unit, _)| !held.contains(*unit));
-        for (unit, runtime) in strangers {
+        known.retain(|unit, _| found.contains_key(unit) && !assigned.contains(unit));
+        let unassigned = found.iter().filter(|(unit, _)| !assigned.contains(*unit));
+        for (unit, runtime) in unassigned {
             let due = now.1.saturating_add(self.grace);
             let new = || {
-                tracing::warn!(%unit, grace = ?self.grace, "no task of this node has this container: it is removed \
-                    unless it is wanted within the grace");
+                tracing::warn!(%unit, grace = ?self.grace, "found an orphaned container; it will be removed unless it is assigned within the grace \
+                 period");
                 Found { runtime: *runtime, since: now.0, due }
             };
             known.entry(unit.clone()).or_insert_with(new);
@@ -76,7 +77,7 @@ impl Orphans {
         known.iter().filter(|(_, found)| found.due <= now.1).map(|(unit, _)| unit.clone()).collect()
     }
 
-    /// When the next grace ends.
+    /// When the next orphan expires.
     fn next_due(&self) -> Option<Mono> {
         let (known, purging) = (lock(&self.known), lock(&self.purging));
         known.iter().filter(|(unit, _)| !purging.contains(*unit)).map(|(_, found)| found.due).min()
@@ -84,31 +85,31 @@ impl Orphans {
 }
 
 impl Worker {
-    /// For the leader: the first of them.
+    /// The orphans to report in a heartbeat.
     pub(crate) fn orphans(&self) -> Vec<agent::Orphan> {
         let known = lock(&self.orphans.known);
-        let told = known.iter().take(MOST_TOLD).map(|(unit, found)| agent::Orphan {
+        let orphans = known.iter().take(MAX_REPORTED).map(|(unit, found)| agent::Orphan {
             task_id: unit.task.0,
             name: unit.to_string(),
             runtime: found.runtime.as_str().to_owned(),
             since: Some(timestamp(found.since)),
         });
-        told.collect()
+        orphans.collect()
     }
 
-    /// Looks for orphans whenever the set is known anew, a runtime answers anew or a grace ends, and now and then, for as long
-    /// as it is polled.
+    /// Scans for orphans until cancelled: periodically, after a complete set, when runtime availability changes
+    /// and when an orphan expires.
     pub(crate) async fn sweep_when_needed(self: &Arc<Self>) {
-        let (mut told, mut offer) = (self.told.subscribe(), self.core.runtimes.offer());
+        let (mut synced_epoch, mut offer) = (self.synced_epoch.subscribe(), self.core.runtimes.offer());
         loop {
-            if told.borrow_and_update().is_some() {
+            if synced_epoch.borrow_and_update().is_some() {
                 self.sweep().await;
             }
             let due = self.orphans.next_due();
             tokio::select! {
-                changed = told.changed() => if changed.is_err() { return },
+                changed = synced_epoch.changed() => if changed.is_err() { return },
                 changed = offer.changed() => if changed.is_err() { return },
-                () = self.core.clock.sleep(LOOKS) => {}
+                () = self.core.clock.sleep(SCAN_INTERVAL) => {}
                 () = async { match due {
                     Some(due) => self.core.clock.sleep_until(due).await,
                     None => std::future::pending().await,
@@ -122,12 +123,12 @@ impl Worker {
         let found = self.core.runtimes.list(&owner).await;
         let kinds = found.iter().map(|(runtime, unit)| (unit.clone(), runtime.kind())).collect();
         let now = (self.core.clock.now(), self.core.clock.monotonic());
-        let due = self.orphans.update(&kinds, &self.held_units(), now);
+        let due = self.orphans.update(&kinds, &self.assigned_units(), now);
         for (runtime, unit) in found.into_iter().filter(|(_, unit)| due.contains(unit)) {
             if !lock(&self.orphans.purging).insert(unit.clone()) {
                 continue;
             }
-            tracing::warn!(%unit, "removing a container that no task of this node has");
+            tracing::warn!(%unit, "removing an orphaned container");
             let worker = Arc::clone(self);
             self.tasks.spawn(TaskKind::best_effort("purge"), async move {
                 worker.purge(runtime.as_ref(), &unit).await;
@@ -137,17 +138,17 @@ impl Worker {
         }
     }
 
-    /// The containers that tasks have, or will have.
-    fn held_units(&self) -> BTreeSet<Unit> {
+    /// The containers of all tasks in the ledger.
+    fn assigned_units(&self) -> BTreeSet<Unit> {
         let contents = self.core.ledger.read();
-        contents.tasks.values().filter_map(|held| self.unit(held, &contents.cluster)).collect()
+        contents.tasks.values().filter_map(|assigned| self.unit(assigned, &contents.cluster)).collect()
     }
 
     async fn purge(&self, runtime: &dyn Runtime, unit: &Unit) {
         let mut delays = PURGE.delays(self.core.fork("purge"));
-        while !self.held_units().contains(unit) {
+        while !self.assigned_units().contains(unit) {
             let gone = match runtime.stop(unit, None).await {
-                Ok(Seen::Absent) => Ok(()),
+                Ok(Observed::Absent) => Ok(()),
                 Ok(_) => runtime.remove(unit).await,
                 Err(fault) => Err(fault),
             };
@@ -157,7 +158,7 @@ impl Worker {
                 metrics::agent_orphans(known.len());
                 return;
             };
-            tracing::warn!(%unit, %fault, "cannot remove it; trying again");
+            tracing::warn!(%unit, %fault, "cannot remove the orphaned container; retrying");
             self.core.clock.sleep(delays.next_delay()).await;
         }
     }

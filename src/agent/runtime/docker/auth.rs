@@ -1,6 +1,6 @@
-//! Logins to registries, from a file in the form of Docker's `config.json`.
+//! Registry credentials from a file in the format of Docker's `config.json`.
 //!
-//! The file is read for each pull, so that a changed login counts at once. Nothing of it is ever logged.
+//! The file is read for each pull, so changes apply immediately. Its contents are never logged.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,18 +13,18 @@ use serde::Deserialize;
 use crate::durable;
 use crate::step::Fault;
 
-/// Where Docker's client keeps logins, in the home of who runs it.
-const USUAL: &str = ".docker/config.json";
+/// The Docker client's credentials file, relative to the home directory.
+const DEFAULT_FILE: &str = ".docker/config.json";
 
 /// How to log in.
 #[derive(Debug, Default)]
 pub(super) enum Login {
-    /// Without a name.
+    /// No credentials.
     #[default]
     Anonymous,
-    /// By these.
+    /// Credentials from the file.
     Known(DockerCredentials),
-    /// By what a program would tell that the agent does not run.
+    /// A credential helper, which the agent does not run.
     Helper {
         /// The file that names it.
         file: String,
@@ -62,11 +62,11 @@ impl Entry {
     }
 }
 
-/// The login for the registry of `image`, from `file` or else from where the agent's user has Docker's; `index` is where logins
-/// of the engine's own registry are kept.
+/// Finds the credentials for the registry of `image` in `file`, or else in the user's Docker configuration.
+/// `index` is the key of the default registry.
 ///
 /// # Errors
-/// Transient: the file is there and cannot be used; it may just be being written.
+/// A transient fault if the file is unreadable, since it may be in the middle of an update.
 pub(super) fn find(file: Option<&Path>, image: &str, index: &str) -> Result<Login, Fault> {
     match (file, std::env::home_dir()) {
         (Some(file), _) => read(file, image, index),
@@ -76,17 +76,18 @@ pub(super) fn find(file: Option<&Path>, image: &str, index: &str) -> Result<Logi
 }
 
 fn of_user(home: &Path, image: &str, index: &str) -> Result<Login, Fault> {
-    let path = home.join(USUAL);
+    let path = home.join(DEFAULT_FILE);
     if path.exists() { read(&path, image, index) } else { Ok(Login::Anonymous) }
 }
 
 fn read(path: &Path, image: &str, index: &str) -> Result<Login, Fault> {
-    let cannot =
-        |why: String| Fault::transient(format!("cannot read the logins of {}: {why}", path.display()));
+    let cannot = |why: String| {
+        Fault::transient(format!("cannot read registry credentials from {}: {why}", path.display()))
+    };
     let text = std::fs::read_to_string(path).map_err(|error| cannot(durable::text(&error)))?;
-    // The parser's words could quote what is secret: its place is enough.
+    // The parser's message could quote a secret, so report only the line.
     let stored: Stored = serde_json::from_str(&text)
-        .map_err(|error| cannot(format!("line {} is not as Docker writes it", error.line())))?;
+        .map_err(|error| cannot(format!("invalid Docker configuration at line {}", error.line())))?;
     let registry = registry(image).unwrap_or(index);
     choose(stored, registry, path).map_err(cannot)
 }
@@ -111,14 +112,14 @@ fn credentials(entry: Entry, key: String) -> Result<DockerCredentials, &'static 
     let (mut username, mut password) = (entry.username, entry.password);
     if !entry.auth.is_empty() {
         let bytes = STANDARD.decode(entry.auth.trim()).map_err(|_| "auth is not base64")?;
-        let text = String::from_utf8(bytes).map_err(|_| "auth is not text")?;
+        let text = String::from_utf8(bytes).map_err(|_| "auth is not valid UTF-8")?;
         let (name, secret) = text.split_once(':').ok_or("auth is not NAME:PASSWORD in base64")?;
         (username, password) = (name.to_owned(), secret.trim_end_matches('\0').to_owned());
     }
     let some = |text: String| (!text.is_empty()).then_some(text);
     let token = some(entry.identitytoken);
     Ok(DockerCredentials {
-        // With a token the password is none.
+        // An identity token replaces the password.
         password: if token.is_some() { None } else { some(password) },
         username: some(username),
         serveraddress: Some(key),
@@ -127,13 +128,13 @@ fn credentials(entry: Entry, key: String) -> Result<DockerCredentials, &'static 
     })
 }
 
-/// The registry that an image names; `None` for the engine's own.
+/// The registry in an image reference, or `None` for the default registry.
 fn registry(image: &str) -> Option<&str> {
     let (first, _) = image.split_once('/')?;
     (first.contains(['.', ':']) || first == "localhost").then_some(first)
 }
 
-/// A registry without scheme and path: logins are kept under any of these forms.
+/// Strips the scheme and path, which credential keys may include.
 fn host(registry: &str) -> &str {
     let bare = registry.split_once("://").map_or(registry, |(_, rest)| rest);
     bare.split('/').next().unwrap_or(bare)
@@ -146,8 +147,8 @@ mod tests {
     const INDEX: &str = "https://index.test/v1/";
 
     fn login(text: &str, image: &str) -> Result<Login, Fault> {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("config.json");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.json");
         std::fs::write(&path, text).unwrap();
         find(Some(&path), image, INDEX)
     }
@@ -207,9 +208,9 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_told_without_its_contents() {
+    fn errors_do_not_quote_the_file() {
         let table = [
-            ("{\n \"auths\": \"s3cret\"}", "line 2 is not as Docker writes it"),
+            ("{\n \"auths\": \"s3cret\"}", "invalid Docker configuration at line 2"),
             (r#"{"auths":{"r.test":{"auth":"s3cret!"}}}"#, "auths.r.test: auth is not base64"),
             (
                 r#"{"auths":{"r.test":{"auth":"czNjcmV0"}}}"#,

@@ -1,26 +1,27 @@
-//! From a task's container to the engine's words, and back from its labels.
+//! Builds the engine's create request, and identifies containers by their labels.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bollard::models::{
-    ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount, MountTmpfsOptions, MountType, PortBinding,
-    PortMap,
-};
-use quorate_model::{Epoch, JobVersion, Name, Port, Slot, Volume};
+use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountTmpfsOptions, MountType};
+use quorate_model::{Epoch, JobVersion, Name, Slot, Volume};
 
-use super::image;
+use super::{image, options};
 use crate::config::LogLimits;
 use crate::runtime::{Owner, Unit, Work};
+use crate::step::Fault;
 
-/// The least weight that the engine takes.
-const LEAST_SHARES: u64 = 2;
+/// The smallest CPU weight that the engine accepts.
+const MIN_SHARES: u64 = 2;
 
-/// What to create.
-pub(super) fn body(work: &Work, logs: LogLimits) -> ContainerCreateBody {
+/// Builds the create request.
+///
+/// # Errors
+/// A permanent fault if an option is malformed.
+pub(super) fn body(work: &Work, logs: LogLimits) -> Result<ContainerCreateBody, Fault> {
     let spec = &work.spec;
     let some = |list: &[String]| (!list.is_empty()).then(|| list.to_vec());
-    ContainerCreateBody {
+    let mut body = ContainerCreateBody {
         image: spec.image.is_some().then(|| image::reference(spec)),
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),
@@ -30,81 +31,57 @@ pub(super) fn body(work: &Work, logs: LogLimits) -> ContainerCreateBody {
         labels: Some(labels(&work.unit)),
         stop_signal: Some(spec.stop.signal.clone()),
         stop_timeout: i64::try_from(spec.stop.grace.as_secs()).ok(),
-        exposed_ports: Some(work.ports.values().map(port_key).collect()),
-        host_config: Some(host_config(work, logs)),
+        host_config: Some(host_config(work)),
         ..ContainerCreateBody::default()
-    }
+    };
+    options::apply_container(&mut body, spec.options.clone(), logs)?;
+    options::apply_task(&mut body, work.options.clone(), &work.ports);
+    Ok(body)
 }
 
-fn host_config(work: &Work, logs: LogLimits) -> HostConfig {
+fn host_config(work: &Work) -> HostConfig {
     let (limit, reserve) = (work.spec.limit, work.spec.reserve);
-    // 0 means none, to the engine as well, but absent is clearer.
+    // 0 means unlimited, so leave the field out.
     let amount = |value: u64| (value > 0).then(|| i64::try_from(value).unwrap_or(i64::MAX));
-    let shares = (reserve.cpu_millis.saturating_mul(1_024) / 1_000).max(LEAST_SHARES);
+    let shares = (reserve.cpu_millis.saturating_mul(1_024) / 1_000).max(MIN_SHARES);
     HostConfig {
         nano_cpus: amount(limit.cpu_millis.saturating_mul(1_000_000)),
         memory: amount(limit.memory_bytes),
         pids_limit: amount(limit.pids),
-        // A reservation is a share of the processor when it is short, as in other orchestrators.
+        // As in other orchestrators, a reservation sets the CPU weight under contention.
         cpu_shares: (reserve.cpu_millis > 0).then_some(shares).and_then(amount),
-        port_bindings: Some(port_bindings(work)),
         mounts: Some(mounts(work)),
-        log_config: Some(log_config(logs)),
         ..HostConfig::default()
     }
-}
-
-fn port_key(port: &Port) -> String {
-    format!("{}/{}", port.container, if port.udp { "udp" } else { "tcp" })
-}
-
-fn port_bindings(work: &Work) -> PortMap {
-    let mut bindings = PortMap::new();
-    for port in work.ports.values() {
-        let Some(host) = port.host else { continue };
-        let binding = PortBinding { host_ip: None, host_port: Some(host.to_string()) };
-        bindings.entry(port_key(port)).or_default().get_or_insert_default().push(binding);
-    }
-    bindings
 }
 
 fn mounts(work: &Work) -> Vec<Mount> {
     let mounts = work.spec.mounts.iter().filter_map(|mount| Some((mount, work.volumes.get(&mount.volume)?)));
     let mounts = mounts.map(|(mount, volume)| {
-        let (typ, source, tmpfs_options) = match volume {
-            Volume::Bind { source } => (MountType::BIND, Some(source.clone()), None),
-            Volume::Named { source } => (MountType::VOLUME, Some(source.clone()), None),
-            Volume::Tmpfs { size_bytes } => {
-                let size_bytes = i64::try_from(*size_bytes).ok().filter(|size| *size > 0);
-                (
-                    MountType::TMPFS,
-                    None,
-                    Some(MountTmpfsOptions { size_bytes, ..MountTmpfsOptions::default() }),
-                )
-            }
-        };
-        Mount {
-            typ: Some(typ),
-            source,
+        let base = Mount {
             target: Some(mount.target.clone()),
             read_only: Some(mount.read_only),
-            tmpfs_options,
             ..Mount::default()
+        };
+        match volume.clone() {
+            Volume::Bind { source } => Mount { typ: Some(MountType::BIND), source: Some(source), ..base },
+            Volume::Named { source, options } => Mount {
+                typ: Some(MountType::VOLUME),
+                source: Some(source),
+                volume_options: options::volume(options),
+                ..base
+            },
+            Volume::Tmpfs { size_bytes } => {
+                let size_bytes = i64::try_from(size_bytes).ok().filter(|size| *size > 0);
+                let tmpfs_options = Some(MountTmpfsOptions { size_bytes, ..MountTmpfsOptions::default() });
+                Mount { typ: Some(MountType::TMPFS), tmpfs_options, ..base }
+            }
         }
     });
     mounts.collect()
 }
 
-/// Without bounds the output of one container would fill the node's disk.
-fn log_config(logs: LogLimits) -> HostConfigLogConfig {
-    let config = [("max-size", logs.file_bytes.to_string()), ("max-file", logs.files.to_string())];
-    HostConfigLogConfig {
-        typ: Some("json-file".to_owned()),
-        config: Some(config.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()),
-    }
-}
-
-/// The labels by which all containers of a node are found, as the engine's filters take them.
+/// Label filters that match all containers of a node.
 pub(super) fn owner_labels(owner: &Owner) -> Vec<String> {
     vec![format!("quorate.cluster={}", owner.cluster), format!("quorate.node={}", owner.node)]
 }
@@ -124,7 +101,7 @@ fn labels(unit: &Unit) -> HashMap<String, String> {
     labels.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
-/// The unit that the labels name; `None` for a container that is not ours.
+/// Parses the unit from container labels. `None` if Quorate did not create the container.
 pub(super) fn read_labels(labels: &HashMap<String, String>) -> Option<Unit> {
     let text = |key: &str| labels.get(&format!("quorate.{key}"));
     let name = |key: &str| Name::parse(key, text(key)?).ok();
@@ -144,7 +121,7 @@ pub(super) fn read_labels(labels: &HashMap<String, String>) -> Option<Unit> {
 mod tests {
     use super::*;
     use crate::runtime::tests::unit;
-    use quorate_model::{ContainerSpec, Limits, Resources, StopPolicy};
+    use quorate_model::{ContainerSpec, Limits, Port, Resources, StopPolicy};
     use std::collections::BTreeMap;
     use std::time::Duration;
 
@@ -172,16 +149,17 @@ mod tests {
         };
         let volumes = [
             ("host", Volume::Bind { source: "/srv".to_owned() }),
-            ("data", Volume::Named { source: "shop-data".to_owned() }),
+            ("data", Volume::Named { source: "shop-data".to_owned(), options: Default::default() }),
             ("scratch", Volume::Tmpfs { size_bytes: 1 << 20 }),
         ];
         let ports = [
-            ("http", Port { container: 80, host: Some(8080), udp: false }),
-            ("alt", Port { container: 80, host: Some(8081), udp: false }),
-            ("dns", Port { container: 53, host: None, udp: true }),
+            ("http", Port { container: 80, host: Some(8080), udp: false, options: Default::default() }),
+            ("alt", Port { container: 80, host: Some(8081), udp: false, options: Default::default() }),
+            ("dns", Port { container: 53, host: None, udp: true, options: Default::default() }),
         ];
         Work {
             unit: unit(7),
+            options: Default::default(),
             spec,
             volumes: volumes.into_iter().map(|(key, volume)| (name(key), volume)).collect(),
             ports: ports.into_iter().map(|(key, port)| (name(key), port)).collect(),
@@ -189,52 +167,35 @@ mod tests {
     }
 
     #[test]
-    fn everything_that_a_job_says_reaches_the_engine() {
-        let body = body(&work(), LogLimits { file_bytes: 1_000, files: 2 });
-        assert_eq!(body.entrypoint.as_deref(), Some(["httpd".to_owned()].as_slice()));
-        assert_eq!((body.cmd, body.env), (None, Some(vec!["A=b=c".to_owned()])));
-        assert_eq!((body.stop_signal.as_deref(), body.stop_timeout), (Some("SIGINT"), Some(7)));
-        assert_eq!((body.user.as_deref(), body.working_dir.as_deref()), (Some("1000:1000"), Some("/work")));
-        let host = body.host_config.unwrap();
-        assert_eq!(
-            (host.nano_cpus, host.memory, host.pids_limit),
-            (Some(1_500_000_000), Some(64 << 20), Some(100))
-        );
-        assert_eq!(host.cpu_shares, Some(512));
-        let bindings = host.port_bindings.unwrap();
-        let mut tcp: Vec<_> = bindings["80/tcp"]
-            .as_ref()
-            .unwrap()
-            .iter()
-            .map(|binding| binding.host_port.clone().unwrap())
-            .collect();
-        tcp.sort();
-        assert_eq!((tcp, bindings.len()), (vec!["8080".to_owned(), "8081".to_owned()], 1));
-        let mounts = host.mounts.unwrap();
-        let kinds: Vec<_> =
-            mounts.iter().map(|mount| (mount.typ.unwrap(), mount.source.as_deref())).collect();
-        assert_eq!(
-            kinds,
-            [
-                (MountType::BIND, Some("/srv")),
-                (MountType::VOLUME, Some("shop-data")),
-                (MountType::TMPFS, None)
-            ]
-        );
-        assert_eq!((mounts[0].read_only, mounts[1].read_only), (Some(true), Some(false)));
-        assert_eq!(mounts[2].tmpfs_options.as_ref().unwrap().size_bytes, Some(1 << 20));
-        assert_eq!(host.log_config.unwrap().config.unwrap()["max-size"], "1000");
+    fn a_job_without_options_gets_exactly_the_request_of_0_1_0() {
+        let body = body(&work(), LogLimits { file_bytes: 1_000, files: 2 }).unwrap();
+        let expected = serde_json::json!({
+            "Image": "busybox:1", "Entrypoint": ["httpd"], "Env": ["A=b=c"], "User": "1000:1000",
+            "WorkingDir": "/work", "StopSignal": "SIGINT", "StopTimeout": 7,
+            "Labels": labels(&unit(7)), "ExposedPorts": {"80/tcp": {}, "53/udp": {}},
+            "HostConfig": {
+                "NanoCpus": 1_500_000_000, "Memory": 64 << 20, "PidsLimit": 100, "CpuShares": 512,
+                "PortBindings": {"80/tcp": [{"HostPort": "8081"}, {"HostPort": "8080"}]},
+                "Mounts": [
+                    {"Type": "bind", "Source": "/srv", "Target": "/host", "ReadOnly": true},
+                    {"Type": "volume", "Source": "shop-data", "Target": "/data", "ReadOnly": false},
+                    {"Type": "tmpfs", "Target": "/scratch", "ReadOnly": false, "TmpfsOptions": {"SizeBytes": 1 << 20}},
+                ],
+                "LogConfig": {"Type": "json-file", "Config": {"max-size": "1000", "max-file": "2"}},
+            },
+        });
+        assert_eq!(serde_json::to_value(body).unwrap(), expected);
     }
 
     #[test]
     fn a_bare_container_has_no_limits() {
         let bare = Work { spec: ContainerSpec::default(), ..work() };
-        let host = body(&bare, LogLimits::default()).host_config.unwrap();
+        let host = body(&bare, LogLimits::default()).unwrap().host_config.unwrap();
         assert_eq!((host.nano_cpus, host.memory, host.pids_limit, host.cpu_shares), (None, None, None, None));
     }
 
     #[test]
-    fn labels_read_back_and_foreign_ones_are_nobodys() {
+    fn labels_round_trip_and_incomplete_ones_are_ignored() {
         let labels = labels(&unit(7));
         assert_eq!(read_labels(&labels), Some(unit(7)));
         let mut torn = labels;

@@ -1,9 +1,9 @@
-//! Commands in containers, signals for them, and digests of images.
+//! Exec, signals and image digests for Docker containers.
 //!
-//! The engine has no call that ends a command. So each one gets a mark in its environment, and a signal is sent from
-//! within the container to all that bear it: the command and what it has started. A container without a shell cannot do
-//! that; there the agent signals the command's process itself, if it shares the machine with the engine. Where neither
-//! can be done, the task's history says that the command may still run.
+//! The engine cannot signal an exec. Each exec therefore gets a marker variable in its environment, and a script
+//! inside the container signals every process that has it. Without a shell in the container, the agent signals the
+//! process directly if the engine is on the same machine. If neither works, a task event warns that the command
+//! may still be running.
 
 use std::time::Duration;
 
@@ -22,26 +22,26 @@ use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::auth::{self, Login};
-use super::fault::{Trouble, is_status, short};
-use super::{DockerRuntime, look};
+use super::fault::{Operation, is_status, short};
+use super::{DockerRuntime, inspect};
 use crate::runtime::streams::{
-    Exec, ExecInput, ExecOutput, NO_PROGRAM, NO_RUN, NotStarted, failed, not_running,
+    Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NOT_FOUND, NotStarted, failed, not_running,
 };
 use crate::runtime::{Unit, within};
-use crate::step::Seen;
+use crate::step::Observed;
 
-/// Between SIGHUP and SIGKILL, when the caller is gone.
+/// Time between SIGHUP and SIGKILL after the caller disconnects.
 const GRACE: Duration = Duration::from_secs(5);
-/// The longest that a registry may take to say what a reference stands for.
+/// Timeout for resolving an image reference at its registry.
 const RESOLVE: Duration = Duration::from_secs(5);
-/// Between looks at a command whose streams have ended, and how many there are.
-const LOOK: Duration = Duration::from_millis(50);
-const LOOKS: u32 = 40;
-/// How the engine's word on a command begins that it could not run.
-const NOT_RUN_TEXTS: [&str; 3] = ["OCI runtime exec failed", "unable to find user ", "unable to find group "];
-/// The variable by which a command, and what it has started, is found in its container.
-const MARK: &str = "QUORATE_EXEC";
-/// Sends the signal `$0` to all that bear the mark `$1`. Fails when nothing could be signalled.
+/// Interval for polling the exit code after an exec's streams close.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_POLLS: u32 = 40;
+/// Prefixes of the engine's messages for an exec that failed to start.
+const START_ERRORS: [&str; 3] = ["OCI runtime exec failed", "unable to find user ", "unable to find group "];
+/// The environment variable that identifies an exec and its descendants.
+const MARKER: &str = "QUORATE_EXEC";
+/// Sends signal `$0` to every process with marker `$1`. Fails if none was signalled.
 const SIGNAL_ALL: &str = r#"
 none=1
 for process in /proc/[0-9]*; do
@@ -59,41 +59,45 @@ impl DockerRuntime {
         match engine.kill_container(&unit.to_string(), Some(options)).await {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) || is_status(&error, 409) => Err(not_running(unit)),
-            Err(error) => Err(failed(&Trouble::Stop.fault(&error))),
+            Err(error) => Err(failed(&Operation::Stop.fault(&error))),
         }
     }
 
-    pub(super) async fn run_in(&self, exec: Exec<'_>) -> Result<i32, ApiError> {
+    pub(super) async fn run_exec(&self, exec: Exec<'_>) -> Result<i32, ApiError> {
         let Exec { unit, order, input, output, .. } = exec;
         let engine = self.engine().await.map_err(|fault| failed(&fault))?;
         let container = self.inspect_container(unit).await.map_err(|fault| failed(&fault))?;
         let Some(container) = container else { return Err(not_running(unit)) };
-        let Ok(Seen::Running { .. }) = look::seen(&container, false) else { return Err(not_running(unit)) };
+        let Ok(Observed::Running { .. }) = inspect::seen(&container, false) else {
+            return Err(not_running(unit));
+        };
         let init = container.state.and_then(|state| state.pid).unwrap_or(0);
         let program = order.command.first().cloned().unwrap_or_default();
         let size = (order.tty && order.rows > 0 && order.columns > 0).then_some((order.rows, order.columns));
-        let mark = format!("{MARK}={}", RequestId::generate(self.clock.now(), &mut Rng::from_entropy()));
+        let marker = format!("{MARKER}={}", RequestId::generate(self.clock.now(), &mut Rng::from_entropy()));
         let user = order.user.clone();
-        let created = engine.create_exec(&unit.to_string(), options(order, &mark)).await;
+        let created = engine.create_exec(&unit.to_string(), options(order, &marker)).await;
         let id = created.map_err(|error| refused(unit, &program, &error))?.id;
-        let command = Command { engine: &engine, clock: &self.clock, unit, id: &id, mark, user, init };
+        let command = Command { engine: &engine, clock: &self.clock, unit, id: &id, marker, user, init };
         let started = engine.start_exec(&id, None).await.map_err(|error| refused(unit, &program, &error))?;
-        let StartExecResults::Attached { output: heard, input: stdin } = started else {
-            return Err(ApiError::new(Reason::ExecFailed, "the engine gave the command no streams"));
+        let StartExecResults::Attached { output: stream, input: stdin } = started else {
+            return Err(ApiError::new(Reason::ExecFailed, "the engine did not attach to the command"));
         };
         if let Some((rows, columns)) = size {
             command.resize(cells(rows), cells(columns)).await;
         }
-        let first = command.converse(heard, stdin, input, &output).await;
+        let first = command.pump(stream, stdin, input, &output).await;
         let code = command.exit_code().await.map_err(|error| refused(unit, &program, &error))?;
         let code = code.ok_or_else(|| {
-            let text = format!("the engine broke off with {program}, which may still run in the container");
+            let text = format!(
+                "lost the engine's connection to {program}, which may still be running in the container"
+            );
             ApiError::new(Reason::AgentUnreachable, text)
         })?;
-        if let Some(text) = first.held {
+        if let Some(text) = first.withheld {
             if let Some(code) = not_run_code(code, &text) {
                 let text = format!("cannot run {program}: {}", short(&text));
-                return NotStarted::Command(text, code).tell(&output).await;
+                return NotStarted::Command(text, code).report(&output).await;
             }
             if !first.started {
                 let _gone = output.send(ExecOutput::Started).await;
@@ -103,8 +107,8 @@ impl DockerRuntime {
         Ok(i32::try_from(code).unwrap_or(-1))
     }
 
-    /// What a reference stands for, by the image on the node or by its registry; when `fresh`, by its registry alone: what
-    /// the node has under that name may be old.
+    /// Resolves a reference to a digest, from the local image or the registry. `fresh` skips the local image,
+    /// which may be stale.
     pub(super) async fn digest_of(&self, image: &str, fresh: bool) -> Result<String, ApiError> {
         let engine = self.engine().await.map_err(|fault| failed(&fault))?;
         if !fresh {
@@ -113,7 +117,7 @@ impl DockerRuntime {
                     return Ok(known_digest(image, &found.repo_digests.unwrap_or_default()));
                 }
                 Err(error) if is_status(&error, 404) => {}
-                Err(error) => return Err(failed(&Trouble::Pull(image).fault(&error))),
+                Err(error) => return Err(failed(&Operation::Pull(image).fault(&error))),
             }
         }
         let login = auth::find(self.config.auth_file.as_deref(), image, &self.host().index);
@@ -125,25 +129,27 @@ impl DockerRuntime {
         let late = || {
             ApiError::new(
                 Reason::AgentUnreachable,
-                format!("the registry of {image} did not answer within 5s"),
+                format!("the registry of {image} did not respond within 5s"),
             )
         };
-        let found = asked.ok_or_else(late)?.map_err(|error| failed(&Trouble::Pull(image).fault(&error)))?;
+        let found = asked.ok_or_else(late)?.map_err(|error| failed(&Operation::Pull(image).fault(&error)))?;
         found.descriptor.digest.ok_or_else(|| {
-            ApiError::new(Reason::AgentUnreachable, format!("the registry of {image} names no digest"))
+            ApiError::new(Reason::AgentUnreachable, format!("the registry of {image} returned no digest"))
         })
     }
 }
 
-/// The exit code of a command that the engine could not run, by its own code and its word on it. Not all engines tell a
-/// program that is missing from one that cannot be run.
+/// The exit code of an exec that failed to start. Some engines return 126 for a missing program, so the message is
+/// checked too.
 fn not_run_code(code: i64, text: &str) -> Option<u8> {
     let missing = ["executable file not found", "no such file or directory"];
     match u8::try_from(code).ok()? {
-        NO_RUN if !text.contains("chdir to cwd") && missing.iter().any(|part| text.contains(part)) => {
-            Some(NO_PROGRAM)
+        NOT_EXECUTABLE
+            if !text.contains("chdir to cwd") && missing.iter().any(|part| text.contains(part)) =>
+        {
+            Some(NOT_FOUND)
         }
-        code @ (NO_RUN | NO_PROGRAM) => Some(code),
+        code @ (NOT_EXECUTABLE | NOT_FOUND) => Some(code),
         _ => None,
     }
 }
@@ -152,14 +158,14 @@ fn some(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn options(order: ExecOrder, mark: &str) -> CreateExecOptions<String> {
+fn options(order: ExecOrder, marker: &str) -> CreateExecOptions<String> {
     let env = order.env.into_iter().map(|(key, value)| format!("{key}={value}"));
     CreateExecOptions {
         attach_stdin: Some(order.stdin),
         attach_stdout: Some(true),
         attach_stderr: Some(true),
         tty: Some(order.tty),
-        env: Some(env.chain([mark.to_owned()]).collect()),
+        env: Some(env.chain([marker.to_owned()]).collect()),
         cmd: Some(order.command),
         user: some(order.user),
         working_dir: some(order.workdir),
@@ -171,7 +177,7 @@ fn refused(unit: &Unit, program: &str, error: &bollard::errors::Error) -> ApiErr
     if is_status(error, 404) || is_status(error, 409) {
         return not_running(unit);
     }
-    let fault = Trouble::Inspect.fault(error);
+    let fault = Operation::Inspect.fault(error);
     if is_status(error, 400) || is_status(error, 500) {
         return ApiError::new(Reason::ExecFailed, format!("cannot run {program}: {}", fault.message));
     }
@@ -182,48 +188,47 @@ fn cells(count: u32) -> u16 {
     u16::try_from(count).unwrap_or(u16::MAX)
 }
 
-/// A command that the engine runs.
+/// A running exec.
 struct Command<'a> {
     engine: &'a Docker,
     clock: &'a Clock,
     unit: &'a Unit,
     id: &'a str,
-    /// What it and all that it starts have in their environment.
-    mark: String,
-    /// Who runs it; empty = as the container says.
+    /// The marker in its environment, which its descendants inherit.
+    marker: String,
+    /// The user. Empty means the container's user.
     user: String,
-    /// The container's main process, as the engine's machine numbers it.
+    /// The host PID of the container's main process.
     init: i64,
 }
 
 impl Command<'_> {
-    /// Passes words on in both directions until the command says no more, or is ended because its caller is gone. Gives
-    /// what [`hear`] gives.
-    async fn converse(
+    /// Forwards input and output until the output closes. Terminates the command if the caller disconnects.
+    async fn pump(
         &self,
-        heard: impl futures::Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
+        stream: impl futures::Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
         stdin: impl AsyncWrite,
         input: mpsc::Receiver<ExecInput>,
         output: &mpsc::Sender<ExecOutput>,
-    ) -> First {
-        let mut hearing = std::pin::pin!(hear(heard, output, self.clock));
+    ) -> FirstOutput {
+        let mut forwarding = std::pin::pin!(forward_output(stream, output, self.clock));
         tokio::select! {
-            first = &mut hearing => return first,
-            () = speak(self, input, stdin) => {}
-            // Input that the command does not take may hold up the speaking.
+            first = &mut forwarding => return first,
+            () = forward_input(self, input, stdin) => {}
+            // Input forwarding blocks if the command does not read, so also watch the output channel.
             () = output.closed() => {}
         }
         for signal in [Signal::SIGHUP, Signal::SIGKILL] {
             self.signal(signal).await;
-            if let Some(first) = within(self.clock, GRACE, &mut hearing).await {
+            if let Some(first) = within(self.clock, GRACE, &mut forwarding).await {
                 return first;
             }
         }
-        First::default()
+        FirstOutput::default()
     }
 
     async fn resize(&self, rows: u16, columns: u16) {
-        // A command that has ended has no terminal.
+        // Fails if the command has already exited.
         let _ = self.engine.resize_exec(self.id, ResizeExecOptions { height: rows, width: columns }).await;
     }
 
@@ -242,60 +247,59 @@ impl Command<'_> {
         }
         let sent = inspected
             .pid
-            .filter(|pid| self.is_here(*pid))
+            .filter(|pid| self.is_local(*pid))
             .and_then(|pid| kill(Pid::from_raw(i32::try_from(pid).ok()?), signal).ok());
         if sent.is_none() {
             let unit = self.unit;
-            tracing::warn!(%unit, %signal, ?within_it, "a command cannot be signalled: the container has no shell, and \
-                the engine's processes are not this machine's");
+            tracing::warn!(%unit, %signal, ?within_it, "cannot signal the command: the container has no shell and the engine is not on this machine");
         }
     }
 
-    /// Signals all that bear the mark, from within the container. Whether there was any that could be signalled.
+    /// Signals the marked processes from inside the container. Returns whether any was signalled.
     async fn signal_within(&self, signal: Signal) -> Result<bool, bollard::errors::Error> {
         let name = signal.as_str().trim_start_matches("SIG");
         let options = CreateExecOptions {
             attach_stdout: Some(true),
-            cmd: Some(["sh", "-c", SIGNAL_ALL, name, &self.mark].map(str::to_owned).to_vec()),
+            cmd: Some(["sh", "-c", SIGNAL_ALL, name, &self.marker].map(str::to_owned).to_vec()),
             user: some(self.user.clone()),
             ..CreateExecOptions::default()
         };
         let id = self.engine.create_exec(&self.unit.to_string(), options).await?.id;
         if let StartExecResults::Attached { mut output, .. } = self.engine.start_exec(&id, None).await? {
-            // Its streams end with it.
+            // The stream closes when the script exits.
             within(self.clock, GRACE, async { while output.next().await.is_some() {} }).await;
         }
         Ok(exit_code(self.engine, self.clock, &id).await? == Some(0))
     }
 
-    /// Whether the number means the same process here: it shares the container's namespace of processes, and that is
-    /// not ours.
-    fn is_here(&self, pid: i64) -> bool {
+    /// Whether `pid` refers to the exec on this machine: it must be in the container's PID namespace, and that
+    /// must differ from the agent's.
+    fn is_local(&self, pid: i64) -> bool {
         let namespace = |pid: &str| std::fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
         let its = namespace(&pid.to_string());
         its.is_some() && its == namespace(&self.init.to_string()) && its != namespace("self")
     }
 }
 
-/// `None` when the command still runs. Its streams may end an instant before it does.
+/// Polls for the exit code, since streams can close just before the exit. `None` if the command is still running.
 async fn exit_code(engine: &Docker, clock: &Clock, id: &str) -> Result<Option<i64>, bollard::errors::Error> {
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_POLLS {
         let inspected = engine.inspect_exec(id).await?;
         if inspected.running != Some(true) {
             return Ok(Some(inspected.exit_code.unwrap_or(-1)));
         }
-        clock.sleep(LOOK).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
     Ok(None)
 }
 
-/// Passes on what the caller says; returns when it is gone.
-async fn speak(command: &Command<'_>, mut input: mpsc::Receiver<ExecInput>, stdin: impl AsyncWrite) {
+/// Forwards the caller's input until it disconnects.
+async fn forward_input(command: &Command<'_>, mut input: mpsc::Receiver<ExecInput>, stdin: impl AsyncWrite) {
     let mut stdin = std::pin::pin!(stdin);
-    while let Some(said) = input.recv().await {
-        match said {
+    while let Some(received) = input.recv().await {
+        match received {
             ExecInput::Stdin(bytes) => {
-                // A command that reads no more may go on all the same.
+                // A command may close its input and keep running.
                 let _ = stdin.write_all(&bytes).await;
                 let _ = stdin.flush().await;
             }
@@ -308,57 +312,59 @@ async fn speak(command: &Command<'_>, mut input: mpsc::Receiver<ExecInput>, stdi
     }
 }
 
-/// How a command began to speak.
+/// The start of an exec's output.
 #[derive(Default)]
-struct First {
-    /// Its first word, if it may be the engine's.
-    held: Option<String>,
-    /// Whether the caller was told that it has started.
+struct FirstOutput {
+    /// The first chunk, withheld if it may be an engine error.
+    withheld: Option<String>,
+    /// Whether `Started` was sent to the caller.
     started: bool,
 }
 
-/// Passes on what the command says. Its first word is given back instead, if it looks like the engine's on a command
-/// that it cannot run.
-async fn hear(
-    mut heard: impl futures::Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
+/// Forwards the command's output. A first chunk that looks like an engine error is returned instead.
+async fn forward_output(
+    mut stream: impl futures::Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
     output: &mpsc::Sender<ExecOutput>,
     clock: &Clock,
-) -> First {
-    // A busy engine may take longer than a command that has started and says nothing.
-    let (mut started, mut spoken) = (false, false);
-    let mut held: Option<String> = None;
+) -> FirstOutput {
+    // A busy engine's error may arrive after the command was assumed to have started.
+    let (mut started, mut has_output) = (false, false);
+    let mut withheld: Option<String> = None;
     loop {
-        let said = match (started, held.is_some()) {
-            (false, false) => match within(clock, BEGIN, heard.next()).await {
-                Some(said) => said,
+        let received = match (started, withheld.is_some()) {
+            (false, false) => match within(clock, START_GRACE, stream.next()).await {
+                Some(received) => received,
                 None => {
                     started = true;
                     let _gone = output.send(ExecOutput::Started).await;
                     continue;
                 }
             },
-            _ => heard.next().await,
+            _ => stream.next().await,
         };
-        let Some(Ok(said)) = said else {
-            if held.is_none() && !started {
+        let Some(Ok(received)) = received else {
+            if withheld.is_none() && !started {
                 let _gone = output.send(ExecOutput::Started).await;
             }
-            return First { held, started };
+            return FirstOutput { withheld, started };
         };
-        let (stderr, bytes) = match said {
+        let (stderr, bytes) = match received {
             LogOutput::StdErr { message } => (true, message),
             LogOutput::StdOut { message } | LogOutput::Console { message } => (false, message),
             LogOutput::StdIn { .. } => continue,
         };
-        if !spoken && held.is_none() && NOT_RUN_TEXTS.iter().any(|text| bytes.starts_with(text.as_bytes())) {
-            held = Some(String::from_utf8_lossy(&bytes).into_owned());
+        if !has_output
+            && withheld.is_none()
+            && START_ERRORS.iter().any(|text| bytes.starts_with(text.as_bytes()))
+        {
+            withheld = Some(String::from_utf8_lossy(&bytes).into_owned());
             continue;
         }
-        spoken = true;
+        has_output = true;
         if !std::mem::replace(&mut started, true) {
             let _gone = output.send(ExecOutput::Started).await;
         }
-        if let Some(text) = held.take() {
+        if let Some(text) = withheld.take() {
             let _gone = output.send(ExecOutput::Stdout(Bytes::from(text))).await;
         }
         let _gone =
@@ -366,11 +372,11 @@ async fn hear(
     }
 }
 
-/// How long a command may say nothing before it counts as started: a failed start is told sooner.
-const BEGIN: Duration = Duration::from_millis(300);
+/// A command without output counts as started after this long. Start failures normally arrive sooner.
+const START_GRACE: Duration = Duration::from_millis(300);
 
-/// The digest by which the reference's own repository knows an image; empty when it does not know it. An image may have
-/// names in several repositories, each with a digest of its own.
+/// The image's digest in the repository of the reference, or an empty string. An image can have a different digest
+/// in each repository.
 fn known_digest(image: &str, digests: &[String]) -> String {
     let repository = match image.rsplit_once(':') {
         // A colon before a slash belongs to a registry's port.
@@ -387,13 +393,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_that_is_missing_is_told_from_one_that_cannot_run() {
+    fn missing_and_non_executable_programs_are_distinguished() {
         let text = |rest: &str| {
             format!(
                 "OCI runtime exec failed: exec failed: unable to start container process: {rest}: unknown"
             )
         };
-        for (code, rest, told) in [
+        for (code, rest, expected) in [
             (126, "exec: \"nope\": executable file not found in $PATH", Some(127)),
             (126, "exec: \"/nope\": stat /nope: no such file or directory", Some(127)),
             (127, "exec: \"/nope\": stat /nope: no such file or directory", Some(127)),
@@ -403,7 +409,7 @@ mod tests {
             (1, "exec: \"nope\": executable file not found in $PATH", None),
             (-1, "", None),
         ] {
-            assert_eq!(not_run_code(code, &text(rest)), told, "{code} {rest}");
+            assert_eq!(not_run_code(code, &text(rest)), expected, "{code} {rest}");
         }
     }
 

@@ -1,47 +1,64 @@
-//! What the engine's errors mean for a task.
+//! Classifies engine errors as task faults.
 
 use bollard::errors::Error;
 
 use crate::step::{Fault, FaultClass};
 
-/// What was tried.
+/// Lower-case fragments of errors about options that this node cannot honour. The engine returns many of them with
+/// status 500, although a retry cannot help.
+const REFUSED_OPTIONS: &[&str] = &[
+    "error looking up logging plugin",
+    "error looking up volume plugin",
+    "unknown log opt",
+    "logging driver: invalid",
+    "error gathering device information",
+    "sysctl ",
+    "/proc/sys/",
+    "error setting rlimit",
+    "unable to find group",
+    "unable to apply caps",
+    "invalid --security-opt",
+    "seccomp profile",
+];
+
+/// The engine operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Trouble<'a> {
-    /// To reach the engine.
+pub(super) enum Operation<'a> {
+    /// Connecting to the engine.
     Connect,
-    /// To look at a container.
+    /// Inspecting a container.
     Inspect,
-    /// To list containers.
+    /// Listing containers.
     List,
-    /// To get this image.
+    /// Pulling this image.
     Pull(&'a str),
-    /// To create a container of this image.
+    /// Creating a container from this image.
     Create(&'a str),
-    /// To start a container.
+    /// Starting a container.
     Start,
-    /// To signal a container.
+    /// Signalling a container.
     Stop,
-    /// To remove a container.
+    /// Removing a container.
     Remove,
 }
 
-/// Whether the engine answered with that HTTP status.
+/// Whether the engine responded with this HTTP status.
 pub(super) fn is_status(error: &Error, status: u16) -> bool {
     matches!(error, Error::DockerResponseServerError { status_code, .. } if *status_code == status)
 }
 
-impl Trouble<'_> {
-    /// The fault that `error` is.
+impl Operation<'_> {
+    /// Classifies `error`.
     pub(super) fn fault(self, error: &Error) -> Fault {
         match error {
-            Error::DockerResponseServerError { status_code, message } => self.answered(*status_code, message),
-            Error::DockerStreamError { error } => self.answered(500, error),
-            other => Fault::unavailable(format!("the Docker engine does not answer: {}", innermost(other))),
+            Error::DockerResponseServerError { status_code, message } => self.classify(*status_code, message),
+            Error::DockerStreamError { error } => self.classify(500, error),
+            other => Fault::unavailable(format!("the Docker engine is unreachable: {}", innermost(other))),
         }
     }
 
-    /// The engine answered with an error.
-    fn answered(self, status: u16, message: &str) -> Fault {
+    /// Classifies an error response.
+    fn classify(self, status: u16, message: &str) -> Fault {
         let lower = message.to_lowercase();
         let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
         if status == 503 || has(&["shutdown in progress", "cannot connect to containerd"]) {
@@ -60,18 +77,21 @@ impl Trouble<'_> {
                     .map_or_else(|| "a host port".to_owned(), |p| format!("host port {p}"));
                 Fault::transient(format!("cannot start: {port} is taken by something else on this node"))
             }
+            Self::Create(_) | Self::Start if has(REFUSED_OPTIONS) => {
+                Fault::permanent(format!("{}: {}", self.what(), short(message)))
+            }
             Self::Start => {
-                let lasting = status == 400
+                let permanent = status == 400
                     || has(&[
                         "no such file or directory",
                         "executable file not found",
                         "permission denied",
                         "not a directory",
                     ]);
-                let class = if lasting { FaultClass::Permanent } else { FaultClass::Transient };
+                let class = if permanent { FaultClass::Permanent } else { FaultClass::Transient };
                 Fault { class, message: format!("cannot start: {}", short(message)) }
             }
-            // The engine refuses what it will always refuse.
+            // A client error will recur on every attempt.
             Self::Create(_) if status < 500 => {
                 Fault::permanent(format!("{}: {}", self.what(), short(message)))
             }
@@ -82,7 +102,7 @@ impl Trouble<'_> {
     fn what(self) -> String {
         match self {
             Self::Connect => "cannot reach the Docker engine".to_owned(),
-            Self::Inspect => "cannot look at the container".to_owned(),
+            Self::Inspect => "cannot inspect the container".to_owned(),
             Self::List => "cannot list containers".to_owned(),
             Self::Pull(image) => format!("cannot pull {image}"),
             Self::Create(_) => "cannot create the container".to_owned(),
@@ -93,12 +113,13 @@ impl Trouble<'_> {
     }
 }
 
-/// Whether a pull failed for want of a login.
-pub(super) fn wants_login(fault: &Fault) -> bool {
-    fault.message.contains("its registry wants a login") || fault.message.contains("refuses the login")
+/// Whether a pull failed because of missing or wrong credentials.
+pub(super) fn needs_login(fault: &Fault) -> bool {
+    fault.message.contains("its registry requires a login")
+        || fault.message.contains("requires a valid login")
 }
 
-/// Registries tell by words alone, and not all by the same.
+/// Classifies a pull error by its message, whose wording varies between registries.
 fn pull(image: &str, status: u16, message: &str) -> Fault {
     let lower = message.to_lowercase();
     let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
@@ -106,36 +127,34 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
     if has(&["manifest verification failed", "digest mismatch", "unexpected digest", "does not match digest"])
     {
         return Fault::transient(format!(
-            "image {image}: its registry sends other contents than that digest: {text}"
+            "image {image}: the registry's content does not match the digest: {text}"
         ));
     }
     if has(&["unauthorized", "authentication required", "no basic auth", "incorrect username or password"]) {
-        return Fault::permanent(format!(
-            "the registry of image {image} refuses the login, or wants one: {text}"
-        ));
+        return Fault::permanent(format!("the registry of image {image} requires a valid login: {text}"));
     }
     if has(&["access denied", "access forbidden", "denied:"]) {
         return Fault::permanent(format!(
-            "image {image}: it does not exist, or its registry wants a login: {text}"
+            "image {image} does not exist, or its registry requires a login: {text}"
         ));
     }
     if has(&["manifest unknown", "not found", "does not exist", "no matching manifest", "name unknown"]) {
         return Fault::permanent(format!("image {image} does not exist: {text}"));
     }
     if status == 400 || has(&["invalid reference format", "invalid repository name"]) {
-        return Fault::permanent(format!("{image:?} is no image reference: {text}"));
+        return Fault::permanent(format!("invalid image reference {image:?}: {text}"));
     }
     Fault::transient(format!("cannot reach the registry of image {image}: {text}"))
 }
 
-/// The host port that the engine could not bind, as in `80` or `53/udp`. Its versions word it in different ways, each
-/// with the address first, and name the endpoint by a long number that tells users nothing.
+/// Extracts the host port that could not be bound, such as `80` or `53/udp`. The wording varies between engine
+/// versions.
 fn taken_port(message: &str) -> Option<String> {
     let starts = ["host port for ", "host port ", "Bind for ", "listen tcp4 ", "listen tcp6 ", "listen tcp "];
     let udp = ["listen udp4 ", "listen udp6 ", "listen udp "];
     let after = |start: &&str| message.find(*start).and_then(|at| message.get(at + start.len()..));
     let address = starts.iter().chain(&udp).find_map(after)?.split_whitespace().next()?;
-    // An IPv6 address has colons of its own; behind the host's may follow the container's.
+    // An IPv6 address contains colons, and the container's address may follow the host's.
     let rest = match address.strip_prefix('[') {
         Some(inner) => inner.split_once("]:")?.1,
         None if address.starts_with("::") => address.trim_start_matches(':'),
@@ -146,13 +165,20 @@ fn taken_port(message: &str) -> Option<String> {
     (!port.is_empty()).then(|| if udp { format!("{port}/udp") } else { port })
 }
 
-/// The engine wraps messages in those of its parts; the last part says what went wrong.
+/// Strips the context that the engine's layers wrap around the cause.
 pub(super) fn short(message: &str) -> &str {
     let message = message.trim().trim_end_matches(": unknown");
-    ["exec: ", "OCI runtime create failed: ", "error response from daemon: ", "Error response from daemon: "]
-        .into_iter()
-        .find_map(|wrapper| message.rfind(wrapper).and_then(|at| message.get(at + wrapper.len()..)))
-        .unwrap_or(message)
+    [
+        "exec: ",
+        "error during container init: ",
+        "runc create failed: ",
+        "OCI runtime create failed: ",
+        "error response from daemon: ",
+        "Error response from daemon: ",
+    ]
+    .into_iter()
+    .find_map(|wrapper| message.rfind(wrapper).and_then(|at| message.get(at + wrapper.len()..)))
+    .unwrap_or(message)
 }
 
 fn innermost(error: &dyn std::error::Error) -> String {
@@ -168,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_engines_are_classified() {
+    fn engine_errors_are_classified() {
         use FaultClass::*;
         let runc = "failed to create shim: OCI runtime create failed: container_linux.go:380: starting container process \
                     caused: exec: \"/bin/nope\": stat /bin/nope: no such file or directory: unknown";
@@ -177,43 +203,69 @@ mod tests {
         let bind = "invalid mount config for type \"bind\": bind source path does not exist: /nope";
         let table = [
             (
-                Trouble::Start,
+                Operation::Start,
                 400,
                 runc,
                 Permanent,
                 "cannot start: \"/bin/nope\": stat /bin/nope: no such file or directory",
             ),
             (
-                Trouble::Start,
+                Operation::Start,
                 500,
                 port,
                 Transient,
                 "cannot start: host port 80 is taken by something else on this node",
             ),
-            (Trouble::Start, 500, "something", Transient, "cannot start: something"),
-            (Trouble::Create("a"), 400, bind, Permanent, "cannot create the container: invalid mount config"),
-            (Trouble::Create("a"), 404, "No such image: a", Permanent, "image a is not on this node"),
+            (Operation::Start, 500, "something", Transient, "cannot start: something"),
             (
-                Trouble::Create("a"),
+                Operation::Create("a"),
+                400,
+                bind,
+                Permanent,
+                "cannot create the container: invalid mount config",
+            ),
+            (Operation::Create("a"), 404, "No such image: a", Permanent, "image a is not on this node"),
+            (
+                Operation::Create("a"),
                 500,
                 "no space left on device",
                 Transient,
                 "cannot create the container: the disk is full",
             ),
             (
-                Trouble::Remove,
+                Operation::Remove,
                 409,
                 "removal already in progress",
                 Transient,
                 "cannot remove the container: removal",
             ),
-            (Trouble::Inspect, 503, "shutdown in progress", Unavailable, "the Docker engine is not ready"),
+            (Operation::Inspect, 503, "shutdown in progress", Unavailable, "the Docker engine is not ready"),
         ];
-        for (trouble, status_code, message, class, text) in table {
-            let fault =
-                trouble.fault(&Error::DockerResponseServerError { status_code, message: message.to_owned() });
+        for (operation, status_code, message, class, text) in table {
+            let fault = operation
+                .fault(&Error::DockerResponseServerError { status_code, message: message.to_owned() });
             assert_eq!(fault.class, class, "{message}");
             assert!(fault.message.starts_with(text), "{}", fault.message);
+        }
+    }
+
+    #[test]
+    fn refused_options_are_permanent_but_unreachable_backends_are_retried() {
+        use FaultClass::*;
+        for (message, class) in [
+            ("error looking up logging plugin nope: plugin \"nope\" not found", Permanent),
+            ("error looking up volume plugin nope: plugin \"nope\" not found", Permanent),
+            ("unable to apply caps: operation not permitted", Permanent),
+            ("error setting rlimit type 7: operation not permitted", Permanent),
+            ("failed to initialize logging driver: invalid size: 'x'", Permanent),
+            ("invalid --security-opt 2: \"writable-cgroups=true\"", Permanent),
+            ("failed to initialize logging driver: connection refused", Transient),
+            ("failed to mount local volume: connection refused", Transient),
+        ] {
+            for operation in [Operation::Create("a"), Operation::Start] {
+                let fault = operation.classify(500, message);
+                assert!(fault.class == class && fault.message.ends_with(message), "{fault:?}");
+            }
         }
     }
 
@@ -244,7 +296,8 @@ mod tests {
             ("address already in use", "a host port"),
         ] {
             let message = format!("{endpoint}{text}");
-            let fault = Trouble::Start.fault(&Error::DockerResponseServerError { status_code: 500, message });
+            let fault =
+                Operation::Start.fault(&Error::DockerResponseServerError { status_code: 500, message });
             assert_eq!(
                 fault.message,
                 format!("cannot start: {port} is taken by something else on this node"),
@@ -254,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_of_registries_are_classified() {
+    fn registry_errors_are_classified() {
         use FaultClass::*;
         let denied = "pull access denied for nope, repository does not exist or may require 'docker login': denied: \
                       requested access to the resource is denied";
@@ -263,19 +316,19 @@ mod tests {
                 404,
                 denied,
                 Permanent,
-                "image a:1: it does not exist, or its registry wants a login: pull access denied",
+                "image a:1 does not exist, or its registry requires a login: pull access denied",
             ),
             (
                 500,
                 "unauthorized: authentication required",
                 Permanent,
-                "the registry of image a:1 refuses the login, or wants one: unauthorized",
+                "the registry of image a:1 requires a valid login: unauthorized",
             ),
             (
                 500,
                 "manifest verification failed for digest sha256:00",
                 Transient,
-                "image a:1: its registry sends other contents than that digest",
+                "image a:1: the registry's content does not match the digest",
             ),
             (
                 404,
@@ -283,7 +336,7 @@ mod tests {
                 Permanent,
                 "image a:1 does not exist: manifest for",
             ),
-            (400, "invalid reference format", Permanent, "\"a:1\" is no image reference"),
+            (400, "invalid reference format", Permanent, "invalid image reference \"a:1\""),
             (
                 500,
                 "dial tcp 127.0.0.1:5000: connect: connection refused",
@@ -300,15 +353,15 @@ mod tests {
         ];
         for (status_code, message, class, text) in table {
             let error = Error::DockerResponseServerError { status_code, message: message.to_owned() };
-            let fault = Trouble::Pull("a:1").fault(&error);
+            let fault = Operation::Pull("a:1").fault(&error);
             assert_eq!(fault.class, class, "{message}");
             assert!(fault.message.starts_with(text), "{}", fault.message);
         }
     }
 
     #[test]
-    fn silence_says_nothing_of_the_task() {
-        let fault = Trouble::Start.fault(&Error::RequestTimeoutError);
-        assert_eq!(fault, Fault::unavailable("the Docker engine does not answer: Timeout error"));
+    fn a_timeout_does_not_fail_the_task() {
+        let fault = Operation::Start.fault(&Error::RequestTimeoutError);
+        assert_eq!(fault, Fault::unavailable("the Docker engine is unreachable: Timeout error"));
     }
 }

@@ -1,4 +1,4 @@
-//! What the checks of images (`HEALTHCHECK`) find, as the engine tells it: by its events, and at first by its list.
+//! Results of image health checks (`HEALTHCHECK`), from an initial listing and then from engine events.
 
 use std::collections::HashMap;
 
@@ -10,63 +10,63 @@ use tokio::sync::{Mutex, mpsc};
 use super::create;
 use crate::runtime::Health;
 
-/// Findings that may wait to be asked for; what is more is lost, and the next change is told again.
-const MOST: usize = 256;
-/// How the engine names the event, before its finding.
+/// Capacity of the queue. Further changes are dropped.
+const CAPACITY: usize = 256;
+/// The prefix of a health event's action.
 const EVENT: &str = "health_status";
 
-/// Findings that wait to be asked for.
+/// Queued health changes.
 #[derive(Debug)]
-pub(super) struct Findings {
-    note: mpsc::Sender<Health>,
+pub(super) struct HealthEvents {
+    sender: mpsc::Sender<Health>,
     next: Mutex<mpsc::Receiver<Health>>,
 }
 
-impl Default for Findings {
+impl Default for HealthEvents {
     fn default() -> Self {
-        let (note, next) = mpsc::channel(MOST);
-        Self { note, next: Mutex::new(next) }
+        let (sender, next) = mpsc::channel(CAPACITY);
+        Self { sender, next: Mutex::new(next) }
     }
 }
 
-impl Findings {
+impl HealthEvents {
     pub(super) async fn next(&self) -> Health {
         match self.next.lock().await.recv().await {
             Some(health) => health,
-            // Cannot be: this holds the other end.
+            // Unreachable: `self` owns the sender.
             None => std::future::pending().await,
         }
     }
 
-    /// Takes an event. False when it is none of a check.
+    /// Handles an event. Returns false if it is not a health event.
     pub(super) async fn take(&self, engine: &Docker, event: &EventMessage) -> bool {
-        let Some(finding) = event.action.as_deref().and_then(|action| action.strip_prefix(EVENT)) else {
+        let Some(result) = event.action.as_deref().and_then(|action| action.strip_prefix(EVENT)) else {
             return false;
         };
-        let healthy = match finding.trim_start_matches(':').trim() {
+        let healthy = match result.trim_start_matches(':').trim() {
             "healthy" => true,
             "unhealthy" => false,
             _ => return true,
         };
         let actor = event.actor.as_ref();
         let labels = actor.and_then(|actor| actor.attributes.as_ref());
-        self.note(engine, labels, actor.and_then(|actor| actor.id.as_deref()), healthy).await;
+        self.enqueue(engine, labels, actor.and_then(|actor| actor.id.as_deref()), healthy).await;
         true
     }
 
-    /// Takes what was found while nobody listened.
+    /// Queues the current health of all containers, to cover missed events.
     pub(super) async fn catch_up(&self, engine: &Docker) {
         for (word, healthy) in [("healthy", true), ("unhealthy", false)] {
             let filters = HashMap::from([("label", vec!["quorate.task"]), ("health", vec![word])]);
             let options = ListContainersOptionsBuilder::new().filters(&filters).build();
             let Ok(listed) = engine.list_containers(Some(options)).await else { return };
             for container in listed {
-                self.note(engine, container.labels.as_ref(), container.id.as_deref(), healthy).await;
+                self.enqueue(engine, container.labels.as_ref(), container.id.as_deref(), healthy).await;
             }
         }
     }
 
-    async fn note(
+    async fn enqueue(
         &self,
         engine: &Docker,
         labels: Option<&HashMap<String, String>>,
@@ -75,20 +75,20 @@ impl Findings {
     ) {
         let Some(unit) = labels.and_then(create::read_labels) else { return };
         let detail = match id {
-            Some(id) if !healthy => last_words(engine, id).await.unwrap_or_default(),
+            Some(id) if !healthy => last_output(engine, id).await.unwrap_or_default(),
             _ => String::new(),
         };
-        if self.note.try_send(Health { unit, healthy, detail }).is_err() {
-            tracing::warn!("too many containers change their health: one change is not told");
+        if self.sender.try_send(Health { unit, healthy, detail }).is_err() {
+            tracing::warn!("the health event queue is full; dropping an event");
         }
     }
 }
 
-/// What the newest check said: its output, or else how it ended.
-async fn last_words(engine: &Docker, id: &str) -> Option<String> {
+/// The first output line of the latest check, or else its exit code.
+async fn last_output(engine: &Docker, id: &str) -> Option<String> {
     let health = engine.inspect_container(id, None).await.ok()?.state?.health?;
     let last = health.log?.pop()?;
     let output = last.output.unwrap_or_default();
     let first = output.lines().map(str::trim).find(|line| !line.is_empty());
-    first.map(str::to_owned).or_else(|| Some(format!("its check ended with exit {}", last.exit_code?)))
+    first.map(str::to_owned).or_else(|| Some(format!("health check exited with code {}", last.exit_code?)))
 }

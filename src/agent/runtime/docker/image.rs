@@ -1,4 +1,4 @@
-//! Images: there, or fetched, each once at a time.
+//! Image pulls, shared between tasks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -13,30 +13,30 @@ use quorate_base::sync::lock;
 use quorate_model::{ContainerSpec, ImagePull};
 
 use super::auth::Login;
-use super::fault::{Trouble, is_status, wants_login};
+use super::fault::{Operation, is_status, needs_login};
 use crate::runtime::PullProgress;
 use crate::step::Fault;
 
-/// The longest that a registry may take to begin to answer.
-const PULL_BEGIN: Duration = Duration::from_secs(300);
+/// Timeout for the first response to a pull.
+const PULL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Pulls under way: tasks that want the same image at the same time share one, and what became of it.
+/// Pulls in progress. Tasks that need the same image share one pull and its result.
 #[derive(Debug, Default)]
-pub(super) struct Images(Mutex<BTreeMap<String, Arc<Turn>>>);
+pub(super) struct Images(Mutex<BTreeMap<String, Arc<SharedPull>>>);
 
-/// One pull. Whoever waits for it and finds nobody at work does it: so a task that is given up takes none with it.
+/// One shared pull. Whichever waiter holds the lock performs it, so cancelling a task does not fail the others.
 #[derive(Debug, Default)]
-struct Turn {
+struct SharedPull {
     result: tokio::sync::Mutex<Option<Result<(), Fault>>>,
-    /// Per layer: bytes that are here, and bytes in all.
+    /// Downloaded and total bytes per layer.
     layers: Mutex<BTreeMap<String, (u64, u64)>>,
 }
 
 impl Images {
-    /// Sees to it that `image` is there, as `policy` wants it. `login` is asked when it must be fetched.
+    /// Ensures that `image` is present according to `policy`. `login` is called only for a pull.
     ///
     /// # Errors
-    /// As classified by [`Trouble::Pull`]; permanent when it is missing and must not be pulled.
+    /// As classified by [`Operation::Pull`]. Permanent if the image is missing and the policy forbids pulling.
     pub(super) async fn provide(
         &self,
         engine: &Docker,
@@ -45,30 +45,30 @@ impl Images {
         login: impl FnOnce() -> Result<Login, Fault>,
     ) -> Result<(), Fault> {
         let key = key(image, policy);
-        let turn = Arc::clone(lock(&self.0).entry(key.clone()).or_default());
+        let entry = Arc::clone(lock(&self.0).entry(key.clone()).or_default());
         let result = {
-            let mut result = turn.result.lock().await;
+            let mut result = entry.result.lock().await;
             match result.as_ref() {
                 Some(shared) => shared.clone(),
                 None => {
-                    let done = provide(engine, image, policy, login, &turn.layers).await;
-                    // Who comes from now on asks anew; who waits already has its answer.
-                    lock(&self.0).retain(|known, other| *known != key || !Arc::ptr_eq(other, &turn));
+                    let done = provide(engine, image, policy, login, &entry.layers).await;
+                    // Later callers start a new pull. Current waiters share this result.
+                    lock(&self.0).retain(|known, other| *known != key || !Arc::ptr_eq(other, &entry));
                     *result = Some(done.clone());
                     done
                 }
             }
         };
-        drop(turn);
-        // Those that were given up and that nobody waits for.
-        lock(&self.0).retain(|_, turn| Arc::strong_count(turn) > 1);
+        drop(entry);
+        // Drop cancelled pulls that have no waiters.
+        lock(&self.0).retain(|_, entry| Arc::strong_count(entry) > 1);
         result
     }
 
-    /// How far the pull is; `None` when none is under way.
+    /// The progress of the pull, if one is running.
     pub(super) fn progress(&self, image: &str, policy: ImagePull) -> Option<PullProgress> {
-        let turn = Arc::clone(lock(&self.0).get(&key(image, policy))?);
-        let layers = lock(&turn.layers);
+        let entry = Arc::clone(lock(&self.0).get(&key(image, policy))?);
+        let layers = lock(&entry.layers);
         let add = |(done, total): (u64, u64), layer: &(u64, u64)| {
             (done.saturating_add(layer.0), total.saturating_add(layer.1))
         };
@@ -91,10 +91,10 @@ async fn provide(
     if policy != ImagePull::Always {
         match engine.inspect_image(image).await {
             Ok(_) => return Ok(()),
-            Err(error) if !is_status(&error, 404) => return Err(Trouble::Pull(image).fault(&error)),
+            Err(error) if !is_status(&error, 404) => return Err(Operation::Pull(image).fault(&error)),
             Err(_) if policy == ImagePull::Never => {
                 return Err(Fault::permanent(format!(
-                    "image {image} is not on this node, and it must not be pulled"
+                    "image {image} is not on this node, and the pull policy is never"
                 )));
             }
             Err(_) => {}
@@ -103,14 +103,14 @@ async fn provide(
     match login()? {
         Login::Anonymous => pull(engine, image, None, layers).await,
         Login::Known(credentials) => pull(engine, image, Some(credentials), layers).await,
-        // It may be public.
+        // The image may be public.
         Login::Helper { file, name } => pull(engine, image, None, layers).await.map_err(|fault| {
-            if !wants_login(&fault) {
+            if !needs_login(&fault) {
                 return fault;
             }
             let message = format!(
-                "{}; {file} leaves the login to the credential helper {name:?}, which agents do not run: write the \
-                 login itself into its auths",
+                "{}; {file} uses the credential helper {name:?}, which agents do not run: put the \
+                 credentials under `auths`",
                 fault.message
             );
             Fault { message, ..fault }
@@ -126,17 +126,17 @@ async fn pull(
 ) -> Result<(), Fault> {
     let (name, tag) = split(image);
     let options = CreateImageOptionsBuilder::new().from_image(name).tag(tag).build();
-    let engine = engine.clone().with_timeout(PULL_BEGIN);
+    let engine = engine.clone().with_timeout(PULL_TIMEOUT);
     let mut progress = engine.create_image(Some(options), None, credentials);
     while let Some(report) = progress.next().await {
-        let report = report.map_err(|error| Trouble::Pull(image).fault(&error))?;
-        note(&mut lock(layers), &report);
+        let report = report.map_err(|error| Operation::Pull(image).fault(&error))?;
+        record_progress(&mut lock(layers), &report);
     }
     Ok(())
 }
 
-/// Enters what the engine says of a layer.
-fn note(layers: &mut BTreeMap<String, (u64, u64)>, report: &CreateImageInfo) {
+/// Records a layer's progress.
+fn record_progress(layers: &mut BTreeMap<String, (u64, u64)>, report: &CreateImageInfo) {
     let (Some(id), Some(status)) = (&report.id, &report.status) else { return };
     let bytes = |count: Option<i64>| count.and_then(|count| u64::try_from(count).ok());
     match (status.as_str(), &report.progress_detail) {
@@ -154,7 +154,7 @@ fn note(layers: &mut BTreeMap<String, (u64, u64)>, report: &CreateImageInfo) {
     }
 }
 
-/// The image that `spec` means: by its digest alone where that is known, so that it is never another one.
+/// The image reference of `spec`, pinned to the digest if there is one.
 pub(super) fn reference(spec: &ContainerSpec) -> String {
     let image = spec.image.as_deref().unwrap_or_default();
     match &spec.digest {
@@ -163,7 +163,7 @@ pub(super) fn reference(spec: &ContainerSpec) -> String {
     }
 }
 
-/// The repository and its tag or digest; without a tag the engine would pull them all.
+/// Splits a reference into repository and tag or digest. Without a tag the engine would pull all tags.
 fn split(image: &str) -> (&str, &str) {
     let (name, digest) = match image.split_once('@') {
         Some((name, digest)) => (name, Some(digest)),
@@ -215,7 +215,7 @@ mod tests {
             ("a", "Download complete", None),
             ("a", "Extracting", Some((1, 100))),
         ] {
-            note(&mut layers, &report(id, status, detail));
+            record_progress(&mut layers, &report(id, status, detail));
         }
         assert_eq!(layers, BTreeMap::from([("a".to_owned(), (100, 100)), ("c".to_owned(), (0, 50))]));
     }

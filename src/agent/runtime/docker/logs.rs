@@ -1,30 +1,29 @@
-//! Logs as the engine keeps them.
+//! Reads container logs from the engine.
 //!
-//! The engine reads on from a second of time, not from an entry. So a position is a second, and a count of entries that
-//! come when it is read from then on: the entries of one file always come in the same order. The last entry's time is
-//! kept with it, so that a log that was rotated meanwhile is noticed.
+//! The engine resumes from a timestamp in seconds, not from an entry. A cursor is therefore a second plus the
+//! number of entries since then, whose order is stable. It also holds the last entry's time, to detect rotation.
 
 use std::time::Duration;
 
 use bollard::container::LogOutput;
 use bollard::query_parameters::LogsOptionsBuilder;
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use prost::bytes::Bytes;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::mpsc;
 
-use super::DockerRuntime;
-use super::fault::{Trouble, is_status};
-use super::look::instant;
-use crate::runtime::streams::{LogItem, LogLine, LogRead, MOST_PIECE, bad_cursor, failed, no_log};
+use super::fault::{Operation, is_status};
+use super::inspect::unix_nanos;
+use super::{DockerRuntime, tty};
+use crate::runtime::streams::{LogItem, LogLine, LogRead, MAX_PIECE, bad_cursor, failed, no_log};
 use crate::runtime::{Unit, within};
 
 const SECOND: u64 = 1_000_000_000;
-/// How long a log that is followed is silent before the engine is asked whether there is more: at first, and at last. Its
-/// followers can lose a log that is rotated fast, and then say nothing for ever.
-const QUIET: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+/// Initial and maximum idle time before checking for a stalled stream. The engine's follower can stall forever on
+/// a log that rotates quickly.
+const IDLE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
 
-/// A position: behind an entry.
+/// The position after an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Cursor {
     /// The second from which entries are counted.
@@ -48,23 +47,23 @@ impl std::fmt::Display for Cursor {
     }
 }
 
-/// Counts entries, from a second that stays near to them: or else a long log would be read anew at every step.
+/// Counts entries from a recent second, so that resuming does not reread a long log.
 #[derive(Debug, Default)]
 struct Count {
     at: Cursor,
-    /// The next second to count from, and the entries since then. No entry before was so late.
+    /// The next second to count from, and the entries since then. It is later than all earlier entries.
     next: Option<(u64, u64)>,
-    /// The latest time of all entries: the last one may be an instant older.
+    /// The greatest timestamp so far. Entries can be slightly out of order.
     latest: u64,
 }
 
 impl Count {
-    /// Of what the engine gives from a second on.
+    /// Starts counting at second `from`.
     fn since(from: u64) -> Self {
         Self { at: Cursor { from, ..Cursor::default() }, ..Self::default() }
     }
 
-    /// Entry by entry, in the engine's order.
+    /// Counts one entry, in the engine's order.
     fn pass(&mut self, time: u64) -> Cursor {
         self.at.count += 1;
         self.at.last = time;
@@ -73,7 +72,7 @@ impl Count {
         if *count > 0 || time >= *from * SECOND {
             *count += 1;
         }
-        // Two streams may be out of order by an instant; a second is far more.
+        // The two streams can be out of order, but by far less than a second.
         if *count > 0 && time >= (*from + 1) * SECOND {
             (self.at.from, self.at.count) = (*from, *count);
             self.next = None;
@@ -84,11 +83,11 @@ impl Count {
 
 /// How a read ended.
 enum Read {
-    /// At the end of the log, behind this entry, or because nobody listens.
+    /// The log ended or the receiver closed, at this cursor.
     Done(Cursor),
-    /// The position was not found.
+    /// The cursor was not found.
     Lost,
-    /// The engine gives no more of a log that goes on behind this entry.
+    /// The stream stalled at this cursor although the log has newer entries.
     Stuck(Cursor),
 }
 
@@ -104,20 +103,20 @@ impl DockerRuntime {
             cursor => Cursor::parse(cursor).ok_or_else(|| bad_cursor(cursor))?,
         };
         if read.follow && after.count > 0 {
-            // That a position is lost shows at the end of a log at the latest, and one that is followed has none.
-            after = self.read_on(unit, after, sink).await?;
+            // A lost cursor may only show at the end of the log, so catch up before following.
+            after = self.catch_up(unit, after, sink).await?;
         }
         if !read.follow {
-            return self.read_on(unit, after, sink).await.map(drop);
+            return self.catch_up(unit, after, sink).await.map(drop);
         }
         while let Read::Stuck(reached) = self.read_after(unit, after, true, true, sink).await? {
-            after = self.read_on(unit, reached, sink).await?;
+            after = self.catch_up(unit, reached, sink).await?;
         }
         Ok(())
     }
 
-    /// Reads on to the present end of the log; what it has reached.
-    async fn read_on(
+    /// Reads to the current end of the log and returns that cursor.
+    async fn catch_up(
         &self,
         unit: &Unit,
         after: Cursor,
@@ -135,7 +134,7 @@ impl DockerRuntime {
         Ok(after)
     }
 
-    /// Passes over what `after` counts, or, when the count fits no more, what is not later than its last entry.
+    /// Reads the entries after a cursor, skipping by count if `counted` and by time otherwise.
     async fn read_after(
         &self,
         unit: &Unit,
@@ -144,44 +143,36 @@ impl DockerRuntime {
         counted: bool,
         sink: &mpsc::Sender<LogItem>,
     ) -> Result<Read, ApiError> {
-        let engine = self.engine().await.map_err(|fault| failed(&fault))?;
-        let options = LogsOptionsBuilder::new()
-            .follow(follow)
-            .stdout(true)
-            .stderr(true)
-            .timestamps(true)
-            .since(i32::try_from(after.from).unwrap_or(i32::MAX))
-            .build();
-        let mut entries = engine.logs(&unit.to_string(), Some(options));
+        let mut entries = self.entries(unit, after.from, follow).await?;
         let mut count = Count::since(after.from);
-        let (mut passed, mut quiet) = (0, QUIET.0);
+        let (mut passed, mut idle) = (0, IDLE.0);
         loop {
             let entry = tokio::select! {
                 entry = entries.next() => entry,
-                () = self.clock.sleep(quiet), if follow => {
+                () = self.clock.sleep(idle), if follow => {
                     let asked = after.from.saturating_mul(SECOND).saturating_sub(1);
-                    if self.goes_on(unit, count.latest.max(after.last).max(asked)).await {
+                    if self.has_newer_entry(unit, count.latest.max(after.last).max(asked)).await {
                         return Ok(Read::Stuck(if passed > after.count { count.at } else { after }));
                     }
-                    quiet = (quiet * 2).min(QUIET.1);
+                    idle = (idle * 2).min(IDLE.1);
                     continue;
                 }
-                // A follower of a silent log would not notice that nobody listens.
+                // On an idle log, no failed send would reveal a closed receiver.
                 () = sink.closed() => return Ok(Read::Done(count.at)),
             };
             let entry = match entry {
                 Some(Ok(entry)) => entry,
                 None if counted && passed < after.count => return Ok(Read::Lost),
                 None => return Ok(Read::Done(count.at)),
-                Some(Err(error)) => return Err(trouble(unit, &error)),
+                Some(Err(error)) => return Err(error),
             };
-            let Some((time, stderr, data, unfinished)) = parts(entry) else { continue };
+            let Some((time, stderr, data, unfinished)) = parse_entry(entry) else { continue };
             let cursor = count.pass(time);
-            (passed, quiet) = (passed + 1, QUIET.0);
-            match seen(passed, after, counted, time) {
-                Seen::Before => continue,
-                Seen::Other => return Ok(Read::Lost),
-                Seen::New => {}
+            (passed, idle) = (passed + 1, IDLE.0);
+            match placement(passed, after, counted, time) {
+                Placement::Before => continue,
+                Placement::Other => return Ok(Read::Lost),
+                Placement::New => {}
             }
             for line in pieces(time, stderr, &data, unfinished, cursor) {
                 if sink.send(LogItem::Line(line)).await.is_err() {
@@ -191,76 +182,107 @@ impl DockerRuntime {
         }
     }
 
+    /// Streams the log's entries from second `since`.
+    async fn entries(
+        &self,
+        unit: &Unit,
+        since: u64,
+        follow: bool,
+    ) -> Result<impl Stream<Item = Result<LogOutput, ApiError>>, ApiError> {
+        let engine = self.engine().await.map_err(|fault| failed(&fault))?;
+        let container = self.inspect_container(unit).await.map_err(|fault| failed(&fault))?;
+        let container = container.ok_or_else(|| no_log(unit))?;
+        let started = container.state.and_then(|state| unix_nanos(&state.started_at?)).unwrap_or(0);
+        let driver = container.host_config.and_then(|host| host.log_config?.typ).unwrap_or_default();
+        let options = LogsOptionsBuilder::new()
+            .follow(follow)
+            .stdout(true)
+            .stderr(true)
+            .timestamps(true)
+            .since(i32::try_from(since).unwrap_or(i32::MAX))
+            .build();
+        let split = move |output| {
+            // Round up, because the clock is coarser than the engine's timestamps.
+            let now = (self.clock.now().as_millis() / 1_000 + 1).saturating_mul(SECOND);
+            stream::iter(tty::split(output, started..now)).map(Ok)
+        };
+        let output = engine.logs(&unit.to_string(), Some(options));
+        Ok(output.map_err(move |error| read_error(unit, &driver, &error)).map_ok(split).try_flatten())
+    }
+
     /// Whether the log has an entry that is newer than `last`.
-    async fn goes_on(&self, unit: &Unit, last: u64) -> bool {
+    async fn has_newer_entry(&self, unit: &Unit, last: u64) -> bool {
         let Ok(engine) = self.engine().await else { return false };
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).tail("1").build();
         let newest = async {
             let mut entries = engine.logs(&unit.to_string(), Some(options));
             let mut newest = None;
             while let Some(Ok(entry)) = entries.next().await {
-                newest = parts(entry).map(|(time, ..)| time).max(newest);
+                newest = parse_entry(entry).map(|(time, ..)| time).max(newest);
             }
             newest
         };
-        within(&self.clock, QUIET.0, newest).await.flatten().is_some_and(|newest| newest > last)
+        within(&self.clock, IDLE.0, newest).await.flatten().is_some_and(|newest| newest > last)
     }
 }
 
-/// What an entry is to a reader that goes on after a position.
-enum Seen {
+/// How an entry relates to a cursor.
+enum Placement {
     Before,
     New,
-    /// The position counts another entry here.
+    /// The cursor expects a different entry here.
     Other,
 }
 
-/// The entry's number is counted from the position's second on.
-const fn seen(number: u64, after: Cursor, counted: bool, time: u64) -> Seen {
+/// `number` counts from the cursor's second.
+const fn placement(number: u64, after: Cursor, counted: bool, time: u64) -> Placement {
     match counted {
-        true if number > after.count => Seen::New,
-        true if number == after.count && time != after.last => Seen::Other,
-        false if time > after.last => Seen::New,
-        _ => Seen::Before,
+        true if number > after.count => Placement::New,
+        true if number == after.count && time != after.last => Placement::Other,
+        false if time > after.last => Placement::New,
+        _ => Placement::Before,
     }
 }
 
-/// An entry: when, where, what, and whether its line goes on.
-fn parts(entry: LogOutput) -> Option<(u64, bool, Bytes, bool)> {
+/// Splits an entry into its time, whether it is stderr, its data, and whether the line continues.
+fn parse_entry(entry: LogOutput) -> Option<(u64, bool, Bytes, bool)> {
+    let terminal = matches!(entry, LogOutput::Console { .. });
     let (stderr, message) = match entry {
         LogOutput::StdErr { message } => (true, message),
         LogOutput::StdOut { message } | LogOutput::Console { message } => (false, message),
         LogOutput::StdIn { .. } => return None,
     };
     let blank = message.iter().position(|byte| *byte == b' ')?;
-    let (seconds, nanos) = instant(std::str::from_utf8(&message[..blank]).ok()?)?;
-    let time = seconds.checked_mul(SECOND)?.checked_add(u64::from(nanos))?;
+    let time = unix_nanos(std::str::from_utf8(&message[..blank]).ok()?)?;
     let data = message.slice(blank + 1..);
     let ended = data.last() == Some(&b'\n');
-    let data = if ended { data.slice(..data.len() - 1) } else { data };
+    // A terminal turns each newline into CRLF.
+    let terminator = if terminal && data.ends_with(b"\r\n") { 2 } else { usize::from(ended) };
+    let data = data.slice(..data.len() - terminator);
     Some((time, stderr, data, !ended))
 }
 
 fn pieces(time: u64, stderr: bool, data: &Bytes, unfinished: bool, cursor: Cursor) -> Vec<LogLine> {
-    let count = data.len().div_ceil(MOST_PIECE).max(1);
+    let count = data.len().div_ceil(MAX_PIECE).max(1);
     let piece = |index: usize| LogLine {
         time: (i64::try_from(time / SECOND).unwrap_or(i64::MAX), i32::try_from(time % SECOND).unwrap_or(0)),
         stderr,
-        data: data.slice(index * MOST_PIECE..data.len().min((index + 1) * MOST_PIECE)),
+        data: data.slice(index * MAX_PIECE..data.len().min((index + 1) * MAX_PIECE)),
         unfinished: unfinished || index + 1 < count,
         cursor: cursor.to_string(),
     };
     (0..count).map(piece).collect()
 }
 
-fn trouble(unit: &Unit, error: &bollard::errors::Error) -> ApiError {
+fn read_error(unit: &Unit, driver: &str, error: &bollard::errors::Error) -> ApiError {
     if is_status(error, 404) {
         return no_log(unit);
     }
-    let fault = Trouble::Inspect.fault(error);
+    let fault = Operation::Inspect.fault(error);
     if fault.message.contains("does not support reading") {
-        let text = "the engine's logging driver keeps nothing that can be read: choose json-file or local";
-        return ApiError::new(Reason::LogNotFound, text);
+        // Not `LogNotFound`, which makes a follower wait for the task to start.
+        let text = format!("log driver {driver:?} cannot be read: set logs.driver to json-file or local");
+        return ApiError::new(Reason::Unsupported, text);
     }
     failed(&fault)
 }
@@ -270,7 +292,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What the engine gives from a second on.
+    /// The entries that the engine returns from second `from`.
     fn engine(times: &[u64], from: u64) -> impl Iterator<Item = (usize, u64)> {
         times.iter().copied().enumerate().skip_while(move |(_, time)| *time < from * SECOND)
     }
@@ -280,10 +302,10 @@ mod tests {
         let mut given = Vec::new();
         for (number, (index, time)) in (1..).zip(engine(times, after.from)) {
             let cursor = count.pass(time);
-            match seen(number, after, true, time) {
-                Seen::New => given.push((index, cursor)),
-                Seen::Before => {}
-                Seen::Other => return None,
+            match placement(number, after, true, time) {
+                Placement::New => given.push((index, cursor)),
+                Placement::Before => {}
+                Placement::Other => return None,
             }
         }
         Some(given)
@@ -292,7 +314,7 @@ mod tests {
     proptest! {
         #[test]
         fn reading_on_from_any_entry_repeats_and_loses_nothing(steps in prop::collection::vec(0_u64..1_500, 0..60)) {
-            // Entries of an instant may be out of order, and many are written at the same one.
+            // Entries can share a timestamp or be slightly out of order.
             let mut now = 1_000 * SECOND;
             let times: Vec<u64> = steps.iter().map(|step| {
                 now += (step / 10) * 20_000_000;
@@ -329,7 +351,7 @@ mod tests {
     #[test]
     fn entries_are_read() {
         let entry =
-            |text: &str| parts(LogOutput::StdErr { message: Bytes::copy_from_slice(text.as_bytes()) });
+            |text: &str| parse_entry(LogOutput::StdErr { message: Bytes::copy_from_slice(text.as_bytes()) });
         let (time, stderr, data, unfinished) = entry("1970-01-01T00:00:01.000000002Z a b\n").unwrap();
         assert_eq!((time, stderr, data.as_ref(), unfinished), (SECOND + 2, true, b"a b".as_slice(), false));
         assert!(entry("1970-01-01T00:00:01Z half").unwrap().3);

@@ -1,38 +1,38 @@
-//! Containers that ran out of memory.
+//! Tracks OOM kills.
 //!
-//! The engine sometimes learns of a container's end before it learns that lack of memory was the cause, and then its
-//! own flag stays false for ever; its event comes in any case.
+//! The engine sometimes records an exit before the OOM notification, and its `OOMKilled` flag then stays false.
+//! The event is sent either way.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use quorate_base::sync::lock;
 
-/// Containers that are remembered, at most.
-const MOST: usize = 256;
+/// Maximum number of containers tracked.
+const CAPACITY: usize = 256;
 
-/// Ids of containers that ran out of memory since they were started last.
+/// IDs of containers that ran out of memory since their last start.
 #[derive(Debug, Default)]
 pub(super) struct Ooms {
     ids: Mutex<VecDeque<String>>,
 }
 
 impl Ooms {
-    /// The engine said so.
-    pub(super) fn note(&self, id: String) {
+    /// Records an OOM event.
+    pub(super) fn record(&self, id: String) {
         let mut ids = lock(&self.ids);
-        if ids.len() >= MOST {
+        if ids.len() >= CAPACITY {
             ids.pop_front();
         }
         ids.push_back(id);
     }
 
-    /// The container is started anew.
+    /// Clears the record when the container restarts.
     pub(super) fn forget(&self, id: &str) {
         lock(&self.ids).retain(|known| known != id);
     }
 
-    /// Whether the container is one of them.
+    /// Whether an OOM event is recorded for the container.
     pub(super) fn has(&self, id: &str) -> bool {
         lock(&self.ids).iter().any(|known| known == id)
     }
@@ -43,19 +43,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_forgets() {
+    fn a_restart_clears_the_record() {
         let ooms = Ooms::default();
-        ooms.note("a".to_owned());
+        ooms.record("a".to_owned());
         assert!(ooms.has("a") && !ooms.has("b"));
         ooms.forget("a");
         assert!(!ooms.has("a"));
     }
 
     #[test]
-    fn only_so_many_are_remembered() {
+    fn the_record_is_bounded() {
         let ooms = Ooms::default();
-        for number in 0..=MOST {
-            ooms.note(number.to_string());
+        for number in 0..=CAPACITY {
+            ooms.record(number.to_string());
         }
         assert!(!ooms.has("0") && ooms.has("1"));
     }

@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 use super::{Fake, FakeRuntime, FakeStore, State};
 use crate::runtime::Unit;
 use crate::runtime::streams::{
-    Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead, NO_PROGRAM, NotStarted, bad_cursor, no_log,
+    Exec, ExecInput, ExecOutput, LogItem, LogLine, LogRead, NOT_FOUND, NotStarted, bad_cursor, no_log,
     not_running,
 };
 use crate::step::{Cause, Exit};
 
 /// Lines that a container keeps.
-const MOST_LINES: usize = 10_000;
+const MAX_LINES: usize = 10_000;
 
 /// A line of a simulated container.
 #[derive(Debug, Clone)]
@@ -30,14 +30,14 @@ pub(super) struct Written {
 
 impl Fake {
     pub(super) fn write(&mut self, at: Timestamp, stderr: bool, text: &str) {
-        if self.output.len() < MOST_LINES {
+        if self.output.len() < MAX_LINES {
             self.output.push(Written { at, stderr, text: text.to_owned() });
         }
     }
 }
 
 impl FakeStore {
-    /// Lets a container write a line. Beyond a bound it writes no more.
+    /// Appends a line to a container's log, unless the log is full.
     pub fn write(&self, unit: &Unit, at: Timestamp, stderr: bool, text: &str) {
         if let Some(fake) = lock(&self.0.containers).get_mut(unit) {
             fake.write(at, stderr, text);
@@ -45,7 +45,7 @@ impl FakeStore {
         }
     }
 
-    /// Signals that a container got, other than those of its stop.
+    /// The signals that a container received, excluding stop signals.
     #[must_use]
     pub fn signals(&self, unit: &Unit) -> Vec<Signal> {
         lock(&self.0.containers).get(unit).map(|fake| fake.signals.clone()).unwrap_or_default()
@@ -117,10 +117,11 @@ impl FakeRuntime {
         if done { Ok(()) } else { Err(not_running(unit)) }
     }
 
-    /// `exit N` ends with N; any other command is told, and so is standard input until it ends. Signals end it.
+    /// `exit N` exits with N. Any other command echoes itself and its input until the input closes or a signal
+    /// arrives.
     pub(super) async fn echo(&self, exec: Exec<'_>) -> Result<i32, ApiError> {
         let Exec { unit, order, mut input, output, .. } = exec;
-        if !matches!(self.store.with_quietly(&self.clock, unit), crate::step::Seen::Running { .. }) {
+        if !matches!(self.store.observe(&self.clock, unit), crate::step::Observed::Running { .. }) {
             return Err(not_running(unit));
         }
         let [program, ..] = order.command.as_slice() else {
@@ -128,7 +129,7 @@ impl FakeRuntime {
         };
         if program == "missing" {
             let text = "cannot run missing: no such program".to_owned();
-            return NotStarted::Command(text, NO_PROGRAM).tell(&output).await;
+            return NotStarted::Command(text, NOT_FOUND).report(&output).await;
         }
         let _gone = output.send(ExecOutput::Started).await;
         if let [word, code] = order.command.as_slice()
@@ -136,8 +137,8 @@ impl FakeRuntime {
         {
             return Ok(code.parse().unwrap_or(-1));
         }
-        let told = format!("{}\n", order.command.join(" "));
-        let _gone = output.send(ExecOutput::Stdout(Bytes::from(told))).await;
+        let text = format!("{}\n", order.command.join(" "));
+        let _gone = output.send(ExecOutput::Stdout(Bytes::from(text))).await;
         if !order.stdin {
             return Ok(0);
         }
@@ -147,8 +148,8 @@ impl FakeRuntime {
                     let _gone = output.send(ExecOutput::Stdout(bytes)).await;
                 }
                 Some(ExecInput::Resize(rows, columns)) => {
-                    let told = format!("{rows}x{columns}\n");
-                    let _gone = output.send(ExecOutput::Stderr(Bytes::from(told))).await;
+                    let text = format!("{rows}x{columns}\n");
+                    let _gone = output.send(ExecOutput::Stderr(Bytes::from(text))).await;
                 }
                 Some(ExecInput::Signal(signal)) => return Ok(128 + signal as i32),
                 Some(ExecInput::StdinClosed) => return Ok(0),

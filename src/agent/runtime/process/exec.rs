@@ -1,4 +1,4 @@
-//! Commands beside a process: with its environment, user and directory, in a group of their own.
+//! Exec for process tasks. A command gets the task's environment, user and directory, and its own process group.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -15,31 +15,31 @@ use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::mpsc;
 
 use super::terminal::Terminal;
-use super::{ProcessRuntime, look, user};
+use super::{ProcessRuntime, observe, user};
 use crate::durable;
 use crate::runtime::shim::State;
 use crate::runtime::shim::terminal::{TERMINAL, arguments};
 use crate::runtime::streams::{
-    Exec, ExecInput, ExecOutput, NO_RUN, NotStarted, failed, not_run_code, not_running,
+    Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NotStarted, failed, not_run_code, not_running,
 };
 use crate::runtime::{Unit, within};
-use crate::step::Seen;
+use crate::step::Observed;
 
-/// Between SIGHUP and SIGKILL, when the caller is gone.
+/// Time between SIGHUP and SIGKILL after the caller disconnects.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long output may still come after the end: a process that left the group may hold the pipe for ever.
-const LAST_OUTPUT: Duration = Duration::from_secs(2);
-/// What the terminal of a command is, unless its caller or its job says so.
+/// How long to drain output after the exit. A process that left the group could keep the pipe open forever.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The default `TERM`.
 const TERM: &str = "xterm";
-/// Bytes that are read at once.
+/// Read buffer size.
 const CHUNK: usize = 16 * 1024;
 
-/// Ends what is left of a group when the command is over, or is given up.
+/// A process group that is killed on drop.
 struct Group(i32);
 
 impl Group {
     fn signal(&self, signal: Signal) {
-        // A group that is gone is what is wanted.
+        // The group may already have exited.
         let _ = killpg(Pid::from_raw(self.0), signal);
     }
 }
@@ -52,9 +52,9 @@ impl Drop for Group {
 
 impl ProcessRuntime {
     pub(super) fn signal_main(&self, unit: &Unit, signal: Signal) -> Result<(), ApiError> {
-        let folder = self.folders.of(unit);
-        let state = folder.state().map_err(|fault| failed(&fault))?;
-        let (Ok(Seen::Running { .. }), Some(State::Running(process))) = (look(&folder), state) else {
+        let dir = self.dirs.of(unit);
+        let state = dir.state().map_err(|fault| failed(&fault))?;
+        let (Ok(Observed::Running { .. }), Some(State::Running(process))) = (observe(&dir), state) else {
             return Err(not_running(unit));
         };
         match process.signal(signal) {
@@ -67,12 +67,12 @@ impl ProcessRuntime {
         }
     }
 
-    /// Runs a command until it ends by itself or its caller is gone.
-    pub(super) async fn run_beside(&self, exec: Exec<'_>) -> Result<i32, ApiError> {
+    /// Runs a command until it exits or the caller disconnects.
+    pub(super) async fn run_exec(&self, exec: Exec<'_>) -> Result<i32, ApiError> {
         let Exec { unit, order, input, output, .. } = exec;
-        let Beside { mut child, terminal } = match self.start_beside(unit, order) {
+        let ExecChild { mut child, terminal } = match self.spawn_exec(unit, order) {
             Ok(started) => started,
-            Err(not_started) => return not_started.tell(&output).await,
+            Err(not_started) => return not_started.report(&output).await,
         };
         let group = Group(child.id().and_then(|pid| i32::try_from(pid).ok()).unwrap_or(i32::MAX));
         let pipes = (child.stdout.take(), child.stderr.take());
@@ -93,10 +93,10 @@ impl ProcessRuntime {
             }
         };
         let mut copies = std::pin::pin!(copies);
-        // Input that the command does not take may hold up the listening; that nobody hears shows all the same.
+        // Input forwarding blocks if the command does not read, so also watch the output channel.
         let mut leaving = Box::pin(async {
             tokio::select! {
-                () = listen(input, stdin, &group) => {}
+                () = forward_input(input, stdin, &group) => {}
                 () = output.closed() => {}
             }
         });
@@ -118,16 +118,16 @@ impl ProcessRuntime {
         drop(leaving);
         drop(group);
         if !copied {
-            let _late = within(&self.clock, LAST_OUTPUT, copies).await;
+            let _late = within(&self.clock, DRAIN_TIMEOUT, copies).await;
         }
         let status = status.map_err(|error| refuse(durable::text(&error)))?;
         Ok(status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(-1))
     }
 
-    fn start_beside(&self, unit: &Unit, order: ExecOrder) -> Result<Beside, NotStarted> {
-        let folder = self.folders.of(unit);
-        let run = folder.run().map_err(|fault| failed(&fault))?;
-        let (Ok(Seen::Running { .. }), Some(run)) = (look(&folder), run) else {
+    fn spawn_exec(&self, unit: &Unit, order: ExecOrder) -> Result<ExecChild, NotStarted> {
+        let dir = self.dirs.of(unit);
+        let run = dir.run().map_err(|fault| failed(&fault))?;
+        let (Ok(Observed::Running { .. }), Some(run)) = (observe(&dir), run) else {
             return Err(not_running(unit).into());
         };
         let [program, args @ ..] = order.command.as_slice() else {
@@ -137,16 +137,17 @@ impl ProcessRuntime {
         let user = match order.user.as_str() {
             "" => run.user,
             user => Some(
-                user::resolve(user).map_err(|fault| NotStarted::Command(cannot(fault.message), NO_RUN))?,
+                user::resolve(user)
+                    .map_err(|fault| NotStarted::Command(cannot(fault.message), NOT_EXECUTABLE))?,
             ),
         };
         let workdir = match order.workdir.as_str() {
-            "" => run.workdir.unwrap_or_else(|| folder.path().to_owned()),
+            "" => run.workdir.unwrap_or_else(|| dir.path().to_owned()),
             workdir => workdir.into(),
         };
         if let Err(error) = std::fs::read_dir(&workdir) {
             let why = format!("working directory {}: {}", workdir.display(), durable::text(&error));
-            return Err(NotStarted::Command(cannot(why), NO_RUN));
+            return Err(NotStarted::Command(cannot(why), NOT_EXECUTABLE));
         }
         let mut command = if order.tty {
             let mut command = Command::new(&self.shim.program);
@@ -164,7 +165,7 @@ impl ProcessRuntime {
         command.envs(&run.env).envs(&order.env).current_dir(&workdir).kill_on_drop(true);
         if order.tty {
             return in_terminal(command, (order.rows, order.columns), user).map_err(|error| {
-                refuse(format!("cannot make a terminal: {}", durable::text(&error))).into()
+                refuse(format!("cannot allocate a terminal: {}", durable::text(&error))).into()
             });
         }
         command.stdin(if order.stdin { Stdio::piped() } else { Stdio::null() });
@@ -176,21 +177,21 @@ impl ProcessRuntime {
                 None => refuse(text).into(),
             }
         })?;
-        Ok(Beside { child, terminal: None })
+        Ok(ExecChild { child, terminal: None })
     }
 }
 
-/// A command that was started, with the terminal that it was given.
-struct Beside {
+/// A started command and its terminal.
+struct ExecChild {
     child: Child,
     terminal: Option<Terminal>,
 }
 
-/// Starts a shim that becomes the command.
-fn in_terminal(mut shim: Command, size: (u32, u32), user: Option<(u32, u32)>) -> io::Result<Beside> {
+/// Starts a shim that attaches to a new terminal and execs the command.
+fn in_terminal(mut shim: Command, size: (u32, u32), user: Option<(u32, u32)>) -> io::Result<ExecChild> {
     let (terminal, theirs) = Terminal::open(size.0, size.1, user)?;
     shim.stdin(theirs.try_clone()?).stdout(theirs.try_clone()?).stderr(theirs);
-    Ok(Beside { child: shim.spawn()?, terminal: Some(terminal) })
+    Ok(ExecChild { child: shim.spawn()?, terminal: Some(terminal) })
 }
 
 fn refuse(text: String) -> ApiError {
@@ -204,10 +205,10 @@ enum Stdin<'a> {
     Terminal(&'a Terminal),
 }
 
-/// Passes on what the caller says; returns when it is gone.
-async fn listen(mut input: mpsc::Receiver<ExecInput>, mut stdin: Stdin<'_>, group: &Group) {
-    while let Some(said) = input.recv().await {
-        let written = match (said, &mut stdin) {
+/// Forwards the caller's input until it disconnects.
+async fn forward_input(mut input: mpsc::Receiver<ExecInput>, mut stdin: Stdin<'_>, group: &Group) {
+    while let Some(received) = input.recv().await {
+        let written = match (received, &mut stdin) {
             (ExecInput::Stdin(bytes), Stdin::Pipe(pipe)) => pipe.write_all(&bytes).await,
             (ExecInput::Stdin(bytes), Stdin::Terminal(terminal)) => terminal.write_all(&bytes).await,
             (ExecInput::StdinClosed, Stdin::Terminal(terminal)) => terminal.end_input().await,
@@ -228,7 +229,7 @@ async fn listen(mut input: mpsc::Receiver<ExecInput>, mut stdin: Stdin<'_>, grou
             }
         };
         if written.is_err() {
-            // The command reads no more; it may go on all the same.
+            // A command may close its input and keep running.
             stdin = Stdin::None;
         }
     }
@@ -242,7 +243,7 @@ async fn copy(
     let Some(mut pipe) = pipe else { return };
     let mut buffer = vec![0; CHUNK];
     while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
-        // Without a listener it is read all the same, so that the command does not hang.
+        // Keep reading after the caller disconnects, so that the command does not block.
         let _gone = output.send(wrap(Bytes::copy_from_slice(&buffer[..count]))).await;
     }
 }

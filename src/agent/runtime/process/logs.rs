@@ -1,4 +1,4 @@
-//! Reads what the shims write: see `shim/log.rs` for the form of the files.
+//! Reads process logs. See `shim/log.rs` for the format.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -10,26 +10,26 @@ use prost::bytes::Bytes;
 use quorate_wire::status::ApiError;
 use tokio::sync::mpsc;
 
-use super::{ProcessRuntime, look};
+use super::{ProcessRuntime, observe};
 use crate::runtime::Unit;
 use crate::runtime::shim::log::{OUTPUT, base_of, numbered};
-use crate::runtime::streams::{LogItem, LogLine, LogRead, MOST_PIECE, bad_cursor, failed, no_log};
-use crate::step::{Fault, Seen};
+use crate::runtime::streams::{LogItem, LogLine, LogRead, MAX_PIECE, bad_cursor, failed, no_log};
+use crate::step::{Fault, Observed};
 
-/// How often a log that is followed is looked at.
-const LOOK: Duration = Duration::from_millis(100);
-/// Bytes that are read at once.
+/// Polling interval when following.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Read buffer size.
 const CHUNK: u64 = 256 * 1024;
-/// The longest record; what is longer was not written by a shim, and is cut.
-const MOST_RECORD: usize = MOST_PIECE + 64;
+/// The longest record that a shim writes. Longer data is split.
+const MAX_RECORD: usize = MAX_PIECE + 64;
 
-/// What was found at a position.
+/// The result of one read.
 #[derive(Debug, Default)]
 struct Chunk {
     lines: Vec<LogLine>,
-    /// The position behind them.
+    /// The offset after these lines.
     next: u64,
-    /// Bytes that were rotated away before they could be read.
+    /// Whether unread data was rotated away.
     lost: bool,
     /// Whether there is an output file at all.
     exists: bool,
@@ -42,8 +42,8 @@ impl ProcessRuntime {
         read: &LogRead,
         sink: &mpsc::Sender<LogItem>,
     ) -> Result<(), ApiError> {
-        let folder = self.folders.of(unit);
-        if folder.unit().map_err(|fault| failed(&fault))?.as_ref() != Some(unit) {
+        let dir = self.dirs.of(unit);
+        if dir.unit().map_err(|fault| failed(&fault))?.as_ref() != Some(unit) {
             return Err(no_log(unit));
         }
         let mut at = match read.cursor.as_str() {
@@ -51,16 +51,17 @@ impl ProcessRuntime {
             cursor => Some(parse(cursor).ok_or_else(|| bad_cursor(cursor))?),
         };
         loop {
-            // First, so that nothing that is written before the end is missed.
-            let runs = !matches!(look(&folder), Ok(Seen::Created | Seen::Exited(_) | Seen::Absent));
+            // Check before reading, so that the final output is not missed.
+            let runs =
+                !matches!(observe(&dir), Ok(Observed::Created | Observed::Exited(_) | Observed::Absent));
             loop {
-                let path = folder.path().join(OUTPUT);
+                let path = dir.path().join(OUTPUT);
                 let chunk = tokio::task::spawn_blocking(move || chunk(&path, at)).await;
                 let chunk = chunk.unwrap_or_else(|error| Err(io::Error::other(error)));
                 let chunk = chunk.map_err(|error| {
                     failed(&Fault::transient(format!("cannot read the output of {unit}: {error}")))
                 })?;
-                let stands = at == Some(chunk.next) || !chunk.exists;
+                let caught_up = at == Some(chunk.next) || !chunk.exists;
                 at = chunk.exists.then_some(chunk.next).or(at);
                 let lost = chunk.lost.then(|| LogItem::Notice("older lines were rotated away".to_owned()));
                 for item in lost.into_iter().chain(chunk.lines.into_iter().map(LogItem::Line)) {
@@ -68,14 +69,14 @@ impl ProcessRuntime {
                         return Ok(());
                     }
                 }
-                if stands {
+                if caught_up {
                     break;
                 }
             }
             if !read.follow || !runs {
                 return Ok(());
             }
-            self.clock.sleep(LOOK).await;
+            self.clock.sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -84,7 +85,7 @@ fn parse(cursor: &str) -> Option<u64> {
     cursor.strip_prefix('p')?.parse().ok()
 }
 
-/// Reads on from a position; from the oldest byte without one.
+/// Reads from offset `at`, or from the oldest byte.
 fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
     let files = files(path)?;
     let Some(oldest) = files.keys().next().copied() else { return Ok(Chunk::default()) };
@@ -110,7 +111,7 @@ fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
     let (mut lines, mut next) = (Vec::new(), start);
     for record in bytes.split_inclusive(|byte| *byte == b'\n') {
         let ended = record.ends_with(b"\n");
-        if !ended && !whole && record.len() < MOST_RECORD {
+        if !ended && !whole && record.len() < MAX_RECORD {
             break;
         }
         let first = next == base;
@@ -123,15 +124,15 @@ fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
     Ok(Chunk { lines, next, lost, exists: true })
 }
 
-/// The files by their bases, each with its size. From the newest on: a file that is rotated meanwhile is met twice, and
-/// none is passed over.
+/// Opens the log files, keyed by base offset, with their sizes. Going from newest to oldest means that a
+/// concurrent rotation cannot hide a file.
 fn files(path: &Path) -> io::Result<BTreeMap<u64, (File, u64)>> {
     let mut files = BTreeMap::new();
     for number in 0.. {
         match File::open(numbered(path, number)) {
             Ok(file) => {
                 let size = file.metadata()?.len();
-                // One that is just being made has no head yet.
+                // A file being created has no header yet.
                 if size > 0 {
                     files.insert(base_of(&file).unwrap_or(0), (file, size));
                 }
@@ -144,20 +145,20 @@ fn files(path: &Path) -> io::Result<BTreeMap<u64, (File, u64)>> {
     Ok(files)
 }
 
-/// The record as a line. What has no head gets the file's time. Bytes that no shim wrote may be too many for one piece.
+/// Parses a record into pieces of bounded size. A record without a header gets the file's modification time.
 fn pieces(record: &[u8], modified: u64, next: u64) -> Vec<LogLine> {
     let (millis, stderr, unfinished, data) = head(record).unwrap_or((modified, false, false, record));
     let time = (
         i64::try_from(millis / 1_000).unwrap_or(i64::MAX),
         i32::try_from(millis % 1_000).unwrap_or(0) * 1_000_000,
     );
-    let count = data.len().div_ceil(MOST_PIECE).max(1);
+    let count = data.len().div_ceil(MAX_PIECE).max(1);
     let piece = |index: usize| {
-        let end = data.len().min((index + 1) * MOST_PIECE);
+        let end = data.len().min((index + 1) * MAX_PIECE);
         LogLine {
             time,
             stderr,
-            data: Bytes::copy_from_slice(&data[index * MOST_PIECE..end]),
+            data: Bytes::copy_from_slice(&data[index * MAX_PIECE..end]),
             unfinished: unfinished || index + 1 < count,
             cursor: format!("p{next}"),
         }
@@ -213,8 +214,8 @@ mod tests {
     proptest! {
         #[test]
         fn reading_on_from_any_line_repeats_and_loses_nothing(sizes in prop::collection::vec(0_usize..6, 1..5)) {
-            let folder = tempfile::tempdir().unwrap();
-            let path = folder.path().join(OUTPUT);
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join(OUTPUT);
             let written = write(&path, &sizes);
             let text = |lines: &[LogLine]| {
                 lines.iter().map(|line| String::from_utf8(line.data.to_vec()).unwrap()).collect::<Vec<_>>()
@@ -228,9 +229,9 @@ mod tests {
     }
 
     #[test]
-    fn what_was_rotated_away_is_told() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(OUTPUT);
+    fn rotation_loss_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(OUTPUT);
         std::fs::write(&path, "@1000\n5 e x\n").unwrap();
         let read = chunk(&path, Some(10)).unwrap();
         assert!(read.lost);
@@ -240,8 +241,8 @@ mod tests {
 
     #[test]
     fn half_a_record_waits_and_a_line_without_head_has_the_files_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join(OUTPUT);
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(OUTPUT);
         std::fs::write(&path, "@0\nold text\n7 o ha").unwrap();
         let lines = rest(&path, None);
         assert_eq!(lines.len(), 1);

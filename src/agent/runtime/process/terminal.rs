@@ -1,4 +1,4 @@
-//! The agent's end of a terminal.
+//! The agent's side of a pseudo-terminal.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -9,15 +9,15 @@ use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
 use rustix::termios::{Winsize, tcsetwinsize};
 use tokio::io::unix::AsyncFd;
 
-/// What ends the input of a program that reads lines.
+/// Ctrl-D.
 const END_OF_INPUT: &[u8] = &[4];
 
-/// A pseudo-terminal, as the one sees it who types and reads. When it is dropped the command's session is hung up.
+/// A pseudo-terminal master. Dropping it hangs up the command's session.
 #[derive(Debug)]
 pub(super) struct Terminal(AsyncFd<File>);
 
 impl Terminal {
-    /// A new one, and the command's end of it, which belongs to the user who runs the command.
+    /// Opens a terminal and also returns the command's side, owned by `user`.
     pub(super) fn open(rows: u32, columns: u32, user: Option<(u32, u32)>) -> io::Result<(Self, OwnedFd)> {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let ours = openpt(flags)?;
@@ -36,18 +36,18 @@ impl Terminal {
         Ok((terminal, theirs))
     }
 
-    /// What the command says next; 0 when nobody has its end open any more.
+    /// Reads output. Returns 0 once the other side is closed.
     pub(super) async fn read(&self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             let mut ready = self.0.readable().await?;
             if let Ok(read) = ready.try_io(|file| file.get_ref().read(buffer)) {
-                // EIO is how the kernel says that the other end is closed.
+                // The kernel reports a closed peer as EIO.
                 return if read.as_ref().is_err_and(is_hung_up) { Ok(0) } else { read };
             }
         }
     }
 
-    /// Types.
+    /// Writes input.
     pub(super) async fn write_all(&self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let mut ready = self.0.writable().await?;
@@ -58,23 +58,20 @@ impl Terminal {
         Ok(())
     }
 
-    /// Types the end of the input. A program that reads keys takes it for a key.
+    /// Sends Ctrl-D. A program in raw mode receives it as a key.
     pub(super) async fn end_input(&self) -> io::Result<()> {
         self.write_all(END_OF_INPUT).await
     }
 
-    /// Tells the command of another size.
+    /// Sets the window size.
     pub(super) fn resize(&self, rows: u16, columns: u16) {
         let size = Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
-        // One that cannot be resized can be used all the same.
+        // The terminal is still usable if this fails.
         let _ = tcsetwinsize(self.0.get_ref(), size);
     }
 }
 
-#[expect(
-    deprecated,
-    reason = "what replaces it is unsafe; a file of our own keeps its descriptor while it is watched"
-)]
+#[expect(deprecated, reason = "the replacement is unsafe, and the owned file keeps its descriptor valid")]
 fn watched(file: File) -> io::Result<AsyncFd<File>> {
     AsyncFd::new(file)
 }

@@ -1,13 +1,13 @@
-//! Users of processes.
+//! User and group lookup.
 
 use nix::unistd::{Group, Uid, User, geteuid};
 
 use crate::step::Fault;
 
-/// The numbers of `user`, `uid`, `user:group` or `uid:gid`.
+/// Resolves `user`, `uid`, `user:group` or `uid:gid` to numeric IDs.
 ///
 /// # Errors
-/// Permanent: no such user or group, or the agent may not become that user.
+/// A permanent fault if the user or group is unknown, or the agent cannot switch to that user.
 pub(super) fn resolve(text: &str) -> Result<(u32, u32), Fault> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let (uid, own_gid) = uid(user)?;
@@ -24,7 +24,7 @@ pub(super) fn resolve(text: &str) -> Result<(u32, u32), Fault> {
     Ok((uid, gid))
 }
 
-/// A user's number and group. A number without a name is its own group.
+/// Returns the UID and primary GID. A UID without an account is also used as the GID.
 fn uid(user: &str) -> Result<(u32, u32), Fault> {
     if let Ok(number) = user.parse() {
         let known = User::from_uid(Uid::from_raw(number)).ok().flatten();
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_refused() {
+    fn unknown_users_are_refused() {
         assert_eq!(resolve("no-such-user").unwrap_err().message, "no user \"no-such-user\" on this node");
         let me = geteuid();
         let message = resolve(&format!("{me}:no-such-group")).unwrap_err().message;

@@ -1,8 +1,8 @@
-//! The output of a process: one file of bounded size for both streams, with a bounded number of predecessors.
+//! The rotating log of a process, shared by stdout and stderr.
 //!
-//! Each file begins with `@<base>`, the count of bytes in all files before it, so that a position in the output stays
-//! one number for ever, whatever was rotated away. Each line is `<milliseconds since 1970> <stream> <data>`, the stream
-//! being `o` or `e`, or `O` or `E` when the line goes on in the next record of that stream.
+//! Each file starts with `@<base>`, the total size of all earlier files, so offsets stay valid across rotation.
+//! Each record is `<Unix milliseconds> <stream> <data>`. The stream is `o` or `e`, in upper case if the line
+//! continues in that stream's next record.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::Timestamp;
 
-use crate::runtime::streams::MOST_PIECE;
+use crate::runtime::streams::MAX_PIECE;
 
 /// Name of the file that is being written.
 pub(crate) const OUTPUT: &str = "output.log";
@@ -19,7 +19,7 @@ pub(crate) const OUTPUT: &str = "output.log";
 #[derive(Debug)]
 pub(super) struct RotatingLog {
     path: PathBuf,
-    most_bytes: u64,
+    max_bytes: u64,
     files: u32,
     open: Option<Open>,
 }
@@ -39,15 +39,15 @@ pub(crate) fn numbered(path: &Path, number: u32) -> PathBuf {
     }
 }
 
-/// What a file's first line says of the bytes before it.
+/// Reads the base offset from a file's header.
 pub(crate) fn base_of(file: &File) -> Option<u64> {
     let mut first = String::new();
-    // Bounded: what is no head is not read as one.
+    // Limit the read in case the header is missing.
     BufReader::new(io::Read::take(file, 64)).read_line(&mut first).ok()?;
     first.strip_prefix('@')?.strip_suffix('\n')?.parse().ok()
 }
 
-/// A record as it is written.
+/// Encodes a record.
 pub(super) fn record(at: Timestamp, stderr: bool, data: &[u8], unfinished: bool) -> Vec<u8> {
     let stream = match (stderr, unfinished) {
         (false, false) => 'o',
@@ -66,27 +66,27 @@ pub(super) fn record(at: Timestamp, stderr: bool, data: &[u8], unfinished: bool)
 pub(super) struct Lines(Vec<u8>);
 
 impl Lines {
-    /// Takes bytes and gives what is whole: a piece, and whether its line goes on.
+    /// Buffers `bytes` and calls `give` with each complete piece and whether its line continues.
     pub(super) fn take(&mut self, bytes: &[u8], mut give: impl FnMut(&[u8], bool)) {
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             self.0.extend_from_slice(part);
             if self.0.last() == Some(&b'\n') {
                 self.0.pop();
-                while self.0.len() > MOST_PIECE {
-                    give(&self.0[..MOST_PIECE], true);
-                    self.0.drain(..MOST_PIECE);
+                while self.0.len() > MAX_PIECE {
+                    give(&self.0[..MAX_PIECE], true);
+                    self.0.drain(..MAX_PIECE);
                 }
                 give(&self.0, false);
                 self.0.clear();
             }
-            while self.0.len() > MOST_PIECE {
-                give(&self.0[..MOST_PIECE], true);
-                self.0.drain(..MOST_PIECE);
+            while self.0.len() > MAX_PIECE {
+                give(&self.0[..MAX_PIECE], true);
+                self.0.drain(..MAX_PIECE);
             }
         }
     }
 
-    /// Gives the last line, if it was not ended.
+    /// Flushes an unterminated last line.
     pub(super) fn finish(&mut self, mut give: impl FnMut(&[u8], bool)) {
         if !self.0.is_empty() {
             give(&self.0, false);
@@ -96,9 +96,9 @@ impl Lines {
 }
 
 impl RotatingLog {
-    /// At most `files` files of about `most_bytes` each, at least one.
-    pub(super) const fn new(path: PathBuf, most_bytes: u64, files: u32) -> Self {
-        Self { path, most_bytes, files, open: None }
+    /// At most `files` files of about `max_bytes` each, at least one.
+    pub(super) const fn new(path: PathBuf, max_bytes: u64, files: u32) -> Self {
+        Self { path, max_bytes, files, open: None }
     }
 
     /// Appends, or drops what cannot be written: a full disk must not stall the process that writes.
@@ -114,7 +114,7 @@ impl RotatingLog {
             None => self.reopen()?,
         };
         let head = head(open.base).len() as u64;
-        if open.size > head && open.size.saturating_add(record.len() as u64) > self.most_bytes {
+        if open.size > head && open.size.saturating_add(record.len() as u64) > self.max_bytes {
             let base = open.base.saturating_add(open.size);
             drop(open);
             self.rotate()?;
@@ -126,7 +126,7 @@ impl RotatingLog {
         Ok(())
     }
 
-    /// Goes on where an earlier run, or a failed write, left off.
+    /// Reopens the log after an earlier run or a failed write.
     fn reopen(&self) -> io::Result<Open> {
         let end = |path: &Path| -> io::Result<Option<(u64, u64)>> {
             match File::open(path) {
@@ -138,7 +138,7 @@ impl RotatingLog {
         match end(&self.path)? {
             Some((base, size)) if size > 0 => {
                 let mut file = OpenOptions::new().append(true).open(&self.path)?;
-                // A write that failed in the middle leaves half a record: the next one must not join it.
+                // Terminate a partial record left by a failed write.
                 let torn = !fs::read(&self.path)?.ends_with(b"\n");
                 if torn {
                     file.write_all(b"\n")?;
@@ -182,8 +182,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn log(folder: &Path, most: u64, files: u32) -> RotatingLog {
-        RotatingLog::new(folder.join(OUTPUT), most, files)
+    fn log(dir: &Path, max: u64, files: u32) -> RotatingLog {
+        RotatingLog::new(dir.join(OUTPUT), max, files)
     }
 
     fn base(path: &Path) -> u64 {
@@ -192,16 +192,16 @@ mod tests {
 
     #[test]
     fn size_and_count_are_bounded_and_positions_go_on() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut log = log(folder.path(), 100, 3);
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = log(dir.path(), 100, 3);
         for line in 0..1_000 {
             log.append(format!("line {line:04}\n").as_bytes());
         }
-        let path = |number| numbered(&folder.path().join(OUTPUT), number);
+        let path = |number| numbered(&dir.path().join(OUTPUT), number);
         let size = |number| fs::metadata(path(number)).unwrap().len();
         assert!(fs::read_to_string(path(0)).unwrap().ends_with("line 0999\n"));
         assert!((0..3).all(|number| size(number) <= 100));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 3);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
         for number in [1, 2] {
             assert_eq!(base(&path(number)) + size(number), base(&path(number - 1)));
         }
@@ -209,8 +209,8 @@ mod tests {
 
     #[test]
     fn goes_on_after_a_restart_and_after_a_failure() {
-        let folder = tempfile::tempdir().unwrap();
-        let deep = folder.path().join("deep");
+        let dir = tempfile::tempdir().unwrap();
+        let deep = dir.path().join("deep");
         let mut first = log(&deep, 100, 1);
         first.append(b"lost\n");
         fs::create_dir(&deep).unwrap();
@@ -224,11 +224,11 @@ mod tests {
 
     #[test]
     fn one_file_alone_starts_over() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut log = log(folder.path(), 8, 1);
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = log(dir.path(), 8, 1);
         log.append(b"1234\n");
         log.append(b"5678\n");
-        assert_eq!(fs::read_to_string(folder.path().join(OUTPUT)).unwrap(), "@8\n5678\n");
+        assert_eq!(fs::read_to_string(dir.path().join(OUTPUT)).unwrap(), "@8\n5678\n");
     }
 
     proptest! {
@@ -245,7 +245,7 @@ mod tests {
                 lines.take(part, &mut give);
             }
             lines.finish(&mut give);
-            prop_assert!(pieces.iter().all(|(piece, _)| piece.len() <= MOST_PIECE));
+            prop_assert!(pieces.iter().all(|(piece, _)| piece.len() <= MAX_PIECE));
             let joined: String =
                 pieces.iter().map(|(piece, unfinished)| format!("{piece}{}", if *unfinished { "" } else { "\n" })).collect();
             let expected = if text.is_empty() || text.ends_with('\n') { text } else { format!("{text}\n") };

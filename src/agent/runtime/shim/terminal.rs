@@ -1,8 +1,8 @@
-//! The start of a command that gets a terminal.
+//! Starts a command with a controlling terminal.
 //!
-//! A terminal belongs to a session, and a session is made by the process that leads it: between fork and exec, where a
-//! program with threads may do next to nothing. So a shim is started with the terminal as its three streams; it makes the
-//! session, takes the terminal, and becomes the command.
+//! The new process must create the session itself, but a threaded program can safely do very little between fork
+//! and exec. A shim is started on the terminal instead. It creates the session, acquires the terminal and execs
+//! the command.
 
 use std::ffi::OsString;
 use std::io;
@@ -12,18 +12,18 @@ use std::process::{Command, ExitCode};
 use nix::unistd::setsid;
 
 use crate::durable;
-use crate::runtime::streams::{NO_RUN, not_run_code};
+use crate::runtime::streams::{NOT_EXECUTABLE, not_run_code};
 
-/// The word with which a shim is told to become a command.
+/// The flag that selects this mode of the shim.
 pub(crate) const TERMINAL: &str = "--terminal";
 
-/// The arguments behind [`TERMINAL`]: who runs the command, and the command.
+/// The arguments after [`TERMINAL`]: the user, then the command.
 pub(crate) fn arguments(user: Option<(u32, u32)>, command: &[String]) -> Vec<OsString> {
     let user = user.map_or_else(String::new, |(uid, gid)| format!("{uid}:{gid}"));
     std::iter::once(user.into()).chain(command.iter().map(OsString::from)).collect()
 }
 
-/// Becomes the command; returns only when that cannot be done, with the exit code that says so.
+/// Execs the command. Returns an exit code only on failure.
 pub(super) fn become_command(mut args: impl Iterator<Item = OsString>) -> ExitCode {
     let (Some(user), Some(program)) = (args.next(), args.next()) else { return ExitCode::from(2) };
     let mut command = Command::new(&program);
@@ -33,7 +33,7 @@ pub(super) fn become_command(mut args: impl Iterator<Item = OsString>) -> ExitCo
     }
     let error = take_terminal().map_or_else(|error| error, |()| command.exec());
     eprintln!("cannot run {}: {}", program.display(), durable::text(&error));
-    ExitCode::from(not_run_code(&error).unwrap_or(NO_RUN))
+    ExitCode::from(not_run_code(&error).unwrap_or(NOT_EXECUTABLE))
 }
 
 fn take_terminal() -> io::Result<()> {

@@ -1,5 +1,5 @@
-//! A process for tests of this crate to start and to kill: the supervisor of a process (the product's is `quorate
-//! agent-shim`), or, as `agent DATA_DIR MANAGER`, a whole agent with the docker and the process runtime.
+//! A helper executable for this crate's tests. It runs the shim or, as `agent DATA_DIR MANAGER`, an agent that a
+//! test can kill.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -28,7 +28,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
     let process = Some(ProcessConfig { shim, logs: LogLimits::default() });
     let config = AgentConfig {
         node,
-        storage: Storage::Folder(data_dir.into()),
+        storage: Storage::Directory(data_dir.into()),
         labels: BTreeMap::new(),
         managers: vec![manager.to_string_lossy().into_owned()],
         security: Security::default(),
@@ -37,7 +37,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         max_tasks: 0,
         runtimes: RuntimeConfig { docker: Some(DockerConfig::default()), process, fake: None },
         orphan_grace: Duration::from_millis(100),
-        reserve_after: [Duration::ZERO, Duration::from_millis(100)],
+        standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
     };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {

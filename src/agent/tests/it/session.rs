@@ -1,16 +1,9 @@
-//! The agent with a manager that the test plays, on the fake runtime.
+//! Sessions against a mock manager, on the fake runtime.
 
-#![cfg(test)]
-
-#[path = "session/admin.rs"]
 mod admin;
-#[path = "session/silence.rs"]
+mod assignments;
 mod silence;
-#[path = "session/standby.rs"]
 mod standby;
-mod support;
-#[path = "session/wants.rs"]
-mod wants;
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -24,9 +17,10 @@ use quorate_base::{Clock, Rng, TaskGroup};
 use quorate_model::{Resources, TaskState};
 use quorate_pki::Security;
 use quorate_wire::agent::{Fence, session_request};
-use support::manager::{Manager, desired, fake_task};
-use support::{CLUSTER, group, name, soon, unit, until};
 use tokio::net::TcpListener;
+
+use crate::support::manager::{Manager, desired, fake_task, with_variable};
+use crate::support::{CLUSTER, group, name, soon, unit, until};
 
 fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig {
     AgentConfig {
@@ -40,7 +34,7 @@ fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig
         max_tasks: 0,
         runtimes: RuntimeConfig { fake: Some(store.clone()), ..RuntimeConfig::default() },
         orphan_grace: Duration::from_millis(100),
-        reserve_after: [Duration::ZERO, Duration::from_millis(100)],
+        standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
     }
 }
@@ -57,11 +51,11 @@ async fn in_memory(manager: &Manager) -> (Agent, FakeStore) {
     (agent, store)
 }
 
-fn in_folder(folder: &Path) -> Storage {
-    Storage::Folder(folder.to_owned())
+fn in_dir(dir: &Path) -> Storage {
+    Storage::Directory(dir.to_owned())
 }
 
-/// Waits until the session's loss has a reason that holds `text`.
+/// Waits until the session is lost with a reason that contains `text`.
 async fn lost(agent: &Agent, text: &str) -> String {
     until(text, || match agent.status().session {
         SessionState::Lost { reason } if reason.contains(text) => Some(reason),
@@ -90,7 +84,7 @@ async fn an_agent_introduces_itself_and_is_ready_after_the_complete_set() {
 }
 
 #[tokio::test]
-async fn a_task_climbs_the_ladder_and_is_removed_when_it_is_not_wanted() {
+async fn a_task_goes_through_its_lifecycle() {
     let manager = Manager::start().await;
     let (agent, store) = in_memory(&manager).await;
     let mut conn = manager.accept_as_leader(1).await;
@@ -110,7 +104,7 @@ async fn a_task_climbs_the_ladder_and_is_removed_when_it_is_not_wanted() {
 }
 
 #[tokio::test]
-async fn a_change_of_the_wish_alone_needs_no_specification() {
+async fn a_desired_state_change_needs_no_spec() {
     let manager = Manager::start().await;
     let (_agent, _) = in_memory(&manager).await;
     let mut conn = manager.accept_as_leader(1).await;
@@ -120,11 +114,11 @@ async fn a_change_of_the_wish_alone_needs_no_specification() {
     change.spec = None;
     conn.increment(vec![change.clone()], Vec::new()).await;
     conn.reaches(1, TaskState::Shutdown).await;
-    // For a task that it does not hold that is not enough.
+    // A new task does need a spec.
     change.task_id = 2;
     conn.increment(vec![change], Vec::new()).await;
     let rejected = conn.reaches(2, TaskState::Rejected).await;
-    assert_eq!(rejected.reason, "the assignment does not say what to run");
+    assert_eq!(rejected.reason, "the assignment has no task spec");
 }
 
 #[tokio::test]
@@ -175,9 +169,9 @@ async fn ends_and_failures_are_reported_with_their_reasons() {
 #[tokio::test]
 async fn a_redirect_is_followed_and_the_managers_are_remembered() {
     let (follower, leader) = (Manager::start().await, Manager::start().await);
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let (agent, _) = start(config(in_folder(folder.path()), &store, &[&follower.address])).await;
+    let (agent, _) = start(config(in_dir(dir.path()), &store, &[&follower.address])).await;
     follower.accept().await.redirect(&leader.address, &[&follower.address, &leader.address]).await;
     let mut conn = leader.accept().await;
     conn.welcome(&[&leader.address]).await;
@@ -185,7 +179,7 @@ async fn a_redirect_is_followed_and_the_managers_are_remembered() {
     soon("readiness", agent.wait_ready()).await;
     agent.shutdown().await;
     // A restart dials what it learned as well as its seed.
-    let (_agent, _) = start(config(in_folder(folder.path()), &store, &[&follower.address])).await;
+    let (_agent, _) = start(config(in_dir(dir.path()), &store, &[&follower.address])).await;
     let hello = tokio::select! {
         conn = leader.accept() => conn.hello,
         conn = follower.accept() => {
@@ -199,7 +193,7 @@ async fn a_redirect_is_followed_and_the_managers_are_remembered() {
 #[tokio::test]
 async fn managers_that_send_it_in_circles_do_not_make_it_spin() {
     let (a, b) = (Manager::start().await, Manager::start().await);
-    // A clock that stands still: whoever waits on it, waits.
+    // Timers fire only when the test advances this clock.
     let clock = Clock::manual(quorate_base::Timestamp::from_millis(1_000_000));
     let config = config(Storage::Memory, &FakeStore::new(), &[&a.address]);
     let _agent = Agent::start_seeded(config, clock.clone(), group(), Rng::seeded(1)).await.unwrap();
@@ -220,9 +214,9 @@ async fn a_manager_that_says_nothing_does_not_keep_it_from_the_others() {
     manager.accept().await.redirect(&silent.local_addr().unwrap().to_string(), &[]).await;
     let (dialled, _) = soon("a connection", silent.accept()).await.unwrap();
     let mut conn = manager.accept().await;
-    // It came while it still waited for the silent one, not because it had given that up.
+    // The agent dialled in parallel: its first connection is still open.
     let mut bytes = [0; 4_096];
-    let said = loop {
+    let received = loop {
         match dialled.try_read(&mut bytes) {
             Ok(0) => break "given up",
             Ok(_) => {}
@@ -230,7 +224,7 @@ async fn a_manager_that_says_nothing_does_not_keep_it_from_the_others() {
             Err(error) => panic!("{error}"),
         }
     };
-    assert_eq!(said, "open");
+    assert_eq!(received, "open");
     conn.welcome(&[]).await;
     conn.complete(Vec::new()).await;
     conn.applied(1).await;
@@ -256,9 +250,9 @@ async fn a_gap_asks_for_the_complete_set_again() {
 #[tokio::test]
 async fn an_older_leader_is_refused_also_after_a_restart() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let config = config(in_folder(folder.path()), &store, &[&manager.address]);
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(7).await;
     conn.complete(vec![fake_task(1, &[])]).await;
@@ -267,7 +261,7 @@ async fn an_older_leader_is_refused_also_after_a_restart() {
     conn.fence.term = 6;
     conn.increment(Vec::new(), vec![1]).await;
     conn.ended().await;
-    lost(&agent, "it leads in epoch 1 term 6, and this agent has obeyed epoch 1 term 7").await;
+    lost(&agent, "stale leader at epoch 1 term 6: this agent has accepted epoch 1 term 7").await;
     assert_eq!(agent.status().tasks.len(), 1);
     agent.shutdown().await;
     let (agent, _) = start(config).await;
@@ -286,9 +280,9 @@ async fn an_older_leader_is_refused_also_after_a_restart() {
 #[tokio::test]
 async fn a_leader_of_another_cluster_is_refused() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let config = config(in_folder(folder.path()), &store, &[&manager.address]);
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(1).await;
     conn.complete(vec![fake_task(1, &[])]).await;
@@ -343,12 +337,12 @@ async fn a_leader_that_acknowledges_nothing_is_left() {
     .await;
     conn.complete(vec![fake_task(1, &[])]).await;
     conn.hears_until_ended().await;
-    lost(&agent, "it acknowledges no status").await;
+    lost(&agent, "not acknowledging status reports").await;
     manager.accept().await;
 }
 
 #[tokio::test]
-async fn a_crash_is_answered_on_the_spot_while_all_managers_are_dead() {
+async fn a_crashed_task_restarts_without_managers() {
     let manager = Manager::start().await;
     let (agent, store) = in_memory(&manager).await;
     let mut conn = manager.accept_as_leader(1).await;
@@ -357,7 +351,7 @@ async fn a_crash_is_answered_on_the_spot_while_all_managers_are_dead() {
     let address = manager.address.clone();
     drop(conn);
     manager.kill().await;
-    lost(&agent, "connect").await;
+    lost(&agent, "cannot connect").await;
     assert!(store.crash(&unit(1), 3));
     until("the restart", || (store.starts()[&unit(1)] == 2).then_some(())).await;
     let back = Manager::start_at(address.parse().unwrap()).await;
@@ -370,9 +364,9 @@ async fn a_crash_is_answered_on_the_spot_while_all_managers_are_dead() {
 #[tokio::test]
 async fn an_agent_restarts_its_tasks_with_no_manager_alive() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let config = config(in_folder(folder.path()), &store, &[&manager.address]);
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(1).await;
     conn.complete(vec![fake_task(1, &[]), fake_task(2, &[])]).await;
@@ -399,9 +393,9 @@ async fn an_agent_restarts_its_tasks_with_no_manager_alive() {
 #[tokio::test]
 async fn a_removal_survives_a_restart_without_managers() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let config = config(in_folder(folder.path()), &store, &[&manager.address]);
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(1).await;
     conn.complete(vec![fake_task(1, &[("FAKE_IGNORE_STOP", "1")])]).await;
@@ -418,18 +412,18 @@ async fn a_removal_survives_a_restart_without_managers() {
 }
 
 #[tokio::test]
-async fn a_damaged_ledger_is_made_good_by_the_runtimes_and_the_leader() {
+async fn a_damaged_ledger_is_rebuilt() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let config = config(in_folder(folder.path()), &store, &[&manager.address]);
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(1).await;
     conn.complete(vec![fake_task(1, &[]), fake_task(2, &[]), fake_task(3, &[("FAKE_RUN_FOR", "0s")])]).await;
     let running = conn.reaches(1, TaskState::Running).await;
     until("t2", || store.starts().get(&unit(2)).copied()).await;
     agent.shutdown().await;
-    std::fs::write(folder.path().join("ledger"), "torn").unwrap();
+    std::fs::write(dir.path().join("ledger"), "torn").unwrap();
     let (agent, _) = start(config).await;
     let mut conn = manager.accept().await;
     assert_eq!(conn.hello.cluster_id, "");
@@ -473,8 +467,8 @@ async fn a_task_that_ended_is_not_started_by_a_wiped_agent() {
 #[tokio::test]
 async fn two_agents_on_one_directory_are_refused() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
-    let config = config(in_folder(folder.path()), &FakeStore::new(), &[&manager.address]);
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(in_dir(dir.path()), &FakeStore::new(), &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let error = Agent::start(config.clone(), Clock::system(), group()).await.unwrap_err().to_string();
     assert!(error.contains("is in use by process"), "{error}");
@@ -484,4 +478,24 @@ async fn two_agents_on_one_directory_are_refused() {
     let error = Agent::start(other, Clock::system(), group()).await.unwrap_err().to_string();
     assert!(error.contains("belongs to node \"n1\""), "{error}");
     start(config).await;
+}
+
+#[tokio::test]
+async fn a_removed_node_label_rejects_new_tasks_but_not_running_ones() {
+    let (manager, dir, store) = (Manager::start().await, tempfile::tempdir().unwrap(), FakeStore::new());
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
+    let task = |id| with_variable(fake_task(id, &[]), "${node.labels.zone}");
+    let (agent, _) = start(config.clone()).await;
+    let mut conn = manager.accept_as_leader(1).await;
+    conn.complete(vec![task(1)]).await;
+    conn.reaches(1, TaskState::Running).await;
+    agent.shutdown().await;
+
+    let (agent, _) = start(AgentConfig { labels: BTreeMap::new(), ..config }).await;
+    let mut conn = manager.accept_as_leader(1).await;
+    conn.complete(vec![task(1), task(2)]).await;
+    let reason = conn.reaches(2, TaskState::Rejected).await.reason;
+    assert!(reason.contains("env.VALUE: node n1 has no label \"zone\""), "{reason}");
+    assert_eq!(agent.status().tasks[0].1.state, TaskState::Running);
+    assert_eq!(store.starts(), [(unit(1), 1)].into());
 }

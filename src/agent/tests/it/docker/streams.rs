@@ -9,8 +9,12 @@ use tokio::sync::mpsc;
 
 use super::*;
 
-/// All that a log gives; what is followed is followed to the container's end.
-async fn read(runtime: &DockerRuntime, work: &Work, read: LogRead) -> Result<Vec<LogItem>, ApiError> {
+/// Collects a log, until the container exits if following.
+pub(super) async fn read(
+    runtime: &DockerRuntime,
+    work: &Work,
+    read: LogRead,
+) -> Result<Vec<LogItem>, ApiError> {
     let (sink, mut items) = mpsc::channel(16);
     let reading = async {
         let read = runtime.logs(&work.unit, &read, &sink).await;
@@ -28,7 +32,7 @@ async fn read(runtime: &DockerRuntime, work: &Work, read: LogRead) -> Result<Vec
     read.map(|()| all)
 }
 
-async fn lines(runtime: &DockerRuntime, work: &Work, from: LogRead) -> Vec<LogLine> {
+pub(super) async fn lines(runtime: &DockerRuntime, work: &Work, from: LogRead) -> Vec<LogLine> {
     let items = read(runtime, work, from).await.unwrap();
     let line = |item| match item {
         LogItem::Line(line) => line,
@@ -37,29 +41,29 @@ async fn lines(runtime: &DockerRuntime, work: &Work, from: LogRead) -> Vec<LogLi
     items.into_iter().map(line).collect()
 }
 
-fn after(line: &LogLine) -> LogRead {
+pub(super) fn after(line: &LogLine) -> LogRead {
     LogRead { cursor: line.cursor.clone(), ..LogRead::default() }
 }
 
-fn text(line: &LogLine) -> String {
+pub(super) fn text(line: &LogLine) -> String {
     String::from_utf8(line.data.to_vec()).unwrap()
 }
 
 #[tokio::test]
-async fn a_log_tells_streams_and_goes_on_from_any_line_and_over_a_restart() {
+async fn logs_separate_streams_and_resume_across_restarts() {
     let (cluster, runtime) = (Cluster::new(), engine());
     let work = cluster.shell(1, "echo one; usleep 50000; echo two >&2; usleep 50000; printf three");
     let absent = read(&runtime, &work, LogRead::default()).await.unwrap_err();
     assert_eq!(absent.reason, Reason::LogNotFound);
     run(&runtime, &work).await;
-    // Followed from its start on: it ends with the container. The engine may do so before the very last words.
+    // Following ends with the container. The engine may close the stream before the last output.
     let followed = lines(&runtime, &work, LogRead { follow: true, ..LogRead::default() }).await;
     exit(soon("the end", runtime.wait(&work.unit)).await.unwrap());
     let all = lines(&runtime, &work, LogRead::default()).await;
     assert!(followed.len() >= 2 && all.starts_with(&followed), "{followed:?}");
-    let told: Vec<_> = all.iter().map(|line| (line.stderr, text(line), line.unfinished)).collect();
+    let reported: Vec<_> = all.iter().map(|line| (line.stderr, text(line), line.unfinished)).collect();
     let line = |stderr, text: &str, unfinished| (stderr, text.to_owned(), unfinished);
-    assert_eq!(told, [line(false, "one", false), line(true, "two", false), line(false, "three", true)]);
+    assert_eq!(reported, [line(false, "one", false), line(true, "two", false), line(false, "three", true)]);
     for (index, line) in all.iter().enumerate() {
         assert_eq!(lines(&runtime, &work, after(line)).await, all[index + 1..]);
         let followed = LogRead { follow: true, ..after(line) };
@@ -69,7 +73,7 @@ async fn a_log_tells_streams_and_goes_on_from_any_line_and_over_a_restart() {
     assert_eq!(lines(&runtime, &work, later).await, []);
     let bad = LogRead { cursor: "nonsense".to_owned(), ..LogRead::default() };
     assert_eq!(read(&runtime, &work, bad).await.unwrap_err().reason, Reason::ArgumentInvalid);
-    // Started anew in place: the run before is kept, and nothing of it comes again.
+    // After an in-place restart, the earlier run is kept and not repeated.
     runtime.start(&work).await.unwrap();
     exit(soon("the end", runtime.wait(&work.unit)).await.unwrap());
     let second = lines(&runtime, &work, after(&all[2])).await;
@@ -100,33 +104,33 @@ async fn a_follower_whose_place_was_rotated_away_gets_what_is_new_at_once() {
     runtime.signal(&work.unit, Signal::SIGUSR1).await.unwrap();
     let whole = LogRead { follow: true, ..LogRead::default() };
     let resumed = LogRead { follow: true, ..after(&first[999]) };
-    // Fewer entries are left than its place counts, and the container is silent from now on.
+    // Fewer entries remain than the cursor counts, and the container writes no more.
     for (from, notice) in [(whole, false), (resumed, true)] {
         let (sink, mut items) = mpsc::channel(16);
         let reading = runtime.logs(&work.unit, &from, &sink);
         let waiting = async {
-            let mut told = false;
+            let mut reported = false;
             loop {
                 match items.recv().await.unwrap() {
-                    LogItem::Notice(text) => told |= text == "older lines were rotated away",
-                    LogItem::Line(line) if text(&line) == "last" => return told,
+                    LogItem::Notice(text) => reported |= text == "older lines were rotated away",
+                    LogItem::Line(line) if text(&line) == "last" => return reported,
                     LogItem::Line(_) => {}
                 }
             }
         };
-        let told = tokio::select! {
+        let reported = tokio::select! {
             read = reading => panic!("it is followed: {read:?}"),
-            told = soon("the last line", waiting) => told,
+            reported = soon("the last line", waiting) => reported,
         };
-        // The first may be told as well: the engine can lose a file that is rotated away while it reads.
-        assert!(told || !notice);
+        // The first reader may also get the notice, if a file is rotated away during the read.
+        assert!(reported || !notice);
     }
 }
 
 /// A command, driven by the test.
-struct Caller {
+pub(super) struct Caller {
     say: mpsc::Sender<ExecInput>,
-    said: mpsc::Receiver<ExecOutput>,
+    received: mpsc::Receiver<ExecOutput>,
 }
 
 impl Caller {
@@ -138,11 +142,11 @@ impl Caller {
         self.say(ExecInput::Stdin(text.into())).await;
     }
 
-    /// Hears on until standard output has said `text`.
-    async fn hears(&mut self, text: &str) {
+    /// Reads until standard output contains `text`.
+    async fn expect_output(&mut self, text: &str) {
         let mut heard = String::new();
         while !heard.contains(text) {
-            match soon(text, self.said.recv()).await.unwrap() {
+            match soon(text, self.received.recv()).await.unwrap() {
                 ExecOutput::Stdout(bytes) => heard.push_str(std::str::from_utf8(&bytes).unwrap()),
                 ExecOutput::Started => {}
                 ExecOutput::Stderr(bytes) => panic!("{bytes:?}"),
@@ -151,10 +155,10 @@ impl Caller {
     }
 
     /// The rest: standard output and standard error.
-    async fn rest(mut self) -> (String, String) {
+    pub(super) async fn rest(mut self) -> (String, String) {
         let (mut stdout, mut stderr) = (String::new(), String::new());
-        while let Some(said) = self.said.recv().await {
-            match said {
+        while let Some(received) = self.received.recv().await {
+            match received {
                 ExecOutput::Started => {}
                 ExecOutput::Stdout(bytes) => stdout.push_str(std::str::from_utf8(&bytes).unwrap()),
                 ExecOutput::Stderr(bytes) => stderr.push_str(std::str::from_utf8(&bytes).unwrap()),
@@ -164,26 +168,26 @@ impl Caller {
     }
 }
 
-fn order(command: &[&str]) -> ExecOrder {
+pub(super) fn order(command: &[&str]) -> ExecOrder {
     let command = command.iter().map(|word| (*word).to_owned()).collect();
     ExecOrder { command, stdin: true, ..ExecOrder::default() }
 }
 
-fn tty(command: &[&str]) -> ExecOrder {
+pub(super) fn tty(command: &[&str]) -> ExecOrder {
     ExecOrder { tty: true, rows: 31, columns: 97, ..order(command) }
 }
 
-/// Runs a command while `talk` speaks with it; how it ended, and what `talk` came to.
-async fn exec<T>(
+/// Runs a command concurrently with `talk` and returns both results.
+pub(super) async fn exec<T>(
     runtime: &DockerRuntime,
     work: &Work,
     order: ExecOrder,
     talk: impl AsyncFnOnce(Caller) -> T,
 ) -> (Result<i32, ApiError>, T) {
     let (say, input) = mpsc::channel(4);
-    let (output, said) = mpsc::channel(4);
+    let (output, received) = mpsc::channel(4);
     let running = runtime.exec(Exec { unit: &work.unit, spec: &work.spec, order, input, output });
-    soon("the command", async { tokio::join!(running, talk(Caller { say, said })) }).await
+    soon("the command", async { tokio::join!(running, talk(Caller { say, received })) }).await
 }
 
 #[tokio::test]
@@ -210,11 +214,11 @@ async fn a_command_has_its_input_output_and_exit_code() {
         ("no-program", 127, "\"no-program\": executable file not found in $PATH"),
         ("/etc/passwd", 126, "\"/etc/passwd\": permission denied"),
     ] {
-        let said = format!("cannot run {command}: {reason}\n");
+        let received = format!("cannot run {command}: {reason}\n");
         let plain = exec(&runtime, &work, order(&[command]), Caller::rest).await;
-        assert_eq!((plain.0.unwrap(), plain.1), (code, (String::new(), said.clone())));
+        assert_eq!((plain.0.unwrap(), plain.1), (code, (String::new(), received.clone())));
         let in_terminal = exec(&runtime, &work, tty(&[command]), Caller::rest).await;
-        assert_eq!((in_terminal.0.unwrap(), in_terminal.1), (code, (String::new(), said)));
+        assert_eq!((in_terminal.0.unwrap(), in_terminal.1), (code, (String::new(), received)));
     }
     let mut nobody = shell("true");
     nobody.user = "no-such-user".to_owned();
@@ -231,7 +235,7 @@ async fn a_command_in_a_terminal_has_its_size_and_its_keys() {
     let script = "tty; until [ \"$(stty size)\" = '50 132' ]; do sleep 0.1; done; stty size; exit 4";
     let (code, (stdout, _)) =
         exec(&runtime, &work, tty(&["sh", "-c", script]), async |mut caller: Caller| {
-            caller.hears("/dev/pts/").await;
+            caller.expect_output("/dev/pts/").await;
             caller.say(ExecInput::Resize(50, 132)).await;
             caller.rest().await
         })
@@ -239,7 +243,7 @@ async fn a_command_in_a_terminal_has_its_size_and_its_keys() {
     assert_eq!(code.unwrap(), 4);
     assert!(stdout.ends_with("50 132\r\n"), "{stdout}");
     let (code, ()) = exec(&runtime, &work, tty(&["sh", "-c", "echo up; sleep 600"]), async |mut caller| {
-        caller.hears("up").await;
+        caller.expect_output("up").await;
         caller.types("\u{3}").await;
         caller.rest().await;
     })
@@ -254,17 +258,17 @@ async fn signals_reach_a_command_and_all_of_it_ends_with_its_caller() {
     run(&runtime, &work).await;
     let script = "trap 'exit 9' INT; echo ready; while :; do sleep 0.1; done";
     let (code, ()) = exec(&runtime, &work, order(&["sh", "-c", script]), async |mut caller| {
-        caller.hears("ready").await;
+        caller.expect_output("ready").await;
         caller.say(ExecInput::Signal(Signal::SIGINT)).await;
         caller.rest().await;
     })
     .await;
     assert_eq!(code.unwrap(), 9);
-    // What the command has started too, and also while it takes no input.
+    // A disconnect also terminates descendants, even while input is blocked.
     let script = "sleep 501 & echo ready; sleep 502";
     let flood = ExecInput::Stdin(vec![b'x'; 1 << 20].into());
     let (code, ()) = exec(&runtime, &work, order(&["sh", "-c", script]), async |mut caller| {
-        caller.hears("ready").await;
+        caller.expect_output("ready").await;
         for _ in 0..4 {
             caller.say(flood.clone()).await;
         }
@@ -273,10 +277,10 @@ async fn signals_reach_a_command_and_all_of_it_ends_with_its_caller() {
     assert_eq!(code.unwrap(), 129, "hung up");
     let running = docker(&["top", &work.unit.to_string()]);
     assert!(running.contains("sleep 600") && !running.contains("sleep 50"), "{running}");
-    // Deaf to that as well.
+    // A command that ignores SIGHUP is killed.
     let script = "trap '' HUP; echo ready; sleep 503";
     let (code, ()) = exec(&runtime, &work, order(&["sh", "-c", script]), async |mut caller| {
-        caller.hears("ready").await;
+        caller.expect_output("ready").await;
     })
     .await;
     assert_eq!(code.unwrap(), 137, "killed");

@@ -1,9 +1,5 @@
 //! The process runtime with real processes.
 
-#![cfg(test)]
-
-mod support;
-
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -13,13 +9,14 @@ use nix::unistd::Pid;
 use quorate_agent::config::{LogLimits, ShimCommand};
 use quorate_agent::runtime::process::ProcessRuntime;
 use quorate_agent::runtime::{Runtime as _, Unit, Work};
-use quorate_agent::step::{Cause, Exit, FaultClass, Seen};
+use quorate_agent::step::{Cause, Exit, FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_model::{Epoch, StopPolicy};
-use support::{exit, group, instance, pid, processes, shell, shim, soon, unit, until};
 
-async fn run(runtime: &ProcessRuntime, work: &Work) -> Seen {
-    assert_eq!(runtime.create(work).await, Ok(Seen::Created));
+use crate::support::{exit, group, instance, pid, processes, shell, shim, soon, unit, until};
+
+async fn run(runtime: &ProcessRuntime, work: &Work) -> Observed {
+    assert_eq!(runtime.create(work).await, Ok(Observed::Created));
     runtime.start(work).await.unwrap()
 }
 
@@ -29,8 +26,8 @@ async fn outcome(runtime: &ProcessRuntime, work: &Work) -> Exit {
     exit(soon("the end", runtime.wait(&work.unit)).await.unwrap())
 }
 
-/// What is seen when nothing is just starting or ending any more.
-async fn look(runtime: &ProcessRuntime, work: &Work) -> Seen {
+/// Inspects the process once its shim is in a stable state.
+async fn poll(runtime: &ProcessRuntime, work: &Work) -> Observed {
     soon("a look", async {
         loop {
             match runtime.inspect(&work.unit).await {
@@ -43,8 +40,8 @@ async fn look(runtime: &ProcessRuntime, work: &Work) -> Seen {
 }
 
 fn output(root: &Path, work: &Work, stream: &str) -> String {
-    let folder = root.join(work.unit.task.to_string()).join(work.unit.container.as_str());
-    support::output(&folder, stream)
+    let dir = root.join(work.unit.task.to_string()).join(work.unit.container.as_str());
+    crate::support::output(&dir, stream)
 }
 
 fn alive(pid: i32) -> bool {
@@ -63,12 +60,12 @@ async fn a_process_runs_to_its_exit_code_and_its_output_is_kept() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let work = shell(1, "echo out; echo err >&2; exit 3");
-    assert_eq!(runtime.inspect(&work.unit).await, Ok(Seen::Absent));
+    assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Absent));
     assert_eq!(outcome(&runtime, &work).await, Exit { code: Some(3), ..Exit::default() });
     assert_eq!(output(root.path(), &work, "stdout"), "out\n");
     assert_eq!(output(root.path(), &work, "stderr"), "err\n");
     runtime.remove(&work.unit).await.unwrap();
-    assert_eq!(runtime.inspect(&work.unit).await, Ok(Seen::Absent));
+    assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Absent));
     assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0, "nothing stays behind");
     runtime.remove(&work.unit).await.unwrap();
 }
@@ -109,7 +106,7 @@ async fn arguments_working_directory_and_user_are_honoured() {
 }
 
 #[tokio::test]
-async fn what_cannot_start_says_why() {
+async fn start_failures_have_a_reason() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let mut work = shell(1, "true");
@@ -120,7 +117,7 @@ async fn what_cannot_start_says_why() {
         (fault.class, fault.message.as_str()),
         (FaultClass::Permanent, "cannot start /bin/nope: No such file or directory")
     );
-    assert_eq!(runtime.inspect(&work.unit).await, Ok(Seen::Created));
+    assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Created));
     let mut denied = shell(2, "true");
     let file = root.path().join("no-program");
     fs::write(&file, "").unwrap();
@@ -143,7 +140,7 @@ async fn what_cannot_start_says_why() {
 }
 
 #[tokio::test]
-async fn a_supervisor_that_is_missing_is_a_passing_fault() {
+async fn a_missing_shim_is_a_transient_fault() {
     let root = tempfile::tempdir().unwrap();
     let shim = ShimCommand { program: "/no/shim".into(), args: Vec::new() };
     let logs = LogLimits::default();
@@ -156,7 +153,7 @@ async fn a_supervisor_that_is_missing_is_a_passing_fault() {
 }
 
 #[tokio::test]
-async fn a_stop_asks_first_and_kills_what_does_not_listen() {
+async fn stop_escalates_to_sigkill() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let polite = shell(1, "trap 'exit 7' TERM; echo ready; while :; do sleep 0.01; done");
@@ -169,7 +166,7 @@ async fn a_stop_asks_first_and_kills_what_does_not_listen() {
     deaf.spec.stop = StopPolicy { grace: Duration::from_millis(50), ..StopPolicy::default() };
     run(&runtime, &deaf).await;
     until("the trap", || (output(root.path(), &deaf, "stdout") == "ready\n").then_some(())).await;
-    // Without a policy, as for a stranger: the one of its creation counts.
+    // Without a policy, as for an orphan, the one from creation applies.
     let seen = runtime.stop(&deaf.unit, None).await.unwrap();
     let killed = exit(seen);
     assert_eq!(
@@ -195,21 +192,21 @@ async fn the_signal_is_the_jobs() {
 /// As `nohup quorate agent run &` in a script leaves them.
 #[tokio::test]
 async fn signals_that_the_agent_ignores_reach_what_it_starts() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let ShimCommand { program, .. } = shim();
     let deaf = "trap '' HUP INT QUIT; exec \"$0\" \"$1\"".to_owned();
     let deaf = ShimCommand {
         program: "/bin/sh".into(),
         args: vec!["-c".to_owned(), deaf, program.to_str().unwrap().to_owned()],
     };
-    let root = folder.path().to_owned();
+    let root = dir.path().to_owned();
     let runtime = ProcessRuntime::new(root, deaf, LogLimits::default(), Clock::system(), group());
     for (task, signal) in (1..).zip(["SIGHUP", "SIGINT", "SIGQUIT"]) {
         let work = shell(task, "exec sleep 1000");
         run(&runtime, &work).await;
         let policy = StopPolicy { signal: signal.to_owned(), grace: Duration::from_secs(600) };
         let seen = runtime.stop(&work.unit, Some(&policy)).await.unwrap();
-        assert!(matches!(seen, Seen::Exited(_)), "{signal}: {seen:?}");
+        assert!(matches!(seen, Observed::Exited(_)), "{signal}: {seen:?}");
     }
 }
 
@@ -224,7 +221,7 @@ async fn what_is_left_of_the_group_ends_with_its_leader() {
 }
 
 #[tokio::test]
-async fn a_start_of_what_runs_starts_nothing() {
+async fn start_is_idempotent() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let work = shell(1, "exec sleep 600");
@@ -246,7 +243,7 @@ async fn starts_at_the_same_time_start_one() {
     a.create(&work).await.unwrap();
     let (a_saw, b_saw) = tokio::join!(a.start(&work), b.start(&work));
     assert!(a_saw.is_ok() || b_saw.is_ok());
-    let seen = look(&a, &work).await;
+    let seen = poll(&a, &work).await;
     for seen_by_one in [a_saw, b_saw].into_iter().flatten() {
         assert_eq!(instance(&seen_by_one), instance(&seen));
     }
@@ -272,7 +269,7 @@ async fn another_agent_finds_what_runs_and_learns_its_exit_code() {
     kill(Pid::from_raw(pid(&started)), Signal::SIGTERM).unwrap();
     assert_eq!(exit(soon("the end", next.wait(&work.unit)).await.unwrap()).code, Some(5));
     let mut other = work.unit.owner.clone();
-    other.node = support::name("n2");
+    other.node = crate::support::name("n2");
     assert_eq!(next.list(&other).await, Ok(Vec::new()), "of another node");
 }
 
@@ -303,26 +300,26 @@ async fn output_is_rotated_and_bounded() {
     let runtime = ProcessRuntime::new(root.path().to_owned(), shim(), logs, Clock::system(), group());
     let work = shell(1, "i=0; while [ $i -lt 20000 ]; do echo line $i; i=$((i+1)); done");
     assert_eq!(outcome(&runtime, &work).await.code, Some(0));
-    let folder = root.path().join("t1/main");
+    let dir = root.path().join("t1/main");
     let sizes = ["output.log", "output.log.1", "output.log.2"]
-        .map(|file| fs::metadata(folder.join(file)).unwrap().len());
+        .map(|file| fs::metadata(dir.join(file)).unwrap().len());
     assert!(sizes.iter().all(|size| *size <= 10_000), "{sizes:?}");
-    assert!(!folder.join("output.log.3").exists());
+    assert!(!dir.join("output.log.3").exists());
     assert!(output(root.path(), &work, "stdout").ends_with("line 19999\n"));
 }
 
 #[tokio::test]
-async fn a_folder_of_an_earlier_epoch_is_not_taken_over() {
+async fn a_directory_of_an_earlier_epoch_is_not_adopted() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let work = shell(1, "exec sleep 600");
     run(&runtime, &work).await;
     let later = Work { unit: Unit { epoch: Epoch(2), ..unit(1) }, ..work.clone() };
-    assert_eq!(runtime.inspect(&later.unit).await, Ok(Seen::Absent));
+    assert_eq!(runtime.inspect(&later.unit).await, Ok(Observed::Absent));
     let fault = runtime.create(&later).await.unwrap_err();
     assert_eq!(fault.class, FaultClass::Transient);
     assert!(fault.message.contains("still belongs to quorate-q69g5fav-1-t1-main"), "{fault}");
     runtime.stop(&work.unit, None).await.unwrap();
     runtime.remove(&work.unit).await.unwrap();
-    assert_eq!(runtime.create(&later).await, Ok(Seen::Created));
+    assert_eq!(runtime.create(&later).await, Ok(Observed::Created));
 }

@@ -1,4 +1,4 @@
-//! Leaders that say nothing: slow ones are kept, old ones are left.
+//! Unresponsive leaders: slow ones are kept, deposed ones are abandoned.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use quorate_agent::{Agent, SessionState};
 use quorate_wire::agent::{Heard, session_request, session_response};
 use quorate_wire::common::duration;
 
-use super::support::manager::{Conn, Manager};
-use super::support::{soon, until};
 use super::{config, start};
+use crate::support::manager::{Conn, Manager};
+use crate::support::{soon, until};
 
 /// A welcome with a short lease, and the empty set.
 async fn lead(conn: &mut Conn, lease: Duration, managers: &[&str]) {
@@ -29,7 +29,7 @@ async fn a_leader_that_is_slow_to_welcome_is_not_left_for_a_follower_that_names_
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&follower.address])).await;
     follower.accept().await.redirect(&leader.address, &[]).await;
     let mut conn = leader.accept().await;
-    // It is dialled beside the slow one, and names it once more.
+    // The follower is dialled in parallel and redirects again.
     follower.accept().await.redirect(&leader.address, &[]).await;
     follower.accept().await.redirect(&leader.address, &[]).await;
     conn.welcome(&[]).await;
@@ -65,7 +65,7 @@ async fn a_silent_leader_that_the_others_name_is_kept() {
     conn.applied(2).await;
 }
 
-/// A leader that said nothing for a whole lease, with its session and the second one that the agent dialled.
+/// Keeps the leader silent for a lease. Returns the agent and both of its sessions.
 async fn dialled_twice(leader: &Manager) -> (Agent, Conn, Conn) {
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&leader.address])).await;
     let mut conn = leader.accept().await;
@@ -75,7 +75,7 @@ async fn dialled_twice(leader: &Manager) -> (Agent, Conn, Conn) {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_silent_for_a_whole_lease_hears_the_agent_until_a_second_session_stands() {
+async fn heartbeats_continue_until_the_second_session_is_established() {
     let leader = Manager::start().await;
     let (_agent, mut conn, mut second) = dialled_twice(&leader).await;
     for _ in 0..50 {
@@ -101,7 +101,7 @@ async fn a_leader_may_end_the_first_session_before_it_welcomes_the_second() {
 async fn a_silent_leader_that_takes_no_second_session_is_left() {
     let leader = Manager::start().await;
     let (_agent, mut conn, second) = dialled_twice(&leader).await;
-    // Once is not enough: it may only have too much to do.
+    // One refusal is not enough, since the leader may only be overloaded.
     drop(second);
     drop(leader.accept().await);
     let refuse = async {
@@ -109,7 +109,7 @@ async fn a_silent_leader_that_takes_no_second_session_is_left() {
             drop(leader.accept().await);
         }
     };
-    // Not by the reason that the agent tells: the next refusal replaces it within a millisecond.
+    // Do not check the agent's reason: the next refusal replaces it within a millisecond.
     tokio::select! {
         () = soon("the end of the session", conn.ended()) => {}
         () = refuse => {}
@@ -124,9 +124,10 @@ async fn managers_that_came_during_a_session_are_dialled_when_its_leader_is_gone
     lead(&mut conn, Duration::from_secs(30), &[&old.address]).await;
     let managers = vec![old.address.clone(), new.address.clone()];
     conn.send(session_response::Body::Heard(Heard { managers })).await;
-    // Read in order: the agent has heard it when it has this.
+    // Messages are ordered, so applying this set proves that the list arrived.
     conn.complete(Vec::new()).await;
     conn.applied(2).await;
     old.kill().await;
+    drop(conn);
     new.accept().await;
 }

@@ -1,8 +1,9 @@
-//! A manager for agents to dial, played by the test.
+//! A mock manager controlled by the test.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use quorate_base::test_util::ReservedPort;
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_model::{TaskId, TaskState};
 use quorate_pki::{Profile, Security};
@@ -21,30 +22,30 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{CLUSTER, soon};
 
-/// A listening manager; what dials it comes out of [`Manager::accept`].
-pub struct Manager {
-    pub address: String,
+/// A listening mock manager. [`Manager::accept`] returns its sessions.
+pub(crate) struct Manager {
+    pub(crate) address: String,
     sessions: tokio::sync::Mutex<mpsc::Receiver<Conn>>,
     standbys: tokio::sync::Mutex<mpsc::Receiver<Conn>>,
     relays: tokio::sync::Mutex<mpsc::Receiver<Relay>>,
     tasks: TaskGroup,
 }
 
-/// A session of an agent, whose manager the test plays.
-pub struct Conn {
-    pub hello: Hello,
+/// The manager's side of a session.
+pub(crate) struct Conn {
+    pub(crate) hello: Hello,
     inbound: Streaming<SessionRequest>,
     outbound: mpsc::Sender<Result<SessionResponse, Status>>,
-    pub fence: Fence,
+    pub(crate) fence: Fence,
     number: u64,
     members: std::collections::BTreeMap<TaskId, Wanted>,
     /// Statuses that nobody asked for yet.
     backlog: Vec<TaskStatus>,
 }
 
-/// A relay that an agent dialled, whose manager the test plays.
-pub struct Relay {
-    pub hello: RelayHello,
+/// The manager's side of a relay.
+pub(crate) struct Relay {
+    pub(crate) hello: RelayHello,
     inbound: Streaming<RelayRequest>,
     outbound: mpsc::Sender<Result<RelayResponse, Status>>,
 }
@@ -103,11 +104,12 @@ impl AgentService for Service {
 }
 
 impl Manager {
-    pub async fn start() -> Self {
-        Self::start_at("127.0.0.1:0".parse().unwrap()).await
+    pub(crate) async fn start() -> Self {
+        // The port stays reserved after a kill, so it refuses connections and can be reused.
+        Self::start_at(ReservedPort::new().unwrap().leak()).await
     }
 
-    pub async fn start_at(address: SocketAddr) -> Self {
+    pub(crate) async fn start_at(address: SocketAddr) -> Self {
         let security = Security::default();
         let listener = security.listen(Profile::Agent, address).await.unwrap();
         let address = listener.local_addr().to_string();
@@ -129,17 +131,17 @@ impl Manager {
     }
 
     /// The next session.
-    pub async fn accept(&self) -> Conn {
+    pub(crate) async fn accept(&self) -> Conn {
         soon("a session", async { self.sessions.lock().await.recv().await.unwrap() }).await
     }
 
-    /// The next stream that it shall hold until it leads.
-    pub async fn held(&self) -> Conn {
+    /// The next standby stream.
+    pub(crate) async fn accept_standby(&self) -> Conn {
         soon("a stream in reserve", async { self.standbys.lock().await.recv().await.unwrap() }).await
     }
 
-    /// Asks for a relay over the session, and gives it its order when it is dialled.
-    pub async fn relay(&self, conn: &Conn, order: Order) -> Relay {
+    /// Opens a relay and sends it a request.
+    pub(crate) async fn relay(&self, conn: &Conn, order: Order) -> Relay {
         conn.send(session_response::Body::OpenRelay(OpenRelay { relay_id: "r1".to_owned() })).await;
         let next = async { self.relays.lock().await.recv().await.unwrap() };
         let relay = soon("a relay", next).await;
@@ -149,32 +151,32 @@ impl Manager {
     }
 
     /// The next session, welcomed with an empty complete set in `term`.
-    pub async fn accept_as_leader(&self, term: u64) -> Conn {
+    pub(crate) async fn accept_as_leader(&self, term: u64) -> Conn {
         let mut conn = self.accept().await;
         conn.fence.term = term;
         conn.welcome(&[]).await;
         conn
     }
 
-    /// Dies: open sessions break, new ones are refused.
-    pub async fn kill(self) {
+    /// Stops listening. Open sessions last until they are dropped.
+    pub(crate) async fn kill(self) {
         self.tasks.shutdown(Duration::ZERO).await;
     }
 }
 
 impl Relay {
-    pub async fn say(&self, body: relay_response::Body) {
+    pub(crate) async fn say(&self, body: relay_response::Body) {
         self.outbound.send(Ok(RelayResponse { body: Some(body) })).await.unwrap();
     }
 
     /// The next message; `None` when the agent ended the relay.
-    pub async fn next(&mut self) -> Option<relay_request::Body> {
+    pub(crate) async fn next(&mut self) -> Option<relay_request::Body> {
         let next = soon("a message of the relay", self.inbound.message()).await;
         next.ok().flatten().map(|request| request.body.unwrap())
     }
 
     /// All lines until the agent says that it is done, and ends the relay.
-    pub async fn lines(&mut self) -> Vec<RelayLine> {
+    pub(crate) async fn lines(&mut self) -> Vec<RelayLine> {
         let mut all = Vec::new();
         loop {
             match self.next().await.expect("the agent must say that it is done") {
@@ -189,7 +191,7 @@ impl Relay {
     }
 
     /// Reads on until a line holds `text`.
-    pub async fn line(&mut self, text: &str) {
+    pub(crate) async fn line(&mut self, text: &str) {
         loop {
             match self.next().await.expect(text) {
                 relay_request::Body::Lines(lines)
@@ -202,8 +204,8 @@ impl Relay {
         }
     }
 
-    /// The process that a command is: what it says first.
-    pub async fn pid(&mut self) -> u32 {
+    /// Parses the command's first output as a PID.
+    pub(crate) async fn pid(&mut self) -> u32 {
         loop {
             if let relay_request::Body::Stdout(bytes) = self.next().await.expect("a pid") {
                 return String::from_utf8(bytes.to_vec()).unwrap().trim().parse().unwrap();
@@ -212,7 +214,7 @@ impl Relay {
     }
 
     /// The fault that ends it.
-    pub async fn fault(&mut self) -> RelayFault {
+    pub(crate) async fn fault(&mut self) -> RelayFault {
         loop {
             if let relay_request::Body::Fault(fault) = self.next().await.expect("a fault") {
                 return fault;
@@ -221,7 +223,7 @@ impl Relay {
     }
 
     /// A command's whole output, and its exit code.
-    pub async fn outcome(&mut self) -> (String, String, i32) {
+    pub(crate) async fn outcome(&mut self) -> (String, String, i32) {
         let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
         loop {
             match self.next().await.expect("an exit code") {
@@ -239,21 +241,21 @@ impl Relay {
 }
 
 /// The text of lines.
-pub fn texts(lines: &[RelayLine]) -> Vec<String> {
+pub(crate) fn texts(lines: &[RelayLine]) -> Vec<String> {
     lines.iter().map(|line| String::from_utf8(line.data.to_vec()).unwrap()).collect()
 }
 
 impl Conn {
-    pub async fn send(&self, body: session_response::Body) {
+    pub(crate) async fn send(&self, body: session_response::Body) {
         self.outbound.send(Ok(SessionResponse { body: Some(body) })).await.unwrap();
     }
 
-    pub async fn welcome(&self, managers: &[&str]) {
+    pub(crate) async fn welcome(&self, managers: &[&str]) {
         self.welcome_with(|welcome| welcome.managers = managers.iter().map(|m| (*m).to_owned()).collect())
             .await;
     }
 
-    pub async fn welcome_with(&self, change: impl FnOnce(&mut Welcome)) {
+    pub(crate) async fn welcome_with(&self, change: impl FnOnce(&mut Welcome)) {
         let mut welcome = Welcome {
             fence: Some(self.fence),
             cluster_id: CLUSTER.to_owned(),
@@ -267,13 +269,13 @@ impl Conn {
         self.send(session_response::Body::Welcome(welcome)).await;
     }
 
-    pub async fn redirect(&self, leader: &str, managers: &[&str]) {
+    pub(crate) async fn redirect(&self, leader: &str, managers: &[&str]) {
         let managers = managers.iter().map(|m| (*m).to_owned()).collect();
         self.send(session_response::Body::Redirect(Redirect { leader_address: leader.to_owned(), managers }))
             .await;
     }
 
-    pub async fn refuse(&self, reason: &str, message: &str) {
+    pub(crate) async fn refuse(&self, reason: &str, message: &str) {
         let refusal = Refusal { reason: reason.to_owned(), message: message.to_owned() };
         self.send(session_response::Body::Refusal(refusal)).await;
     }
@@ -298,14 +300,14 @@ impl Conn {
         }
     }
 
-    pub async fn complete(&mut self, assignments: Vec<Assignment>) {
+    pub(crate) async fn complete(&mut self, assignments: Vec<Assignment>) {
         self.members.clear();
         let set = self.set(0, assignments, Vec::new());
         self.send(session_response::Body::Complete(set)).await;
     }
 
-    /// What a leader says to an agent that may hold these tasks already.
-    pub async fn check(&mut self, tasks: &[u64]) {
+    /// Sends the hash of these tasks for the agent to check.
+    pub(crate) async fn check(&mut self, tasks: &[u64]) {
         let wanted = Wanted { desired: TaskState::Running, restarts_asked: 0 };
         self.members = tasks.iter().map(|id| (TaskId(*id), wanted)).collect();
         self.number += 1;
@@ -314,42 +316,42 @@ impl Conn {
         self.send(session_response::Body::Check(check)).await;
     }
 
-    pub async fn increment(&mut self, assignments: Vec<Assignment>, removals: Vec<u64>) {
+    pub(crate) async fn increment(&mut self, assignments: Vec<Assignment>, removals: Vec<u64>) {
         let set = self.set(self.number, assignments, removals);
         self.send(session_response::Body::Increment(set)).await;
     }
 
     /// An increment that does not fit what was sent before.
-    pub async fn increment_after_a_lost_one(&mut self) {
+    pub(crate) async fn increment_after_a_lost_one(&mut self) {
         self.number += 1;
         let set = self.set(self.number, Vec::new(), Vec::new());
         self.send(session_response::Body::Increment(set)).await;
     }
 
-    pub async fn ack(&self, status: &TaskStatus) {
+    pub(crate) async fn ack(&self, status: &TaskStatus) {
         let marks = vec![StatusMark { task_id: status.task_id, seq: status.seq }];
         self.send(session_response::Body::Ack(StatusAck { marks })).await;
     }
 
     /// The next message; `None` when the agent ended the session.
-    pub async fn next(&mut self) -> Option<session_request::Body> {
+    pub(crate) async fn next(&mut self) -> Option<session_request::Body> {
         let next = soon("a message of the agent", self.inbound.message()).await;
         next.ok().flatten().map(|request| request.body.unwrap())
     }
 
     /// Ends the session, and waits until the agent knows.
-    pub async fn end(mut self) {
+    pub(crate) async fn end(mut self) {
         drop(self.outbound);
         while soon("the end", self.inbound.message()).await.is_ok_and(|message| message.is_some()) {}
     }
 
     /// Waits until the agent ends the session.
-    pub async fn ended(&mut self) {
+    pub(crate) async fn ended(&mut self) {
         while self.next().await.is_some() {}
     }
 
     /// Answers heartbeats and nothing else, until the agent ends the session.
-    pub async fn hears_until_ended(&mut self) {
+    pub(crate) async fn hears_until_ended(&mut self) {
         while let Some(body) = self.next().await {
             if matches!(body, session_request::Body::Heartbeat(_)) {
                 let heard = session_response::Body::Heard(Heard::default());
@@ -360,9 +362,9 @@ impl Conn {
     }
 
     /// Waits for a heartbeat that says that set `number` is applied.
-    pub async fn applied(&mut self, number: u64) {
+    pub(crate) async fn applied(&mut self, number: u64) {
         loop {
-            match self.next().await.expect("the session stands") {
+            match self.next().await.expect("the session is open") {
                 session_request::Body::Heartbeat(beat) if beat.applied_sequence == number => return,
                 _ => {}
             }
@@ -370,7 +372,7 @@ impl Conn {
     }
 
     /// The next status of `task` that `wanted` takes; those of other tasks are kept for later. Acknowledges nothing.
-    pub async fn status(&mut self, task: u64, wanted: impl Fn(&TaskStatus) -> bool) -> TaskStatus {
+    pub(crate) async fn status(&mut self, task: u64, wanted: impl Fn(&TaskStatus) -> bool) -> TaskStatus {
         loop {
             let mut found = None;
             self.backlog.retain(|status| {
@@ -383,14 +385,14 @@ impl Conn {
             if let Some(status) = found {
                 return status;
             }
-            if let session_request::Body::Status(batch) = self.next().await.expect("the session stands") {
+            if let session_request::Body::Status(batch) = self.next().await.expect("the session is open") {
                 self.backlog.extend(batch.statuses);
             }
         }
     }
 
     /// The next status of `task` in `state`, acknowledged.
-    pub async fn reaches(&mut self, task: u64, state: TaskState) -> TaskStatus {
+    pub(crate) async fn reaches(&mut self, task: u64, state: TaskState) -> TaskStatus {
         let status = self.status(task, |status| status.state == u32::from(state.number())).await;
         self.ack(&status).await;
         status
@@ -398,13 +400,13 @@ impl Conn {
 }
 
 /// A task of the fake runtime, programmed by `env`.
-pub fn fake_task(id: u64, env: &[(&str, &str)]) -> Assignment {
+pub(crate) fn fake_task(id: u64, env: &[(&str, &str)]) -> Assignment {
     let env = env.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     assignment(id, common::ContainerSpec { runtime: common::Runtime::Fake.into(), env, ..Default::default() })
 }
 
 /// A task that runs `sh -c SCRIPT`.
-pub fn process_task(id: u64, script: &str) -> Assignment {
+pub(crate) fn process_task(id: u64, script: &str) -> Assignment {
     let command = ["sh", "-c", script].map(str::to_owned).to_vec();
     assignment(
         id,
@@ -412,7 +414,7 @@ pub fn process_task(id: u64, script: &str) -> Assignment {
     )
 }
 
-pub fn assignment(id: u64, container: common::ContainerSpec) -> Assignment {
+pub(crate) fn assignment(id: u64, container: common::ContainerSpec) -> Assignment {
     let restart = common::RestartPolicy {
         delay: Some(quorate_wire::common::duration(Duration::from_millis(20))),
         max_delay: Some(quorate_wire::common::duration(Duration::from_millis(100))),
@@ -434,8 +436,16 @@ pub fn assignment(id: u64, container: common::ContainerSpec) -> Assignment {
     }
 }
 
-/// The same task with another wish.
-pub fn desired(mut assignment: Assignment, state: TaskState) -> Assignment {
+/// Sets the desired state of an assignment.
+pub(crate) fn desired(mut assignment: Assignment, state: TaskState) -> Assignment {
     assignment.desired_state = state.number().into();
+    assignment
+}
+
+/// Enables runtime variables in an assignment and sets `VALUE` in its environment.
+pub(crate) fn with_variable(mut assignment: Assignment, value: &str) -> Assignment {
+    let container = assignment.spec.as_mut().unwrap().containers.get_mut("main").unwrap();
+    container.options.get_or_insert_default().expand_variables = true;
+    container.env.insert("VALUE".to_owned(), value.to_owned());
     assignment
 }

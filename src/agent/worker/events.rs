@@ -1,4 +1,4 @@
-//! What happens to tasks beside their runners, for their histories.
+//! Task events that originate outside the runner.
 
 use futures::future::join_all;
 use quorate_model::{TaskEvent, TaskEventKind, TaskId, TaskStatus};
@@ -7,31 +7,31 @@ use super::Worker;
 use crate::runtime::Health;
 
 impl Worker {
-    /// Enters an event into a task's history and reports it, though the task's state does not change.
-    pub(crate) fn note(&self, task: TaskId, kind: TaskEventKind, code: Option<i32>, detail: &str) {
-        self.note_if(task, kind, code, detail, |_| true);
+    /// Records and reports an event without changing the task's state.
+    pub(crate) fn record_event(&self, task: TaskId, kind: TaskEventKind, code: Option<i32>, detail: &str) {
+        self.record_event_if(task, kind, code, detail, |_| true);
     }
 
-    /// Enters what runtimes find of the health of tasks, for as long as it is polled. Nothing acts on it.
-    pub(crate) async fn note_health(&self) {
+    /// Records health changes as events until cancelled. They trigger no action.
+    pub(crate) async fn watch_health(&self) {
         let all = self.core.runtimes.all().map(|runtime| async {
             loop {
-                self.note_finding(&runtime.health().await);
+                self.record_health(&runtime.health().await);
             }
         });
         join_all(all.collect::<Vec<_>>()).await;
     }
 
-    fn note_finding(&self, Health { unit, healthy, detail }: &Health) {
-        let held = self.find(unit.task);
-        if held.is_none_or(|held| held.is_err() || held.is_ok_and(|(work, _)| work.unit != *unit)) {
+    fn record_health(&self, Health { unit, healthy, detail }: &Health) {
+        let entry = self.find(unit.task);
+        if entry.is_none_or(|entry| entry.is_err() || entry.is_ok_and(|(work, _)| work.unit != *unit)) {
             return;
         }
         let kind = if *healthy { TaskEventKind::Healthy } else { TaskEventKind::Unhealthy };
-        self.note_if(unit.task, kind, None, detail, |status| finding(status) != Some(kind));
+        self.record_event_if(unit.task, kind, None, detail, |status| latest_health(status) != Some(kind));
     }
 
-    fn note_if(
+    fn record_event_if(
         &self,
         task: TaskId,
         kind: TaskEventKind,
@@ -42,8 +42,8 @@ impl Worker {
         let core = &self.core;
         let at = core.clock.now();
         core.ledger.change_if(|contents| {
-            let Some(held) = contents.tasks.get_mut(&task) else { return ((), false) };
-            let status = &mut held.record.status;
+            let Some(entry) = contents.tasks.get_mut(&task) else { return ((), false) };
+            let status = &mut entry.record.status;
             if status.state.is_terminal() || !wanted(status) {
                 return ((), false);
             }
@@ -56,8 +56,8 @@ impl Worker {
     }
 }
 
-/// What was last found of the task's present run.
-fn finding(status: &TaskStatus) -> Option<TaskEventKind> {
+/// The latest health or start event.
+fn latest_health(status: &TaskStatus) -> Option<TaskEventKind> {
     use TaskEventKind::{Healthy, Restarting, Started, Unhealthy};
     let last = status.events.iter().rev().map(|event| event.kind);
     last.into_iter().find(|kind| matches!(kind, Healthy | Unhealthy | Started | Restarting))
@@ -70,7 +70,7 @@ mod tests {
     use quorate_model::TaskState;
 
     #[test]
-    fn a_finding_belongs_to_a_run() {
+    fn a_restart_resets_health() {
         use TaskEventKind::{Adopted, Exited, Healthy, Restarting, Started, Unhealthy};
         let status = |kinds: &[TaskEventKind]| {
             let status = TaskStatus::by_manager(TaskState::Running, Timestamp::EPOCH);
@@ -78,9 +78,9 @@ mod tests {
                 status.with_event(TaskEvent { kind: *kind, at: Timestamp::EPOCH, code: None, detail: None })
             })
         };
-        assert_eq!(finding(&status(&[])), None);
-        assert_eq!(finding(&status(&[Started, Healthy, Adopted])), Some(Healthy));
-        assert_eq!(finding(&status(&[Started, Healthy, Unhealthy])), Some(Unhealthy));
-        assert_eq!(finding(&status(&[Started, Healthy, Exited, Restarting, Started])), Some(Started));
+        assert_eq!(latest_health(&status(&[])), None);
+        assert_eq!(latest_health(&status(&[Started, Healthy, Adopted])), Some(Healthy));
+        assert_eq!(latest_health(&status(&[Started, Healthy, Unhealthy])), Some(Unhealthy));
+        assert_eq!(latest_health(&status(&[Started, Healthy, Exited, Restarting, Started])), Some(Started));
     }
 }

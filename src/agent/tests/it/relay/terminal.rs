@@ -1,31 +1,31 @@
-//! Terminals of commands beside a process, with a manager that the test plays.
+//! Terminal exec in process tasks.
 
 use std::path::Path;
 
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{ExecOrder, RelayResize, relay_request, relay_response};
 
-use super::Stage;
-use super::support::manager::Relay;
-use super::support::until;
+use super::Fixture;
+use crate::support::manager::Relay;
+use crate::support::until;
 
-async fn stage(folder: &Path) -> Stage {
-    Stage::process(folder, "exec sleep 600").await
+async fn fixture(dir: &Path) -> Fixture {
+    Fixture::process(dir, "exec sleep 600").await
 }
 
-async fn terminal(stage: &Stage, command: &[&str], size: (u32, u32)) -> Relay {
+async fn terminal(fixture: &Fixture, command: &[&str], size: (u32, u32)) -> Relay {
     let command = command.iter().map(|word| (*word).to_owned()).collect();
     let (rows, columns) = size;
     let order =
         ExecOrder { task_id: 1, command, tty: true, stdin: true, rows, columns, ..ExecOrder::default() };
-    stage.relay(Order::Exec(order)).await
+    fixture.relay(Order::Exec(order)).await
 }
 
 async fn types(relay: &Relay, text: &'static str) {
     relay.say(relay_response::Body::Stdin(text.into())).await;
 }
 
-/// Reads on until the screen shows `text`; what it shows.
+/// Reads until the output contains `text` and returns it.
 async fn shows(relay: &mut Relay, text: &str) -> String {
     let mut screen = String::new();
     while !screen.contains(text) {
@@ -39,16 +39,16 @@ async fn shows(relay: &mut Relay, text: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_command_has_a_terminal_of_the_callers_size_and_hears_of_another() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = stage(folder.path()).await;
+async fn a_terminal_has_the_callers_size_and_can_be_resized() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = fixture(dir.path()).await;
     let script = "tty; stty size; echo $TERM; test -t 0 -a -t 1 -a -t 2 && echo all three; exit 3";
-    let (shown, errors, code) = terminal(&stage, &["sh", "-c", script], (31, 97)).await.outcome().await;
+    let (shown, errors, code) = terminal(&fixture, &["sh", "-c", script], (31, 97)).await.outcome().await;
     assert!(shown.starts_with("/dev/pts/"), "{shown}");
     assert!(shown.ends_with("\r\n31 97\r\nxterm\r\nall three\r\n"), "{shown}");
     assert_eq!((errors.as_str(), code), ("", 3));
     let script = "trap 'stty size; exit 0' WINCH; echo ready; while :; do sleep 0.02; done";
-    let mut relay = terminal(&stage, &["sh", "-c", script], (24, 80)).await;
+    let mut relay = terminal(&fixture, &["sh", "-c", script], (24, 80)).await;
     shows(&mut relay, "ready").await;
     relay.say(relay_response::Body::Resize(RelayResize { rows: 50, columns: 132 })).await;
     assert_eq!(relay.outcome().await, ("50 132\r\n".to_owned(), String::new(), 0));
@@ -56,14 +56,14 @@ async fn a_command_has_a_terminal_of_the_callers_size_and_hears_of_another() {
 
 #[tokio::test]
 async fn keys_reach_the_command_interrupts_and_the_end_of_input_too() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = stage(folder.path()).await;
-    let mut relay = terminal(&stage, &["sh", "-c", "echo ready; exec sleep 600"], (24, 80)).await;
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = fixture(dir.path()).await;
+    let mut relay = terminal(&fixture, &["sh", "-c", "echo ready; exec sleep 600"], (24, 80)).await;
     shows(&mut relay, "ready").await;
     types(&relay, "\u{3}").await;
     assert_eq!(relay.outcome().await.2, 130, "Ctrl-C");
     for end in [relay_response::Body::Stdin("\u{4}".into()), relay_response::Body::StdinClosed(true)] {
-        let mut relay = terminal(&stage, &["cat"], (24, 80)).await;
+        let mut relay = terminal(&fixture, &["cat"], (24, 80)).await;
         types(&relay, "hello\n").await;
         // Once as the terminal's echo, once by the command.
         shows(&mut relay, "hello\r\nhello\r\n").await;
@@ -74,22 +74,22 @@ async fn keys_reach_the_command_interrupts_and_the_end_of_input_too() {
 
 #[tokio::test]
 async fn a_shell_controls_its_jobs_and_ends_with_its_caller() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = stage(folder.path()).await;
-    let mut relay = terminal(&stage, &["env", "PS1=what> ", "sh", "-i"], (24, 80)).await;
-    // Ctrl-C ends the job in front, not the shell. The job says itself that it runs: before it is in front the shell would
-    // take the key, and keep it until the job's end.
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = fixture(dir.path()).await;
+    let mut relay = terminal(&fixture, &["env", "PS1=what> ", "sh", "-i"], (24, 80)).await;
+    // Ctrl-C ends the foreground job, not the shell. Wait for the job's own output, or the shell could receive the
+    // key first.
     types(&relay, "sh -c 'echo a$0; exec sleep 600' b\n").await;
     shows(&mut relay, "ab\r\n").await;
     types(&relay, "\u{3}").await;
-    // What is typed before it asks again may be lost with what was interrupted.
+    // Input sent before the next prompt may be discarded.
     shows(&mut relay, "what> ").await;
     types(&relay, "echo pid=$$.\n").await;
     let mut screen = String::new();
     let pid = loop {
         screen.push_str(&shows(&mut relay, ".").await);
-        let told = screen.split("pid=").skip(1).filter_map(|rest| rest.split_once('.'));
-        if let Some(pid) = told.filter_map(|(pid, _)| pid.parse::<u32>().ok()).next() {
+        let reported = screen.split("pid=").skip(1).filter_map(|rest| rest.split_once('.'));
+        if let Some(pid) = reported.filter_map(|(pid, _)| pid.parse::<u32>().ok()).next() {
             break pid;
         }
     };
@@ -99,10 +99,10 @@ async fn a_shell_controls_its_jobs_and_ends_with_its_caller() {
 
 #[tokio::test]
 async fn what_cannot_run_in_a_terminal_says_so_there() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = stage(folder.path()).await;
-    let missing = terminal(&stage, &["no-such-program"], (24, 80)).await.outcome().await;
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = fixture(dir.path()).await;
+    let missing = terminal(&fixture, &["no-such-program"], (24, 80)).await.outcome().await;
     let text = "cannot run no-such-program: No such file or directory\r\n";
     assert_eq!(missing, (text.to_owned(), String::new(), 127));
-    assert_eq!(terminal(&stage, &["/etc/passwd"], (24, 80)).await.outcome().await.2, 126);
+    assert_eq!(terminal(&fixture, &["/etc/passwd"], (24, 80)).await.outcome().await.2, 126);
 }

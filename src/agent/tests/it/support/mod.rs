@@ -1,9 +1,7 @@
-//! What the tests of this crate share.
+//! Shared test helpers.
 
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses a part")]
-
-pub mod engine;
-pub mod manager;
+pub(crate) mod engine;
+pub(crate) mod manager;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,29 +11,29 @@ use std::time::Duration;
 use quorate_agent::config::{LogLimits, ShimCommand};
 use quorate_agent::runtime::process::ProcessRuntime;
 use quorate_agent::runtime::{Owner, Unit, Work};
-use quorate_agent::step::{Exit, Seen};
+use quorate_agent::step::{Exit, Observed};
 use quorate_base::{Clock, TaskGroup};
 use quorate_model::{ContainerSpec, Epoch, JobVersion, Name, RuntimeKind, Slot, StopPolicy, TaskId};
 
-/// The longest that anything here may take; a hang then fails instead of hanging.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout that turns a hang into a failure.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-pub const CLUSTER: &str = "01ARYZ6S41TSV4RRFFQ69G5FAV";
+pub(crate) const CLUSTER: &str = "01ARYZ6S41TSV4RRFFQ69G5FAV";
 
-pub fn name(text: &str) -> Name {
+pub(crate) fn name(text: &str) -> Name {
     Name::parse("name", text).unwrap()
 }
 
-/// Awaits `future`, at most [`PATIENCE`].
-pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("{what}: not within {PATIENCE:?}"))
+/// Awaits `future`, at most [`TIMEOUT`].
+pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("{what}: not within {TIMEOUT:?}"))
 }
 
-/// Looks again and again until `look` finds something.
-pub async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+/// Polls `poll` until it returns a value.
+pub(crate) async fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
     soon(what, async {
         loop {
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -44,11 +42,11 @@ pub async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     .await
 }
 
-pub fn group() -> TaskGroup {
+pub(crate) fn group() -> TaskGroup {
     TaskGroup::new("test", |failure| eprintln!("{failure}"))
 }
 
-pub fn unit(task: u64) -> Unit {
+pub(crate) fn unit(task: u64) -> Unit {
     Unit {
         owner: Owner { cluster: CLUSTER.into(), node: name("n1") },
         epoch: Epoch(1),
@@ -62,46 +60,52 @@ pub fn unit(task: u64) -> Unit {
 }
 
 /// `sh -c SCRIPT` as task `task`.
-pub fn shell(task: u64, script: &str) -> Work {
+pub(crate) fn shell(task: u64, script: &str) -> Work {
     let spec = ContainerSpec {
         runtime: RuntimeKind::Process,
         command: ["sh", "-c", script].map(str::to_owned).to_vec(),
         stop: StopPolicy { grace: Duration::from_secs(20), ..StopPolicy::default() },
         ..ContainerSpec::default()
     };
-    Work { unit: unit(task), spec, volumes: BTreeMap::new(), ports: BTreeMap::new() }
+    Work {
+        unit: unit(task),
+        spec,
+        volumes: BTreeMap::new(),
+        ports: BTreeMap::new(),
+        options: Default::default(),
+    }
 }
 
-pub fn shim() -> ShimCommand {
+pub(crate) fn shim() -> ShimCommand {
     ShimCommand { program: env!("CARGO_BIN_EXE_agent-shim-for-tests").into(), args: Vec::new() }
 }
 
-pub fn processes(root: &Path) -> ProcessRuntime {
+pub(crate) fn processes(root: &Path) -> ProcessRuntime {
     ProcessRuntime::new(root.to_owned(), shim(), LogLimits::default(), Clock::system(), group())
 }
 
-pub fn instance(seen: &Seen) -> String {
+pub(crate) fn instance(seen: &Observed) -> String {
     match seen {
-        Seen::Running { instance, .. } => instance.to_string(),
+        Observed::Running { instance, .. } => instance.to_string(),
         other => panic!("does not run: {other:?}"),
     }
 }
 
 /// The pid of a running process.
-pub fn pid(seen: &Seen) -> i32 {
+pub(crate) fn pid(seen: &Observed) -> i32 {
     instance(seen).split(':').next().unwrap().parse().unwrap()
 }
 
-pub fn exit(seen: Seen) -> Exit {
+pub(crate) fn exit(seen: Observed) -> Exit {
     match seen {
-        Seen::Exited(exit) => exit,
+        Observed::Exited(exit) => exit,
         other => panic!("has not ended: {other:?}"),
     }
 }
 
 /// What a process wrote to `stream` (stdout, stderr) since its output was last rotated.
-pub fn output(folder: &std::path::Path, stream: &str) -> String {
-    let text = std::fs::read_to_string(folder.join("output.log")).unwrap_or_default();
+pub(crate) fn output(dir: &std::path::Path, stream: &str) -> String {
+    let text = std::fs::read_to_string(dir.join("output.log")).unwrap_or_default();
     let marks = if stream == "stdout" { ["o", "O"] } else { ["e", "E"] };
     let mut out = String::new();
     for line in text.lines().skip(1) {

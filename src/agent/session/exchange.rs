@@ -1,4 +1,4 @@
-//! The body of a session: sets in, heartbeats and statuses out.
+//! The message loop of a session: receives assignments, sends heartbeats and statuses.
 
 use futures::future::BoxFuture;
 use quorate_base::sync::lock;
@@ -14,66 +14,66 @@ use tokio::sync::watch;
 
 use super::link::Link;
 use super::silence::Silence;
-use super::{Called, End, Session, SessionState, Welcome};
-use crate::machine::Shape;
+use super::{End, Handover, Session, SessionState, Welcome};
+use crate::machine::MachineState;
 use crate::worker::Changes;
 
-/// Statuses in one message: some hundred kilobytes at most.
+/// Maximum statuses per message, a few hundred kilobytes.
 const BATCH: usize = 500;
-/// Such messages between two heartbeats without an answer.
-const MOST_OPEN: u32 = 2;
+/// Maximum unacknowledged batches per heartbeat interval.
+const MAX_OPEN: u32 = 2;
 
-/// The most leases that a leader may take to acknowledge a status. One that lost its quorum sends its agents on within a
-/// second or two; one that has hundreds of thousands of statuses to write must not be left for that.
-const MOST_LEASES: u32 = 6;
+/// The acknowledgement timeout, in leases. It is generous because a leader may have a large backlog, and one
+/// without a quorum redirects its agents within seconds anyway.
+const MAX_LEASES: u32 = 6;
 
-/// What a message asks for.
-enum Taken {
+/// The effect of an inbound message.
+enum Effect {
     /// Statuses were acknowledged.
     Acknowledged,
     /// Nothing is left to do.
     Passed,
     /// These changes are to be applied, resulting in this set.
     Apply(Changes, Applied),
-    /// The set at hand is the one that the leader means.
+    /// The local set matches the leader's.
     Fits(Applied),
-    /// It is not.
+    /// The local set differs from the leader's.
     Differs,
 }
 
-/// A set as it is told to the leader.
+/// The set identity reported in heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Applied {
     number: u64,
     hash: u64,
 }
 
-/// The state of a conversation.
-struct Talk<'a> {
-    /// The set that is being applied, one after the other. Meanwhile nothing is read, but heartbeats go on.
+/// The state of the message loop.
+struct Exchange<'a> {
+    /// The set being applied. Reading pauses meanwhile, but heartbeats continue.
     applying: Option<BoxFuture<'a, (Applied, bool)>>,
     /// The newest set that is applied.
     applied: Applied,
     /// Whether a complete set was applied.
-    stands: bool,
-    /// The measurement that was sent last, by its moment.
+    established: bool,
+    /// The time of the last usage sample sent.
     measured: Option<Timestamp>,
     /// When the next heartbeat is due.
     beat: Mono,
     silence: Silence<'a>,
-    /// Since when statuses wait for an acknowledgement without any coming.
+    /// When the current wait for an acknowledgement began.
     unacknowledged: Option<Mono>,
-    /// Batches of them that wait. What comes meanwhile shares the next one: a busy leader gets fewer and larger ones.
+    /// Unacknowledged batches. Limiting them gives a busy leader fewer, larger batches.
     open: u32,
 }
 
-impl Talk<'_> {
+impl Exchange<'_> {
     /// Begins at `now`.
     fn new(now: Mono, welcome: &Welcome) -> Self {
         Self {
             applying: None,
             applied: Applied::default(),
-            stands: false,
+            established: false,
             measured: None,
             beat: now.saturating_add(welcome.heartbeat),
             silence: Silence::since(now, welcome.lease),
@@ -84,88 +84,89 @@ impl Talk<'_> {
 }
 
 impl Session {
-    /// Until the session ends, or another one takes its place.
-    pub(super) async fn converse(
+    /// Runs until the session ends or is replaced.
+    pub(super) async fn exchange(
         &self,
         address: &str,
         mut link: Link,
         welcome: Welcome,
-    ) -> Result<Called, End> {
+    ) -> Result<Handover, End> {
         let clock = &self.core.clock;
         let outbound = link.outbound();
         let mut offer = self.core.runtimes.offer();
         offer.mark_unchanged();
         let mut shape = self.shape(&mut link);
-        let mut talk = Talk::new(clock.monotonic(), &welcome);
+        let mut exchange = Exchange::new(clock.monotonic(), &welcome);
         lock(&self.set).begin();
         loop {
-            let patience = talk.unacknowledged.map(|since| since.saturating_add(welcome.lease * MOST_LEASES));
-            let reading = talk.applying.is_none();
+            let timeout =
+                exchange.unacknowledged.map(|since| since.saturating_add(welcome.lease * MAX_LEASES));
+            let reading = exchange.applying.is_none();
             let body = tokio::select! {
                 message = link.next(), if reading => {
                     let message = match message {
                         Ok(message) => message,
                         Err(end) => {
                             drop((link, outbound));
-                            return talk.silence.after(self, address, end).await;
+                            return exchange.silence.after(self, address, end).await;
                         }
                     };
-                    talk.silence.broken(clock.monotonic());
+                    exchange.silence.reset(clock.monotonic());
                     match self.take(address, message)? {
-                        Taken::Differs => session_request::Body::SetWanted(SetWanted {}),
-                        Taken::Fits(applied) => {
-                            self.applied(&mut talk, applied, true, (address, &welcome.leader));
+                        Effect::Differs => session_request::Body::SetWanted(SetWanted {}),
+                        Effect::Fits(applied) => {
+                            self.applied(&mut exchange, applied, true, (address, &welcome.leader));
                             continue;
                         }
                         taken => {
-                            self.follow(&mut talk, taken);
+                            self.follow(&mut exchange, taken);
                             continue;
                         }
                     }
                 }
-                (applied, complete) = pending_or(talk.applying.as_mut()) => {
-                    talk.applying = None;
+                (applied, complete) = pending_or(exchange.applying.as_mut()) => {
+                    exchange.applying = None;
                     lock(&self.set).applied();
-                    // What was not read was no silence.
-                    talk.silence.broken(clock.monotonic());
-                    self.applied(&mut talk, applied, complete, (address, &welcome.leader));
+                    // Time spent not reading does not count as leader silence.
+                    exchange.silence.reset(clock.monotonic());
+                    self.applied(&mut exchange, applied, complete, (address, &welcome.leader));
                     continue;
                 }
-                () = clock.sleep_until(talk.beat) => {
-                    (talk.beat, talk.open) = (clock.monotonic().saturating_add(welcome.heartbeat), 0);
-                    session_request::Body::Heartbeat(self.heartbeat(&mut talk))
+                () = clock.sleep_until(exchange.beat) => {
+                    (exchange.beat, exchange.open) = (clock.monotonic().saturating_add(welcome.heartbeat), 0);
+                    session_request::Body::Heartbeat(self.heartbeat(&mut exchange))
                 }
-                permit = self.statuses(&outbound), if talk.open < MOST_OPEN => match permit {
+                permit = self.statuses(&outbound), if exchange.open < MAX_OPEN => match permit {
                     Ok(_permit) => {
-                        talk.open += 1;
-                        talk.unacknowledged.get_or_insert_with(|| clock.monotonic());
+                        exchange.open += 1;
+                        exchange.unacknowledged.get_or_insert_with(|| clock.monotonic());
                         session_request::Body::Status(self.batch())
                     }
-                    Err(SendError(())) => return talk.silence.after(self, address, broke()).await,
+                    Err(SendError(())) => return exchange.silence.after(self, address, broke()).await,
                 },
-                // An error means that the other end is gone: then the agent ends.
+                // These fail only while the agent shuts down.
                 Ok(()) = offer.changed() => session_request::Body::Facts((&self.facts()).into()),
                 Ok(()) = shape.changed() => session_request::Body::Facts((&self.facts()).into()),
-                () = pending_or(patience.map(|deadline| Box::pin(clock.sleep_until(deadline)))), if reading => {
-                    return Err(End::Broken("it acknowledges no status: it cannot commit".to_owned()));
+                () = pending_or(timeout.map(|deadline| Box::pin(clock.sleep_until(deadline)))), if reading => {
+                    return Err(End::Broken("the leader is not acknowledging status reports".to_owned()));
                 }
-                ended = talk.silence.ends(self, address), if reading => return ended,
+                ended = exchange.silence.ends(self, address), if reading => return ended,
             };
-            // A queue that stays full for a lease is a connection that is dead and does not know it.
+            // A queue that stays full for a lease indicates a dead connection.
             let sent = tokio::select! {
                 sent = outbound.send(SessionRequest { body: Some(body) }) => sent.is_ok(),
                 () = clock.sleep(welcome.lease) => false,
             };
             if !sent {
-                return talk.silence.after(self, address, broke()).await;
+                return exchange.silence.after(self, address, broke()).await;
             }
         }
     }
 
-    /// Tells of changes of the machine, and at once of those that the manager has not heard of.
-    fn shape(&self, link: &mut Link) -> watch::Receiver<Shape> {
+    /// Subscribes to machine changes, firing immediately if the facts changed since the hello.
+    fn shape(&self, link: &mut Link) -> watch::Receiver<MachineState> {
         let mut shape = self.machine.shape();
-        // What a manager held for hours may say what is no longer so.
+        // The hello of a standby stream can be hours old.
         if link.facts.take() == Some((&self.facts()).into()) {
             shape.mark_unchanged();
         } else {
@@ -174,17 +175,17 @@ impl Session {
         shape
     }
 
-    fn follow<'a>(&'a self, talk: &mut Talk<'a>, taken: Taken) {
+    fn follow<'a>(&'a self, exchange: &mut Exchange<'a>, taken: Effect) {
         match taken {
-            Taken::Passed | Taken::Fits(_) | Taken::Differs => {}
-            Taken::Acknowledged => {
-                talk.open = talk.open.saturating_sub(1);
+            Effect::Passed | Effect::Fits(_) | Effect::Differs => {}
+            Effect::Acknowledged => {
+                exchange.open = exchange.open.saturating_sub(1);
                 let open = self.core.reporter.sent() > 0;
-                talk.unacknowledged = open.then(|| self.core.clock.monotonic());
+                exchange.unacknowledged = open.then(|| self.core.clock.monotonic());
             }
-            Taken::Apply(changes, applied) => {
+            Effect::Apply(changes, applied) => {
                 let complete = changes.complete;
-                talk.applying = Some(Box::pin(async move {
+                exchange.applying = Some(Box::pin(async move {
                     self.worker.apply(changes).await;
                     (applied, complete)
                 }));
@@ -192,29 +193,29 @@ impl Session {
         }
     }
 
-    /// The agent has this set of the leader's.
-    fn applied(&self, talk: &mut Talk<'_>, applied: Applied, complete: bool, leader: (&str, &str)) {
-        talk.applied = applied;
-        if complete && !std::mem::replace(&mut talk.stands, true) {
-            self.stands(leader.0, leader.1);
+    /// Records that a set has been applied.
+    fn applied(&self, exchange: &mut Exchange<'_>, applied: Applied, complete: bool, leader: (&str, &str)) {
+        exchange.applied = applied;
+        if complete && !std::mem::replace(&mut exchange.established, true) {
+            self.established(leader.0, leader.1);
         }
     }
 
-    fn stands(&self, address: &str, leader: &str) {
-        tracing::info!(address, leader, tasks = self.worker.count(), "session stands");
+    fn established(&self, address: &str, leader: &str) {
+        tracing::info!(address, leader, tasks = self.worker.count(), "session established");
         self.state
             .send_replace(SessionState::Connected { address: address.to_owned(), leader: leader.to_owned() });
     }
 
-    fn heartbeat(&self, talk: &mut Talk<'_>) -> Heartbeat {
-        let usage = self.machine.usage().filter(|usage| talk.measured != Some(usage.at));
+    fn heartbeat(&self, exchange: &mut Exchange<'_>) -> Heartbeat {
+        let usage = self.machine.usage().filter(|usage| exchange.measured != Some(usage.at));
         if let Some(usage) = &usage {
-            talk.measured = Some(usage.at);
+            exchange.measured = Some(usage.at);
         }
         Heartbeat {
-            applied_sequence: talk.applied.number,
-            set_hash: talk.applied.hash,
-            usage: usage.map(|usage| usage.told),
+            applied_sequence: exchange.applied.number,
+            set_hash: exchange.applied.hash,
+            usage: usage.map(|usage| usage.usage),
             progress: self.worker.progress(),
             orphans: self.worker.orphans(),
             admin_address: self.core.admin.get().cloned().unwrap_or_default(),
@@ -236,22 +237,22 @@ impl Session {
         StatusBatch { statuses }
     }
 
-    fn take(&self, address: &str, message: session_response::Body) -> Result<Taken, End> {
+    fn take(&self, address: &str, message: session_response::Body) -> Result<Effect, End> {
         match message {
             session_response::Body::Complete(complete) => self.changes(complete, true),
-            session_response::Body::Increment(_) if lock(&self.set).is_asked() => Ok(Taken::Passed),
+            session_response::Body::Increment(_) if lock(&self.set).awaits_complete() => Ok(Effect::Passed),
             session_response::Body::Increment(increment) => self.changes(increment, false),
             session_response::Body::Check(check) => {
                 self.check_fence(check.fence.unwrap_or_default())?;
                 let mut set = lock(&self.set);
                 let applied = Applied { number: check.results_in, hash: check.set_hash };
-                Ok(if set.fits(&check) { Taken::Fits(applied) } else { Taken::Differs })
+                Ok(if set.fits(&check) { Effect::Fits(applied) } else { Effect::Differs })
             }
             session_response::Body::Ack(ack) => {
                 for mark in ack.marks {
                     self.core.reporter.acknowledge(TaskId(mark.task_id), mark.seq);
                 }
-                Ok(Taken::Acknowledged)
+                Ok(Effect::Acknowledged)
             }
             session_response::Body::Redirect(redirect) => Err(self.redirected(address, redirect)),
             session_response::Body::Refusal(refusal) => {
@@ -259,29 +260,29 @@ impl Session {
             }
             session_response::Body::OpenRelay(open) => {
                 self.relays.open(address, open.relay_id);
-                Ok(Taken::Passed)
+                Ok(Effect::Passed)
             }
             session_response::Body::Heard(heard) => {
                 self.learn(heard.managers);
-                Ok(Taken::Passed)
+                Ok(Effect::Passed)
             }
-            session_response::Body::Welcome(_) => Err(End::Broken("it said welcome twice".to_owned())),
+            session_response::Body::Welcome(_) => Err(End::Broken("received a second welcome".to_owned())),
         }
     }
 
-    fn changes(&self, message: AssignmentSet, complete: bool) -> Result<Taken, End> {
+    fn changes(&self, message: AssignmentSet, complete: bool) -> Result<Effect, End> {
         self.check_fence(message.fence.unwrap_or_default())?;
         let (number, mut set) = (message.results_in, lock(&self.set));
         let changes = set.take(message, complete).map_err(End::Gap)?;
-        Ok(Taken::Apply(changes, Applied { number, hash: set.hash() }))
+        Ok(Effect::Apply(changes, Applied { number, hash: set.hash() }))
     }
 }
 
 fn broke() -> End {
-    End::Broken("the session broke".to_owned())
+    End::Broken("the connection was lost".to_owned())
 }
 
-/// Awaits what there is; without anything it waits for ever.
+/// Awaits the future, or stays pending if there is none.
 pub(super) async fn pending_or<T>(future: Option<impl Future<Output = T> + Unpin>) -> T {
     match future {
         Some(future) => future.await,

@@ -1,14 +1,14 @@
-//! What leaders want anew of what runs, and what agents tell them of it.
+//! Assignment changes for running tasks, and the agent's reports.
 
-use super::support::manager::Conn;
 use super::*;
+use crate::support::manager::Conn;
 
 #[tokio::test]
 async fn a_restart_that_was_asked_for_is_done_once_also_over_restarts_of_the_agent() {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
-    let config = config(in_folder(folder.path()), &store, &[&manager.address]);
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(1).await;
     let asked = |times| quorate_wire::agent::Assignment { restarts_asked: times, ..fake_task(1, &[]) };
@@ -16,7 +16,7 @@ async fn a_restart_that_was_asked_for_is_done_once_also_over_restarts_of_the_age
     let before = conn.reaches(1, TaskState::Running).await;
     conn.increment(vec![asked(1)], Vec::new()).await;
     let down = conn.status(1, |status| status.running_since.is_none()).await;
-    assert_eq!((down.state, down.reason.as_str()), (before.state, "restarting as asked"));
+    assert_eq!((down.state, down.reason.as_str()), (before.state, "restart requested"));
     let back = conn.status(1, |status| status.restarts == 1 && status.running_since.is_some()).await;
     assert_eq!((back.state, store.starts()[&unit(1)]), (before.state, 2));
     let kinds: Vec<u32> = back.events.iter().map(|event| event.kind).collect();
@@ -34,7 +34,7 @@ async fn a_restart_that_was_asked_for_is_done_once_also_over_restarts_of_the_age
     conn.applied(1).await;
     agent.shutdown().await;
     // An agent that lost its ledger takes what was asked for before as done.
-    std::fs::write(folder.path().join("ledger"), "torn").unwrap();
+    std::fs::write(dir.path().join("ledger"), "torn").unwrap();
     let (agent, _) = start(config).await;
     let mut conn = manager.accept_as_leader(2).await;
     let mut known = asked(1);
@@ -47,7 +47,7 @@ async fn a_restart_that_was_asked_for_is_done_once_also_over_restarts_of_the_age
 }
 
 #[tokio::test]
-async fn heartbeats_tell_the_set_by_its_hash_and_a_complete_set_touches_nothing() {
+async fn heartbeats_carry_the_set_hash_and_a_resync_restarts_nothing() {
     let manager = Manager::start().await;
     let (_agent, store) = in_memory(&manager).await;
     let mut conn = manager.accept_as_leader(1).await;
@@ -73,13 +73,13 @@ async fn heartbeats_tell_the_set_by_its_hash_and_a_complete_set_touches_nothing(
 /// An agent whose managers begin a new epoch without its tasks, with or without its ledger.
 async fn has_orphans(ledger: bool) {
     let manager = Manager::start().await;
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
     let clock = Clock::manual(quorate_base::Timestamp::from_millis(1_000_000));
     let patient = AgentConfig {
         orphan_grace: Duration::from_secs(60),
-        reserve_after: [Duration::ZERO, Duration::from_millis(100)],
-        ..config(in_folder(folder.path()), &store, &[&manager.address])
+        standby_after: [Duration::ZERO, Duration::from_millis(100)],
+        ..config(in_dir(dir.path()), &store, &[&manager.address])
     };
     let launch = || Agent::start_seeded(patient.clone(), clock.clone(), group(), Rng::seeded(1));
     let agent = launch().await.unwrap();
@@ -89,7 +89,7 @@ async fn has_orphans(ledger: bool) {
     conn.reaches(2, TaskState::Running).await;
     agent.shutdown().await;
     if !ledger {
-        std::fs::write(folder.path().join("ledger"), "torn").unwrap();
+        std::fs::write(dir.path().join("ledger"), "torn").unwrap();
     }
     let agent = launch().await.unwrap();
     let mut conn = manager.accept().await;
@@ -115,19 +115,19 @@ async fn has_orphans(ledger: bool) {
 }
 
 #[tokio::test]
-async fn an_orphan_is_told_and_one_that_becomes_wanted_is_taken_up() {
+async fn an_orphan_is_reported_and_adopted_if_assigned() {
     has_orphans(false).await;
 }
 
 #[tokio::test]
-async fn what_runs_is_not_stopped_at_once_when_the_managers_begin_with_an_old_backup() {
+async fn tasks_get_a_grace_period_after_a_restore() {
     has_orphans(true).await;
 }
 
 #[tokio::test]
-async fn a_sound_session_that_breaks_is_followed_by_the_next_at_once() {
+async fn a_stable_session_reconnects_immediately() {
     let (first, second) = (Manager::start().await, Manager::start().await);
-    // A clock that stands still: whoever waits on it, waits.
+    // Timers fire only when the test advances this clock.
     let clock = Clock::manual(quorate_base::Timestamp::from_millis(1_000_000));
     let config = config(Storage::Memory, &FakeStore::new(), &[&first.address]);
     let agent = Agent::start_seeded(config, clock.clone(), group(), Rng::seeded(1)).await.unwrap();
@@ -164,7 +164,7 @@ async fn the_next_leader_need_not_send_the_set_that_the_agent_holds() {
     conn.reaches(3, TaskState::Running).await;
     conn.end().await;
 
-    // This one knows less, and changes something before it hears of that.
+    // This leader has a different set and sends an increment before it learns that.
     let mut conn = manager.accept_as_leader(3).await;
     conn.check(&[2]).await;
     conn.increment(vec![fake_task(4, &[])], Vec::new()).await;

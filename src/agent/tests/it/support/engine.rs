@@ -1,4 +1,4 @@
-//! The Docker engine as tests see it, by its own client. A test that cannot have it fails.
+//! Docker helpers and a mock registry. Tests fail if the engine is unavailable.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,33 +17,33 @@ use tokio::net::{TcpListener, TcpStream};
 use super::{name, unit};
 
 /// The image of `chaos/images.sh`.
-pub const IMAGE: &str = "quorate-test/busybox:1";
+pub(crate) const IMAGE: &str = "quorate-test/busybox:1";
 
 /// Runs the engine's client.
-pub fn docker(args: &[&str]) -> String {
+pub(crate) fn docker(args: &[&str]) -> String {
     let output =
         Command::new("docker").args(args).output().expect("no docker client: `make test` installs one");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "docker {}: {told}", args.join(" "));
+    let reported = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "docker {}: {reported}", args.join(" "));
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// A cluster of this test alone; its containers go when this goes.
-pub struct Cluster(pub String);
+/// A unique cluster ID. Its containers are removed on drop.
+pub(crate) struct Cluster(pub(crate) String);
 
 impl Cluster {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/images.sh");
         assert!(Command::new(script).status().unwrap().success(), "no test image");
         Self(ClusterId::generate(Clock::system().now(), &mut Rng::from_entropy()).to_string())
     }
 
-    pub fn owner(&self) -> Owner {
+    pub(crate) fn owner(&self) -> Owner {
         Owner { cluster: Arc::from(&*self.0), node: name("n1") }
     }
 
     /// `sh -c SCRIPT` in a container of the test image.
-    pub fn shell(&self, task: u64, script: &str) -> Work {
+    pub(crate) fn shell(&self, task: u64, script: &str) -> Work {
         let spec = ContainerSpec {
             runtime: RuntimeKind::Docker,
             image: Some(IMAGE.to_owned()),
@@ -52,7 +52,7 @@ impl Cluster {
             ..ContainerSpec::default()
         };
         let unit = Unit { owner: self.owner(), ..unit(task) };
-        Work { unit, spec, volumes: BTreeMap::new(), ports: BTreeMap::new() }
+        Work { unit, spec, volumes: BTreeMap::new(), ports: BTreeMap::new(), options: Default::default() }
     }
 }
 
@@ -67,51 +67,46 @@ impl Drop for Cluster {
     }
 }
 
-pub fn engine() -> DockerRuntime {
+pub(crate) fn engine() -> DockerRuntime {
     DockerRuntime::new(DockerConfig::default(), Clock::system())
 }
 
-/// An image on a registry of this test alone: enough of the registry's protocol for a pull.
-pub struct Registry {
-    pub address: String,
-    pub image: String,
+/// A mock registry that serves one image.
+pub(crate) struct Registry {
+    pub(crate) address: String,
+    pub(crate) image: String,
     contents: Arc<Contents>,
 }
 
 impl Registry {
     /// A registry with one image that the engine does not have.
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         Self::start_behind(None).await
     }
 
     /// How often it was asked for the image by its tag.
-    pub fn asked(&self) -> usize {
+    pub(crate) fn asked(&self) -> usize {
         self.contents.asked.load(Ordering::SeqCst)
     }
 
     /// The same, behind a login: `NAME:PASSWORD` in base64.
-    pub async fn start_behind(login: Option<&str>) -> Self {
-        Self::start_as(login.map_or(Door::Open, |login| Door::Basic(login.to_owned()))).await
+    pub(crate) async fn start_behind(login: Option<&str>) -> Self {
+        Self::start_as(login.map_or(Auth::Open, |login| Auth::Basic(login.to_owned()))).await
     }
 
     /// The same, behind tokens that are given for a login, or for an identity token.
-    pub async fn start_behind_tokens(login: &str, identity: &str) -> Self {
-        Self::start_as(Door::Tokens { login: login.to_owned(), identity: identity.to_owned() }).await
+    pub(crate) async fn start_behind_tokens(login: &str, identity: &str) -> Self {
+        Self::start_as(Auth::Tokens { login: login.to_owned(), identity: identity.to_owned() }).await
     }
 
-    async fn start_as(door: Door) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+    async fn start_as(auth: Auth) -> Self {
+        let dir = tempfile::tempdir().unwrap();
         let marker = format!("{:032x}", u128::from_be_bytes(Rng::from_entropy().bytes()));
-        std::fs::write(folder.path().join("marker"), &marker).unwrap();
+        std::fs::write(dir.path().join("marker"), &marker).unwrap();
         let source = format!("quorate-test/source-{marker}:1");
         let shell = |script: &str| {
             assert!(
-                Command::new("sh")
-                    .args(["-ec", script])
-                    .current_dir(folder.path())
-                    .status()
-                    .unwrap()
-                    .success()
+                Command::new("sh").args(["-ec", script]).current_dir(dir.path()).status().unwrap().success()
             );
         };
         shell(&format!("tar -c marker | docker import --change 'CMD [\"/marker\"]' - {source} >/dev/null"));
@@ -120,8 +115,8 @@ impl Registry {
         ));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let saved = Contents::read(&folder.path().join("saved"));
-        let contents = Contents { door, address: address.clone(), ..saved };
+        let saved = Contents::read(&dir.path().join("saved"));
+        let contents = Contents { auth, address: address.clone(), ..saved };
         let (tasks, contents) = (super::group(), Arc::new(contents));
         let served = Arc::clone(&contents);
         let connections = tasks.clone();
@@ -137,8 +132,8 @@ impl Registry {
     }
 }
 
-/// Whom a registry lets in.
-enum Door {
+/// A registry's authentication mode.
+enum Auth {
     Open,
     Basic(String),
     Tokens { login: String, identity: String },
@@ -149,7 +144,7 @@ const TOKEN: &str = "token-of-the-test";
 
 /// What a registry has: one image.
 struct Contents {
-    door: Door,
+    auth: Auth,
     address: String,
     asked: AtomicUsize,
     manifest: String,
@@ -179,16 +174,16 @@ impl Contents {
             }],
         });
         let blobs = [(digest, config), (layer_digest, layer)].into();
-        let (door, address) = (Door::Open, String::new());
-        Self { door, address, asked: AtomicUsize::new(0), manifest: manifest.to_string(), blobs }
+        let (auth, address) = (Auth::Open, String::new());
+        Self { auth, address, asked: AtomicUsize::new(0), manifest: manifest.to_string(), blobs }
     }
 
     /// Whether a request with that `Authorization` may enter; otherwise what it needs.
     fn admit(&self, authorization: &str) -> Result<(), String> {
-        let (wanted, challenge) = match &self.door {
-            Door::Open => return Ok(()),
-            Door::Basic(login) => (format!("Basic {login}"), "Basic realm=\"test\"".to_owned()),
-            Door::Tokens { .. } => {
+        let (wanted, challenge) = match &self.auth {
+            Auth::Open => return Ok(()),
+            Auth::Basic(login) => (format!("Basic {login}"), "Basic realm=\"test\"".to_owned()),
+            Auth::Tokens { .. } => {
                 let challenge = format!("Bearer realm=\"http://{}/token\",service=\"test\"", self.address);
                 (format!("Bearer {TOKEN}"), challenge)
             }
@@ -198,13 +193,13 @@ impl Contents {
 
     /// The token for a login, or for an identity token in a form.
     fn token(&self, authorization: &str, form: &str) -> Option<Vec<u8>> {
-        let Door::Tokens { login, identity } = &self.door else { return None };
+        let Auth::Tokens { login, identity } = &self.auth else { return None };
         let known = authorization == format!("Basic {login}")
             || form.split('&').any(|field| field == format!("refresh_token={identity}"));
         known.then(|| format!(r#"{{"token":"{TOKEN}","access_token":"{TOKEN}"}}"#).into_bytes())
     }
 
-    fn answer(&self, path: &str) -> (u16, &'static str, Vec<u8>) {
+    fn response(&self, path: &str) -> (u16, &'static str, Vec<u8>) {
         let missing = br#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#.to_vec();
         match path.rsplit('/').next().unwrap_or_default() {
             "" => (200, "application/json", b"{}".to_vec()),
@@ -256,7 +251,7 @@ async fn connection(stream: TcpStream, contents: Arc<Contents>) -> std::io::Resu
         let token = contents.token(&authorization, &String::from_utf8_lossy(&form));
         token.map_or_else(refused, |token| (200, "application/json", token))
     } else if admitted.is_ok() {
-        contents.answer(path)
+        contents.response(path)
     } else {
         refused()
     };

@@ -1,4 +1,4 @@
-//! Orders that are carried out once, though they may come again.
+//! Deduplicates retried requests.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -8,22 +8,22 @@ use quorate_base::sync::lock;
 use quorate_wire::status::ApiError;
 use tokio::sync::Mutex;
 
-/// Requests that are remembered.
-const MOST: usize = 1_000;
+/// Number of request IDs remembered.
+const CAPACITY: usize = 1_000;
 
-/// The newest requests, by their ids, each with whether it was carried out.
+/// Recent request IDs, each with whether it succeeded.
 #[derive(Debug, Default)]
-pub(super) struct Once(std::sync::Mutex<VecDeque<(String, Turn)>>);
+pub(super) struct Dedup(std::sync::Mutex<VecDeque<(String, Entry)>>);
 
-/// Held by who carries the request out.
-type Turn = Arc<Mutex<bool>>;
+/// Locked while the request is executing.
+type Entry = Arc<Mutex<bool>>;
 
-impl Once {
-    /// Carries `work` out, unless it was carried out for this request before. What failed may be tried again; an empty
-    /// id is that of no request. Who asks again waits for what the first one comes to; others wait for nobody.
+impl Dedup {
+    /// Runs `work` unless this request has already succeeded. A concurrent duplicate waits for the first attempt.
+    /// An empty ID disables deduplication.
     ///
     /// # Errors
-    /// Those of `work`.
+    /// Those of `work`. A failed request can be retried.
     pub(super) async fn run(
         &self,
         request: &str,
@@ -32,8 +32,8 @@ impl Once {
         if request.is_empty() {
             return work.await;
         }
-        let turn = self.turn(request);
-        let mut done = turn.lock().await;
+        let entry = self.entry(request);
+        let mut done = entry.lock().await;
         if !*done {
             work.await?;
             *done = true;
@@ -41,17 +41,17 @@ impl Once {
         Ok(())
     }
 
-    fn turn(&self, request: &str) -> Turn {
-        let mut turns = lock(&self.0);
-        if let Some((_, turn)) = turns.iter().find(|(known, _)| known == request) {
-            return Arc::clone(turn);
+    fn entry(&self, request: &str) -> Entry {
+        let mut entries = lock(&self.0);
+        if let Some((_, entry)) = entries.iter().find(|(known, _)| known == request) {
+            return Arc::clone(entry);
         }
-        if turns.len() >= MOST {
-            turns.pop_front();
+        if entries.len() >= CAPACITY {
+            entries.pop_front();
         }
-        let turn = Turn::default();
-        turns.push_back((request.to_owned(), Arc::clone(&turn)));
-        turn
+        let entry = Entry::default();
+        entries.push_back((request.to_owned(), Arc::clone(&entry)));
+        entry
     }
 }
 
@@ -65,7 +65,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_is_carried_out_once_and_a_failed_one_again() {
-        let (once, count) = (Once::default(), AtomicU32::new(0));
+        let (dedup, count) = (Dedup::default(), AtomicU32::new(0));
         let work = |fails: bool| async move {
             if fails { Err(ApiError::new(Reason::TaskNotRunning, "not yet")) } else { Ok(()) }
         };
@@ -74,32 +74,32 @@ mod tests {
             count.fetch_add(1, Ordering::Relaxed);
             work(fails).await
         };
-        assert!(once.run("a", counted(true)).await.is_err());
+        assert!(dedup.run("a", counted(true)).await.is_err());
         for _ in 0..3 {
-            once.run("a", counted(false)).await.unwrap();
+            dedup.run("a", counted(false)).await.unwrap();
         }
         assert_eq!(count.load(Ordering::Relaxed), 2);
-        for request in 0..=MOST {
-            once.run(&request.to_string(), counted(false)).await.unwrap();
+        for request in 0..=CAPACITY {
+            dedup.run(&request.to_string(), counted(false)).await.unwrap();
         }
-        assert_eq!(lock(&once.0).len(), MOST);
+        assert_eq!(lock(&dedup.0).len(), CAPACITY);
     }
 
     #[tokio::test]
     async fn a_slow_request_holds_up_its_own_repetition_alone() {
-        let (once, count) = (Once::default(), AtomicU32::new(0));
+        let (dedup, count) = (Dedup::default(), AtomicU32::new(0));
         let (finish, finished) = tokio::sync::oneshot::channel::<()>();
-        let slow = once.run("slow", async {
+        let slow = dedup.run("slow", async {
             finished.await.unwrap();
             count.fetch_add(1, Ordering::Relaxed);
             Ok(())
         });
-        let again = once.run("slow", async {
+        let again = dedup.run("slow", async {
             count.fetch_add(1, Ordering::Relaxed);
             Ok(())
         });
         let other = async {
-            once.run("other", async { Ok(()) }).await.unwrap();
+            dedup.run("other", async { Ok(()) }).await.unwrap();
             finish.send(()).unwrap();
         };
         let (slow, again, ()) = tokio::join!(slow, again, other);

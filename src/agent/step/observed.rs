@@ -1,21 +1,21 @@
-//! What a runtime shows of a container.
+//! Container state as observed by a runtime.
 
 use std::sync::Arc;
 
 use quorate_base::Timestamp;
 
-/// A container as its runtime shows it.
+/// The observed state of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Seen {
-    /// There is none.
+pub enum Observed {
+    /// It does not exist.
     Absent,
     /// Created, never started.
     Created,
     /// Running.
     Running {
-        /// What runs it: container id, or `pid:start time`.
+        /// The container ID, or `pid:start time`.
         instance: Arc<str>,
-        /// When it began, as far as the runtime knows.
+        /// The start time, if known.
         since: Option<Timestamp>,
     },
     /// Ended.
@@ -25,9 +25,9 @@ pub enum Seen {
 /// How a container ended.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exit {
-    /// Its exit code; 128 + n for signal n; `None` when nobody could learn it.
+    /// The exit code, if known: 128 + n for signal n.
     pub code: Option<i32>,
-    /// More than the code says, e.g. that it ran out of memory.
+    /// Additional detail, such as an OOM kill.
     pub detail: String,
     /// What ended it.
     pub cause: Cause,
@@ -36,12 +36,12 @@ pub struct Exit {
 /// What ended a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Cause {
-    /// It ended by itself, or nobody knows.
+    /// It exited normally, or the cause is unknown.
     #[default]
     Itself,
     /// A signal, by its number.
     Signal(i32),
-    /// The kernel, for lack of memory.
+    /// The OOM killer.
     OutOfMemory,
 }
 
@@ -52,12 +52,12 @@ impl Exit {
         self.code != Some(0)
     }
 
-    /// An end that nobody saw, in words.
+    /// An exit with an unknown code.
     pub(super) fn unseen(detail: &str) -> Self {
         Self { detail: detail.to_owned(), ..Self::default() }
     }
 
-    /// In words, for users.
+    /// A description for users.
     pub(super) fn text(&self) -> String {
         match (self.code, self.detail.as_str()) {
             (Some(code), "") => format!("exit {code}"),

@@ -1,4 +1,4 @@
-//! The folder of one process.
+//! The state directory of a process task.
 
 use std::fs;
 use std::io::{self, Read as _};
@@ -16,22 +16,22 @@ use crate::runtime::shim::{ALIVE, RUN, Run, State};
 use crate::runtime::{Owner, Unit};
 use crate::step::Fault;
 
-/// Whose the folder is.
+/// The identity file.
 const UNIT: &str = "unit.json";
 
-/// Where the folders of all processes of an agent lie.
+/// The root of all task directories.
 #[derive(Debug)]
-pub(super) struct Folders {
+pub(super) struct TaskDirs {
     root: PathBuf,
 }
 
-/// The folder of one process.
+/// The directory of one process.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct TaskDir {
     path: PathBuf,
 }
 
-/// What [`UNIT`] holds.
+/// The contents of [`UNIT`].
 #[derive(Debug, Serialize, Deserialize)]
 struct Stored {
     cluster: String,
@@ -79,21 +79,21 @@ impl Stored {
     }
 }
 
-impl Folders {
+impl TaskDirs {
     pub(super) const fn new(root: PathBuf) -> Self {
         Self { root }
     }
 
-    pub(super) fn of(&self, unit: &Unit) -> Folder {
-        Folder { path: self.root.join(unit.task.to_string()).join(unit.container.as_str()) }
+    pub(super) fn of(&self, unit: &Unit) -> TaskDir {
+        TaskDir { path: self.root.join(unit.task.to_string()).join(unit.container.as_str()) }
     }
 
-    /// Whose the folders are.
+    /// Lists the units that have a directory.
     pub(super) fn all(&self) -> Result<Vec<Unit>, Fault> {
         let mut all = Vec::new();
-        for task in folders_in(&self.root)? {
-            for path in folders_in(&task)? {
-                all.extend(Folder { path }.unit()?);
+        for task in subdirs(&self.root)? {
+            for path in subdirs(&task)? {
+                all.extend(TaskDir { path }.unit()?);
             }
         }
         all.sort();
@@ -101,16 +101,16 @@ impl Folders {
     }
 }
 
-fn folders_in(path: &Path) -> Result<Vec<PathBuf>, Fault> {
+fn subdirs(path: &Path) -> Result<Vec<PathBuf>, Fault> {
     let read = || -> io::Result<Vec<PathBuf>> {
-        let mut folders = Vec::new();
+        let mut dirs = Vec::new();
         for entry in fs::read_dir(path)? {
             let entry = entry?;
             if entry.file_type()?.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             }
         }
-        Ok(folders)
+        Ok(dirs)
     };
     match read() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -118,7 +118,7 @@ fn folders_in(path: &Path) -> Result<Vec<PathBuf>, Fault> {
     }
 }
 
-impl Folder {
+impl TaskDir {
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
@@ -126,19 +126,19 @@ impl Folder {
     fn stored(&self) -> Result<Option<Stored>, Fault> {
         let path = self.path.join(UNIT);
         match fs::read(&path) {
-            // What cannot be read was torn at its creation, before anything ran: as good as absent.
+            // An unparsable file was torn during creation, before anything ran. Treat it as missing.
             Ok(bytes) => Ok(serde_json::from_slice(&bytes).ok()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(cannot("read", &path, &error)),
         }
     }
 
-    /// Whose it is; `None` when there is none.
+    /// The unit that owns the directory, if it exists.
     pub(super) fn unit(&self) -> Result<Option<Unit>, Fault> {
         Ok(self.stored()?.and_then(|stored| stored.unit().ok()))
     }
 
-    /// How its process was meant to be stopped when it was created.
+    /// The stop signal and grace period recorded at creation.
     pub(super) fn stop(&self) -> Result<(String, Duration), Fault> {
         let default = StopPolicy::default();
         Ok(self.stored()?.map_or((default.signal, default.grace), |stored| {
@@ -150,18 +150,18 @@ impl Folder {
         let write = || -> io::Result<()> {
             fs::create_dir_all(&self.path)?;
             fs::write(self.path.join(RUN), serde_json::to_vec(run)?)?;
-            // Last: it makes the folder count.
+            // Write this last: it marks the directory as complete.
             fs::write(self.path.join(UNIT), serde_json::to_vec(&Stored::new(unit, stop))?)
         };
         write().map_err(|error| cannot("create", &self.path, &error))
     }
 
-    /// What became of its process, as far as its shim wrote it down.
+    /// The state that the shim last recorded.
     pub(super) fn state(&self) -> Result<Option<State>, Fault> {
         State::read(&self.path).map_err(|error| cannot("read", &self.path, &error))
     }
 
-    /// What its process was made of; `None` when there is none.
+    /// The recorded command, if any.
     pub(super) fn run(&self) -> Result<Option<Run>, Fault> {
         let path = self.path.join(RUN);
         match fs::read(&path) {
@@ -172,10 +172,10 @@ impl Folder {
     }
 
     /// Whether a shim holds it.
-    pub(super) fn shim_lives(&self) -> Result<bool, Fault> {
+    pub(super) fn shim_is_alive(&self) -> Result<bool, Fault> {
         let path = self.path.join(ALIVE);
         let open = fs::OpenOptions::new().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(&path);
-        // The end of the stream means that nobody holds the other end; nobody ever writes.
+        // End of file means that the pipe has no writer.
         match open.and_then(|mut pipe| pipe.read(&mut [0])) {
             Ok(_) => Ok(false),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
@@ -184,7 +184,7 @@ impl Folder {
         }
     }
 
-    /// Removes it with the output files.
+    /// Removes the directory, including the logs.
     pub(super) fn remove(&self) -> Result<(), Fault> {
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

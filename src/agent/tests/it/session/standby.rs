@@ -1,4 +1,4 @@
-//! Streams that managers hold until they lead.
+//! Standby streams.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use quorate_agent::{Agent, SessionState};
 use quorate_base::{Clock, Rng, Timestamp};
 use quorate_model::TaskState;
 
-use super::support::manager::{Conn, Manager, fake_task};
-use super::support::{group, soon, until};
 use super::{config, start};
+use crate::support::manager::{Conn, Manager, fake_task};
+use crate::support::{group, soon, until};
 
 async fn lead(conn: &mut Conn, term: u64, managers: &[&Manager]) {
     conn.fence.term = term;
@@ -20,7 +20,7 @@ async fn lead(conn: &mut Conn, term: u64, managers: &[&Manager]) {
 }
 
 #[tokio::test]
-async fn the_next_leader_has_the_agent_without_a_dial() {
+async fn a_new_leader_uses_its_standby_stream() {
     let (old, next) = (Manager::start().await, Manager::start().await);
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&old.address])).await;
     let mut conn = old.accept().await;
@@ -29,9 +29,9 @@ async fn the_next_leader_has_the_agent_without_a_dial() {
         agent.status().tasks.iter().any(|(_, task)| task.state == TaskState::Running).then_some(())
     })
     .await;
-    let mut held = next.held().await;
+    let mut entry = next.accept_standby().await;
     old.kill().await;
-    lead(&mut held, 2, &[&next]).await;
+    lead(&mut entry, 2, &[&next]).await;
     until("the new session", || match agent.status().session {
         SessionState::Connected { address, .. } => (address == next.address).then_some(()),
         _ => None,
@@ -46,11 +46,11 @@ async fn a_leader_that_does_not_know_of_its_successor_is_left_and_an_older_one_i
     let (_agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&first.address])).await;
     let mut conn = first.accept().await;
     lead(&mut conn, 5, &[&first, &frozen, &next]).await;
-    let (mut older, mut newer) = (frozen.held().await, next.held().await);
+    let (mut older, mut newer) = (frozen.accept_standby().await, next.accept_standby().await);
     older.fence.term = 4;
     older.welcome(&[]).await;
     older.ended().await;
-    // The session goes on, until one calls that may.
+    // The session continues until a valid leader sends a welcome.
     conn.complete(vec![fake_task(1, &[])]).await;
     conn.applied(2).await;
     lead(&mut newer, 6, &[&next]).await;
@@ -60,7 +60,7 @@ async fn a_leader_that_does_not_know_of_its_successor_is_left_and_an_older_one_i
 #[tokio::test]
 async fn a_session_that_breaks_although_its_manager_is_there_is_not_waited_for() {
     let (leader, other) = (Manager::start().await, Manager::start().await);
-    // Whoever waits on this clock waits for ever.
+    // Timers fire only when the test advances this clock.
     let clock = Clock::manual(Timestamp::from_millis(1_000_000));
     let config = config(Storage::Memory, &FakeStore::new(), &[&leader.address]);
     let agent = Agent::start_seeded(config, clock.clone(), group(), Rng::seeded(1)).await.unwrap();
@@ -69,8 +69,8 @@ async fn a_session_that_breaks_although_its_manager_is_there_is_not_waited_for()
     conn.complete(Vec::new()).await;
     soon("readiness", agent.wait_ready()).await;
     clock.advance(Duration::from_millis(100));
-    let _held = other.held().await;
-    // Long enough to count as a sound one.
+    let _held = other.accept_standby().await;
+    // Long enough to count as a stable session.
     clock.advance(Duration::from_secs(2));
     conn.applied(1).await;
     drop(conn);

@@ -1,19 +1,16 @@
-//! Images of registries, with the real engine: logins, digests, pulls that are shared.
-
-#![cfg(test)]
-
-mod support;
+//! Registry logins, digests and shared pulls, with the real engine.
 
 use std::path::Path;
 
 use quorate_agent::config::DockerConfig;
 use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::runtime::{Runtime as _, Work};
-use quorate_agent::step::{FaultClass, Seen};
+use quorate_agent::step::{FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_model::ImagePull;
-use support::engine::{Cluster, IMAGE, Registry, docker, engine};
-use support::soon;
+
+use crate::support::engine::{Cluster, IMAGE, Registry, docker, engine};
+use crate::support::soon;
 
 fn pulled(cluster: &Cluster, image: &str) -> Work {
     let mut work = cluster.shell(1, "");
@@ -28,16 +25,16 @@ fn with_logins(file: &Path, text: &str) -> DockerRuntime {
 }
 
 #[tokio::test]
-async fn a_registry_behind_a_login_is_entered_with_it_and_each_refusal_says_why() {
+async fn basic_authentication_works_and_failures_have_a_reason() {
     // ann:secret
     let registry = Registry::start_behind(Some("YW5uOnNlY3JldA==")).await;
-    let (cluster, folder) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (work, file) = (pulled(&cluster, &registry.image), folder.path().join("config.json"));
+    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
+    let (work, file) = (pulled(&cluster, &registry.image), dir.path().join("config.json"));
     let auths = |auth: &str| format!(r#"{{"auths":{{{:?}:{{"auth":{auth:?}}}}}}}"#, registry.address);
     let runtime = with_logins(&file, "{}");
     let refused = soon("the pull", runtime.pull(&work)).await.unwrap_err();
     assert_eq!(refused.class, FaultClass::Permanent);
-    assert!(refused.message.contains("refuses the login, or wants one"), "{refused}");
+    assert!(refused.message.contains("requires a valid login"), "{refused}");
     // The file is read anew: a wrong login, then a helper, then the right one.
     std::fs::write(&file, auths("YW5uOndyb25n")).unwrap();
     let refused = soon("the pull", runtime.pull(&work)).await.unwrap_err();
@@ -51,11 +48,11 @@ async fn a_registry_behind_a_login_is_entered_with_it_and_each_refusal_says_why(
 }
 
 #[tokio::test]
-async fn a_registry_that_gives_tokens_is_entered_by_a_login_and_by_an_identity_token() {
+async fn token_authentication_accepts_passwords_and_identity_tokens() {
     // ann:secret
     let registry = Registry::start_behind_tokens("YW5uOnNlY3JldA==", "identity-of-ann").await;
-    let (cluster, folder) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (work, file) = (pulled(&cluster, &registry.image), folder.path().join("config.json"));
+    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
+    let (work, file) = (pulled(&cluster, &registry.image), dir.path().join("config.json"));
     let auths = |entry: &str| format!(r#"{{"auths":{{{:?}:{{{entry}}}}}}}"#, registry.address);
     let runtime = with_logins(&file, "{}");
     let identity = |token: &str| auths(&format!(r#""auth":"YW5uOg==","identitytoken":{token:?}"#));
@@ -75,8 +72,8 @@ async fn a_registry_that_gives_tokens_is_entered_by_a_login_and_by_an_identity_t
 #[tokio::test]
 async fn a_reference_stands_for_a_digest_on_the_node_or_in_its_registry() {
     let registry = Registry::start_behind(Some("YW5uOnNlY3JldA==")).await;
-    let (cluster, folder) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (work, file) = (pulled(&cluster, &registry.image), folder.path().join("config.json"));
+    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
+    let (work, file) = (pulled(&cluster, &registry.image), dir.path().join("config.json"));
     let runtime = with_logins(&file, "{}");
     let refused = soon("the digest", runtime.resolve(&registry.image, false)).await.unwrap_err();
     assert!(refused.message.contains("login"), "{refused}");
@@ -91,7 +88,7 @@ async fn a_reference_stands_for_a_digest_on_the_node_or_in_its_registry() {
     let before = registry.asked();
     assert_eq!(soon("the digest", runtime.resolve(&registry.image, false)).await.unwrap(), asked);
     assert_eq!(registry.asked(), before);
-    // Another image bears the name on this node: whoever wants the newest one gets the registry's word.
+    // A different local image has this tag. A fresh lookup still returns the registry's digest.
     docker(&["rmi", &registry.image]);
     docker(&["tag", IMAGE, &registry.image]);
     assert_eq!(soon("the digest", runtime.resolve(&registry.image, false)).await.unwrap(), "");
@@ -109,18 +106,18 @@ async fn an_image_with_a_digest_is_run_by_it_and_never_another() {
     docker(&["rmi", &registry.image]);
     work.spec.digest = Some(named.split_once('@').unwrap().1.to_owned());
     work.spec.pull = ImagePull::IfMissing;
-    // The tag is another image's by now.
+    // The tag now refers to another image.
     work.spec.image = Some(registry.image.replace(":1", ":2"));
     soon("the pull", runtime.pull(&work)).await.unwrap();
-    assert_eq!(runtime.create(&work).await, Ok(Seen::Created));
+    assert_eq!(runtime.create(&work).await, Ok(Observed::Created));
     let image = docker(&["inspect", "--format", "{{.Config.Image}}", &work.unit.to_string()]);
     assert_eq!(image, named);
     runtime.remove(&work.unit).await.unwrap();
     docker(&["rmi", &named]);
-    // The registry answers with the same image for every digest: that it is another one is noticed.
+    // The registry returns the same image for every digest, which must be detected.
     work.spec.digest = Some(format!("sha256:{}", "0".repeat(64)));
     let fault = soon("the pull", runtime.pull(&work)).await.unwrap_err();
-    assert!(fault.message.contains("sends other contents than that digest"), "{fault}");
+    assert!(fault.message.contains("does not match the digest"), "{fault}");
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use super::*;
 
 #[tokio::test]
-async fn probes_tell_whether_a_session_stands_and_metrics_how_long_a_start_took() {
+async fn the_admin_port_serves_probes_config_and_metrics() {
     let manager = Manager::start().await;
     let (agent, _) = in_memory(&manager).await;
     let listener = Security::default().listen(Profile::Admin, "127.0.0.1:0".parse().unwrap()).await.unwrap();

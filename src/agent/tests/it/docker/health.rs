@@ -1,4 +1,4 @@
-//! The checks of images, as tasks' histories tell them.
+//! Image health checks as task events.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use quorate_pki::Security;
 use quorate_wire::agent::TaskStatus;
 use quorate_wire::common;
 
-use super::support::engine::IMAGE;
-use super::support::group;
-use super::support::manager::{Conn, Manager, assignment};
 use super::*;
+use crate::support::engine::IMAGE;
+use crate::support::group;
+use crate::support::manager::{Conn, Manager, assignment};
 
-/// An image of this test alone, with a check that a file can make fail.
+/// A private image whose health check fails if `/sick` exists.
 struct Checked(String);
 
 impl Checked {
@@ -37,10 +37,10 @@ impl Drop for Checked {
     }
 }
 
-async fn start(manager: &Manager, folder: &std::path::Path) -> Agent {
+async fn start(manager: &Manager, dir: &std::path::Path) -> Agent {
     let config = AgentConfig {
         node: name("n1"),
-        storage: Storage::Folder(folder.to_owned()),
+        storage: Storage::Directory(dir.to_owned()),
         labels: BTreeMap::new(),
         managers: vec![manager.address.clone()],
         security: Security::default(),
@@ -49,7 +49,7 @@ async fn start(manager: &Manager, folder: &std::path::Path) -> Agent {
         max_tasks: 0,
         runtimes: RuntimeConfig { docker: Some(DockerConfig::default()), ..RuntimeConfig::default() },
         orphan_grace: Duration::from_secs(60),
-        reserve_after: [Duration::ZERO, Duration::from_millis(100)],
+        standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
     };
     Agent::start(config, Clock::system(), group()).await.unwrap()
@@ -61,21 +61,21 @@ async fn welcomed(manager: &Manager, cluster: &Cluster) -> Conn {
     conn
 }
 
-/// The kinds of a task's events, once the newest finding is `kind`, with what that one says.
-async fn tells(conn: &mut Conn, kind: u32) -> (Vec<u32>, String) {
+/// Waits until the latest health event is `kind`. Returns all event kinds and that event's detail.
+async fn health_event(conn: &mut Conn, kind: u32) -> (Vec<u32>, String) {
     let newest =
         |status: &TaskStatus| status.events.iter().rev().find(|event| [6, 15].contains(&event.kind)).cloned();
-    let told = |status: &TaskStatus| newest(status).is_some_and(|event| event.kind == kind);
-    let status = conn.status(1, told).await;
+    let reported = |status: &TaskStatus| newest(status).is_some_and(|event| event.kind == kind);
+    let status = conn.status(1, reported).await;
     assert_eq!(status.state, u32::from(TaskState::Running.number()), "nothing acts on it");
     (status.events.iter().map(|event| event.kind).collect(), newest(&status).unwrap().detail)
 }
 
 #[tokio::test]
-async fn a_tasks_history_tells_what_the_check_of_its_image_finds() {
-    let (manager, folder) = (Manager::start().await, tempfile::tempdir().unwrap());
+async fn health_checks_become_task_events() {
+    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
     let (image, cluster) = (Checked::build(), Cluster::new());
-    let agent = start(&manager, folder.path()).await;
+    let agent = start(&manager, dir.path()).await;
     let mut conn = welcomed(&manager, &cluster).await;
     let container = common::ContainerSpec {
         runtime: common::Runtime::Docker.into(),
@@ -87,12 +87,12 @@ async fn a_tasks_history_tells_what_the_check_of_its_image_finds() {
     let task = assignment(1, container);
     conn.complete(vec![task.clone()]).await;
     // Received, pulling, pulled, created, started, healthy.
-    assert_eq!(tells(&mut conn, 6).await, (vec![1, 2, 3, 4, 5, 6], String::new()));
+    assert_eq!(health_event(&mut conn, 6).await, (vec![1, 2, 3, 4, 5, 6], String::new()));
     let id = docker(&["ps", "--quiet", "--filter", &format!("label=quorate.cluster={}", cluster.0)]);
     docker(&["exec", &id, "touch", "/sick"]);
-    let (kinds, detail) = tells(&mut conn, 15).await;
+    let (kinds, detail) = health_event(&mut conn, 15).await;
     assert_eq!((kinds, detail.as_str()), (vec![1, 2, 3, 4, 5, 6, 15], "sick"));
-    // It is well again while nobody looks; a restarted agent finds that out.
+    // It recovers while the agent is down, and the restarted agent notices.
     agent.shutdown().await;
     drop(conn);
     docker(&["exec", &id, "rm", "/sick"]);
@@ -101,9 +101,9 @@ async fn a_tasks_history_tells_what_the_check_of_its_image_finds() {
         (health == "healthy").then_some(())
     })
     .await;
-    let _agent = start(&manager, folder.path()).await;
+    let _agent = start(&manager, dir.path()).await;
     let mut conn = welcomed(&manager, &cluster).await;
     conn.complete(vec![task]).await;
-    let kinds = tells(&mut conn, 6).await.0;
+    let kinds = health_event(&mut conn, 6).await.0;
     assert_eq!(kinds.iter().filter(|kind| [6, 15].contains(*kind)).collect::<Vec<_>>(), [&6, &15, &6]);
 }

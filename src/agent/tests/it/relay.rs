@@ -1,9 +1,5 @@
-//! Relays: logs, commands and signals, with a manager that the test plays.
+//! Log, exec and signal relays against a mock manager.
 
-#![cfg(test)]
-
-mod support;
-#[path = "relay/terminal.rs"]
 mod terminal;
 
 use std::collections::BTreeMap;
@@ -22,11 +18,12 @@ use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
     Assignment, ExecOrder, LogOrder, RelayResize, ResolveOrder, SignalOrder, relay_request, relay_response,
 };
-use support::manager::{Conn, Manager, Relay, fake_task, process_task, texts};
-use support::{group, name, shim, until};
+
+use crate::support::manager::{Conn, Manager, Relay, fake_task, process_task, texts, with_variable};
+use crate::support::{group, name, shim, until};
 
 /// A manager and an agent whose task 1 runs.
-struct Stage {
+struct Fixture {
     manager: Manager,
     conn: Conn,
     store: FakeStore,
@@ -34,7 +31,7 @@ struct Stage {
     _task: Option<Process>,
 }
 
-/// The task's process, which outlives its agent; it ends when this goes.
+/// Kills the task's process on drop, since it outlives the agent.
 struct Process(Pid);
 
 impl Drop for Process {
@@ -44,10 +41,10 @@ impl Drop for Process {
     }
 }
 
-impl Stage {
+impl Fixture {
     async fn set(storage: Storage, task: Assignment) -> Self {
         let (manager, store) = (Manager::start().await, FakeStore::new());
-        let process = matches!(storage, Storage::Folder(_));
+        let process = matches!(storage, Storage::Directory(_));
         let processes = process.then(|| ProcessConfig { shim: shim(), logs: LogLimits::default() });
         let config = AgentConfig {
             node: name("n1"),
@@ -60,7 +57,7 @@ impl Stage {
             max_tasks: 0,
             runtimes: RuntimeConfig { docker: None, process: processes, fake: Some(store.clone()) },
             orphan_grace: Duration::from_secs(60),
-            reserve_after: [Duration::ZERO, Duration::from_millis(100)],
+            standby_after: [Duration::ZERO, Duration::from_millis(100)],
             pressure: None,
         };
         let agent = Agent::start(config, Clock::system(), group()).await.unwrap();
@@ -76,8 +73,8 @@ impl Stage {
         Self::set(Storage::Memory, fake_task(1, &[])).await
     }
 
-    async fn process(folder: &Path, script: &str) -> Self {
-        Self::set(Storage::Folder(folder.to_owned()), process_task(1, script)).await
+    async fn process(dir: &Path, script: &str) -> Self {
+        Self::set(Storage::Directory(dir.to_owned()), process_task(1, script)).await
     }
 
     fn write(&self, text: &str, stderr: bool) {
@@ -110,72 +107,72 @@ fn of(task_id: u64) -> LogOrder {
 
 #[tokio::test]
 async fn a_log_is_read_whole_by_its_tail_by_stream_and_on_from_any_line() {
-    let stage = Stage::fake().await;
+    let fixture = Fixture::fake().await;
     for line in 0..5 {
-        stage.write(&format!("line {line}"), line % 2 == 1);
+        fixture.write(&format!("line {line}"), line % 2 == 1);
     }
-    let all = stage.logs(of(1)).await.lines().await;
+    let all = fixture.logs(of(1)).await.lines().await;
     assert_eq!(texts(&all), ["started 1", "line 0", "line 1", "line 2", "line 3", "line 4"]);
     assert!(all.iter().all(|line| line.time.is_some() && !line.unfinished));
-    let tail = stage.logs(LogOrder { tail: Some(2), ..of(1) }).await.lines().await;
+    let tail = fixture.logs(LogOrder { tail: Some(2), ..of(1) }).await.lines().await;
     assert_eq!(texts(&tail), ["line 3", "line 4"]);
-    let errors = stage.logs(LogOrder { without_stdout: true, ..of(1) }).await.lines().await;
+    let errors = fixture.logs(LogOrder { without_stdout: true, ..of(1) }).await.lines().await;
     assert_eq!(texts(&errors), ["line 1", "line 3"]);
     for (index, line) in all.iter().enumerate() {
-        let rest = stage.logs(LogOrder { cursor: line.cursor.clone(), ..of(1) }).await.lines().await;
+        let rest = fixture.logs(LogOrder { cursor: line.cursor.clone(), ..of(1) }).await.lines().await;
         assert_eq!(rest, all[index + 1..]);
     }
-    let bad = stage.logs(LogOrder { cursor: "nonsense".to_owned(), ..of(1) }).await.fault().await;
+    let bad = fixture.logs(LogOrder { cursor: "nonsense".to_owned(), ..of(1) }).await.fault().await;
     assert_eq!(bad.reason, "ARGUMENT_INVALID");
-    let previous = stage.logs(LogOrder { previous: true, ..of(1) }).await.fault().await;
+    let previous = fixture.logs(LogOrder { previous: true, ..of(1) }).await.fault().await;
     assert_eq!(previous.reason, "LOG_NOT_FOUND");
-    assert_eq!(stage.logs(of(9)).await.fault().await.reason, "TASK_NOT_FOUND");
+    assert_eq!(fixture.logs(of(9)).await.fault().await.reason, "TASK_NOT_FOUND");
 }
 
 #[tokio::test]
 async fn a_followed_log_goes_on_over_a_restart_and_ends_with_its_task() {
-    let mut stage = Stage::fake().await;
-    let mut relay = stage.logs(LogOrder { follow: true, ..of(1) }).await;
+    let mut fixture = Fixture::fake().await;
+    let mut relay = fixture.logs(LogOrder { follow: true, ..of(1) }).await;
     relay.line("started 1").await;
-    stage.write("between", false);
+    fixture.write("between", false);
     relay.line("between").await;
-    stage.crash();
+    fixture.crash();
     relay.line("started 2").await;
-    // More than the history keeps: the end of the run before is pushed out of it.
+    // Evict the previous run's exit from the event history.
     for _ in 0..12 {
         let signal = SignalOrder { task_id: 1, signal: "SIGUSR1".to_owned(), request_id: String::new() };
-        stage.relay(Order::Signal(signal)).await.next().await;
+        fixture.relay(Order::Signal(signal)).await.next().await;
     }
-    let run = stage.logs(LogOrder { previous: true, ..of(1) }).await.lines().await;
+    let run = fixture.logs(LogOrder { previous: true, ..of(1) }).await.lines().await;
     assert_eq!(texts(&run), ["started 1", "between"]);
-    stage
+    fixture
         .conn
-        .increment(vec![support::manager::desired(fake_task(1, &[]), TaskState::Shutdown)], Vec::new())
+        .increment(vec![crate::support::manager::desired(fake_task(1, &[]), TaskState::Shutdown)], Vec::new())
         .await;
     assert_eq!(relay.lines().await, [], "everything was sent, and nothing twice");
 }
 
 #[tokio::test]
-async fn who_follows_from_the_tail_on_is_told_from_where() {
-    let stage = Stage::fake().await;
-    let mut relay = stage.logs(LogOrder { follow: true, tail: Some(0), ..of(1) }).await;
-    let Some(relay_request::Body::Lines(told)) = relay.next().await else { panic!("no position") };
-    assert_eq!(told.lines, []);
+async fn following_an_empty_tail_returns_a_cursor() {
+    let fixture = Fixture::fake().await;
+    let mut relay = fixture.logs(LogOrder { follow: true, tail: Some(0), ..of(1) }).await;
+    let Some(relay_request::Body::Lines(reported)) = relay.next().await else { panic!("no position") };
+    assert_eq!(reported.lines, []);
     drop(relay);
     // Written while nobody listens.
-    stage.write("between", false);
-    let order = LogOrder { follow: true, cursor: told.cursor.unwrap(), ..of(1) };
-    stage.logs(order).await.line("between").await;
+    fixture.write("between", false);
+    let order = LogOrder { follow: true, cursor: reported.cursor.unwrap(), ..of(1) };
+    fixture.logs(order).await.line("between").await;
 }
 
 #[tokio::test]
 async fn a_reader_that_does_not_read_holds_up_its_relay_alone() {
-    let stage = Stage::fake().await;
+    let fixture = Fixture::fake().await;
     for _ in 0..2_000 {
-        stage.write(&"x".repeat(16 * 1024), false);
+        fixture.write(&"x".repeat(16 * 1024), false);
     }
-    let mut stalled = stage.logs(of(1)).await;
-    let quick = stage.logs(LogOrder { tail: Some(1), ..of(1) }).await.lines().await;
+    let mut stalled = fixture.logs(of(1)).await;
+    let quick = fixture.logs(LogOrder { tail: Some(1), ..of(1) }).await.lines().await;
     assert_eq!(quick.len(), 1);
     // Everything is there when it reads at last.
     assert_eq!(stalled.lines().await.len(), 2_001);
@@ -183,157 +180,156 @@ async fn a_reader_that_does_not_read_holds_up_its_relay_alone() {
 
 #[tokio::test]
 async fn commands_are_run_with_input_and_end_with_their_caller() {
-    let stage = Stage::fake().await;
-    assert_eq!(stage.exec(&["exit", "7"], false).await.outcome().await, (String::new(), String::new(), 7));
-    let missing = stage.exec(&["missing"], false).await.outcome().await;
+    let fixture = Fixture::fake().await;
+    assert_eq!(fixture.exec(&["exit", "7"], false).await.outcome().await, (String::new(), String::new(), 7));
+    let missing = fixture.exec(&["missing"], false).await.outcome().await;
     assert_eq!(missing, (String::new(), "cannot run missing: no such program\n".to_owned(), 127));
-    let mut echo = stage.exec(&["cat"], true).await;
+    let mut echo = fixture.exec(&["cat"], true).await;
     echo.say(relay_response::Body::Stdin("hello".into())).await;
     echo.say(relay_response::Body::Resize(RelayResize { rows: 3, columns: 4 })).await;
     echo.say(relay_response::Body::StdinClosed(true)).await;
     assert_eq!(echo.outcome().await, ("cat\nhello".to_owned(), "3x4\n".to_owned(), 0));
-    let mut killed = stage.exec(&["cat"], true).await;
+    let mut killed = fixture.exec(&["cat"], true).await;
     killed.say(relay_response::Body::Signal("SIGINT".to_owned())).await;
     assert_eq!(killed.outcome().await.2, 130);
-    let mut left = stage.exec(&["cat"], true).await;
+    let mut left = fixture.exec(&["cat"], true).await;
     assert!(matches!(left.next().await, Some(relay_request::Body::Started(_))));
-    let mut follower = stage.logs(LogOrder { follow: true, ..of(1) }).await;
+    let mut follower = fixture.logs(LogOrder { follow: true, ..of(1) }).await;
     drop(left);
     follower.line("command ended by hangup").await;
 }
 
 #[tokio::test]
-async fn a_newer_leader_ends_the_relays_of_the_old_one_and_has_their_seats_at_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = Stage::process(folder.path(), "echo ready; exec sleep 600").await;
+async fn a_new_leader_closes_old_relays_and_frees_their_permits() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::process(dir.path(), "echo ready; exec sleep 600").await;
     let mut old = Vec::new();
-    // All seats that logs have.
+    // Use up all log permits.
     for _ in 0..48 {
-        let mut relay = stage.logs(LogOrder { follow: true, ..of(1) }).await;
+        let mut relay = fixture.logs(LogOrder { follow: true, ..of(1) }).await;
         relay.line("ready").await;
         old.push(relay);
     }
-    let mut command = stage.exec(&["sh", "-c", "echo $$; exec sleep 600"], true).await;
+    let mut command = fixture.exec(&["sh", "-c", "echo $$; exec sleep 600"], true).await;
     let pid = command.pid().await;
-    // More than a pipe and the queues on the way hold: the agent cannot listen to the old leader any more.
+    // Fill the pipe and queues, so that the agent stops reading from the old leader.
     for _ in 0..60 {
         command.say(relay_response::Body::Stdin(vec![b'x'; 16 << 10].into())).await;
     }
     // The old leader is frozen: none of its relays is read or ended by it.
-    let Stage { manager, conn, store, _agent, _task } = stage;
+    let Fixture { manager, conn, store, _agent, _task } = fixture;
     drop(conn);
     let mut conn = manager.accept_as_leader(2).await;
     conn.complete(vec![process_task(1, "echo ready; exec sleep 600")]).await;
-    let stage = Stage { manager, conn, store, _agent, _task };
+    let fixture = Fixture { manager, conn, store, _agent, _task };
     until("the command's end", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())).await;
-    let lines = stage.logs(of(1)).await.lines().await;
+    let lines = fixture.logs(of(1)).await.lines().await;
     assert_eq!(texts(&lines), ["ready"]);
-    assert_eq!(command.fault().await.message, "a newer leader is obeyed by now: ask again");
+    assert_eq!(command.fault().await.message, "the leader changed: try again");
     assert_eq!(old[0].fault().await.reason, "AGENT_UNREACHABLE");
 }
 
 #[tokio::test]
-async fn a_signal_is_sent_once_and_told_in_the_history() {
-    let mut stage = Stage::fake().await;
+async fn a_signal_is_sent_once_and_recorded() {
+    let mut fixture = Fixture::fake().await;
     let order = |signal: &str| {
         Order::Signal(SignalOrder { task_id: 1, signal: signal.to_owned(), request_id: "q1".to_owned() })
     };
-    assert_eq!(stage.relay(order("SIGNONE")).await.fault().await.reason, "ARGUMENT_INVALID");
+    assert_eq!(fixture.relay(order("SIGNONE")).await.fault().await.reason, "ARGUMENT_INVALID");
     for _ in 0..2 {
         assert!(matches!(
-            stage.relay(order("SIGHUP")).await.next().await,
+            fixture.relay(order("SIGHUP")).await.next().await,
             Some(relay_request::Body::Done(_))
         ));
     }
-    let unit = stage.store.starts().into_keys().next().unwrap();
-    assert_eq!(stage.store.signals(&unit).len(), 1);
+    let unit = fixture.store.starts().into_keys().next().unwrap();
+    assert_eq!(fixture.store.signals(&unit).len(), 1);
     let kind = u32::from(TaskEventKind::Signaled as u16);
-    stage.conn.status(1, |status| status.events.iter().any(|event| event.kind == kind)).await;
+    fixture.conn.status(1, |status| status.events.iter().any(|event| event.kind == kind)).await;
     let resolve = Order::Resolve(ResolveOrder { image: "busybox:1".to_owned(), fresh: false });
-    let answer = stage.relay(resolve).await.next().await;
-    assert!(matches!(answer, Some(relay_request::Body::Image(image)) if image.digest.is_empty()));
+    let response = fixture.relay(resolve).await.next().await;
+    assert!(matches!(response, Some(relay_request::Body::Image(image)) if image.digest.is_empty()));
 
-    // A signal may end its task: who asks again is told that it was sent all the same.
-    let stopped = support::manager::desired(fake_task(1, &[]), TaskState::Shutdown);
-    stage.conn.increment(vec![stopped], Vec::new()).await;
-    stage.conn.status(1, |status| status.state == u32::from(TaskState::Shutdown.number())).await;
-    let again = stage.relay(order("SIGHUP")).await.next().await;
+    // A retry succeeds even if the task has ended since.
+    let stopped = crate::support::manager::desired(fake_task(1, &[]), TaskState::Shutdown);
+    fixture.conn.increment(vec![stopped], Vec::new()).await;
+    fixture.conn.status(1, |status| status.state == u32::from(TaskState::Shutdown.number())).await;
+    let again = fixture.relay(order("SIGHUP")).await.next().await;
     assert!(matches!(again, Some(relay_request::Body::Done(_))), "{again:?}");
     let other = SignalOrder { task_id: 1, signal: "SIGHUP".to_owned(), request_id: "q2".to_owned() };
-    assert_eq!(stage.relay(Order::Signal(other)).await.fault().await.reason, "TASK_NOT_RUNNING");
+    assert_eq!(fixture.relay(Order::Signal(other)).await.fault().await.reason, "TASK_NOT_RUNNING");
 }
 
 #[tokio::test]
-async fn relays_are_bounded_and_commands_find_a_seat_beside_all_logs() {
-    let stage = Stage::fake().await;
+async fn relays_are_bounded_with_room_reserved_for_exec() {
+    let fixture = Fixture::fake().await;
     let mut open = Vec::new();
     for _ in 0..48 {
-        let mut relay = stage.logs(LogOrder { follow: true, ..of(1) }).await;
+        let mut relay = fixture.logs(LogOrder { follow: true, ..of(1) }).await;
         relay.line("started 1").await;
         open.push(relay);
     }
-    assert_eq!(stage.logs(of(1)).await.fault().await.reason, "OVERLOADED");
-    assert_eq!(stage.exec(&["exit", "7"], false).await.outcome().await.2, 7);
+    assert_eq!(fixture.logs(of(1)).await.fault().await.reason, "OVERLOADED");
+    assert_eq!(fixture.exec(&["exit", "7"], false).await.outcome().await.2, 7);
     for _ in 0..16 {
-        let mut command = stage.exec(&["cat"], true).await;
+        let mut command = fixture.exec(&["cat"], true).await;
         assert!(matches!(command.next().await, Some(relay_request::Body::Started(_))));
         open.push(command);
     }
-    assert_eq!(stage.exec(&["exit", "7"], false).await.fault().await.reason, "OVERLOADED");
+    assert_eq!(fixture.exec(&["exit", "7"], false).await.fault().await.reason, "OVERLOADED");
 }
 
 #[tokio::test]
-async fn a_log_keeps_its_seat_until_its_end_is_read() {
-    let stage = Stage::fake().await;
+async fn a_log_keeps_its_permit_until_drained() {
+    let fixture = Fixture::fake().await;
     let mut read = Vec::new();
     for _ in 0..48 {
-        let mut relay = stage.logs(of(1)).await;
+        let mut relay = fixture.logs(of(1)).await;
         while !matches!(relay.next().await, Some(relay_request::Body::Done(_))) {}
         read.push(relay);
     }
-    assert_eq!(stage.logs(of(1)).await.fault().await.reason, "OVERLOADED", "nobody has hung up");
-    assert_eq!(stage.exec(&["exit", "7"], false).await.outcome().await.2, 7);
+    assert_eq!(fixture.logs(of(1)).await.fault().await.reason, "OVERLOADED", "nobody has hung up");
+    assert_eq!(fixture.exec(&["exit", "7"], false).await.outcome().await.2, 7);
     drop(read);
-    while !matches!(stage.logs(of(1)).await.next().await, Some(relay_request::Body::Lines(_))) {}
+    while !matches!(fixture.logs(of(1)).await.next().await, Some(relay_request::Body::Lines(_))) {}
 }
 
 #[tokio::test]
-async fn a_processs_log_tells_streams_and_goes_on_after_a_restart_of_the_agent() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage = Stage::process(folder.path(), "echo one; echo two >&2; printf three; exec sleep 600").await;
-    let mut relay = stage.logs(LogOrder { follow: true, ..of(1) }).await;
+async fn process_logs_separate_streams_and_resume_from_a_cursor() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture = Fixture::process(dir.path(), "echo one; echo two >&2; printf three; exec sleep 600").await;
+    let mut relay = fixture.logs(LogOrder { follow: true, ..of(1) }).await;
     relay.line("two").await;
-    let lines = stage.logs(of(1)).await.lines().await;
-    let mut told: Vec<_> = lines.iter().map(|line| (line.stderr, line.data.to_vec())).collect();
-    told.sort();
-    assert_eq!(told, [(false, b"one".to_vec()), (true, b"two".to_vec())]);
+    let lines = fixture.logs(of(1)).await.lines().await;
+    let mut reported: Vec<_> = lines.iter().map(|line| (line.stderr, line.data.to_vec())).collect();
+    reported.sort();
+    assert_eq!(reported, [(false, b"one".to_vec()), (true, b"two".to_vec())]);
     assert!(lines.iter().all(|line| line.time.unwrap().seconds > 1_500_000_000));
-    let rest = stage.logs(LogOrder { cursor: lines[0].cursor.clone(), ..of(1) }).await.lines().await;
+    let rest = fixture.logs(LogOrder { cursor: lines[0].cursor.clone(), ..of(1) }).await.lines().await;
     assert_eq!(rest, lines[1..]);
 }
 
 #[tokio::test]
-async fn commands_beside_a_process_have_its_surroundings_and_end_with_their_caller() {
-    let folder = tempfile::tempdir().unwrap();
-    let stage =
-        Stage::process(folder.path(), "trap 'echo usr1' USR1; echo ready; while :; do sleep 0.05; done")
-            .await;
-    let mut log = stage.logs(LogOrder { follow: true, ..of(1) }).await;
+async fn exec_inherits_the_task_context_and_ends_on_disconnect() {
+    let dir = tempfile::tempdir().unwrap();
+    let fixture =
+        Fixture::process(dir.path(), "trap 'echo usr1' USR1; echo ready; while :; do sleep 0.05; done").await;
+    let mut log = fixture.logs(LogOrder { follow: true, ..of(1) }).await;
     log.line("ready").await;
     let shell = |script: &'static str| ["sh", "-c", script];
-    let out = stage.exec(&shell("pwd; echo err >&2; exit 3"), false).await.outcome().await;
+    let out = fixture.exec(&shell("pwd; echo err >&2; exit 3"), false).await.outcome().await;
     assert_eq!((out.0.trim_end().ends_with("tasks/t1/main"), out.1.as_str(), out.2), (true, "err\n", 3));
-    let mut cat = stage.exec(&["cat"], true).await;
+    let mut cat = fixture.exec(&["cat"], true).await;
     cat.say(relay_response::Body::Stdin("some input".into())).await;
     cat.say(relay_response::Body::StdinClosed(true)).await;
     assert_eq!(cat.outcome().await, ("some input".to_owned(), String::new(), 0));
-    assert_eq!(stage.exec(&shell("kill -9 $$"), false).await.outcome().await.2, 137);
-    let nothing = stage.exec(&[], false).await.fault().await;
+    assert_eq!(fixture.exec(&shell("kill -9 $$"), false).await.outcome().await.2, 137);
+    let nothing = fixture.exec(&[], false).await.fault().await;
     assert_eq!((nothing.reason.as_str(), nothing.message.as_str()), ("EXEC_FAILED", "the command is empty"));
-    let missing = stage.exec(&["/no/program"], false).await.outcome().await;
+    let missing = fixture.exec(&["/no/program"], false).await.outcome().await;
     let text = "cannot run /no/program: No such file or directory\n";
     assert_eq!(missing, (String::new(), text.to_owned(), 127));
-    let denied = stage.exec(&["/etc/passwd"], false).await.outcome().await;
+    let denied = fixture.exec(&["/etc/passwd"], false).await.outcome().await;
     assert_eq!((denied.1.as_str(), denied.2), ("cannot run /etc/passwd: Permission denied\n", 126));
     for (user, workdir, why) in [
         ("no-such-user", "", "no user \"no-such-user\" on this node"),
@@ -341,15 +337,25 @@ async fn commands_beside_a_process_have_its_surroundings_and_end_with_their_call
     ] {
         let (user, workdir, command) = (user.to_owned(), workdir.to_owned(), vec!["true".to_owned()]);
         let order = ExecOrder { task_id: 1, command, user, workdir, ..ExecOrder::default() };
-        let said = stage.relay(Order::Exec(order)).await.outcome().await;
-        assert_eq!(said, (String::new(), format!("cannot run true: {why}\n"), 126));
+        let received = fixture.relay(Order::Exec(order)).await.outcome().await;
+        assert_eq!(received, (String::new(), format!("cannot run true: {why}\n"), 126));
     }
-    let mut left = stage.exec(&shell("echo $$; exec sleep 600"), false).await;
+    let mut left = fixture.exec(&shell("echo $$; exec sleep 600"), false).await;
     let pid = left.pid().await;
     drop(left);
     until("the command's end", || (!Path::new(&format!("/proc/{pid}")).exists()).then_some(())).await;
     let signal = SignalOrder { task_id: 1, signal: "SIGUSR1".to_owned(), request_id: String::new() };
-    let done = stage.relay(Order::Signal(signal)).await.next().await;
+    let done = fixture.relay(Order::Signal(signal)).await.next().await;
     assert!(matches!(done, Some(relay_request::Body::Done(_))), "{done:?}");
     log.line("usr1").await;
+}
+
+#[tokio::test]
+async fn a_process_and_its_execs_see_expanded_variables() {
+    let dir = tempfile::tempdir().unwrap();
+    let task = process_task(1, "echo ${task.id} ${VALUE}; exec sleep 600");
+    let task = with_variable(task, "${job.namespace}/${job.name}[${task.slot}]@${node.name} $$");
+    let fixture = Fixture::set(Storage::Directory(dir.path().to_owned()), task).await;
+    fixture.logs(LogOrder { follow: true, ..of(1) }).await.line("t1 default/web[0]@n1 $").await;
+    assert_eq!(fixture.exec(&["printenv", "VALUE"], false).await.outcome().await.0, "default/web[0]@n1 $\n");
 }

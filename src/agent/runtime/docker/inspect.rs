@@ -1,4 +1,4 @@
-//! What the engine says of a container.
+//! Interprets the engine's inspect response.
 
 use std::time::Duration;
 
@@ -7,44 +7,46 @@ use quorate_base::Timestamp;
 use quorate_model::StopPolicy;
 
 use crate::runtime::by_signal;
-use crate::step::{Cause, Exit, Fault, Seen};
+use crate::step::{Cause, Exit, Fault, Observed};
 
-/// Exit code of what was ended by SIGKILL.
+/// The exit code after SIGKILL.
 const KILLED: i64 = 137;
 
-/// A container as inspected; `lacked_memory`: that it ran out of memory is known from elsewhere.
+/// Converts an inspect response. `was_oom_killed` is true if an OOM event was received.
 ///
 /// # Errors
-/// Unavailable: between two states, or in one that nobody knows.
-pub(super) fn seen(container: &ContainerInspectResponse, lacked_memory: bool) -> Result<Seen, Fault> {
+/// Unavailable if the state is transitional or unknown.
+pub(super) fn seen(container: &ContainerInspectResponse, was_oom_killed: bool) -> Result<Observed, Fault> {
     let state = container.state.as_ref();
     match state.and_then(|state| state.status) {
-        Some(Status::CREATED) => Ok(Seen::Created),
-        Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => Ok(Seen::Running {
-            instance: container.id.as_deref().unwrap_or_default().into(),
-            since: state.and_then(|state| moment(state.started_at.as_deref()?)),
-        }),
-        Some(Status::EXITED | Status::DEAD) => {
-            Ok(Seen::Exited(state.map(|state| exit(state, lacked_memory)).unwrap_or_default()))
+        Some(Status::CREATED) => Ok(Observed::Created),
+        Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => {
+            Ok(Observed::Running {
+                instance: container.id.as_deref().unwrap_or_default().into(),
+                since: state.and_then(|state| parse_timestamp(state.started_at.as_deref()?)),
+            })
         }
-        Some(Status::REMOVING) => Err(Fault::unavailable("the container is just being removed")),
+        Some(Status::EXITED | Status::DEAD) => {
+            Ok(Observed::Exited(state.map(|state| exit(state, was_oom_killed)).unwrap_or_default()))
+        }
+        Some(Status::REMOVING) => Err(Fault::unavailable("the container is being removed")),
         Some(Status::EMPTY) | None => {
-            Err(Fault::unavailable("the Docker engine does not say how the container is"))
+            Err(Fault::unavailable("the Docker engine reported no container state"))
         }
     }
 }
 
-/// Whether it ended as one that ran out of memory does, and the engine does not say that it did.
-pub(super) fn may_have_lacked_memory(container: &ContainerInspectResponse) -> bool {
+/// Whether the exit looks like an OOM kill that the engine has not flagged.
+pub(super) fn may_be_oom_kill(container: &ContainerInspectResponse) -> bool {
     let limited = container.host_config.as_ref().and_then(|host| host.memory).is_some_and(|bytes| bytes > 0);
     let state = container.state.as_ref();
     limited && state.is_some_and(|state| state.exit_code == Some(KILLED) && state.oom_killed != Some(true))
 }
 
-fn exit(state: &ContainerState, lacked_memory: bool) -> Exit {
+fn exit(state: &ContainerState, was_oom_killed: bool) -> Exit {
     let code = state.exit_code.and_then(|code| i32::try_from(code).ok());
-    if state.oom_killed == Some(true) || (lacked_memory && state.exit_code == Some(KILLED)) {
-        let detail = "killed for lack of memory: raise its memory limit".to_owned();
+    if state.oom_killed == Some(true) || (was_oom_killed && state.exit_code == Some(KILLED)) {
+        let detail = "out of memory: raise its memory limit".to_owned();
         return Exit { code, detail, cause: Cause::OutOfMemory };
     }
     match code {
@@ -54,7 +56,7 @@ fn exit(state: &ContainerState, lacked_memory: bool) -> Exit {
     }
 }
 
-/// How the container was meant to be stopped when it was created.
+/// The stop policy that the container was created with.
 pub(super) fn stop_policy(container: &ContainerInspectResponse) -> StopPolicy {
     let default = StopPolicy::default();
     let config = container.config.as_ref();
@@ -63,19 +65,25 @@ pub(super) fn stop_policy(container: &ContainerInspectResponse) -> StopPolicy {
     StopPolicy { signal: signal.unwrap_or(default.signal), grace: grace.unwrap_or(default.grace) }
 }
 
-/// Reads the engine's moments: `2026-11-30T22:10:00.123456789Z`, always UTC. Its "never", in the year 1, is `None`.
-fn moment(text: &str) -> Option<Timestamp> {
+/// Parses a UTC timestamp such as `2026-11-30T22:10:00.123456789Z`. The engine's zero value, in year 1, is `None`.
+fn parse_timestamp(text: &str) -> Option<Timestamp> {
     let (seconds, nanos) = instant(text)?;
     Some(Timestamp::from_millis(seconds * 1_000 + u64::from(nanos / 1_000_000)))
 }
 
-/// Seconds since 1970, and nanoseconds.
-pub(super) fn instant(text: &str) -> Option<(u64, u32)> {
+/// Parses a timestamp to nanoseconds since the Unix epoch.
+pub(super) fn unix_nanos(text: &str) -> Option<u64> {
+    let (seconds, nanos) = instant(text)?;
+    seconds.checked_mul(1_000_000_000)?.checked_add(nanos.into())
+}
+
+/// Parses a timestamp to seconds and nanoseconds. Each part is limited to 16 bits, so no input can overflow.
+fn instant(text: &str) -> Option<(u64, u32)> {
     let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let mut date = date.splitn(3, '-').map(|part| part.parse::<u64>().ok());
+    let mut date = date.splitn(3, '-').map(|part| part.parse::<u16>().ok().map(u64::from));
     let (year, month, day) = (date.next()??, date.next()??, date.next()??);
     let (clock, fraction) = time.split_once('.').unwrap_or((time, ""));
-    let mut clock = clock.splitn(3, ':').map(|part| part.parse::<u64>().ok());
+    let mut clock = clock.splitn(3, ':').map(|part| part.parse::<u16>().ok().map(u64::from));
     let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
     let nanos: u32 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
     if year < 1970 || !(1..=12).contains(&month) {
@@ -110,20 +118,20 @@ mod tests {
     fn states_are_read() {
         let state =
             |status| ContainerState { status: Some(status), exit_code: Some(0), ..Default::default() };
-        assert_eq!(seen(&inspected(state(Status::CREATED)), false), Ok(Seen::Created));
+        assert_eq!(seen(&inspected(state(Status::CREATED)), false), Ok(Observed::Created));
         assert_eq!(
             seen(&inspected(state(Status::EXITED)), false),
-            Ok(Seen::Exited(Exit { code: Some(0), ..Exit::default() }))
+            Ok(Observed::Exited(Exit { code: Some(0), ..Exit::default() }))
         );
         assert!(seen(&inspected(state(Status::REMOVING)), false).is_err());
         let started_at = Some("2026-11-30T22:10:00.250999Z".to_owned());
         let running = ContainerState { started_at, ..state(Status::PAUSED) };
         let since = Some(Timestamp::from_millis(1_796_076_600_250));
-        assert_eq!(seen(&inspected(running), false), Ok(Seen::Running { instance: "c1".into(), since }));
+        assert_eq!(seen(&inspected(running), false), Ok(Observed::Running { instance: "c1".into(), since }));
     }
 
     #[test]
-    fn ends_say_more_than_a_code() {
+    fn exits_include_their_cause() {
         let end = |code, oom, error: &str| {
             let error = Some(error.to_owned());
             exit(
@@ -137,10 +145,10 @@ mod tests {
             (end(137, false, "").cause, end(137, true, "").cause),
             (Cause::Signal(9), Cause::OutOfMemory)
         );
-        assert_eq!(end(137, true, "").detail, "killed for lack of memory: raise its memory limit");
+        assert_eq!(end(137, true, "").detail, "out of memory: raise its memory limit");
         assert_eq!(end(255, false, "broken").detail, "broken");
         let late = ContainerState { exit_code: Some(137), ..Default::default() };
-        assert_eq!(exit(&late, true).detail, "killed for lack of memory: raise its memory limit");
+        assert_eq!(exit(&late, true).detail, "out of memory: raise its memory limit");
         let other = ContainerState { exit_code: Some(1), ..Default::default() };
         assert_eq!(exit(&other, true).detail, "", "a child of it was killed, and it ended otherwise");
     }
@@ -159,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_moment_is_none() {
+    fn invalid_timestamps_are_rejected() {
         for text in [
             "0001-01-01T00:00:00Z",
             "",
@@ -168,15 +176,15 @@ mod tests {
             "2026-11-30T22:10Z",
             "2026-11-00T0:0:0Z",
         ] {
-            assert_eq!(moment(text), None, "{text}");
+            assert_eq!(parse_timestamp(text), None, "{text}");
         }
     }
 
     proptest! {
         #[test]
-        fn moments_read_back(millis in 0_u64..253_402_300_800_000) {
+        fn timestamps_round_trip(millis in 0_u64..253_402_300_800_000) {
             let at = Timestamp::from_millis(millis);
-            prop_assert_eq!(moment(&at.to_string()), Some(at));
+            prop_assert_eq!(parse_timestamp(&at.to_string()), Some(at));
         }
     }
 }

@@ -1,0 +1,10 @@
+//! Integration tests.
+
+#![cfg(test)]
+
+mod docker;
+mod process;
+mod recovery;
+mod relay;
+mod session;
+mod support;

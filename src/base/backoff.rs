@@ -22,7 +22,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Doubling from `base` up to `max`, with up to half taken off at random so that a crowd spreads out.
+    /// Doubles from `base` up to `max`, with up to 50 % jitter.
     pub const fn doubling(base: Duration, max: Duration) -> Self {
         Self { base, factor: 2, max, jitter: 0.5 }
     }

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::sync::lock;
 
-/// The queue holds as many keys as it may.
+/// The queue is at capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the queue already holds {capacity} keys; take some before adding another")]
 pub struct QueueFull {
@@ -16,10 +16,9 @@ pub struct QueueFull {
     pub capacity: usize,
 }
 
-/// A queue of `(key, newest value)`: a push for a key that waits replaces its value and keeps its place.
+/// A queue of `(key, newest value)`. Pushing a queued key replaces its value and keeps its position.
 ///
-/// Bounded by the number of keys, so a slow consumer costs freshness of nothing and memory of at most one value per key.
-/// Share it behind an `Arc`.
+/// A slow consumer costs at most one value per key. Share it behind an `Arc`.
 #[derive(Debug)]
 pub struct CoalescingQueue<K, V> {
     capacity: usize,
@@ -82,7 +81,7 @@ impl<K: Ord + Clone, V> CoalescingQueue<K, V> {
         keys.into_iter().filter_map(|key| waiting.values.remove_entry(&key)).collect()
     }
 
-    /// Waits until an entry waits. Safe to cancel; with several consumers another may take it first.
+    /// Waits until the queue is not empty. Cancel safe; another consumer may take the entry first.
     pub async fn ready(&self) {
         loop {
             // Made before the check: a push between the check and the await still wakes it.
@@ -94,12 +93,12 @@ impl<K: Ord + Clone, V> CoalescingQueue<K, V> {
         }
     }
 
-    /// Keys that wait.
+    /// The number of queued keys.
     pub fn len(&self) -> usize {
         lock(&self.waiting).values.len()
     }
 
-    /// Whether nothing waits.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -1,4 +1,4 @@
-//! Identifiers that are drawn rather than counted.
+//! Random identifiers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ const CROCKFORD: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 /// Characters of a ULID: 130 bits for 128, so the first is at most 7.
 const ULID_LEN: usize = 26;
 
-/// Why a text is not an id.
+/// An invalid id.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum InvalidId {
     /// Empty or too long.
@@ -29,7 +29,7 @@ pub enum InvalidId {
     RequestIdCharacter {
         /// The input.
         text: String,
-        /// The first offender.
+        /// The first invalid character.
         character: char,
     },
     /// Not the 26 characters of a ULID.
@@ -108,7 +108,7 @@ impl RequestIds {
     }
 }
 
-/// Names a cluster for ever; drawn once, when it is bootstrapped. Prints as a ULID.
+/// A cluster's permanent id, generated at bootstrap. Displayed as a ULID.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(u128);
 
@@ -149,10 +149,10 @@ impl FromStr for ClusterId {
     }
 }
 
-/// The number of one life of a process: greater than `previous` and, clocks permitting, than any before it.
+/// A process incarnation number: greater than `previous` and, if the clock is right, than all earlier ones.
 ///
-/// 48 bits of milliseconds, then 16 random bits, so that two lives started in one millisecond differ as well. Pass the
-/// last stored number where there is one: it holds the order even when the clock was set back.
+/// It has 48 bits of milliseconds and 16 random bits. Pass the last stored number to keep the order when the
+/// clock goes back.
 pub fn next_incarnation(previous: Option<u64>, now: Timestamp, rng: &mut Rng) -> u64 {
     let drawn = (now.as_millis() << 16) | rng.below(1 << 16);
     previous.map_or(drawn, |previous| drawn.max(previous.saturating_add(1)))

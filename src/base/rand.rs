@@ -13,10 +13,9 @@ use rand::{Rng as _, RngExt as _, SeedableRng as _};
 pub struct Rng(ChaCha12Rng);
 
 impl Rng {
-    /// A stream that nobody can predict, seeded by the operating system.
+    /// An unpredictable stream, seeded by the operating system.
     ///
-    /// Ends the process's start with a panic of the `rand` crate if the operating system has no entropy: nothing here
-    /// is safe to run without.
+    /// Panics if the operating system provides no entropy.
     pub fn from_entropy() -> Self {
         Self(rand::make_rng())
     }
@@ -26,10 +25,9 @@ impl Rng {
         Self(ChaCha12Rng::seed_from_u64(seed))
     }
 
-    /// An independent stream for `purpose`, seeded from this one.
+    /// Derives an independent stream.
     ///
-    /// Each fork differs from all others, whatever their purposes. The purpose also parts the streams of parents that
-    /// a test seeded alike (three managers of one seed, each forking by its name).
+    /// Every fork is distinct. `purpose` also separates the forks of identically seeded parents.
     pub fn fork(&mut self, purpose: &str) -> Self {
         let mut seed = self.bytes::<32>();
         for (byte, mix) in seed.iter_mut().zip(fnv1a(purpose).to_le_bytes()) {

@@ -30,7 +30,7 @@ const ABORT_WAIT: Duration = Duration::from_secs(1);
 /// What a task's failure or panic does, beyond reaching the group's hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnError {
-    /// Cancels the group and becomes the answer of [`TaskGroup::failed`]. For work that the group cannot do without.
+    /// Cancels the group and resolves [`TaskGroup::failed`]. For essential tasks.
     StopGroup,
     /// Nothing more. For work on behalf of one peer or one request.
     LogOnly,
@@ -46,7 +46,7 @@ pub enum OnCancel {
     Drain,
 }
 
-/// What a task is called and what its ends mean.
+/// A task's name and its failure and cancellation policies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskKind {
     /// Named in failures and shutdown reports.
@@ -106,7 +106,7 @@ impl ShutdownReport {
 
 type FailureHook = Arc<dyn Fn(&TaskFailure) + Send + Sync>;
 
-/// A named set of tasks with one owner, one cancellation and one fate. A clone is the same group.
+/// A named set of tasks that are cancelled and awaited together. Clones share the group.
 #[derive(Clone)]
 pub struct TaskGroup(Arc<Group>);
 
@@ -276,7 +276,7 @@ impl TaskGroup {
         lock(&self.0.tree.running).values().filter(|name| name.starts_with(&below)).cloned().collect()
     }
 
-    /// Enters a task into the books: its name, and one tracker token of this group and of each group above.
+    /// Registers a task's name and takes a tracker token from this group and each ancestor.
     fn register(&self, kind: TaskKind) -> Running {
         let name = format!("{}/{}", self.0.path, kind.name);
         let mut tokens = Vec::new();
@@ -321,7 +321,7 @@ impl fmt::Debug for TaskGroup {
     }
 }
 
-/// A task in the books; leaving them is its end.
+/// A task's registration, removed on drop.
 struct Running {
     id: u64,
     name: String,
@@ -331,7 +331,7 @@ struct Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Before the tokens go, so that nobody who waited for the end still reads the name.
+        // Remove the name before the tokens drop and wake the waiters.
         lock(&self.tree.running).remove(&self.id);
     }
 }
@@ -363,9 +363,9 @@ pub async fn compute<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
-/// Runs `future`, which blocks at times, on an operating-system thread of its own; it ends with the channels it reads.
-/// Others wait for what it does: it goes before threads without deadlines, where the operating system allows it.
-/// It has no timers and no sockets. In a simulation it is a task among the others, so that a run repeats from its seed.
+/// Runs a future that may block on a dedicated thread, at raised priority if permitted.
+///
+/// The thread has timers but no IO driver. In the simulation the future is an ordinary task, for determinism.
 ///
 /// # Errors
 /// When the operating system refuses another thread.
@@ -374,7 +374,7 @@ pub fn spawn_worker(name: &str, future: impl Future<Output = ()> + Send + 'stati
         simulated(future);
         return Ok(());
     }
-    let alone = tokio::runtime::Builder::new_current_thread().build()?;
+    let alone = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let run = move || {
         threads::hurry();
         alone.block_on(future);

@@ -1,10 +1,10 @@
-//! Threads of their own for work that must not wait for other work.
+//! Dedicated threads for latency-sensitive work.
 //!
-//! A tokio runtime shares its few threads among all its tasks: one that computes for long keeps the others waiting.
-//! What has deadlines of its own, as consensus has its heartbeats, runs in a [`Lane`].
+//! A CPU-bound task delays the others on its Tokio runtime, so work with deadlines, such as Raft heartbeats,
+//! runs in a [`Lane`].
 //!
-//! On a machine whose processors are all busy that is not enough: threads with deadlines ask the operating system to go
-//! first. It may refuse (it wants CAP_SYS_NICE, or `LimitNICE=` of systemd); then they share with all others.
+//! Those threads also raise their priority. That needs CAP_SYS_NICE or systemd's `LimitNICE=`; without it
+//! they keep the normal priority.
 
 use std::future::Future;
 use std::io;
@@ -14,33 +14,32 @@ use rustix::process::{getpriority_process, setpriority_process};
 
 use tokio::runtime::{Builder, Runtime, RuntimeMetrics};
 
-/// Each worker takes every second task from the queue that all share.
+/// Workers take every second task from the global queue.
 const SHARED_QUEUE: u32 = 2;
 
-/// What threads with deadlines are before others, as nice(1) counts: nine times their share of a busy processor.
+/// Nice offset of latency-sensitive threads: about nine times the normal CPU share.
 const URGENT: i32 = -10;
 
-/// What the process was started with; asked for by an ordinary thread before there is an urgent one.
+/// The process's initial nice value. Must first be called from a normal-priority thread.
 fn ordinary() -> i32 {
     static ORDINARY: OnceLock<i32> = OnceLock::new();
     *ORDINARY.get_or_init(|| getpriority_process(None).unwrap_or_default())
 }
 
-/// Lets the calling thread, and no other, go before those without deadlines, if the operating system allows it.
+/// Raises the calling thread's priority, if permitted.
 pub(crate) fn hurry() {
     let _refused = setpriority_process(None, ordinary().saturating_add(URGENT));
 }
 
-/// Undoes what the calling thread has from the one that started it.
+/// Resets a priority inherited from the parent thread.
 pub(crate) fn take_turns() {
     let _refused = setpriority_process(None, ordinary());
 }
 
-/// Builds runtimes in which every task gets its turn. All runtimes of a daemon are built from it.
+/// A runtime builder with fair scheduling, used for all daemon runtimes.
 ///
-/// A worker of tokio has a queue of its own for 256 tasks; what is too much goes to one that all share, of which it takes
-/// about every hundredth task as long as its own is not empty. With thousands of busy connections it never is: some of
-/// them then wait for many seconds, their heartbeats count as missed, and agents that dial anew make it worse.
+/// A Tokio worker's local queue holds 256 tasks and overflows into a global queue, which a busy worker rarely
+/// polls by default. With thousands of busy connections, some would starve for seconds and miss heartbeats.
 #[must_use]
 pub fn runtime_builder() -> Builder {
     let mut builder = Builder::new_multi_thread();
@@ -56,7 +55,7 @@ pub struct Lane {
 }
 
 impl Lane {
-    /// Starts `threads` threads with deadlines, each called `name`.
+    /// Starts `threads` high-priority threads called `name`.
     ///
     /// # Errors
     /// When the operating system refuses another thread.

@@ -157,7 +157,7 @@ impl Clock {
         }
     }
 
-    /// Moves a manual clock on by `span` and wakes who sleeps on it. Returns false, and does nothing, on the system clock.
+    /// Advances a manual clock and wakes its sleepers. Returns false, and does nothing, on the system clock.
     pub fn advance(&self, span: Duration) -> bool {
         match &self.0 {
             Source::System => false,

@@ -1,4 +1,4 @@
-//! Why storage refused or failed.
+//! Storage errors.
 
 use std::io;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ pub enum StorageError {
     Io {
         /// The operation, as in "writing the log".
         what: &'static str,
-        /// The file or folder, where there is one.
+        /// The file or directory, where there is one.
         path: Option<PathBuf>,
         /// What the operating system said.
         source: Arc<io::Error>,
@@ -31,15 +31,15 @@ pub enum StorageError {
     /// The store was closed, or its writer thread ended.
     #[error("the log is closed")]
     Closed,
-    /// Stored bytes do not check out.
+    /// Stored data is corrupt.
     #[error("{what} is damaged: {reason}")]
     Damaged {
         /// Which record or file.
         what: String,
-        /// What does not fit.
+        /// The problem.
         reason: String,
     },
-    /// An append does not follow the last entry, or a cut lies outside the log.
+    /// An append is not contiguous, or a truncation is outside the log.
     #[error("log index {got} is out of order: the log holds {start}..{end}")]
     OutOfOrder {
         /// The index asked for.
@@ -86,7 +86,7 @@ impl StorageError {
         StorageError::Io { what, path: Some(path.into()), source: Arc::new(source) }
     }
 
-    /// Stored bytes that do not check out.
+    /// Reports corrupt data.
     pub fn damaged(what: impl Into<String>, reason: impl Into<String>) -> Self {
         StorageError::Damaged { what: what.into(), reason: reason.into() }
     }

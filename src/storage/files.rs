@@ -1,5 +1,5 @@
-//! The few file operations that images and the header need, so that the memory
-//! disk can stand in for a folder.
+//! The few file operations that snapshots and the header need, so that the memory
+//! disk can stand in for a directory.
 
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -19,7 +19,7 @@ pub(crate) trait FileReader: Read + Seek + Send {}
 
 impl<T: Read + Seek + Send> FileReader for T {}
 
-/// One flat folder. Names become durable with [`Files::sync_names`].
+/// One flat directory. Names become durable with [`Files::sync_names`].
 pub(crate) trait Files: Debug + Send + Sync {
     fn list(&self) -> io::Result<Vec<String>>;
     fn create(&self, name: &str) -> io::Result<Box<dyn FileWriter>>;
@@ -27,25 +27,25 @@ pub(crate) trait Files: Debug + Send + Sync {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
     fn sync_names(&self) -> io::Result<()>;
-    /// How a file is called in messages.
+    /// The path to show in messages.
     fn path(&self, name: &str) -> PathBuf;
 }
 
-/// A folder on disk.
+/// A directory on disk.
 #[derive(Debug)]
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct Directory(PathBuf);
 
-impl Folder {
+impl Directory {
     /// Uses `dir`, creating it (durably) if it is missing.
-    pub(crate) fn create(dir: &Path) -> io::Result<Folder> {
+    pub(crate) fn create(dir: &Path) -> io::Result<Directory> {
         if !dir.is_dir() {
             fs::create_dir_all(dir)?;
-            fsync::folder(dir)?;
+            fsync::directory(dir)?;
             if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
-                fsync::folder(parent)?;
+                fsync::directory(parent)?;
             }
         }
-        Ok(Folder(dir.to_owned()))
+        Ok(Directory(dir.to_owned()))
     }
 }
 
@@ -55,7 +55,7 @@ impl FileWriter for File {
     }
 }
 
-impl Files for Folder {
+impl Files for Directory {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.0)? {
@@ -82,7 +82,7 @@ impl Files for Folder {
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        fsync::folder(&self.0)
+        fsync::directory(&self.0)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -90,22 +90,22 @@ impl Files for Folder {
     }
 }
 
-/// The same for one who must not change it. Unfinished files are not there.
+/// A read-only directory that hides temporary files.
 #[derive(Debug)]
-pub(crate) struct Untouched(Folder);
+pub(crate) struct ReadOnlyDirectory(Directory);
 
-impl Untouched {
+impl ReadOnlyDirectory {
     /// Uses `dir`, which may be missing.
-    pub(crate) fn new(dir: &Path) -> Untouched {
-        Untouched(Folder(dir.to_owned()))
+    pub(crate) fn new(dir: &Path) -> ReadOnlyDirectory {
+        ReadOnlyDirectory(Directory(dir.to_owned()))
     }
 }
 
 fn read_only<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the folder is only looked at"))
+    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the directory is open read-only"))
 }
 
-impl Files for Untouched {
+impl Files for ReadOnlyDirectory {
     fn list(&self) -> io::Result<Vec<String>> {
         match self.0.list() {
             Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

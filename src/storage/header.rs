@@ -1,4 +1,4 @@
-//! The header of a data directory: whose it is.
+//! The header file, which identifies a data directory's owner.
 
 use std::fmt::Write as _;
 use std::io;
@@ -16,7 +16,7 @@ pub(crate) const HEADER: &str = "header";
 /// The version of the directory's layout that this build reads and writes.
 pub const DATA_VERSION: u32 = 1;
 
-/// Before the epoch that retired a store.
+/// Prefix of the epoch that retired a store.
 const RETIRED: &str = "retired ";
 
 /// Who a data directory belongs to.
@@ -35,7 +35,7 @@ pub struct Header {
     /// Whether the log store was created. From then on a missing one is damage:
     /// it may have held votes.
     pub(crate) ready: bool,
-    /// The epoch in which the cluster was recovered without this directory: what it holds must never act again.
+    /// The epoch in which the cluster was recovered without this directory, which must not be used again.
     pub retired: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ impl Header {
         let text = std::str::from_utf8(bytes).map_err(|e| format!("it is not text: {e}"))?;
         let (body, crc) = text.rsplit_once("crc32 ").ok_or("its checksum is missing")?;
         if format!("{:08x}", crc32fast::hash(body.as_bytes())) != crc.trim() {
-            return Err("its checksum does not fit".to_owned());
+            return Err("checksum mismatch".to_owned());
         }
         let mut lines = body.lines();
         let mut field = |name: &'static str| {
@@ -70,7 +70,7 @@ impl Header {
             line.filter(|(n, _)| *n == name).map(|(_, v)| v).ok_or(format!("its line {name:?} is missing"))
         };
         let number = |name: &str, text: &str, radix| {
-            u64::from_str_radix(text, radix).map_err(|e| format!("its {name} {text:?} is no number: {e}"))
+            u64::from_str_radix(text, radix).map_err(|e| format!("invalid {name} {text:?}: {e}"))
         };
         let version = number("version", field("quorate-data")?, 10)? as u32;
         let node = field("node")?.to_owned();
@@ -114,8 +114,8 @@ impl HeaderStore {
         lock(&self.header).epoch
     }
 
-    /// Notes, durably, the cluster that this manager belongs to. Blocks. Epoch 0
-    /// says that the cluster is still being formed, and binds to nothing.
+    /// Persists this manager's cluster. With epoch 0, bootstrap is in progress and the cluster may still
+    /// change. Blocks.
     ///
     /// # Errors
     /// If the header names another cluster, or writing fails.
@@ -131,8 +131,7 @@ impl HeaderStore {
         self.write(Header { cluster: Some(cluster), epoch, ..current })
     }
 
-    /// Notes, durably, that the cluster was recovered without this store, in a later `epoch`: it does not open again.
-    /// Blocks.
+    /// Persists that `epoch` superseded this store, so that it cannot be opened again. Blocks.
     ///
     /// # Errors
     /// If writing fails.
@@ -149,7 +148,7 @@ impl HeaderStore {
     }
 }
 
-/// Reads the header of a folder; `None` if it has none.
+/// Reads the header of a directory; `None` if it has none.
 pub(crate) fn read(files: &dyn Files) -> io::Result<Option<Vec<u8>>> {
     let mut file = match files.open(HEADER) {
         Ok(file) => file,
@@ -183,7 +182,7 @@ mod tests {
     fn damage_is_named() {
         let text = header().encode();
         let changed = text.replace("epoch 3", "epoch 4");
-        assert_eq!(Header::decode(changed.as_bytes()).unwrap_err(), "its checksum does not fit");
+        assert_eq!(Header::decode(changed.as_bytes()).unwrap_err(), "checksum mismatch");
         assert_eq!(Header::decode(&text.as_bytes()[..20]).unwrap_err(), "its checksum is missing");
         assert!(Header::decode(&[0xff, 0xfe]).unwrap_err().starts_with("it is not text"));
     }

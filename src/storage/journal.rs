@@ -1,35 +1,36 @@
-//! The journal: what was written lately, in two plain files that are written in turn.
+//! The write-ahead log (WAL): two files used alternately.
 //!
-//! sled takes several writes of its own, two threads and a change of the file's metadata to make a small batch durable. A
-//! frame at the end of a file that does not grow takes one write and one fdatasync. So a batch is durable once it is here;
-//! sled gets it later, together with many others (see [`crate::journaled`]).
+//! Making a small batch durable in sled takes several writes, two threads and a metadata update. A frame in a
+//! preallocated file takes one write and one fdatasync. A batch is durable once it is here, and is
+//! checkpointed into sled later (see [`crate::journaled`]).
 //!
-//! A file is filled once per *lap*, from its begin, over what an earlier lap left there. The lap's number is in each frame,
-//! so nothing has to be erased: where the numbers stop to fit, the lap ends.
+//! Each *segment* overwrites one file from the start. Frames carry their segment and sequence numbers, so old
+//! data need not be erased: a segment ends where the numbers stop matching.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use crate::medium::{Batch, Change};
+use crate::backend::{Batch, Change};
 
-/// A lap ends once it has so many bytes.
-const LAP: u64 = 8 << 20;
-/// Files grow by so many zeros at once: as long as a frame fits in, its fdatasync has no metadata to write.
-const ROOM: u64 = 1 << 20;
+/// The size at which a segment is rotated.
+const SEGMENT_BYTES: u64 = 8 << 20;
+/// Preallocation step. Syncing a frame inside the allocated space writes no metadata.
+const PREALLOCATE_BYTES: u64 = 1 << 20;
 const MAGIC: [u8; 4] = *b"QJ01";
-/// Magic, bytes of the content, lap, number in the lap, frames of the lap before, crc32 of all that follows on the magic.
+/// Magic, payload length, segment, frame number, frames in the previous segment, and CRC-32 of all but the
+/// magic.
 const HEAD: usize = 4 + 4 + 8 + 4 + 4 + 4;
-/// Stands in the place of a value's length where there is none.
+/// The value length that denotes a deletion.
 const REMOVED: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Journal {
     files: [File; 2],
     lengths: [u64; 2],
-    lap: u64,
-    /// Frames of this lap, and of the one before.
+    segment: u64,
+    /// Frames in this segment; `before` counts those in the previous one.
     frames: u32,
     before: u32,
     offset: u64,
@@ -37,17 +38,30 @@ pub(crate) struct Journal {
     frame: Vec<u8>,
 }
 
-/// What a journal holds that was not settled.
+/// A point in the journal: after the first `frames` frames of `segment`. Segments count from 1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) segment: u64,
+    pub(crate) frames: u32,
+}
+
+impl Position {
+    pub(crate) fn start_of(segment: u64) -> Position {
+        Position { segment, frames: 0 }
+    }
+}
+
+/// The batches to replay.
 #[derive(Debug, Default)]
 pub(crate) struct Written {
     pub(crate) batches: Vec<Batch>,
-    /// What is missing behind them, though it was durable.
+    /// Set if durable frames are missing after them.
     pub(crate) gap: Option<String>,
 }
 
-/// What a file holds.
+/// The contents of one file.
 #[derive(Debug, Default)]
-struct Lap {
+struct Segment {
     number: u64,
     before: u32,
     frames: u32,
@@ -55,40 +69,47 @@ struct Lap {
 }
 
 impl Journal {
-    /// Opens the journal in `dir`, and reads what was written after lap `settled`, or all that it has, in order. The next lap
-    /// begins then: the caller has to settle what it got first.
-    pub(crate) fn open(dir: &Path, settled: Option<u64>) -> io::Result<(Journal, Written)> {
+    /// Opens the journal in `dir` and returns the batches after `checkpoint`, or all of them. Starts a new
+    /// segment, so the caller must checkpoint those batches before it writes.
+    pub(crate) fn open(dir: &Path, checkpoint: Option<Position>) -> io::Result<(Journal, Written)> {
         let open = |name| {
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(dir.join(name))
         };
         let mut files = [open("journal.0")?, open("journal.1")?];
-        let mut laps = Vec::new();
+        let mut segments = Vec::new();
         for file in &mut files {
-            laps.extend(read(file)?.filter(|lap| settled.is_none_or(|settled| lap.number > settled)));
+            segments.extend(
+                read(file)?.filter(|segment| checkpoint.is_none_or(|at| segment.number >= at.segment)),
+            );
         }
-        laps.sort_by_key(|lap| lap.number);
-        let settled = settled.unwrap_or_else(|| laps.first().map_or(0, |lap| lap.number - 1));
-        let last = laps.last().map_or(settled, |lap| lap.number);
+        segments.sort_by_key(|segment| segment.number);
+        let oldest = Position::start_of(segments.first().map_or(1, |segment| segment.number));
+        let from = checkpoint.unwrap_or(oldest);
+        // Never reuse the number of a partly checkpointed segment, even if its file is unreadable.
+        let used = if from.frames > 0 { from.segment } else { from.segment - 1 };
+        let last = segments.last().map_or(used, |segment| segment.number);
         let mut written = Written::default();
-        let mut before = (settled, None);
-        for lap in laps {
-            if lap.number != before.0 + 1 || before.1.is_some_and(|frames| frames != lap.before) {
-                let (lost, next) = (lap.number - 1, lap.number);
-                written.gap = Some(format!("the journal lacks a part of lap {lost} before lap {next}"));
+        let mut before = (from.segment - 1, None);
+        for segment in segments {
+            if segment.number != before.0 + 1 || before.1.is_some_and(|frames| frames != segment.before) {
+                let (lost, next) = (segment.number - 1, segment.number);
+                written.gap = Some(format!("WAL segment {lost} is incomplete but segment {next} follows it"));
                 break;
             }
-            before = (lap.number, Some(lap.frames));
-            written.batches.extend(lap.batches);
+            before = (segment.number, Some(segment.frames));
+            // Skip checkpointed frames: if the file is damaged, its prefix would overwrite newer values.
+            let skip = if segment.number == from.segment { from.frames as usize } else { 0 };
+            written.batches.extend(segment.batches.into_iter().skip(skip));
         }
         let lengths = [files[0].metadata()?.len(), files[1].metadata()?.len()];
-        let (lap, frame) = (last + 1, vec![0; HEAD]);
-        let journal = Journal { files, lengths, lap, frames: 0, before: 0, offset: 0, frame };
+        let (segment, frame) = (last + 1, vec![0; HEAD]);
+        let journal = Journal { files, lengths, segment, frames: 0, before: 0, offset: 0, frame };
         Ok((journal, written))
     }
 
-    /// The lap that is written now.
-    pub(crate) fn lap(&self) -> u64 {
-        self.lap
+    /// The end of the synced frames.
+    pub(crate) fn position(&self) -> Position {
+        Position { segment: self.segment, frames: self.frames }
     }
 
     /// Adds a batch to the next frame.
@@ -114,16 +135,16 @@ impl Journal {
         let mut head = Vec::with_capacity(HEAD);
         head.extend_from_slice(&MAGIC);
         head.extend_from_slice(&bytes.to_le_bytes());
-        head.extend_from_slice(&self.lap.to_le_bytes());
+        head.extend_from_slice(&self.segment.to_le_bytes());
         head.extend_from_slice(&self.frames.to_le_bytes());
         head.extend_from_slice(&self.before.to_le_bytes());
         let crc = checksum(&head, &self.frame[HEAD..]);
         head.extend_from_slice(&crc.to_le_bytes());
         self.frame[..HEAD].copy_from_slice(&head);
-        let file = (self.lap % 2) as usize;
+        let file = (self.segment % 2) as usize;
         let end = self.offset + self.frame.len() as u64;
         if end > self.lengths[file] {
-            let zeros = vec![0; (end.next_multiple_of(ROOM) - end) as usize];
+            let zeros = vec![0; (end.next_multiple_of(PREALLOCATE_BYTES) - end) as usize];
             self.files[file].write_all_at(&zeros, end)?;
             self.lengths[file] = end + zeros.len() as u64;
         }
@@ -132,18 +153,23 @@ impl Journal {
         self.offset = end;
         self.frames += 1;
         self.frame.truncate(HEAD);
-        self.frame.shrink_to(LAP as usize / 8);
+        self.frame.shrink_to(SEGMENT_BYTES as usize / 8);
         Ok(())
     }
 
-    /// Whether the lap has enough.
+    /// Whether the segment is due for rotation.
     pub(crate) fn is_full(&self) -> bool {
-        self.offset >= LAP
+        self.offset >= SEGMENT_BYTES
     }
 
-    /// Begins the next lap, over the one before this: that has to be settled.
-    pub(crate) fn turn(&mut self) {
-        (self.lap, self.before) = (self.lap + 1, self.frames);
+    /// Whether rotation can no longer be deferred.
+    pub(crate) fn is_at_limit(&self) -> bool {
+        self.offset >= 2 * SEGMENT_BYTES
+    }
+
+    /// Starts the next segment. It overwrites the previous one, which must be fully checkpointed.
+    pub(crate) fn rotate(&mut self) {
+        (self.segment, self.before) = (self.segment + 1, self.frames);
         (self.frames, self.offset) = (0, 0);
     }
 
@@ -153,7 +179,7 @@ impl Journal {
     }
 }
 
-/// Of a head without its checksum, and of the content.
+/// The checksum of a frame's header and payload.
 fn checksum(head: &[u8], content: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(&head[MAGIC.len()..]);
@@ -161,33 +187,33 @@ fn checksum(head: &[u8], content: &[u8]) -> u32 {
     crc.finalize()
 }
 
-/// The lap at the begin of a file, as far as it is whole; `None` if there is none.
-fn read(file: &mut File) -> io::Result<Option<Lap>> {
+/// Reads the valid prefix of a file's segment, if any.
+fn read(file: &mut File) -> io::Result<Option<Segment>> {
     let mut bytes = Vec::new();
     file.rewind()?;
     file.read_to_end(&mut bytes)?;
-    let (mut lap, mut at) = (Lap::default(), 0);
+    let (mut segment, mut at) = (Segment::default(), 0);
     while let Some((number, place, before, content)) = frame(&bytes[at..]) {
-        if place != lap.frames || (place > 0 && number != lap.number) {
+        if place != segment.frames || (place > 0 && number != segment.number) {
             break;
         }
         let Some(batch) = changes(content) else { break };
-        (lap.number, lap.before) = (number, before);
-        lap.frames += 1;
-        lap.batches.push(batch);
+        (segment.number, segment.before) = (number, before);
+        segment.frames += 1;
+        segment.batches.push(batch);
         at += HEAD + content.len();
     }
-    Ok(Some(lap).filter(|lap| lap.frames > 0))
+    Ok(Some(segment).filter(|segment| segment.frames > 0))
 }
 
-/// Lap, number in the lap, frames of the lap before, and content of the frame that `bytes` begin with.
+/// Parses a frame into segment, frame number, frames in the previous segment, and payload.
 fn frame(bytes: &[u8]) -> Option<(u64, u32, u32, &[u8])> {
     let number = |at: usize| bytes.get(at..)?.first_chunk().map(|b| u32::from_le_bytes(*b));
-    let lap = bytes.get(8..)?.first_chunk().map(|b| u64::from_le_bytes(*b))?;
+    let segment = bytes.get(8..)?.first_chunk().map(|b| u64::from_le_bytes(*b))?;
     let (len, place, before, crc) = (number(4)? as usize, number(16)?, number(20)?, number(24)?);
     let content = bytes.get(HEAD..HEAD.checked_add(len)?)?;
     let whole = bytes.starts_with(&MAGIC) && checksum(&bytes[..HEAD - 4], content) == crc;
-    whole.then_some((lap, place, before, content))
+    whole.then_some((segment, place, before, content))
 }
 
 /// The changes of a frame, in their order.
@@ -230,53 +256,53 @@ mod tests {
         }
     }
 
-    fn found(dir: &Path, settled: u64) -> Vec<u8> {
-        let (_, written) = Journal::open(dir, Some(settled)).unwrap();
+    fn found(dir: &Path, checkpointed: u64) -> Vec<u8> {
+        let (_, written) = Journal::open(dir, Some(Position::start_of(checkpointed + 1))).unwrap();
         assert_eq!(written.gap, None);
         written.batches.iter().map(|batch| batch.log[1].0[0]).collect()
     }
 
     #[test]
-    fn what_was_synced_is_found_and_what_is_settled_is_not() {
+    fn what_was_synced_is_found_and_what_is_checkpointed_is_not() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut journal, written) = Journal::open(dir.path(), Some(0)).unwrap();
+        let (mut journal, written) = Journal::open(dir.path(), Some(Position::start_of(1))).unwrap();
         assert!(written.batches.is_empty());
         write(&mut journal, 0..5);
-        journal.turn();
+        journal.rotate();
         write(&mut journal, 5..8);
         journal.add(&batch(99));
         assert_eq!(found(dir.path(), 0), (0..8).collect::<Vec<_>>());
         assert_eq!(found(dir.path(), 1), [5, 6, 7]);
         assert_eq!(found(dir.path(), 2), [0_u8; 0]);
-        let (_, Written { batches, .. }) = Journal::open(dir.path(), Some(1)).unwrap();
+        let (_, Written { batches, .. }) = Journal::open(dir.path(), Some(Position::start_of(2))).unwrap();
         assert_eq!((&batches[0].meta, &batches[0].log), (&batch(5).meta, &batch(5).log));
     }
 
     #[test]
-    fn a_lap_over_an_older_one_ends_where_it_ends() {
+    fn a_segment_ignores_the_frames_of_the_one_it_overwrites() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut journal, _) = Journal::open(dir.path(), Some(0)).unwrap();
+        let (mut journal, _) = Journal::open(dir.path(), Some(Position::start_of(1))).unwrap();
         write(&mut journal, 0..9);
-        journal.turn();
+        journal.rotate();
         write(&mut journal, 10..12);
-        journal.turn();
+        journal.rotate();
         write(&mut journal, 20..23);
         assert_eq!(found(dir.path(), 1), [10, 11, 20, 21, 22]);
     }
 
     #[test]
-    fn a_torn_end_is_left_out_and_a_hole_is_told() {
+    fn a_torn_end_is_left_out_and_a_hole_is_reported() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut journal, _) = Journal::open(dir.path(), Some(0)).unwrap();
+        let (mut journal, _) = Journal::open(dir.path(), Some(Position::start_of(1))).unwrap();
         write(&mut journal, 0..4);
         let end = journal.offset;
         journal.files[1].write_all_at(&[7; 3], end - 200).unwrap();
         assert_eq!(found(dir.path(), 0), [0, 1, 2]);
-        // The next lap knows that there was a fourth.
-        journal.turn();
+        // The next segment records that there were four frames.
+        journal.rotate();
         write(&mut journal, 5..6);
-        let (_, Written { batches, gap }) = Journal::open(dir.path(), Some(0)).unwrap();
-        assert_eq!(gap.unwrap(), "the journal lacks a part of lap 1 before lap 2");
+        let (_, Written { batches, gap }) = Journal::open(dir.path(), Some(Position::start_of(1))).unwrap();
+        assert_eq!(gap.unwrap(), "WAL segment 1 is incomplete but segment 2 follows it");
         assert_eq!(batches.len(), 3, "those before the hole");
         assert_eq!(found(dir.path(), 1), [5]);
     }

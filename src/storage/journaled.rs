@@ -1,178 +1,78 @@
-//! sled behind a journal: the [`Medium`] of a data directory.
+//! sled behind a write-ahead log: the [`Backend`] of a data directory.
 //!
-//! A batch is durable once the journal has it. Readers find it in memory until its lap of the journal is full; a thread then
-//! brings the last change of each key of the lap into sled, in small steps that are flushed one by one, as sled is only safe
-//! to leave with little unflushed (decision 0002). Records that were purged within the lap never come there.
+//! A batch is durable once it is in the journal. Reads find it in the overlay until a checkpoint copies it
+//! into sled: shortly after the write, when the WAL segment is full, or on close.
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, mpsc};
-use std::thread::JoinHandle;
+use std::sync::{Arc, Mutex};
 
 use quorate_base::sync::lock;
-use quorate_base::tasks::spawn_thread;
 
 use crate::StorageError;
-use crate::journal::Journal;
-use crate::mark::MarkFile;
-use crate::medium::{Batch, Mark, Medium, Reader, named};
-use crate::overlay::{Layer, Map, Merged, Overlay};
-use crate::sled_store::{self, SledReader, SledStore};
-
-/// Bytes that sled is given before it has to flush them.
-const STEP: usize = 1 << 20;
-/// The last lap of the journal that sled has, in its meta tree.
-const SETTLED: &[u8] = b"settled";
+use crate::backend::{Backend, Batch, Reader, Watermark, named};
+use crate::checkpoint::{self, Checkpointer};
+use crate::journal::{Journal, Position};
+use crate::overlay::{Merged, Overlay};
+use crate::sled_store::{self, SledReader};
+use crate::watermark::WatermarkFile;
 
 pub(crate) struct Journaled {
     journal: Journal,
-    mark: MarkFile,
+    watermark: WatermarkFile,
     overlay: Arc<Mutex<Overlay>>,
     store: SledReader,
-    settler: Settler,
+    checkpointer: Checkpointer,
 }
 
-/// Opens the store in `dir`. Damage comes back as [`StorageError::Damaged`].
+/// Opens the store in `dir`. Damage is reported as [`StorageError::Damaged`].
 pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Journaled, StorageError> {
     open_with(dir, cache_bytes, false).map(|(store, _)| store)
 }
 
-/// The same; with `gaps` also opens one whose journal lacks a part: what lies before it is used, and the gap is told.
+/// Like [`open`]. With `allow_gap`, an incomplete journal is replayed up to the gap, which is returned.
 pub(crate) fn open_with(
     dir: &Path,
     cache_bytes: u64,
-    gaps: bool,
+    allow_gap: bool,
 ) -> Result<(Journaled, Option<StorageError>), StorageError> {
-    let known = dir.join("db").exists();
+    let has_sled = dir.join("db").exists();
     let mut store = sled_store::open(dir, cache_bytes)?;
     let reader = store.reader();
     let failed = named("reading the journal");
-    let settled = reader.meta(SETTLED).map_err(&failed)?;
-    let settled = settled.as_deref().and_then(<[u8]>::first_chunk).map_or(0, |lap| u64::from_le_bytes(*lap));
-    let (journal, written) = Journal::open(dir, known.then_some(settled)).map_err(&failed)?;
+    let checkpointed = checkpoint::position(&reader).map_err(&failed)?;
+    let (journal, written) = Journal::open(dir, has_sled.then_some(checkpointed)).map_err(&failed)?;
     let gap = written.gap.map(|gap| StorageError::damaged("the log store", gap));
-    if let Some(gap) = gap.as_ref().filter(|_| !gaps) {
+    if let Some(gap) = gap.as_ref().filter(|_| !allow_gap) {
         return Err(gap.clone());
     }
-    if !written.batches.is_empty() {
-        let mut found = Overlay::default();
-        written.batches.into_iter().for_each(|batch| found.put(batch));
-        settle(&mut store, journal.lap() - 1, &found.turn()).map_err(named("settling the journal"))?;
+    if journal.position() != checkpointed {
+        let mut replayed = Overlay::default();
+        written.batches.into_iter().for_each(|batch| replayed.put(batch));
+        checkpoint::write(&mut store, &replayed.freeze(), journal.position())
+            .map_err(named("checkpointing the journal"))?;
     }
-    let mark = MarkFile::open(&dir.join("mark"));
-    let mark = mark.map_err(|e| StorageError::io_at("opening the log's mark", dir.join("mark"), e))?;
+    let path = dir.join("mark");
+    let watermark = WatermarkFile::open(&path)
+        .map_err(|e| StorageError::io_at("opening the log's watermark", &path, e))?;
     crate::fsync::tree(dir).map_err(|e| StorageError::io_at("flushing the log store", dir, e))?;
     let overlay = Arc::new(Mutex::new(Overlay::default()));
-    let settler = Settler::start(store, overlay.clone());
-    let settler = settler.map_err(|e| StorageError::io("starting a storage thread", e))?;
-    Ok((Journaled { journal, mark, overlay, store: reader, settler }, gap))
-}
-
-/// Brings a lap into sled, durably.
-fn settle(store: &mut SledStore, lap: u64, layer: &Layer) -> io::Result<()> {
-    let mut step = Batch::default();
-    let mut bytes = 0;
-    let mut take = |map: &Map, log: bool, store: &mut SledStore| {
-        for (key, value) in map {
-            let change = (key.clone(), value.clone());
-            bytes += key.len() + value.as_ref().map_or(0, Vec::len);
-            if log {
-                step.log.push(change)
-            } else {
-                step.meta.push(change)
-            }
-            if bytes >= STEP {
-                store.write(std::mem::take(&mut step))?;
-                bytes = 0;
-            }
-        }
-        io::Result::Ok(())
-    };
-    take(&layer.meta, false, store)?;
-    take(&layer.log, true, store)?;
-    store.write(step)?;
-    store.write(Batch { meta: vec![(SETTLED.to_vec(), Some(lap.to_le_bytes().to_vec()))], log: Vec::new() })
-}
-
-/// The thread that owns sled's writes.
-struct Settler {
-    /// `None` only while it ends.
-    laps: Option<mpsc::SyncSender<(u64, Arc<Layer>)>>,
-    results: mpsc::Receiver<io::Result<()>>,
-    busy: bool,
-    thread: Option<JoinHandle<SledStore>>,
-}
-
-impl Settler {
-    fn start(mut store: SledStore, overlay: Arc<Mutex<Overlay>>) -> io::Result<Settler> {
-        let (laps, queue) = mpsc::sync_channel::<(u64, Arc<Layer>)>(1);
-        let (tell, results) = mpsc::sync_channel(1);
-        let thread = spawn_thread("quorate-settle", move || {
-            for (lap, layer) in queue {
-                let result = settle(&mut store, lap, &layer);
-                if result.is_ok() {
-                    lock(&overlay).settled();
-                }
-                if tell.send(result).is_err() {
-                    break;
-                }
-            }
-            store
-        })?;
-        Ok(Settler { laps: Some(laps), results, busy: false, thread: Some(thread) })
-    }
-
-    /// Fails once a lap could not be settled.
-    fn check(&mut self) -> io::Result<()> {
-        match self.results.try_recv() {
-            Ok(result) => {
-                self.busy = false;
-                result
-            }
-            Err(mpsc::TryRecvError::Empty) => Ok(()),
-            Err(mpsc::TryRecvError::Disconnected) => Err(ended()),
-        }
-    }
-
-    /// Returns once no lap is on its way.
-    fn wait(&mut self) -> io::Result<()> {
-        if std::mem::take(&mut self.busy) { self.results.recv().map_err(|_| ended())? } else { Ok(()) }
-    }
-
-    /// Settles the next lap once the one before is.
-    fn settle(&mut self, lap: u64, overlay: &Mutex<Overlay>) -> io::Result<()> {
-        self.wait()?;
-        let layer = lock(overlay).turn();
-        let sent = self.laps.as_ref().is_some_and(|laps| laps.send((lap, layer)).is_ok());
-        self.busy = true;
-        if sent { Ok(()) } else { Err(ended()) }
-    }
-}
-
-fn ended() -> io::Error {
-    io::Error::other("the thread that settles the journal has ended")
-}
-
-impl Drop for Settler {
-    /// sled can only be opened again once all have let go of it.
-    fn drop(&mut self) {
-        self.laps = None;
-        // A panic in it was told on its way.
-        let store = self.thread.take().map(JoinHandle::join);
-        drop(store);
-    }
+    let checkpointer =
+        Checkpointer::spawn(overlay.clone(), move |layer, end| checkpoint::write(&mut store, layer, end))
+            .map_err(|e| StorageError::io("starting a storage thread", e))?;
+    Ok((Journaled { journal, watermark, overlay, store: reader, checkpointer }, gap))
 }
 
 impl Journaled {
-    /// Begins the next lap; all of this one has to be synced.
-    fn turn(&mut self) -> io::Result<()> {
-        self.settler.settle(self.journal.lap(), &self.overlay)?;
-        self.journal.turn();
+    /// Checkpoints the rest of the current segment, which must be synced, and starts the next.
+    fn rotate(&mut self) -> io::Result<()> {
+        self.checkpointer.start(Position::start_of(self.journal.position().segment + 1))?;
+        self.journal.rotate();
         Ok(())
     }
 }
 
-impl Medium for Journaled {
+impl Backend for Journaled {
     fn apply(&mut self, batch: Batch) -> io::Result<()> {
         self.journal.add(&batch);
         lock(&self.overlay).put(batch);
@@ -180,23 +80,38 @@ impl Medium for Journaled {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.settler.check()?;
+        let running = self.checkpointer.poll()?;
         self.journal.sync()?;
-        if self.journal.is_full() { self.turn() } else { Ok(()) }
+        // Rotation waits for the running checkpoint. A timed one may have only just started, so let the
+        // segment grow rather than delay this acknowledgement.
+        let defer = running.is_some_and(|end| end.frames > 0) && !self.journal.is_at_limit();
+        if self.journal.is_full() && !defer { self.rotate() } else { Ok(()) }
     }
 
-    fn tidy(&mut self) -> io::Result<()> {
+    fn needs_checkpoint(&self) -> bool {
+        lock(&self.overlay).has_changes()
+    }
+
+    /// Does not rotate, so the journal keeps its copy of recent writes in case sled is damaged.
+    fn try_checkpoint(&mut self) -> io::Result<()> {
+        match self.checkpointer.poll()? {
+            Some(_) => Ok(()),
+            None => self.checkpointer.start(self.journal.position()),
+        }
+    }
+
+    fn checkpoint_all(&mut self) -> io::Result<()> {
         self.journal.sync()?;
-        self.turn()?;
-        self.settler.wait()
+        self.rotate()?;
+        self.checkpointer.wait()
     }
 
-    fn marked(&self) -> io::Result<Mark> {
-        Ok(self.mark.get())
+    fn watermark(&self) -> io::Result<Watermark> {
+        Ok(self.watermark.get())
     }
 
-    fn mark(&mut self, mark: Mark, durable: bool) -> io::Result<()> {
-        self.mark.set(mark, durable)
+    fn set_watermark(&mut self, watermark: Watermark, durable: bool) -> io::Result<()> {
+        self.watermark.set(watermark, durable)
     }
 
     fn reader(&self) -> Box<dyn Reader> {
@@ -211,10 +126,15 @@ impl Medium for Journaled {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+    use std::sync::mpsc;
+    use std::time::Duration;
 
+    use bytes::Bytes;
     use proptest::prelude::*;
 
     use super::*;
+    use crate::record::{Body, Record};
+    use crate::{LogOptions, LogStore, Recovered};
 
     const CACHE: u64 = 1 << 20;
 
@@ -222,7 +142,8 @@ mod tests {
     enum Op {
         /// New values, or none, for some of the keys.
         Write(Vec<(u8, Option<u8>)>),
-        Turn,
+        Rotate,
+        Checkpoint,
         Reopen,
     }
 
@@ -230,7 +151,8 @@ mod tests {
         let change = (0..24_u8, prop::option::of(any::<u8>()));
         prop_oneof![
             8 => prop::collection::vec(change, 1..8).prop_map(Op::Write),
-            2 => Just(Op::Turn),
+            2 => Just(Op::Rotate),
+            3 => Just(Op::Checkpoint),
             1 => Just(Op::Reopen),
         ]
     }
@@ -277,7 +199,8 @@ mod tests {
                         store.apply(Batch { meta: changes.clone(), log: changes }).unwrap();
                         store.sync().unwrap();
                     }
-                    Op::Turn => store.turn().unwrap(),
+                    Op::Rotate => store.rotate().unwrap(),
+                    Op::Checkpoint => store.try_checkpoint().unwrap(),
                     Op::Reopen => {
                         drop(store);
                         store = open(dir.path(), CACHE).unwrap();
@@ -285,6 +208,106 @@ mod tests {
                 }
                 is_like(&*store.reader(), &model)?;
             }
+        }
+    }
+
+    fn put(store: &mut Journaled, value: &[u8]) {
+        store.apply(Batch { meta: vec![(b"key".to_vec(), Some(value.to_vec()))], log: Vec::new() }).unwrap();
+        store.sync().unwrap();
+    }
+
+    fn get(store: &Journaled) -> Vec<u8> {
+        store.reader().meta(b"key").unwrap().unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_quiet_log_reaches_sled_without_further_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(dir.path(), CACHE).unwrap();
+        let sled = store.store.clone();
+        let log = LogStore::start(Box::new(store), &Recovered::default(), LogOptions::default()).unwrap();
+        let entries = vec![Bytes::from("one"), Bytes::from("two")];
+        log.append(0, entries.clone(), Box::new(drop)).await.unwrap();
+        let checkpointed = async {
+            while checkpoint::position(&sled).unwrap() != (Position { segment: 1, frames: 1 }) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), checkpointed).await.expect("a checkpoint");
+        let [(key, value)] = <[_; 1]>::try_from(sled.scan(&[], usize::MAX).unwrap()).unwrap();
+        assert_eq!(Record::decode(&key, value.into()).unwrap().body, Body::Packed(entries));
+        assert_eq!((log.stats().groups, log.stats().flushing_for), (1, Duration::ZERO));
+        log.close().await;
+    }
+
+    #[test]
+    fn an_idle_store_needs_no_checkpoint() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = open(dir.path(), CACHE).unwrap();
+        assert!(!store.needs_checkpoint());
+        put(&mut store, b"value");
+        assert!(store.needs_checkpoint());
+        store.try_checkpoint().unwrap();
+        store.apply(Batch::default()).unwrap();
+        assert!(!store.needs_checkpoint());
+    }
+
+    #[test]
+    fn writes_continue_past_a_full_segment_during_a_timed_checkpoint() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = open(dir.path(), CACHE).unwrap();
+        let (release, blocked) = mpsc::sync_channel::<()>(1);
+        store.checkpointer = Checkpointer::spawn(store.overlay.clone(), move |_, _| {
+            blocked.recv_timeout(Duration::from_secs(60)).map_err(io::Error::other)
+        })
+        .unwrap();
+        put(&mut store, b"first");
+        store.try_checkpoint().unwrap();
+        put(&mut store, &vec![0; 9 << 20]);
+        store.try_checkpoint().unwrap();
+        assert_eq!(store.journal.position(), Position { segment: 1, frames: 2 });
+        assert!(store.needs_checkpoint());
+        release.send(()).unwrap();
+        store.checkpointer.wait().unwrap();
+        put(&mut store, b"last");
+        assert_eq!(store.journal.position(), Position::start_of(2));
+    }
+
+    #[test]
+    fn a_checkpoint_interrupted_before_its_position_is_replayed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = open(dir.path(), CACHE).unwrap();
+        put(&mut store, b"first");
+        let layer = lock(&store.overlay).freeze();
+        put(&mut store, b"second");
+        drop(store);
+        let mut sled = sled_store::open(dir.path(), CACHE).unwrap();
+        checkpoint::write(&mut sled, &layer, Position::start_of(1)).unwrap();
+        drop(sled);
+        assert_eq!(get(&open(dir.path(), CACHE).unwrap()), b"second");
+    }
+
+    #[test]
+    fn a_damaged_journal_does_not_roll_back_a_checkpoint() {
+        for damaged in [b"old", b"new"] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut store = open(dir.path(), CACHE).unwrap();
+            put(&mut store, b"old");
+            put(&mut store, b"new");
+            store.try_checkpoint().unwrap();
+            drop(store);
+            let path = dir.path().join("journal.1");
+            let mut bytes = std::fs::read(&path).unwrap();
+            let at = bytes.windows(3).position(|window| window == damaged).unwrap();
+            bytes[at] ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+
+            let mut store = open(dir.path(), CACHE).unwrap();
+            assert_eq!(get(&store), b"new");
+            // The old position must not hide frames written from now on.
+            put(&mut store, b"newest");
+            drop(store);
+            assert_eq!(get(&open(dir.path(), CACHE).unwrap()), b"newest");
         }
     }
 }

@@ -1,52 +1,50 @@
-//! Durable bytes: log, vote and image files; sled backend, faulty memory backend.
+//! Durable storage for the Raft log, vote and snapshots.
 //!
-//! This crate knows nothing of what the bytes mean. Its one promise: a future or
-//! callback that completes with success comes after the device has the bytes,
-//! and code that needs this promise can ask for the proof ([`Durable`]).
+//! The data is opaque to this crate. A future or callback succeeds only after the data is on the device,
+//! which the [`Durable`] token proves.
 //!
-//! - [`Storage`] opens a data directory: lock, header, log, images, quarantine.
-//! - [`LogStore`] is the log with vote and bookkeeping: one writer thread, group
-//!   commit, the newest entries in memory.
-//! - [`Found`] is a data directory that is only looked at; a [`Draft`] takes the
-//!   place of what one holds.
-//! - [`ImageStore`] keeps the two newest whole-state images.
-//! - [`MemoryDisk`] stands in for the device in tests and loses what was not
-//!   flushed.
+//! - [`Storage`] opens a data directory: lock, header, log, snapshots and quarantine.
+//! - [`LogStore`] is the log and vote, with one writer thread, group commit and an in-memory tail.
+//! - [`SnapshotStore`] keeps the two newest snapshots.
+//! - [`ReadOnlyStore`] inspects a data directory, and [`StagedStore`] replaces its contents.
+//! - [`MemoryDisk`] is a test backend with fault injection.
 //!
-//! A failed write or flush is final: nothing is acknowledged after it, and the
-//! process has to stop ([`LogStore::failed`]).
+//! A failed write or flush is fatal: nothing more is acknowledged and the process must stop
+//! ([`LogStore::failed`]).
 
-mod draft;
+mod backend;
+mod checkpoint;
 mod error;
 mod files;
-mod found;
 mod fsync;
 mod header;
-mod image;
-mod image_file;
 mod journal;
 mod journaled;
 mod log;
-mod mark;
-mod medium;
 mod memory;
 mod open;
 mod overlay;
+mod read_only;
 mod record;
 mod recover;
 mod sled_store;
+mod snapshot;
+mod snapshot_file;
+mod staged;
 mod tail;
+mod watermark;
 mod writer;
 
-pub use draft::Draft;
 pub use error::StorageError;
-pub use found::{Found, FoundLog};
 pub use header::{DATA_VERSION, Header, HeaderStore};
-pub use image::{
-    DamagedImage, Image, ImageHeader, ImageId, ImageReceiver, ImageStore, OnImage, blocking, write_image,
-};
 pub use log::{Bounds, Durable, LogOptions, LogStats, LogStore, OnDurable};
 pub use memory::MemoryDisk;
 pub use open::{OpenError, Opened, Quarantined, Storage};
+pub use read_only::{ReadOnlyLog, ReadOnlyStore};
 pub use record::MAX_ENTRY_BYTES;
 pub use recover::{Recovered, TornTail};
+pub use snapshot::{
+    DamagedSnapshot, OnSnapshot, SnapshotFile, SnapshotHeader, SnapshotId, SnapshotReceiver, SnapshotStore,
+    blocking, write_snapshot,
+};
+pub use staged::StagedStore;

@@ -1,4 +1,4 @@
-//! The log with vote and bookkeeping, as its one user sees it.
+//! The public handle of the log, vote and metadata.
 
 use std::fmt;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use quorate_base::time::Mono;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::StorageError;
-use crate::medium::{Medium, Reader};
+use crate::backend::{Backend, Reader};
 use crate::record::MAX_ENTRY_BYTES;
 use crate::recover::{self, Recovered};
 use crate::tail::{Lookup, Tail};
@@ -49,7 +49,9 @@ pub struct LogOptions {
     pub group_bytes: usize,
     /// Records removed per step of a purge. Default 32.
     pub purge_step: usize,
-    /// Told how long each flush took, on the writer's thread: for metrics. Default: nobody.
+    /// Time from a write until its checkpoint into sled starts. Default 2 s.
+    pub checkpoint_delay: Duration,
+    /// Metrics callback with each flush's duration, called on the writer thread.
     pub on_flush: fn(Duration),
 }
 
@@ -62,6 +64,7 @@ impl Default for LogOptions {
             group_entries: 8192,
             group_bytes: 8 << 20,
             purge_step: 32,
+            checkpoint_delay: Duration::from_secs(2),
             on_flush: |_| {},
         }
     }
@@ -130,10 +133,10 @@ impl Shared {
     }
 }
 
-/// Sees to it that a writer that panics is a store that failed.
-struct Judge(Arc<Shared>);
+/// Fails the store if the writer panics.
+struct PanicGuard(Arc<Shared>);
 
-impl Drop for Judge {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.0.fail(StorageError::io("writing the log", std::io::Error::other("the writer panicked")));
@@ -147,7 +150,7 @@ struct ReadRequest {
     reply: oneshot::Sender<Result<Option<Vec<Bytes>>, StorageError>>,
 }
 
-/// The durable log, vote and bookkeeping. A cheap handle; all clones are one log.
+/// The durable log, vote and metadata. A cheap handle; all clones are one log.
 ///
 /// Changes are ordered as their calls were. Futures and callbacks complete only
 /// when the bytes are durable; a failure is final (see [`StorageError`]).
@@ -167,9 +170,9 @@ impl fmt::Debug for LogStore {
 }
 
 impl LogStore {
-    /// Starts the threads that serve `medium`, in which `recovered` was found.
+    /// Starts the threads that serve `backend`, in which `recovered` was found.
     pub(crate) fn start(
-        medium: Box<dyn Medium>,
+        backend: Box<dyn Backend>,
         recovered: &Recovered,
         options: LogOptions,
     ) -> Result<LogStore, StorageError> {
@@ -180,19 +183,19 @@ impl LogStore {
             stats: Stats::default(),
             failure: watch::Sender::new(None),
         });
-        shared.stats.disk_bytes.store(medium.size(), Ordering::Relaxed);
+        shared.stats.disk_bytes.store(backend.size(), Ordering::Relaxed);
         let (reads, read_queue) = mpsc::channel(64);
         let (requests, queue) = mpsc::channel(options.queue.max(1));
         let queue_bytes = options.queue_bytes.max(MAX_ENTRY_BYTES).min(u32::MAX as usize);
         let refused = |e| StorageError::io("starting a storage thread", e);
-        let reader = medium.reader();
+        let reader = backend.reader();
         spawn_worker("quorate-log-read", serve_reads(reader, read_queue)).map_err(refused)?;
-        let writer = Writer::new(medium, queue, shared.clone(), recovered, options);
-        let judge = Judge(shared.clone());
+        let writer = Writer::new(backend, queue, shared.clone(), recovered, options);
+        let guard = PanicGuard(shared.clone());
         let work = async move {
-            let judge = judge;
+            let guard = guard;
             writer.run().await;
-            drop(judge);
+            drop(guard);
         };
         spawn_worker("quorate-log", work).map_err(refused)?;
         let budget = Arc::new(Semaphore::new(queue_bytes));
@@ -246,8 +249,8 @@ impl LogStore {
     }
 
     /// Removes all entries below `start`, and keeps `marker` as a note of where
-    /// the log begins. `start` may lie past the end (after an image was
-    /// installed). The caller has an image that covers them, durably.
+    /// the log begins. `start` may lie past the end (after a snapshot was
+    /// installed). The caller has a snapshot that covers them, durably.
     pub async fn purge(&self, start: u64, marker: Bytes) -> Result<Durable, StorageError> {
         let slot = self.slot().await?;
         let (done, durable) = waiter();
@@ -268,8 +271,7 @@ impl LogStore {
         finish(durable).await
     }
 
-    /// Stores the vote no later than whatever is changed next, without waiting for that: for a vote that may be forgotten
-    /// as long as nothing follows from it.
+    /// Queues the vote for the next flush without waiting. Only for a vote that is safe to lose until then.
     pub async fn note_vote(&self, vote: Bytes) -> Result<(), StorageError> {
         let slot = self.slot().await?;
         *lock(&self.shared.vote) = Some(vote.clone());
@@ -321,10 +323,10 @@ impl LogStore {
     }
 
     async fn read_stored(&self, range: Range<u64>, limit: usize) -> Result<Option<Vec<Bytes>>, StorageError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let sent = self.reads.send(ReadRequest { range, limit, reply }).await;
         sent.map_err(|_| self.closed())?;
-        answer.await.map_err(|_| self.closed())?
+        response.await.map_err(|_| self.closed())?
     }
 
     fn not_stored(&self, index: u64) -> StorageError {

@@ -1,5 +1,5 @@
-//! A disk in memory that behaves like a bad one: what is not flushed is lost at
-//! a power cut, and any step can be made to fail, hang or be slow.
+//! An in-memory disk with fault injection. A power cut loses unflushed data, and any operation can fail, hang
+//! or be slow.
 
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, Write};
@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use quorate_base::Rng;
 use quorate_base::sync::lock;
-use quorate_base::{Bug, Rng};
 
+use crate::backend::{Backend, Batch, Change, Reader, Watermark};
 use crate::files::{FileReader, FileWriter, Files};
-use crate::medium::{Batch, Change, Mark, Medium, Reader};
 
-/// How often a simulated flush that is held looks whether it may go on.
+/// Poll interval of a blocked flush in the simulation.
 const HELD_FOR: Duration = Duration::from_millis(5);
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -204,11 +204,9 @@ impl MemoryDisk {
             return None;
         }
         let State { view, durable, pending, .. } = &mut *state;
-        if !Bug::CacheTrusted.is_planted() {
-            // What a failed flush left is in the cache alone: as the store on a real disk, this one reads the device.
-            view.clone_from(durable);
-            pending.iter().for_each(|batch| view.apply(batch));
-        }
+        // A failed flush leaves data only in the cache. Read from the device, as the real backend does.
+        view.clone_from(durable);
+        pending.iter().for_each(|batch| view.apply(batch));
         Some(MemoryClaim { disk: self.clone(), boot: state.boot })
     }
 
@@ -258,13 +256,13 @@ pub(crate) struct MemoryClaim {
 }
 
 impl MemoryClaim {
-    pub(crate) fn medium(&self) -> Box<dyn Medium> {
+    pub(crate) fn backend(&self) -> Box<dyn Backend> {
         Box::new(self.access())
     }
 
-    /// A flat folder whose names all begin with `prefix`.
-    pub(crate) fn folder(&self, prefix: &'static str) -> Arc<dyn Files> {
-        Arc::new(MemoryFolder { access: self.access(), prefix })
+    /// A flat directory whose names all begin with `prefix`.
+    pub(crate) fn directory(&self, prefix: &'static str) -> Arc<dyn Files> {
+        Arc::new(MemoryDirectory { access: self.access(), prefix })
     }
 
     fn access(&self) -> Access {
@@ -316,7 +314,7 @@ fn full(state: &State) -> io::Result<()> {
     if state.faults.full { Err(io::Error::from(io::ErrorKind::StorageFull)) } else { Ok(()) }
 }
 
-impl Medium for Access {
+impl Backend for Access {
     fn apply(&mut self, batch: Batch) -> io::Result<()> {
         let mut state = self.state()?;
         if let Some(kind) = state.faults.write.take() {
@@ -349,18 +347,18 @@ impl Medium for Access {
             return None;
         }
         let state = self.state().ok()?;
-        // No two flushes take the same: half of the delay to one and a half of it.
+        // Vary the delay between 50 % and 150 %.
         let takes = state.faults.delay * u32::try_from(50 + state.flushes * 37 % 101).unwrap_or(100) / 100;
         let held = state.faults.hold.then_some(HELD_FOR);
         takes.checked_sub(waited).filter(|left| !left.is_zero()).or(held)
     }
 
-    /// Never loses what was flushed unless a test damages it, so it keeps none.
-    fn marked(&self) -> io::Result<Mark> {
-        Ok(Mark::default())
+    /// No watermark is needed: flushed data is lost only if a test damages it.
+    fn watermark(&self) -> io::Result<Watermark> {
+        Ok(Watermark::default())
     }
 
-    fn mark(&mut self, _mark: Mark, _durable: bool) -> io::Result<()> {
+    fn set_watermark(&mut self, _watermark: Watermark, _durable: bool) -> io::Result<()> {
         Ok(())
     }
 
@@ -400,12 +398,12 @@ impl Reader for Access {
 }
 
 #[derive(Debug)]
-struct MemoryFolder {
+struct MemoryDirectory {
     access: Access,
     prefix: &'static str,
 }
 
-impl MemoryFolder {
+impl MemoryDirectory {
     fn full_name(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
@@ -415,7 +413,7 @@ fn missing() -> io::Error {
     io::Error::from(io::ErrorKind::NotFound)
 }
 
-impl Files for MemoryFolder {
+impl Files for MemoryDirectory {
     fn list(&self) -> io::Result<Vec<String>> {
         let state = self.access.state()?;
         Ok(state.files.names.keys().filter_map(|n| n.strip_prefix(self.prefix)).map(str::to_owned).collect())

@@ -1,25 +1,24 @@
-//! Opening a data directory: whose it is, that nobody else uses it, and what to
-//! do with a store that does not open.
+//! Opening a data directory: ownership, locking and quarantine.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_base::{Bug, Rng};
+use quorate_base::Rng;
 
-use crate::files::{Files, Folder};
+use crate::backend::Backend;
+use crate::files::{Directory, Files};
 use crate::header::{self, DATA_VERSION, HEADER, Header, HeaderStore};
-use crate::image::{DamagedImage, ImageStore};
 use crate::log::{LogOptions, LogStore};
-use crate::medium::Medium;
 use crate::memory::{MemoryClaim, MemoryDisk};
 use crate::recover::{Recovered, check_owner, recover};
-use crate::{StorageError, draft, fsync, journaled};
+use crate::snapshot::{DamagedSnapshot, SnapshotStore};
+use crate::{StorageError, fsync, journaled, staged};
 
 pub(crate) const LOCK: &str = "lock";
 pub(crate) const LOG: &str = "log";
-pub(crate) const IMAGES: &str = "images";
+pub(crate) const SNAPSHOTS: &str = "images";
 pub(crate) const QUARANTINE: &str = "quarantine";
 /// sled's page cache: the log's tail is in memory anyway.
 pub(crate) const SLED_CACHE_BYTES: u64 = 64 << 20;
@@ -65,14 +64,15 @@ pub enum OpenError {
     },
     /// It holds files but no header.
     #[error(
-        "{} is no data directory of quorate: it has no file {HEADER:?}; a new manager needs an empty one",
+        "{} is not a Quorate data directory: it has no {HEADER:?} file; a new manager needs an empty \
+         directory",
         path.display()
     )]
     NotOurs {
         /// The directory.
         path: PathBuf,
     },
-    /// A new store is whole, and has not taken its place yet.
+    /// A replacement store is committed but not yet in place.
     #[error(
         "a recovery or restore of data directory {} was interrupted at its very end: start the manager, which finishes it",
         path.display()
@@ -90,10 +90,11 @@ pub enum OpenError {
         /// The directory.
         path: PathBuf,
     },
-    /// Its cluster went on without it.
+    /// Its cluster was recovered without it.
     #[error(
-        "the cluster of data directory {} was recovered without it, in epoch {by}: what it holds since epoch {epoch} counts \
-         no more; move the directory away, keep it until nothing is missed, and start again: the manager then joins anew",
+        "the cluster of data directory {} was recovered without it, in epoch {by}, so its data from \
+         epoch {epoch} is obsolete. Move the directory away, keep it until you are sure that no data is \
+         missing, and start again to rejoin",
         path.display()
     )]
     Retired {
@@ -132,14 +133,14 @@ pub struct Quarantined {
     pub raft_id: u64,
 }
 
-/// Everything durable of one manager.
+/// A manager's durable state.
 #[derive(Debug, Clone)]
 pub struct Storage {
-    /// Log, vote and bookkeeping.
+    /// Log, vote and metadata.
     pub log: LogStore,
-    /// Whole-state images.
-    pub images: ImageStore,
-    /// Whose data this is.
+    /// Whole-state snapshots.
+    pub snapshots: SnapshotStore,
+    /// The directory's header.
     pub header: HeaderStore,
     _owner: Arc<Owner>,
 }
@@ -151,31 +152,32 @@ enum Owner {
     Memory { _claim: MemoryClaim },
 }
 
-/// An open store and what its opening found.
+/// An open store and the results of its recovery.
 #[derive(Debug)]
 pub struct Opened {
     /// The store.
     pub storage: Storage,
     /// What the log held.
     pub recovered: Recovered,
-    /// Images that were skipped.
-    pub damaged_images: Vec<DamagedImage>,
+    /// Snapshots that were skipped.
+    pub damaged_snapshots: Vec<DamagedSnapshot>,
     /// Set if the old store was moved aside, and this one is new and empty.
     pub quarantined: Option<Quarantined>,
 }
 
 impl Storage {
     /// Opens the data directory of manager `node`, or makes one in an empty or
-    /// missing folder. Draws the Raft id of a new store from `rng`. Blocks.
+    /// missing directory. Draws the Raft id of a new store from `rng`. Blocks.
     ///
     /// A store that is damaged is moved to `quarantine/` and replaced by an
     /// empty one with a new Raft id: starting empty under the old id would
     /// forget votes.
     pub fn open(path: &Path, node: &str, options: LogOptions, rng: &mut Rng) -> Result<Opened, OpenError> {
         let at = |what| move |e| StorageError::io_at(what, path, e);
-        let root: Arc<dyn Files> = Arc::new(Folder::create(path).map_err(at("creating the data directory"))?);
+        let root: Arc<dyn Files> =
+            Arc::new(Directory::create(path).map_err(at("creating the data directory"))?);
         let lock = lock_directory(path)?;
-        draft::complete(path)?;
+        staged::complete(path)?;
         let stored = header::read(&*root).map_err(at("reading the header of the data directory"))?;
         let header = match stored {
             Some(bytes) => owned(path, node, &bytes)?,
@@ -204,17 +206,17 @@ impl Storage {
     ) -> Result<Opened, OpenError> {
         let path = Path::new("memory:/");
         let claim = disk.claim().ok_or(OpenError::Locked { path: path.to_owned(), pid: None })?;
-        let root = claim.folder("");
+        let root = claim.directory("");
         let at = |e| StorageError::io_at("reading the header of the data directory", path, e);
         let header = match header::read(&*root).map_err(at)? {
             Some(bytes) => owned(path, node, &bytes)?,
             None => new_header(node, rng),
         };
         let header = HeaderStore::new(root, header);
-        let mut medium = claim.medium();
+        let mut backend = claim.backend();
         // What a killed process left unflushed counts as stored from now on.
-        medium.sync().map_err(|e| StorageError::io_at("flushing the log store", path, e))?;
-        let parts = Parts::start(medium, claim.folder("images/"), &header, options)?;
+        backend.sync().map_err(|e| StorageError::io_at("flushing the log store", path, e))?;
+        let parts = Parts::start(backend, claim.directory("images/"), &header, options)?;
         Ok(parts.into_opened(header, None, Owner::Memory { _claim: claim }))
     }
 
@@ -228,52 +230,52 @@ impl Storage {
 struct Parts {
     log: LogStore,
     recovered: Recovered,
-    images: ImageStore,
-    damaged: Vec<DamagedImage>,
+    snapshots: SnapshotStore,
+    damaged: Vec<DamagedSnapshot>,
 }
 
 impl Parts {
     fn start(
-        mut medium: Box<dyn Medium>,
-        images: Arc<dyn Files>,
+        mut backend: Box<dyn Backend>,
+        snapshots: Arc<dyn Files>,
         header: &HeaderStore,
         options: LogOptions,
     ) -> Result<Parts, StorageError> {
-        let (images, damaged) = ImageStore::open(images)?;
+        let (snapshots, damaged) = SnapshotStore::open(snapshots)?;
         let owner = header.get();
-        check_owner(&mut *medium, owner.raft_id, !owner.ready)?;
+        check_owner(&mut *backend, owner.raft_id, !owner.ready)?;
         if !owner.ready {
             header.write(Header { ready: true, ..owner })?;
         }
-        let recovered = recover(&mut *medium)?;
-        covers_the_log(&images, &recovered, &damaged)?;
-        let log = LogStore::start(medium, &recovered, options)?;
-        Ok(Parts { log, recovered, images, damaged })
+        let recovered = recover(&mut *backend)?;
+        covers_the_log(&snapshots, &recovered, &damaged)?;
+        let log = LogStore::start(backend, &recovered, options)?;
+        Ok(Parts { log, recovered, snapshots, damaged })
     }
 
     fn into_opened(self, header: HeaderStore, quarantined: Option<Quarantined>, owner: Owner) -> Opened {
-        let storage = Storage { log: self.log, images: self.images, header, _owner: Arc::new(owner) };
-        Opened { storage, recovered: self.recovered, damaged_images: self.damaged, quarantined }
+        let storage = Storage { log: self.log, snapshots: self.snapshots, header, _owner: Arc::new(owner) };
+        Opened { storage, recovered: self.recovered, damaged_snapshots: self.damaged, quarantined }
     }
 }
 
-/// The newest image has to reach the start of the log: what lies between them
+/// The newest snapshot has to reach the start of the log: what lies between them
 /// would be lost.
 fn covers_the_log(
-    images: &ImageStore,
+    snapshots: &SnapshotStore,
     recovered: &Recovered,
-    damaged: &[DamagedImage],
+    damaged: &[DamagedSnapshot],
 ) -> Result<(), StorageError> {
-    let next = images.newest().map_or(0, |i| i.id().index + 1);
+    let next = snapshots.newest().map_or(0, |i| i.id().index + 1);
     let start = recovered.start;
     if next >= start {
         return Ok(());
     }
     let skipped: Vec<_> = damaged.iter().map(|d| d.reason.clone()).collect();
-    let skipped = if skipped.is_empty() { "no image is there".to_owned() } else { skipped.join("; ") };
+    let skipped = if skipped.is_empty() { "no snapshot exists".to_owned() } else { skipped.join("; ") };
     Err(StorageError::damaged(
-        "the set of images",
-        format!("the log begins at index {start} but the newest valid image ends at {next}: {skipped}"),
+        "the set of snapshots",
+        format!("the log begins at index {start} but the newest valid snapshot ends at {next}: {skipped}"),
     ))
 }
 
@@ -329,8 +331,7 @@ fn owned(path: &Path, node: &str, bytes: &[u8]) -> Result<Header, OpenError> {
 }
 
 fn new_header(node: &str, rng: &mut Rng) -> Header {
-    let drawn = rng.next_u64().max(1);
-    let raft_id = if Bug::OldIdKept.is_planted() { crc32fast::hash(node.as_bytes()).into() } else { drawn };
+    let raft_id = rng.next_u64().max(1);
     let node = node.to_owned();
     Header { version: DATA_VERSION, node, raft_id, cluster: None, epoch: 0, ready: false, retired: None }
 }
@@ -342,10 +343,10 @@ fn first_header(path: &Path, node: &str, rng: &mut Rng) -> Result<Header, OpenEr
     Ok(new_header(node, rng))
 }
 
-/// Whether a folder holds nothing that anybody could miss.
+/// Whether a directory contains nothing worth keeping.
 pub(crate) fn is_empty(path: &Path) -> Result<bool, StorageError> {
     // The last two are what an interrupted first start or restore leaves behind.
-    const HARMLESS: [&str; 4] = [LOCK, "lost+found", "header.tmp", draft::DRAFT];
+    const HARMLESS: [&str; 4] = [LOCK, "lost+found", "header.tmp", staged::STAGING];
     let failed = |e| StorageError::io_at("listing the data directory", path, e);
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
@@ -356,7 +357,7 @@ pub(crate) fn is_empty(path: &Path) -> Result<bool, StorageError> {
     Ok(true)
 }
 
-/// Opens or creates log and images.
+/// Opens or creates log and snapshots.
 fn open_parts(path: &Path, header: &HeaderStore, options: &LogOptions) -> Result<Parts, StorageError> {
     let (log_dir, ready) = (path.join(LOG), header.get().ready);
     if ready && !log_dir.join("db").exists() {
@@ -368,14 +369,14 @@ fn open_parts(path: &Path, header: &HeaderStore, options: &LogOptions) -> Result
         let removed = if log_dir.exists() { fs::remove_dir_all(&log_dir) } else { Ok(()) };
         removed.map_err(|e| StorageError::io_at("clearing an unfinished log store", &log_dir, e))?;
     }
-    let images = Folder::create(&path.join(IMAGES));
-    let images =
-        images.map_err(|e| StorageError::io_at("creating the image folder", path.join(IMAGES), e))?;
-    let medium = journaled::open(&log_dir, SLED_CACHE_BYTES)?;
-    Parts::start(Box::new(medium), Arc::new(images), header, options.clone())
+    let snapshots = Directory::create(&path.join(SNAPSHOTS));
+    let snapshots = snapshots
+        .map_err(|e| StorageError::io_at("creating the snapshot directory", path.join(SNAPSHOTS), e))?;
+    let backend = journaled::open(&log_dir, SLED_CACHE_BYTES)?;
+    Parts::start(Box::new(backend), Arc::new(snapshots), header, options.clone())
 }
 
-/// Moves log and images aside and starts over under a new Raft id. The cluster
+/// Moves log and snapshots aside and starts over under a new Raft id. The cluster
 /// is kept: this manager rejoins it and never forms another.
 fn quarantine(
     path: &Path,
@@ -388,19 +389,19 @@ fn quarantine(
     let place = (0..).map(name).find(|p| !p.exists()).unwrap_or_else(|| name(0));
     let moved = || -> io::Result<()> {
         fs::create_dir_all(&place)?;
-        // First: with it the store can be looked at, and recovered from.
+        // Copy the header first: inspection and recovery need it.
         fs::copy(path.join(HEADER), place.join(HEADER))?;
         fs::write(place.join("reason"), &reason)?;
         fsync::tree(&place)?;
-        fsync::folder(&path.join(QUARANTINE))?;
-        for part in [LOG, IMAGES] {
+        fsync::directory(&path.join(QUARANTINE))?;
+        for part in [LOG, SNAPSHOTS] {
             match fs::rename(path.join(part), place.join(part)) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                 _ => {}
             }
         }
-        fsync::folder(&place)?;
-        fsync::folder(path)
+        fsync::directory(&place)?;
+        fsync::directory(path)
     };
     moved().map_err(|e| StorageError::io_at("moving a damaged store aside", &place, e))?;
     let raft_id = new_header(&old.node, rng).raft_id;

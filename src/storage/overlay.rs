@@ -1,4 +1,4 @@
-//! Changes that sled does not have yet, and reads over both.
+//! Changes not yet checkpointed, and reads that merge them with sled.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,24 +7,24 @@ use std::sync::{Arc, Mutex};
 
 use quorate_base::sync::lock;
 
-use crate::medium::{Batch, Change, Reader};
+use crate::backend::{Batch, Change, Reader};
 use crate::sled_store::SledReader;
 
 /// New values by key; `None` = removed.
 pub(crate) type Map = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// The changes of one lap of the journal, the last one of each key.
+/// The last change to each key between two checkpoints.
 #[derive(Debug, Default)]
 pub(crate) struct Layer {
     pub(crate) meta: Map,
     pub(crate) log: Map,
 }
 
-/// The newest layer, and the one on its way into sled.
+/// The active layer and the one being checkpointed.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     newest: Layer,
-    settling: Option<Arc<Layer>>,
+    frozen: Option<Arc<Layer>>,
 }
 
 impl Overlay {
@@ -33,20 +33,25 @@ impl Overlay {
         self.newest.log.extend(batch.log);
     }
 
-    /// Begins a new layer; what there was is for sled.
-    pub(crate) fn turn(&mut self) -> Arc<Layer> {
+    /// Whether the active layer contains anything.
+    pub(crate) fn has_changes(&self) -> bool {
+        !self.newest.meta.is_empty() || !self.newest.log.is_empty()
+    }
+
+    /// Freezes the active layer for a checkpoint and starts a new one.
+    pub(crate) fn freeze(&mut self) -> Arc<Layer> {
         let layer = Arc::new(std::mem::take(&mut self.newest));
-        self.settling = Some(layer.clone());
+        self.frozen = Some(layer.clone());
         layer
     }
 
-    /// sled has it.
-    pub(crate) fn settled(&mut self) {
-        self.settling = None;
+    /// Drops the frozen layer once it is in sled.
+    pub(crate) fn release_frozen(&mut self) {
+        self.frozen = None;
     }
 
     fn meta(&self, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        let older = || self.settling.as_ref().and_then(|layer| layer.meta.get(key));
+        let older = || self.frozen.as_ref().and_then(|layer| layer.meta.get(key));
         self.newest.meta.get(key).or_else(older).cloned()
     }
 
@@ -55,7 +60,7 @@ impl Overlay {
         let (mut found, mut bytes) = (Map::new(), 0);
         let range = || (Bound::Included(from), Bound::Unbounded);
         let mut newest = self.newest.log.range::<[u8], _>(range()).peekable();
-        let older = self.settling.iter().flat_map(|layer| layer.log.range::<[u8], _>(range()));
+        let older = self.frozen.iter().flat_map(|layer| layer.log.range::<[u8], _>(range()));
         let mut older = older.peekable();
         while bytes < limit {
             let next = match (newest.peek(), older.peek()) {
@@ -82,20 +87,20 @@ impl Overlay {
             let (key, value) = layer.log.range::<[u8], _>((Bound::Unbounded, below)).next_back()?;
             Some((key.clone(), value.is_some()))
         };
-        match (last(&self.newest), self.settling.as_deref().and_then(last)) {
+        match (last(&self.newest), self.frozen.as_deref().and_then(last)) {
             (Some(new), Some(old)) => Some(if old.0 > new.0 { old } else { new }),
             (new, old) => new.or(old),
         }
     }
 }
 
-/// Reads of sled with what it does not have yet.
+/// Reads through the overlay into sled.
 pub(crate) struct Merged {
     pub(crate) overlay: Arc<Mutex<Overlay>>,
     pub(crate) store: SledReader,
 }
 
-// What is settled is in sled before it leaves the overlay: looked at in this order, nothing is missed.
+// Data reaches sled before it leaves the overlay, so reading the overlay first misses nothing.
 impl Reader for Merged {
     fn meta(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         let fresh = lock(&self.overlay).meta(key);
@@ -136,7 +141,7 @@ impl Reader for Merged {
             }
             let page = page(all, last.as_deref(), limit);
             match last {
-                // All of it is removed by now.
+                // Every key in this page has been deleted.
                 Some(last) if page.is_empty() => from = [last.as_slice(), &[0]].concat(),
                 _ => return Ok(page),
             }

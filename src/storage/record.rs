@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-/// Most bytes of entries in one record.
+/// Maximum bytes of entries in one record.
 pub(crate) const RECORD_BYTES: usize = 24 * 1024;
 
 /// Largest entry the log takes, in bytes.
@@ -169,8 +169,7 @@ pub(crate) fn pack(mut first: u64, durable_end: u64, entries: &[Bytes]) -> Vec<R
     out
 }
 
-/// Joins records, read in key order, back into entries; complains about the
-/// first thing that does not follow.
+/// Reassembles entries from records in key order, and reports the first discontinuity.
 #[derive(Default)]
 pub(crate) struct Joiner {
     parts: Vec<Bytes>,
@@ -181,7 +180,7 @@ impl Joiner {
     /// entries that are complete now (none while parts are outstanding).
     pub(crate) fn push(&mut self, next: u64, record: Record) -> Result<Vec<Bytes>, String> {
         if record.first != next {
-            return Err(format!("index {} follows where {next} is due", record.first));
+            return Err(format!("found index {}, expected {next}", record.first));
         }
         match record.body {
             Body::Packed(entries) if self.parts.is_empty() => Ok(entries),

@@ -1,10 +1,9 @@
-//! What a store holds after a start: checks every record, cuts a torn tail,
-//! refuses a hole.
+//! Log recovery: verifies every record, truncates a torn tail and rejects holes.
 
 use bytes::Bytes;
 
 use crate::StorageError;
-use crate::medium::{Batch, Change, Medium, Reader, named};
+use crate::backend::{Backend, Batch, Change, Reader, named};
 use crate::record::{Body, Joiner, RECORD_BYTES, Record, key};
 
 /// Bytes read from the store per step of the scan.
@@ -48,47 +47,47 @@ pub struct Recovered {
 }
 
 /// Reads and checks the whole store; cuts a torn tail durably.
-pub(crate) fn recover(medium: &mut dyn Medium) -> Result<Recovered, StorageError> {
-    let Examined { found, unusable, damage } = examine(medium, 0)?;
+pub(crate) fn recover(backend: &mut dyn Backend) -> Result<Recovered, StorageError> {
+    let Examined { found, unusable, damage } = examine(backend, 0)?;
     if let Some(damage) = damage {
         return Err(damage);
     }
-    cut_off(medium, unusable)?;
+    cut_off(backend, unusable)?;
     Ok(found)
 }
 
-/// Cuts a store that may be damaged where the damage begins, which is told. What lies below index `needed` is not looked at.
+/// Truncates a store at the first damage and returns that damage. Ignores indexes below `needed`.
 pub(crate) fn salvage(
-    medium: &mut dyn Medium,
+    backend: &mut dyn Backend,
     needed: u64,
 ) -> Result<(Recovered, Option<StorageError>), StorageError> {
-    let Examined { found, unusable, damage } = examine(medium, needed)?;
-    cut_off(medium, unusable)?;
+    let Examined { found, unusable, damage } = examine(backend, needed)?;
+    cut_off(backend, unusable)?;
     Ok((found, damage))
 }
 
 /// A store as it was read.
 struct Examined {
     found: Recovered,
-    /// Keys of the records that follow on its end.
+    /// Keys of the records after the valid end.
     unusable: Vec<Vec<u8>>,
-    /// Set if something that was acknowledged lies behind its end.
+    /// Set if acknowledged data is missing.
     damage: Option<StorageError>,
 }
 
-fn examine(medium: &dyn Medium, needed: u64) -> Result<Examined, StorageError> {
-    let reader = medium.reader();
+fn examine(backend: &dyn Backend, needed: u64) -> Result<Examined, StorageError> {
+    let reader = backend.reader();
     let (start, purged) = noted(&*reader, PURGED, "the purge marker")?;
     let (votes, vote) = noted(&*reader, VOTE, "the vote")?;
-    let mark = medium.marked().map_err(named("reading the log's mark"))?;
+    let watermark = backend.watermark().map_err(named("reading the log's watermark"))?;
     let start = start.max(needed);
     let Scan { end, acknowledged, bad } = scan(&*reader, start)?;
     let committed = meta(&*reader, COMMITTED)?;
     let mut found = Recovered { start, end, purged, vote, votes, committed, torn: None };
     let (reason, unusable) = bad.unzip();
-    let damage = if mark.end > end || mark.votes > votes {
+    let damage = if watermark.end > end || watermark.votes > votes {
         let reason = reason.unwrap_or_else(|| "the end of the store is gone".to_owned());
-        let (all, voted) = (mark.end, mark.votes);
+        let (all, voted) = (watermark.end, watermark.votes);
         let lost = format!(
             "{reason}: it ends at index {end} of {all} and with vote {votes} of {voted} that were acknowledged"
         );
@@ -106,32 +105,31 @@ fn examine(medium: &dyn Medium, needed: u64) -> Result<Examined, StorageError> {
     Ok(Examined { found, unusable: unusable.unwrap_or_default(), damage })
 }
 
-fn cut_off(medium: &mut dyn Medium, keys: Vec<Vec<u8>>) -> Result<(), StorageError> {
+fn cut_off(backend: &mut dyn Backend, keys: Vec<Vec<u8>>) -> Result<(), StorageError> {
     if keys.is_empty() {
         return Ok(());
     }
     let log = keys.into_iter().map(|k| (k, None)).collect();
-    let cut = medium.apply(Batch { meta: Vec::new(), log }).and_then(|()| medium.sync());
-    cut.map_err(named("cutting the torn tail"))
+    let cut = backend.apply(Batch { meta: Vec::new(), log }).and_then(|()| backend.sync());
+    cut.map_err(named("truncating the torn tail"))
 }
 
-/// Marks a new store with the Raft id it belongs to, or checks the mark of an
-/// old one. sled opens a file whose first segment is gone as an empty store
-/// without a word; here that is damage.
-pub(crate) fn check_owner(medium: &mut dyn Medium, raft_id: u64, new: bool) -> Result<(), StorageError> {
-    if is_marked(&*medium.reader(), raft_id)? {
+/// Writes the owner's Raft id to a new store, or verifies it in an existing one. This detects a lost first
+/// segment, which sled opens as an empty store.
+pub(crate) fn check_owner(backend: &mut dyn Backend, raft_id: u64, new: bool) -> Result<(), StorageError> {
+    if has_owner(&*backend.reader(), raft_id)? {
         return Ok(());
     }
     if !new {
-        return Err(unmarked());
+        return Err(missing_owner());
     }
-    let mark = (OWNER.to_vec(), Some(seal(&raft_id.to_le_bytes())));
-    let marked = medium.apply(Batch { meta: vec![mark], log: Vec::new() }).and_then(|()| medium.sync());
-    marked.map_err(named("marking the log store"))
+    let owner = (OWNER.to_vec(), Some(seal(&raft_id.to_le_bytes())));
+    let written = backend.apply(Batch { meta: vec![owner], log: Vec::new() }).and_then(|()| backend.sync());
+    written.map_err(named("recording the log store's owner"))
 }
 
-/// Whether the store has the mark of its owner; that of another one is damage.
-pub(crate) fn is_marked(reader: &dyn Reader, raft_id: u64) -> Result<bool, StorageError> {
+/// Whether the owner record exists. A different owner counts as damage.
+pub(crate) fn has_owner(reader: &dyn Reader, raft_id: u64) -> Result<bool, StorageError> {
     let owner = meta(reader, OWNER)?;
     match owner.as_deref().and_then(<[u8]>::first_chunk).map(|id| u64::from_le_bytes(*id)) {
         Some(id) if id != raft_id => {
@@ -142,14 +140,14 @@ pub(crate) fn is_marked(reader: &dyn Reader, raft_id: u64) -> Result<bool, Stora
     }
 }
 
-pub(crate) fn unmarked() -> StorageError {
-    StorageError::damaged("the log store", "its owner's mark is gone, and data with it")
+pub(crate) fn missing_owner() -> StorageError {
+    StorageError::damaged("the log store", "its owner record is missing, so data was lost")
 }
 
 struct Scan {
     end: u64,
     acknowledged: u64,
-    /// The first complaint, and every key from there on.
+    /// The first error, and every key from there on.
     bad: Option<(String, Vec<Vec<u8>>)>,
 }
 
@@ -211,7 +209,7 @@ pub(crate) fn seal(value: &[u8]) -> Vec<u8> {
 }
 
 fn meta(reader: &dyn Reader, name: &'static [u8]) -> Result<Option<Bytes>, StorageError> {
-    let Some(stored) = reader.meta(name).map_err(named("reading the log's bookkeeping"))? else {
+    let Some(stored) = reader.meta(name).map_err(named("reading the log's metadata"))? else {
         return Ok(None);
     };
     let stored = Bytes::from(stored);
@@ -219,13 +217,12 @@ fn meta(reader: &dyn Reader, name: &'static [u8]) -> Result<Option<Bytes>, Stora
         Some(crc) if u32::from_le_bytes(*crc) == crc32fast::hash(&stored[4..]) => Ok(Some(stored.slice(4..))),
         _ => Err(StorageError::damaged(
             format!("the {} note", String::from_utf8_lossy(name)),
-            "its checksum does not fit".to_owned(),
+            "checksum mismatch".to_owned(),
         )),
     }
 }
 
-/// The value of a meta key that goes with a number: the first index of the log
-/// with the purge marker, the count of votes with the vote.
+/// Encodes a value with a number: the purge marker with the first index, or the vote with the vote count.
 pub(crate) fn counted(number: u64, value: &[u8]) -> Vec<u8> {
     seal(&[&number.to_le_bytes()[..], value].concat())
 }
@@ -280,8 +277,7 @@ pub(crate) fn read(
     Ok((!out.is_empty()).then_some(out))
 }
 
-/// The changes that cut the log at `from`: later records go, the one that
-/// straddles is written anew without its end.
+/// The changes that truncate the log at `from`. A record that straddles it is rewritten.
 pub(crate) fn truncation(reader: &dyn Reader, from: u64) -> Result<Batch, StorageError> {
     let mut batch = Batch::default();
     let mut at = first_key(reader, from)?;
@@ -315,7 +311,7 @@ fn cut(mut record: Record, from: u64, k: Vec<u8>) -> Option<Change> {
     Some((k, Some(record.encode())))
 }
 
-/// Where the removal of purged records stands.
+/// Progress of deleting purged records.
 #[derive(Debug)]
 pub(crate) struct Sweep {
     /// Records from this key on have not been looked at.

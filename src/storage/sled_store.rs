@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use crate::StorageError;
-use crate::medium::{Batch, Change};
+use crate::backend::{Batch, Change};
 
 /// 16 records of 24 KiB, which may share a page, stay below a quarter of this;
 /// larger pages would go to blob files, which sled never syncs.
@@ -54,7 +54,7 @@ fn open_trees(dir: &Path, cache_bytes: u64) -> io::Result<SledReader> {
     Ok(SledReader { db, log, meta })
 }
 
-/// Removes what sled has in `dir`: its settings, which it then writes anew, or all.
+/// Removes sled's configuration, which it recreates, or with `all` its data too.
 pub(crate) fn remove(dir: &Path, all: bool) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let (path, name) = entry.map(|entry| (entry.path(), entry.file_name()))?;
@@ -66,9 +66,9 @@ pub(crate) fn remove(dir: &Path, all: bool) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the store read from its device. After a failed flush Linux keeps what it could not write in its page cache, as if
-/// it were stored: a log that was read back from there would be whole until the next power cut, and then have a hole
-/// ("Can Applications Recover from fsync Failures?", Rebello et al., 2020).
+/// Evicts the store from the page cache. After a failed flush Linux keeps the unwritten pages as if they were
+/// clean, so the log would look intact until the next power cut ("Can Applications Recover from fsync
+/// Failures?", Rebello et al., 2020).
 fn forget_cached(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
@@ -77,7 +77,7 @@ fn forget_cached(dir: &Path) -> io::Result<()> {
         let path = entry?.path();
         if path.is_file() {
             let file = File::open(&path)?;
-            // What waits to be written is not forgotten: first it has to be on the device.
+            // Dirty pages are not evicted, so sync first.
             file.sync_data()?;
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
@@ -85,19 +85,19 @@ fn forget_cached(dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// sled's own threads let go of a store that was closed a moment after its last user, and its lock with it. Nobody else can
-/// have it: the data directory has a lock of ours.
+/// Waits for sled's background threads to release a recently closed store. The directory lock excludes other
+/// processes.
 fn wait_until_free(dir: &Path) -> io::Result<()> {
     let db = dir.join("db");
     if db.exists() {
-        // The lock goes with the file.
+        // Closing the file releases the lock.
         File::open(db)?.lock()?;
     }
     Ok(())
 }
 
 /// A start that was interrupted leaves `snap.*.generating`, which sled then
-/// takes for a snapshot and refuses to open, for ever.
+/// takes for a snapshot and refuses to open, forever.
 fn remove_leftovers(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());

@@ -25,7 +25,7 @@ pub(crate) struct Tail {
     first: u64,
     entries: VecDeque<Bytes>,
     bytes: usize,
-    /// Most bytes of durable entries that are kept.
+    /// Maximum bytes of durable entries that are kept.
     capacity: usize,
 }
 

@@ -1,5 +1,4 @@
-//! The thread that owns the store: whatever waits becomes one batch and one
-//! flush, then every callback fires.
+//! The writer thread: combines queued requests into one batch and one flush, then runs their callbacks.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,22 +6,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_base::time::Mono;
-use quorate_base::{Bug, Clock};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::StorageError;
+use crate::backend::{Backend, Batch, Reader, Watermark, named};
 use crate::log::{Durable, LogOptions, OnDurable, Shared};
-use crate::medium::{Batch, Mark, Medium, Reader, named};
 use crate::record::pack;
 use crate::recover::{COMMITTED, PURGED, Recovered, Sweep, VOTE, counted, seal, truncation};
 
 /// How old a commit note may grow before it rides along with the next group.
 /// It only shortens recovery, so it is not worth an operation per group.
 const COMMITTED_EVERY: Duration = Duration::from_secs(1);
-/// How often the store is asked for its size: sled adds it up anew each time.
+/// How often the store is asked for its size: sled adds it up again each time.
 const SIZE_EVERY: Duration = Duration::from_secs(1);
+/// Retry interval for a checkpoint that is due while the previous one is still running.
+const CHECKPOINT_RETRY: Duration = Duration::from_millis(100);
 
 /// What callers ask of the writer, in order.
 pub(crate) enum Request {
@@ -35,7 +36,7 @@ pub(crate) enum Request {
     Close { done: oneshot::Sender<()> },
 }
 
-/// One group commit in the making.
+/// A pending group commit.
 #[derive(Default)]
 struct Group {
     batch: Batch,
@@ -52,7 +53,7 @@ struct Group {
 }
 
 pub(crate) struct Writer {
-    medium: Box<dyn Medium>,
+    backend: Box<dyn Backend>,
     reader: Box<dyn Reader>,
     requests: mpsc::Receiver<Request>,
     shared: Arc<Shared>,
@@ -61,18 +62,20 @@ pub(crate) struct Writer {
     durable_end: u64,
     /// Votes taken from the queue since the store was made.
     votes: u64,
-    /// A newer one that nobody waits for.
+    /// A vote to write with the next group.
     noted_vote: Option<Bytes>,
     sweep: Sweep,
     committed: Option<Bytes>,
     committed_at: Mono,
     sized_at: Mono,
+    /// When the next checkpoint is due; `None` while there is nothing to checkpoint.
+    checkpoint_at: Option<Mono>,
     clock: Clock,
 }
 
 impl Writer {
     pub(crate) fn new(
-        medium: Box<dyn Medium>,
+        backend: Box<dyn Backend>,
         requests: mpsc::Receiver<Request>,
         shared: Arc<Shared>,
         recovered: &Recovered,
@@ -80,8 +83,8 @@ impl Writer {
     ) -> Writer {
         let clock = Clock::system();
         Writer {
-            reader: medium.reader(),
-            medium,
+            reader: backend.reader(),
+            backend,
             requests,
             shared,
             options,
@@ -92,6 +95,7 @@ impl Writer {
             committed: None,
             committed_at: clock.monotonic(),
             sized_at: clock.monotonic(),
+            checkpoint_at: None,
             clock,
         }
     }
@@ -115,9 +119,9 @@ impl Writer {
                 Err((done, e)) => return self.fail(done, e).await,
             };
             if let Some(done) = done {
-                // All of it is durable, wherever it lies.
-                let _ = self.medium.tidy();
-                drop((self.medium, self.reader));
+                // A failure loses nothing: the journal has all the data.
+                let _ = self.backend.checkpoint_all();
+                drop((self.backend, self.reader));
                 // Nobody waits if the closer has given up; the store is shut all the same.
                 let _ = done.send(());
                 return;
@@ -125,9 +129,10 @@ impl Writer {
         }
     }
 
-    /// The next request; removes purged records while there is none.
+    /// Waits for the next request. Meanwhile deletes purged records and starts checkpoints.
     async fn next(&mut self) -> Result<Option<Request>, StorageError> {
         while !self.sweep.is_done() {
+            self.checkpoint_if_due()?;
             match self.requests.try_recv() {
                 Ok(request) => return Ok(Some(request)),
                 Err(mpsc::error::TryRecvError::Disconnected) => return Ok(None),
@@ -136,12 +141,33 @@ impl Writer {
             let swept = self.sweep.step(&*self.reader, self.options.purge_step);
             // After a failure nothing that is queued may be acknowledged.
             let log = swept?;
-            self.medium.apply(Batch { meta: Vec::new(), log }).map_err(named("purging the log"))?;
+            self.backend.apply(Batch { meta: Vec::new(), log }).map_err(named("purging the log"))?;
         }
-        Ok(self.requests.recv().await)
+        loop {
+            self.checkpoint_if_due()?;
+            let Some(due) = self.checkpoint_at else { return Ok(self.requests.recv().await) };
+            if let Ok(request) = tokio::time::timeout_at(due.instant(), self.requests.recv()).await {
+                return Ok(request);
+            }
+        }
     }
 
-    /// Takes what waits into one group; returns who asked for the end, if somebody did.
+    /// Schedules a checkpoint after the first new change, and starts it when due. Called between groups.
+    fn checkpoint_if_due(&mut self) -> Result<(), StorageError> {
+        if !self.backend.needs_checkpoint() {
+            self.checkpoint_at = None;
+            return Ok(());
+        }
+        let now = self.clock.monotonic();
+        if now >= *self.checkpoint_at.get_or_insert(now.saturating_add(self.options.checkpoint_delay)) {
+            self.backend.try_checkpoint().map_err(named("checkpointing the journal"))?;
+            self.checkpoint_at =
+                self.backend.needs_checkpoint().then(|| now.saturating_add(CHECKPOINT_RETRY));
+        }
+        Ok(())
+    }
+
+    /// Adds queued requests to the group. Returns the reply channel of a close request, if any.
     fn collect(
         &mut self,
         group: &mut Group,
@@ -178,10 +204,10 @@ impl Writer {
                 // Kept until the group commits, also if the cut itself fails.
                 group.done.push(done);
                 self.seal(group);
-                self.medium.apply(std::mem::take(&mut group.batch)).map_err(named("writing the log"))?;
-                self.lower_mark(from)?;
+                self.backend.apply(std::mem::take(&mut group.batch)).map_err(named("writing the log"))?;
+                self.lower_watermark(from)?;
                 let cut = truncation(&*self.reader, from)?;
-                self.medium.apply(cut).map_err(named("cutting the log"))?;
+                self.backend.apply(cut).map_err(named("truncating the log"))?;
                 self.durable_end = self.durable_end.min(from);
                 group.end = None;
             }
@@ -198,11 +224,6 @@ impl Writer {
             Request::Vote { vote, done } => {
                 self.noted_vote = None;
                 self.put_vote(group, vote);
-                if Bug::VoteBeforeFlush.is_planted() {
-                    done(Ok(Durable::proven()));
-                    group.done.push(Box::new(drop));
-                    return Ok(());
-                }
                 group.done.push(done);
             }
             Request::NotedVote { vote } => self.noted_vote = Some(vote),
@@ -235,10 +256,7 @@ impl Writer {
         if let Some(vote) = self.noted_vote.take() {
             self.put_vote(&mut group, vote);
         }
-        if Bug::AckBeforeFlush.is_planted() {
-            group.done.drain(..).for_each(|done| done(Ok(Durable::proven())));
-        }
-        if let Err(e) = self.flush(&mut group).await.and_then(|()| self.set_mark(&group)) {
+        if let Err(e) = self.flush(&mut group).await.and_then(|()| self.raise_watermark(&group)) {
             return Err((group.done, e));
         }
         if let Some((end, epoch)) = group.end {
@@ -267,9 +285,9 @@ impl Writer {
         }
         *lock(&self.shared.stats.flushing_since) = Some(now);
         let batch = std::mem::take(&mut group.batch);
-        self.medium.apply(batch).map_err(named("writing the log"))?;
+        self.backend.apply(batch).map_err(named("writing the log"))?;
         self.wait_for_device().await;
-        self.medium.sync().map_err(named("flushing the log"))?;
+        self.backend.sync().map_err(named("flushing the log"))?;
         let stats = &self.shared.stats;
         *lock(&stats.flushing_since) = None;
         let took = self.clock.monotonic().since(now);
@@ -279,7 +297,7 @@ impl Writer {
         stats.bytes.fetch_add(group.bytes as u64, Ordering::Relaxed);
         stats.last_flush_micros.store(took.as_micros() as u64, Ordering::Relaxed);
         if now.since(self.sized_at) >= SIZE_EVERY {
-            stats.disk_bytes.store(self.medium.size(), Ordering::Relaxed);
+            stats.disk_bytes.store(self.backend.size(), Ordering::Relaxed);
             self.sized_at = now;
         }
         Ok(())
@@ -288,26 +306,26 @@ impl Writer {
     /// In a simulation the device's time passes here; a real one takes its own while it syncs.
     async fn wait_for_device(&mut self) {
         let mut waited = Duration::ZERO;
-        while let Some(more) = self.medium.busy_for(waited) {
+        while let Some(more) = self.backend.busy_for(waited) {
             self.clock.sleep(more).await;
             waited += more;
         }
     }
 
-    /// The log is about to end at `from`: a mark above that would be wrong.
-    fn lower_mark(&mut self, from: u64) -> Result<(), StorageError> {
-        let lowered = self.medium.marked().and_then(|mark| {
-            let end = mark.end.min(from);
-            self.medium.mark(Mark { end, ..mark }, true)
+    /// Lowers the watermark before a truncation at `from`.
+    fn lower_watermark(&mut self, from: u64) -> Result<(), StorageError> {
+        let lowered = self.backend.watermark().and_then(|watermark| {
+            let end = watermark.end.min(from);
+            self.backend.set_watermark(Watermark { end, ..watermark }, true)
         });
-        lowered.map_err(named("writing the log's mark"))
+        lowered.map_err(named("writing the log's watermark"))
     }
 
-    /// Notes what is durable now; the note itself may be lost in a power cut.
-    fn set_mark(&mut self, group: &Group) -> Result<(), StorageError> {
+    /// Raises the watermark without syncing it.
+    fn raise_watermark(&mut self, group: &Group) -> Result<(), StorageError> {
         self.durable_end = self.durable_end.max(group.end.map_or(0, |(end, _)| end));
-        let mark = Mark { end: self.durable_end, votes: self.votes };
-        self.medium.mark(mark, false).map_err(named("writing the log's mark"))
+        let watermark = Watermark { end: self.durable_end, votes: self.votes };
+        self.backend.set_watermark(watermark, false).map_err(named("writing the log's watermark"))
     }
 
     /// The store is in an unknown state: nothing is ever acknowledged again.
@@ -316,7 +334,7 @@ impl Writer {
         for done in done {
             done(Err(cause.clone()));
         }
-        drop((self.medium, self.reader));
+        drop((self.backend, self.reader));
         while let Some(request) = self.requests.recv().await {
             match request {
                 Request::Append { done, .. }

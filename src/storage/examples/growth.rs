@@ -1,7 +1,7 @@
 //! Prints what the log takes of disk and memory while much more goes through it than it holds:
 //! `cargo run --release -p quorate-storage --example growth -- [GB to write] [MB that stay] [bytes of an entry]`.
 //!
-//! Entries are appended in groups of 64 KiB and the oldest are purged, as consensus does behind its images. The store may
+//! Entries are appended in groups of 64 KiB and the oldest are purged, as consensus does behind its snapshots. The store may
 //! take a few times what it holds; what counts is that the curve ends.
 
 use std::collections::VecDeque;
@@ -16,10 +16,10 @@ use quorate_base::{Clock, Rng};
 use quorate_storage::{LogOptions, Storage};
 
 const GROUP: usize = 64 << 10;
-/// Purges are as rare as images.
+/// Purges are as rare as snapshots.
 const PURGES: u64 = 8;
 
-/// Bytes that the files of a folder take of the disk.
+/// Bytes that the files of a directory take of the disk.
 fn taken(dir: &Path) -> std::io::Result<u64> {
     let mut sum = 0;
     for entry in fs::read_dir(dir)? {
@@ -49,13 +49,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let opened = Storage::open(dir.path(), "growth", LogOptions::default(), &mut Rng::seeded(1))?;
     let log = opened.storage.log.clone();
     // What covers all that will be purged.
-    let id = quorate_storage::ImageId { index: u64::MAX >> 1, term: 1 };
-    opened.storage.images.write(id, Bytes::new(), |_| Ok(())).await?;
+    let id = quorate_storage::SnapshotId { index: u64::MAX >> 1, term: 1 };
+    opened.storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await?;
     let mut rng = Rng::seeded(2);
     let noise: Vec<u8> = (0..GROUP + size).map(|_| rng.next_u64() as u8).collect();
     let noise = Bytes::from(noise);
     println!("{:>9} {:>9} {:>9} {:>9} {:>7}", "written", "held", "on disk", "memory", "MiB/s");
-    let (mut next, mut written, mut held, mut told) = (0, 0_u64, 0_u64, 0_u64);
+    let (mut next, mut written, mut held, mut observer) = (0, 0_u64, 0_u64, 0_u64);
     let (mut groups, mut purged, mut since) = (VecDeque::new(), 0_u64, clock.monotonic());
     while written < total {
         let at = rng.below(size as u64) as usize;
@@ -76,7 +76,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let _proof = log.purge(start, Bytes::from_static(b"mark")).await?;
             purged = 0;
         }
-        if written - told >= total / 20 || written >= total {
+        if written - observer >= total / 20 || written >= total {
             let took = clock.monotonic().since(since).as_secs_f64();
             println!(
                 "{:>6.2} GB {:>6} MB {:>6} MB {:>6} MB {:>7.0}",
@@ -84,9 +84,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 held >> 20,
                 taken(dir.path())? >> 20,
                 resident()? >> 20,
-                (written - told) as f64 / f64::from(1 << 20) / took
+                (written - observer) as f64 / f64::from(1 << 20) / took
             );
-            (told, since) = (written, clock.monotonic());
+            (observer, since) = (written, clock.monotonic());
         }
     }
     opened.storage.close().await;

@@ -2,13 +2,13 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use quorate_base::{ClusterId, Rng};
-use quorate_storage::{Found, LogOptions, OpenError, Opened, Storage};
+use quorate_base::ClusterId;
+use quorate_storage::{LogOptions, OpenError, Opened, ReadOnlyStore, Storage};
 
-use crate::place::{append, cut_short, entries, forget_journal};
+use crate::place::{append, cut_short, entries, forget_journal, next_rng};
 
 fn open(dir: &Path, node: &str) -> Result<Opened, OpenError> {
-    Storage::open(dir, node, LogOptions::default(), &mut Rng::from_entropy())
+    Storage::open(dir, node, LogOptions::default(), &mut next_rng())
 }
 
 /// A directory with 1,000 acknowledged entries, closed; its Raft id.
@@ -24,7 +24,7 @@ async fn filled(dir: &Path) -> u64 {
 }
 
 #[tokio::test]
-async fn a_second_owner_is_refused_and_told_the_process() {
+async fn a_second_owner_is_refused_with_the_lock_holders_pid() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path(), "m1").unwrap();
     let text = open(dir.path(), "m1").unwrap_err().to_string();
@@ -53,7 +53,7 @@ async fn the_identity_stays_and_the_cluster_cannot_change() {
 }
 
 #[test]
-fn a_folder_with_other_files_is_refused() {
+fn a_directory_with_other_files_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("holiday.jpg"), b"x").unwrap();
     assert!(matches!(open(dir.path(), "m1").unwrap_err(), OpenError::NotOurs { .. }));
@@ -97,7 +97,7 @@ async fn quarantined(damage: impl FnOnce(&Path)) -> Opened {
     let report = opened.quarantined.clone().unwrap_or_else(|| panic!("not noticed: {:?}", opened.recovered));
     assert_eq!(report.raft_id, old);
     assert!(report.path.starts_with(dir.path().join("quarantine")));
-    assert_eq!(Found::look(&report.path).unwrap().header.raft_id, old);
+    assert_eq!(ReadOnlyStore::open(&report.path).unwrap().header.raft_id, old);
     let header = opened.storage.header.get();
     assert_ne!(header.raft_id, old, "an emptied store must not vote under its old id");
     assert_eq!(header.cluster, Some(ClusterId::from_u128(5)), "it rejoins its cluster");
@@ -148,21 +148,24 @@ async fn a_store_of_garbage_is_quarantined() {
 }
 
 #[tokio::test]
-async fn a_log_whose_image_is_gone_is_quarantined() {
+async fn a_log_whose_snapshot_is_gone_is_quarantined() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path(), "m1").unwrap().storage;
     append(&storage.log, 0, entries(0..100, 1)).await;
-    let id = quorate_storage::ImageId { index: 60, term: 1 };
-    storage.images.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
+    let id = quorate_storage::SnapshotId { index: 60, term: 1 };
+    storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
     storage.log.purge(50, Bytes::new()).await.unwrap();
     storage.close().await;
     open(dir.path(), "m1").unwrap().storage.close().await;
-    for image in fs::read_dir(dir.path().join("images")).unwrap() {
-        fs::write(image.unwrap().path(), b"no image").unwrap();
+    for snapshot in fs::read_dir(dir.path().join("images")).unwrap() {
+        fs::write(snapshot.unwrap().path(), b"no snapshot").unwrap();
     }
     let opened = open(dir.path(), "m1").unwrap();
     let reason = opened.quarantined.unwrap().reason;
-    assert!(reason.contains("the log begins at index 50 but the newest valid image ends at 0"), "{reason}");
+    assert!(
+        reason.contains("the log begins at index 50 but the newest valid snapshot ends at 0"),
+        "{reason}"
+    );
 }
 
 #[tokio::test]

@@ -120,10 +120,10 @@ impl Run {
         }
     }
 
-    /// An image that covers everything, so that purges are allowed.
+    /// A snapshot that covers everything, so that purges are allowed.
     async fn cover(&self) {
-        let id = quorate_storage::ImageId { index: u64::MAX / 2, term: 1 };
-        self.storage.images.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
+        let id = quorate_storage::SnapshotId { index: u64::MAX / 2, term: 1 };
+        self.storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
     }
 
     async fn cut_and_check(&mut self, seed: u64) {
@@ -198,7 +198,7 @@ async fn nothing_is_acknowledged_after_a_failed_flush() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_apart_and_deletes_still_work() {
+async fn a_full_disk_is_recognized_and_deletes_still_work() {
     let disk = MemoryDisk::new();
     let storage = Place::Memory(disk.clone()).open(LogOptions::default()).storage;
     disk.set_full(true);
@@ -206,8 +206,8 @@ async fn a_full_disk_is_told_apart_and_deletes_still_work() {
     storage.log.append(0, entries(0..1, 1), done).await.unwrap();
     assert!(acked.await.unwrap().unwrap_err().is_disk_full());
     assert!(storage.log.failed().await.is_disk_full());
-    let id = quorate_storage::ImageId { index: 1, term: 1 };
-    let refused = storage.images.write(id, Bytes::new(), |_| Ok(())).await.unwrap_err();
+    let id = quorate_storage::SnapshotId { index: 1, term: 1 };
+    let refused = storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await.unwrap_err();
     assert!(refused.is_disk_full(), "{refused}");
     assert!(!disk.file_names().iter().any(|n| n.ends_with(".tmp")), "no leftovers on a full disk");
 }
@@ -318,7 +318,7 @@ async fn nothing_is_acknowledged_after_a_purge_that_failed_in_the_background() {
 }
 
 #[tokio::test]
-async fn whoever_waits_with_a_cut_that_fails_is_told_the_cause() {
+async fn a_failed_truncation_reports_its_cause_to_all_waiters() {
     let disk = MemoryDisk::new();
     let log = Place::Memory(disk.clone()).open(LogOptions::default()).storage.log;
     append(&log, 0, entries(0..5, 1)).await;

@@ -12,10 +12,16 @@ use crate::place::{append, entries};
 const DIR: &str = "QUORATE_TEST_KILL_DIR";
 const ROUNDS: u64 = 12;
 
-/// The child: appends, votes and purges for ever; says after each what is durable.
+/// The child: appends, votes and purges forever; says after each what is durable.
 async fn write_until_killed(dir: &str) {
-    let opened = Storage::open(dir.as_ref(), "m1", LogOptions::default(), &mut Rng::from_entropy()).unwrap();
-    let (log, mut next, mut rng) = (opened.storage.log, opened.recovered.end, Rng::from_entropy());
+    // Checkpoint constantly, so that kills also interrupt checkpoints.
+    let options = LogOptions { checkpoint_delay: std::time::Duration::ZERO, ..LogOptions::default() };
+    let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
+    let seed = if fresh { Rng::from_entropy().next_u64() } else { 1 };
+    eprintln!("seed {seed}");
+    let mut rng = Rng::seeded(seed);
+    let opened = Storage::open(dir.as_ref(), "m1", options, &mut rng).unwrap();
+    let (log, mut next) = (opened.storage.log, opened.recovered.end);
     let mut out = std::io::stdout();
     loop {
         let count = rng.between(1, 60);
@@ -39,8 +45,8 @@ async fn acknowledged_entries_survive_sigkill() {
     }
     let dir = tempfile::tempdir().unwrap();
     let opened = Storage::open(dir.path(), "m1", LogOptions::default(), &mut Rng::seeded(1)).unwrap();
-    let id = quorate_storage::ImageId { index: 1 << 40, term: 1 };
-    opened.storage.images.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
+    let id = quorate_storage::SnapshotId { index: 1 << 40, term: 1 };
+    opened.storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
     opened.storage.close().await;
     for round in 0..ROUNDS {
         let mut child = Command::new(std::env::current_exe().unwrap())

@@ -88,8 +88,8 @@ async fn purged_entries_are_gone_for_good_and_the_marker_stays() {
     for place in Place::both() {
         let opened = place.open(tiny());
         let log = &opened.storage.log;
-        let id = quorate_storage::ImageId { index: 2000, term: 1 };
-        opened.storage.images.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
+        let id = quorate_storage::SnapshotId { index: 2000, term: 1 };
+        opened.storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
         for batch in 0..20 {
             append(log, batch * 100, entries(batch * 100..(batch + 1) * 100, 1)).await;
         }
@@ -103,7 +103,7 @@ async fn purged_entries_are_gone_for_good_and_the_marker_stays() {
         assert_eq!((opened.recovered.start, opened.recovered.end), (1234, 2000));
         let log = &opened.storage.log;
         assert_eq!(log.read(0..1300, usize::MAX).await.unwrap(), (1234, entries(1234..1300, 1)));
-        // Past the end, as after an installed image.
+        // Past the end, as after an installed snapshot.
         log.purge(2001, Bytes::from_static(b"past")).await.unwrap();
         append(log, 2001, entries(2001..2010, 3)).await;
         opened.storage.close().await;
@@ -122,8 +122,8 @@ async fn purged_entries_are_gone_for_good_and_the_marker_stays() {
 async fn an_older_purge_does_not_replace_the_marker() {
     for place in Place::both() {
         let opened = place.open(tiny());
-        let id = quorate_storage::ImageId { index: 9, term: 1 };
-        opened.storage.images.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
+        let id = quorate_storage::SnapshotId { index: 9, term: 1 };
+        opened.storage.snapshots.write(id, Bytes::new(), |_| Ok(())).await.unwrap();
         append(&opened.storage.log, 0, entries(0..10, 1)).await;
         opened.storage.log.purge(8, Bytes::from_static(b"new")).await.unwrap();
         opened.storage.log.purge(3, Bytes::from_static(b"old")).await.unwrap();

@@ -6,12 +6,12 @@ mod directory;
 #[cfg(test)]
 mod faults;
 #[cfg(test)]
-mod images;
-#[cfg(test)]
 mod kill;
 #[cfg(test)]
 mod log;
 #[cfg(test)]
+mod offline;
+#[cfg(test)]
 mod place;
 #[cfg(test)]
-mod renewal;
+mod snapshots;

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use quorate_base::Rng;
@@ -35,7 +36,7 @@ pub(crate) fn cut_short(dir: &Path) {
     db.set_len(db.metadata().unwrap().len() / 50).unwrap();
 }
 
-/// Leaves a store without its journal, as if other laps had gone over what the store holds.
+/// Empties the journal, as if later segments had overwritten it.
 pub(crate) fn forget_journal(dir: &Path) {
     for file in ["log/journal.0", "log/journal.1"] {
         fs::write(dir.join(file), []).unwrap();
@@ -63,4 +64,10 @@ pub(crate) async fn append(log: &LogStore, first: u64, entries: Vec<Bytes>) {
     let (done, acked) = ack();
     log.append(first, entries, done).await.unwrap();
     acked.await.unwrap().unwrap();
+}
+
+/// A different fixed seed on each call, so that every new store gets its own Raft id.
+pub(crate) fn next_rng() -> Rng {
+    static SEED: AtomicU64 = AtomicU64::new(1);
+    Rng::seeded(SEED.fetch_add(1, Ordering::Relaxed))
 }

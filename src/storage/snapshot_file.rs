@@ -1,4 +1,4 @@
-//! The format of an image file: writing one, checking one.
+//! The format of a snapshot file: writing one, checking one.
 //!
 //! ```text
 //! head     magic · format · index · term · meta length · meta · crc32 of the head
@@ -10,11 +10,10 @@
 use std::io::{self, SeekFrom, Write};
 
 use bytes::Bytes;
-use quorate_base::Bug;
 
 use crate::StorageError;
 use crate::files::{FileReader, FileWriter, Files};
-use crate::image::{ImageHeader, ImageId};
+use crate::snapshot::{SnapshotHeader, SnapshotId};
 
 const MAGIC: &[u8; 8] = b"QRTIMAGE";
 const END: &[u8; 4] = b"QEND";
@@ -24,7 +23,7 @@ const TRAILER: usize = 8 + 8 + 4 + 4;
 /// Largest meta part, in bytes.
 const MAX_META: usize = 1 << 20;
 /// Dirty pages are written back in steps of this size: one sync of a large
-/// image at its end would stall the log's flushes.
+/// snapshot at its end would stall the log's flushes.
 pub(crate) const SYNC_EVERY: u64 = 8 << 20;
 /// Bytes read or written at once.
 pub(crate) const BUFFER: usize = 256 << 10;
@@ -75,7 +74,7 @@ impl<W: Write> Write for Counted<W> {
 
 pub(crate) fn fill(
     mut file: Box<dyn FileWriter>,
-    id: ImageId,
+    id: SnapshotId,
     meta: &[u8],
     produce: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -103,15 +102,12 @@ pub(crate) fn fill(
     trailer.extend_from_slice(&body.crc.finalize().to_le_bytes());
     trailer.extend_from_slice(END);
     body.file.write_all(&trailer)?;
-    if Bug::ImageNotSynced.is_planted() {
-        return Ok(());
-    }
     body.file.sync()
 }
 
-/// A file that checks out.
+/// A verified file.
 pub(crate) struct Checked {
-    pub(crate) id: ImageId,
+    pub(crate) id: SnapshotId,
     pub(crate) meta: Bytes,
     pub(crate) body: Body,
     pub(crate) file: Box<dyn FileReader>,
@@ -125,14 +121,14 @@ pub(crate) struct Body {
     pub(crate) file_len: u64,
 }
 
-/// Opens an image file and checks every byte of it.
+/// Opens a snapshot file and checks every byte of it.
 pub(crate) fn check(
     files: &dyn Files,
     name: &str,
-    expected: Option<ImageId>,
+    expected: Option<SnapshotId>,
 ) -> Result<Checked, StorageError> {
     let mut file =
-        files.open(name).map_err(|e| StorageError::io_at("opening an image", files.path(name), e))?;
+        files.open(name).map_err(|e| StorageError::io_at("opening a snapshot", files.path(name), e))?;
     let checked = read_checked(&mut *file).and_then(|(id, meta, body)| match expected {
         Some(expected) if expected != id => {
             Err(invalid(format!("it holds entry {} of term {}", id.index, id.term)))
@@ -142,9 +138,9 @@ pub(crate) fn check(
     match checked {
         Ok((id, meta, body)) => Ok(Checked { id, meta, body, file }),
         Err(e) if matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
-            Err(StorageError::damaged(format!("image {}", files.path(name).display()), e.to_string()))
+            Err(StorageError::damaged(format!("snapshot {}", files.path(name).display()), e.to_string()))
         }
-        Err(e) => Err(StorageError::io_at("reading an image", files.path(name), e)),
+        Err(e) => Err(StorageError::io_at("reading a snapshot", files.path(name), e)),
     }
 }
 
@@ -152,33 +148,33 @@ fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
-/// What the file says of itself. Its body is not read, so that it may yet be damaged.
-pub(crate) fn header(files: &dyn Files, name: &str) -> io::Result<ImageHeader> {
+/// Reads the metadata without verifying the body.
+pub(crate) fn header(files: &dyn Files, name: &str) -> io::Result<SnapshotHeader> {
     let mut file = files.open(name)?;
     let (id, _, body) = read_head(&mut *file)?;
     file.seek(SeekFrom::Start(body.offset + body.len))?;
     let mut trailer = [0; TRAILER];
     file.read_exact(&mut trailer)?;
-    Ok(ImageHeader { id, file_bytes: body.file_len, state_bytes: u64_at(&trailer, 8) })
+    Ok(SnapshotHeader { id, file_bytes: body.file_len, state_bytes: u64_at(&trailer, 8) })
 }
 
 /// The checked head, and where the body should be.
-fn read_head(file: &mut dyn FileReader) -> io::Result<(ImageId, Bytes, Body)> {
+fn read_head(file: &mut dyn FileReader) -> io::Result<(SnapshotId, Bytes, Body)> {
     let file_len = file.seek(SeekFrom::End(0))?;
     file.seek(SeekFrom::Start(0))?;
     let mut head = [0; HEAD];
     file.read_exact(&mut head)?;
     if !head.starts_with(MAGIC) {
-        return Err(invalid("it is no image"));
+        return Err(invalid("not a snapshot file"));
     }
     let (format, meta_len) = (u32_at(&head, 8), u32_at(&head, 28) as usize);
     if format != FORMAT {
-        return Err(invalid(format!("image format {format} is unknown (this version reads {FORMAT})")));
+        return Err(invalid(format!("snapshot format {format} is unknown (this version reads {FORMAT})")));
     }
     if meta_len > MAX_META {
         return Err(invalid(format!("its meta part claims {meta_len} bytes")));
     }
-    let id = ImageId { index: u64_at(&head, 12), term: u64_at(&head, 20) };
+    let id = SnapshotId { index: u64_at(&head, 12), term: u64_at(&head, 20) };
     let mut meta = vec![0; meta_len + 4];
     file.read_exact(&mut meta)?;
     let stored = u32_at(&meta, meta_len);
@@ -187,23 +183,24 @@ fn read_head(file: &mut dyn FileReader) -> io::Result<(ImageId, Bytes, Body)> {
     crc.update(&head);
     crc.update(&meta);
     if crc.finalize() != stored {
-        return Err(invalid("the checksum of its head does not fit"));
+        return Err(invalid("header checksum mismatch"));
     }
     let offset = (HEAD + meta_len + 4) as u64;
-    let len = file_len.checked_sub(offset + TRAILER as u64).ok_or_else(|| invalid("it is cut short"))?;
+    let len =
+        file_len.checked_sub(offset + TRAILER as u64).ok_or_else(|| invalid("the file is truncated"))?;
     Ok((id, Bytes::from(meta), Body { offset, len, file_len }))
 }
 
-fn read_checked(file: &mut dyn FileReader) -> io::Result<(ImageId, Bytes, Body)> {
+fn read_checked(file: &mut dyn FileReader) -> io::Result<(SnapshotId, Bytes, Body)> {
     let (id, meta, body) = read_head(file)?;
     let crc = checksum(file, body.len)?;
     let mut trailer = [0; TRAILER];
     file.read_exact(&mut trailer)?;
     if &trailer[20..] != END || u64_at(&trailer, 0) != body.len {
-        return Err(invalid("it is cut short"));
+        return Err(invalid("the file is truncated"));
     }
     if u32_at(&trailer, 16) != crc {
-        return Err(invalid("the checksum of its body does not fit"));
+        return Err(invalid("body checksum mismatch"));
     }
     Ok((id, meta, body))
 }

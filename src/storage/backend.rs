@@ -1,4 +1,4 @@
-//! The seam between the log's rules and the store that keeps its bytes.
+//! The interface between the log and its storage backends.
 
 use std::io;
 use std::time::Duration;
@@ -21,10 +21,9 @@ impl Batch {
     }
 }
 
-/// A lower bound of what is durable, kept beside the store: sled takes a file
-/// that lost its end for one that was never written so far, and opens it.
+/// A lower bound of the durable data, kept outside sled, which opens a truncated file without an error.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Mark {
+pub(crate) struct Watermark {
     /// One past the last acknowledged index of the log.
     pub(crate) end: u64,
     /// Number of votes saved.
@@ -37,20 +36,31 @@ pub(crate) struct Mark {
 /// power cut a prefix of them is left. Within a batch the changes to the meta
 /// tree come first (a vote or a purge marker may survive without the records
 /// that were written beside it, never the other way round).
-pub(crate) trait Medium: Send + 'static {
-    /// Applies a batch: visible to readers at once, durable after [`Medium::sync`].
+pub(crate) trait Backend: Send + 'static {
+    /// Applies a batch: visible to readers at once, durable after [`Backend::sync`].
     fn apply(&mut self, batch: Batch) -> io::Result<()>;
 
     /// Returns once everything applied before is on the device.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Puts everything in its final place before the store is closed. What this leaves undone the next opening does.
-    fn tidy(&mut self) -> io::Result<()> {
+    /// Whether there are changes that no checkpoint has picked up.
+    fn needs_checkpoint(&self) -> bool {
+        false
+    }
+
+    /// Starts a background checkpoint unless one is running. Does no IO and never blocks.
+    ///
+    /// All applied changes must be synced, except deletions of records below a durable purge marker.
+    fn try_checkpoint(&mut self) -> io::Result<()> {
         Ok(())
     }
 
-    /// How much longer a simulated device takes to sync, after it was waited for so long. A real one blocks in
-    /// [`Medium::sync`] instead.
+    /// Checkpoints everything before closing. The next open completes anything left.
+    fn checkpoint_all(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// The remaining sync time of a simulated device. A real one blocks in [`Backend::sync`] instead.
     fn busy_for(&mut self, _waited: Duration) -> Option<Duration> {
         None
     }
@@ -58,18 +68,18 @@ pub(crate) trait Medium: Send + 'static {
     /// A handle for reads from another thread.
     fn reader(&self) -> Box<dyn Reader>;
 
-    /// The last mark that is left of those set.
-    fn marked(&self) -> io::Result<Mark>;
+    /// The last stored watermark.
+    fn watermark(&self) -> io::Result<Watermark>;
 
-    /// Sets the mark after a sync. With `durable` it returns once the mark is on
-    /// the device; that is needed before a change that makes the old one wrong.
-    fn mark(&mut self, mark: Mark, durable: bool) -> io::Result<()>;
+    /// Sets the watermark. `durable` also syncs it, which is required before a change that invalidates the
+    /// old one.
+    fn set_watermark(&mut self, watermark: Watermark, durable: bool) -> io::Result<()>;
 
     /// Bytes that the store takes on disk.
     fn size(&self) -> u64;
 }
 
-/// Reads of a [`Medium`].
+/// Reads of a [`Backend`].
 pub(crate) trait Reader: Send + 'static {
     /// The value of one key of the meta tree.
     fn meta(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
@@ -82,7 +92,7 @@ pub(crate) trait Reader: Send + 'static {
     fn scan(&self, from: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>>;
 }
 
-/// Names the failed step of a medium.
+/// Adds the failed operation to a backend error.
 pub(crate) fn named(what: &'static str) -> impl Fn(io::Error) -> StorageError {
     move |e| match e.kind() {
         io::ErrorKind::InvalidData => StorageError::damaged("the log store", e.to_string()),

@@ -1,7 +1,6 @@
-//! Between openraft's types and `quorate.raft.v1`: on disk and to peers.
+//! Converts between openraft's types and `quorate.raft.v1`, for disk and network.
 //!
-//! Nothing from a peer is trusted to be well formed: what is missing or
-//! contradicts itself is an [`Malformed`] error.
+//! Peer input is validated: missing or inconsistent fields give a [`Malformed`] error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +11,15 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use prost::Message;
-use quorate_base::Bug;
 use quorate_model::ClusterVersion;
 use quorate_wire::raft as pb;
 
 use crate::types::{
-    Aim, Commands, Entry, LogId, Membership, Peer, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
-    term_of,
+    Commands, DesiredRole, Entry, LogId, Membership, Peer, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    log_id, term_of,
 };
 
-/// Bytes that are no message of ours.
+/// An invalid message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {what}: {why}")]
 pub(crate) struct Malformed {
@@ -69,24 +67,24 @@ pub(crate) fn put_member(id: u64, peer: &Peer) -> pb::Member {
         api_addr: peer.api_addr.clone(),
         agent_addr: peer.agent_addr.clone(),
         version: peer.version.clone(),
-        stays_learner: peer.aim == Aim::Learn,
-        replaces: match peer.aim {
-            Aim::Replace(id) => id,
-            Aim::Vote | Aim::Learn => 0,
+        stays_learner: peer.desired_role == DesiredRole::Learner,
+        replaces: match peer.desired_role {
+            DesiredRole::Replace(id) => id,
+            DesiredRole::Voter | DesiredRole::Learner => 0,
         },
-        follows: peer.follows,
+        follows: peer.supports,
     }
 }
 
 pub(crate) fn get_member(member: pb::Member) -> (u64, Peer) {
     let pb::Member { id, name, addr, api_addr, agent_addr, version, stays_learner, replaces, follows } =
         member;
-    let aim = match replaces {
-        0 if stays_learner => Aim::Learn,
-        0 => Aim::Vote,
-        id => Aim::Replace(id),
+    let desired_role = match replaces {
+        0 if stays_learner => DesiredRole::Learner,
+        0 => DesiredRole::Voter,
+        id => DesiredRole::Replace(id),
     };
-    (id, Peer { name, addr, api_addr, agent_addr, version, aim, follows })
+    (id, Peer { name, addr, api_addr, agent_addr, version, desired_role, supports: follows })
 }
 
 pub(crate) fn put_membership(membership: &Membership) -> pb::Membership {
@@ -99,11 +97,8 @@ pub(crate) fn put_membership(membership: &Membership) -> pb::Membership {
 }
 
 pub(crate) fn get_membership(membership: pb::Membership) -> Result<Membership, Malformed> {
-    let mut configs: Vec<_> = membership.configs.into_iter().map(|c| c.ids.into_iter().collect()).collect();
+    let configs: Vec<_> = membership.configs.into_iter().map(|c| c.ids.into_iter().collect()).collect();
     let peers: BTreeMap<u64, Peer> = membership.members.into_iter().map(get_member).collect();
-    if Bug::LearnersVote.is_planted() {
-        configs = vec![peers.keys().copied().collect()];
-    }
     Membership::new(configs, peers).map_err(|e| malformed("membership", e.to_string()))
 }
 
@@ -120,12 +115,12 @@ fn get_stored(stored: pb::StoredMembership) -> Result<StoredMembership, Malforme
     Ok(StoredMembership::new(Some(get_log_id(id)), membership))
 }
 
-/// The head of an image.
+/// Encodes a snapshot header.
 pub(crate) fn put_meta(meta: &SnapshotMeta) -> Bytes {
     put_head(meta, None)
 }
 
-/// The same of a backup.
+/// Encodes a snapshot header with the origin of a backup.
 pub(crate) fn put_head(meta: &SnapshotMeta, origin: Option<pb::Origin>) -> Bytes {
     let head = pb::ImageHead {
         last: meta.last_log_id.as_ref().map(put_log_id),
@@ -136,10 +131,10 @@ pub(crate) fn put_head(meta: &SnapshotMeta, origin: Option<pb::Origin>) -> Bytes
 }
 
 fn head(bytes: &[u8]) -> Result<pb::ImageHead, Malformed> {
-    pb::ImageHead::decode(bytes).map_err(|e| malformed("image head", e.to_string()))
+    pb::ImageHead::decode(bytes).map_err(|e| malformed("snapshot head", e.to_string()))
 }
 
-/// Where a backup comes from; none if it is an image that a manager kept for itself.
+/// The origin of a backup; `None` for an ordinary snapshot.
 pub(crate) fn get_origin(bytes: &[u8]) -> Result<Option<pb::Origin>, Malformed> {
     Ok(head(bytes)?.origin)
 }
@@ -167,10 +162,13 @@ pub(crate) fn get_entry(entry: pb::LogEntry) -> Result<Entry, Malformed> {
     use pb::log_entry::Payload;
     let (needs, newest) = (ClusterVersion(entry.needs), ClusterVersion::NEWEST);
     if needs > newest {
-        // A payload of another kind would look like none.
+        // An unknown payload kind would otherwise decode as a blank entry.
         return Err(malformed(
             "log entry",
-            format!("entry {} needs cluster version {needs}, and this binary follows {newest}", entry.index),
+            format!(
+                "entry {} needs cluster version {needs}, but this binary supports up to {newest}",
+                entry.index
+            ),
         ));
     }
     let payload = match entry.payload {
@@ -200,9 +198,8 @@ pub(crate) fn put_append(request: AppendEntriesRequest<TypeConfig>) -> pb::Appen
     }
 }
 
-/// Checks that the entries follow each other and what precedes them. Commands
-/// are copied: a slice would keep the whole message of the peer in memory for
-/// as long as one of its entries is cached.
+/// Checks that the entries are contiguous. Copies the commands, because a cached slice would keep the peer's
+/// entire message in memory.
 pub(crate) fn get_append(request: pb::AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
     let vote = get_vote(request.vote)?;
     let previous = request.previous.map(get_log_id);
@@ -212,7 +209,7 @@ pub(crate) fn get_append(request: pb::AppendRequest) -> Result<AppendEntriesRequ
     let mut entries = Vec::with_capacity(request.entries.len());
     for (due, entry) in (next..).zip(request.entries) {
         if entry.index != due {
-            return Err(malformed("append request", format!("entry {} where {due} is due", entry.index)));
+            return Err(malformed("append request", format!("found entry {}, expected {due}", entry.index)));
         }
         let mut entry = get_entry(entry)?;
         if let EntryPayload::Normal(Commands(bytes)) = &mut entry.payload {
@@ -245,7 +242,7 @@ pub(crate) fn get_append_result(
     })
 }
 
-/// The answer to a single request, which went from `previous` to `last`.
+/// Encodes the response to a request that covered `previous` to `last`.
 pub(crate) fn put_append_response(
     response: AppendEntriesResponse<TypeConfig>,
     previous: Option<LogId>,
@@ -339,7 +336,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_for_a_newer_version_is_none_without_content() {
+    fn an_entry_for_a_newer_version_is_not_decoded_as_blank() {
         let newer = ClusterVersion::NEWEST.0 + 1;
         let entry = pb::LogEntry { term: 1, index: 7, payload: None, needs: newer };
         let error = decode_entry(entry.encode_to_vec().into()).unwrap_err().to_string();
@@ -353,12 +350,12 @@ mod tests {
             api_addr: format!("{n}:2"),
             agent_addr: format!("{n}:3"),
             version: "1".to_owned(),
-            aim: match n {
-                "a" => Aim::Vote,
-                "b" => Aim::Learn,
-                _ => Aim::Replace(1),
+            desired_role: match n {
+                "a" => DesiredRole::Voter,
+                "b" => DesiredRole::Learner,
+                _ => DesiredRole::Replace(1),
             },
-            follows: 1,
+            supports: 1,
         };
         let peers = [(1, peer("a")), (2, peer("b")), (3, peer("c"))];
         Membership::new(vec![[1, 2].into(), [2, 3].into()], BTreeMap::from(peers)).unwrap()
@@ -376,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn an_image_head_reads_back() {
+    fn a_snapshot_head_reads_back() {
         let stored = StoredMembership::new(Some(log_id(1, 2)), membership());
         for meta in [
             SnapshotMeta { last_log_id: Some(log_id(3, 9)), last_membership: stored },

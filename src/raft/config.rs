@@ -1,22 +1,20 @@
-//! Settings of consensus.
+//! Raft configuration.
 
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
-use quorate_base::Bug;
 use quorate_base::time::format_duration;
 use quorate_model::RaftId;
 
 use crate::StartError;
 
-/// How soon silence counts as death.
+/// Failure detection timers.
 ///
-/// A leader's heartbeat has to be answered before the next one, and a vote within the least election timeout: both have to
-/// lie well above what the network and the disks take at their worst. What they take is measured; see
-/// [`Node::pace`](crate::Node::pace).
+/// A heartbeat must complete before the next one, and a vote within the minimum election timeout. Both must
+/// be well above worst-case network and disk latency; see [`Node::latency`](crate::Node::latency).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
-    /// How often the leader shows that it lives.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
     /// A follower waits at least this long, beyond the leader's lease.
     pub election_min: Duration,
@@ -25,86 +23,85 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// For managers in one network. Silence counts as death after the lease
-    /// (`election_max`) and a draw between minimum and maximum: 300–400 ms.
+    /// For managers on one network. A silent leader is detected after the lease (`election_max`) plus a
+    /// random election timeout: 300–400 ms.
     pub const LAN: Timers = Timers {
         heartbeat: Duration::from_millis(40),
         election_min: Duration::from_millis(100),
         election_max: Duration::from_millis(200),
     };
 
-    /// For managers in several regions. A round trip between two continents takes 80–250 ms, and a heartbeat has to be
-    /// answered before the next one. Silence counts as death after 3–4 s.
+    /// For managers in several regions, with round trips of 80–250 ms. A silent leader is detected after 3–4
+    /// s.
     pub const WAN: Timers = Timers {
         heartbeat: Duration::from_millis(250),
         election_min: Duration::from_secs(1),
         election_max: Duration::from_secs(2),
     };
 
-    /// Whether the times fit together.
+    /// Checks that the timers are consistent.
     ///
     /// # Errors
     /// [`TimerError`], which says which one to change.
     pub fn check(&self) -> Result<(), TimerError> {
         let Timers { heartbeat, election_min, election_max } = *self;
-        if heartbeat < LEAST_HEARTBEAT || heartbeat * 2 > election_min {
+        if heartbeat < MIN_HEARTBEAT || heartbeat * 2 > election_min {
             return Err(TimerError::Heartbeat { heartbeat, election_min });
         }
         if election_max < election_min + heartbeat {
             return Err(TimerError::Spread { heartbeat, election_min, election_max });
         }
-        if election_max > MOST_ELECTION {
+        if election_max > MAX_ELECTION {
             return Err(TimerError::TooLong { election_max });
         }
         Ok(())
     }
 }
 
-/// More heartbeats than that would be all that managers do.
-const LEAST_HEARTBEAT: Duration = Duration::from_millis(5);
-/// A leader that no quorum answers sends no heartbeats for so many of the longest election timeouts, then sends them for as
-/// long, and so on. A follower that hears it would vote for nobody else: between it and a majority that does not hear this
-/// leader it would keep all of them without one. Its lease and the longest election have to fit.
+/// Shorter intervals would saturate the managers.
+const MIN_HEARTBEAT: Duration = Duration::from_millis(5);
+/// A leader without a quorum alternately pauses and resumes heartbeats for this many maximum election
+/// timeouts. Otherwise a follower that still hears it would refuse to vote and could block a new majority.
+/// The pause must cover the lease and one election.
 const QUIET: u64 = 3;
-/// Who waits longer for a new leader has none.
-const MOST_ELECTION: Duration = Duration::from_secs(3600);
+/// Upper bound of the election timeout.
+const MAX_ELECTION: Duration = Duration::from_secs(3600);
 
-/// Why times do not fit together.
+/// Inconsistent timers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum TimerError {
-    /// The heartbeat is too short, or so long that followers would stand for election because of one that is late.
+    /// The heartbeat interval is too short, or so long that one late heartbeat would start an election.
     #[error(
-        "a heartbeat every {} does not fit a least election timeout of {}: it has to be {} at least, and half of that \
-         timeout at most, so that one late heartbeat ends no leadership",
-        format_duration(*.heartbeat), format_duration(*.election_min), format_duration(LEAST_HEARTBEAT)
+        "heartbeat interval {} is invalid for a minimum election timeout of {}: it must be at least {} \
+         and at most half of that timeout",
+        format_duration(*.heartbeat), format_duration(*.election_min), format_duration(MIN_HEARTBEAT)
     )]
     Heartbeat {
         /// The heartbeat.
         heartbeat: Duration,
-        /// The least election timeout.
+        /// The minimum election timeout.
         election_min: Duration,
     },
     /// Followers would stand for election at the same time, and split the votes.
     #[error(
-        "election timeouts from {} to {} do not span one heartbeat ({}): managers that stand for election together split \
-         the votes",
+        "election timeout range {} to {} must span at least one heartbeat interval ({}) to avoid split votes",
         format_duration(*.election_min), format_duration(*.election_max), format_duration(*.heartbeat)
     )]
     Spread {
         /// The heartbeat.
         heartbeat: Duration,
-        /// The least election timeout.
+        /// The minimum election timeout.
         election_min: Duration,
-        /// The most.
+        /// The maximum election timeout.
         election_max: Duration,
     },
-    /// Nobody would ever take over.
+    /// Failover would take too long.
     #[error(
-        "an election timeout of {} is too long: {} is the most", format_duration(*.election_max),
-        format_duration(MOST_ELECTION)
+        "election timeout {} exceeds the maximum of {}", format_duration(*.election_max),
+        format_duration(MAX_ELECTION)
     )]
     TooLong {
-        /// The most that a follower would wait.
+        /// The maximum election timeout.
         election_max: Duration,
     },
 }
@@ -120,40 +117,36 @@ impl Default for Timers {
 pub struct RaftConfig {
     /// Heartbeat and election times.
     pub timers: Timers,
-    /// An image is built after about so many entries; each node adds up to a
-    /// fifth, by its id, so that not all build at the same moment.
+    /// Entries between snapshots. Each node adds up to 20 %, based on its id, to stagger them.
     pub snapshot_every: u64,
-    /// The same for changes, of which an entry may hold thousands: a restart makes those after the image again. A large
-    /// state has its images less often.
-    pub image_changes: u64,
-    /// Entries kept behind the image, for followers that lag a little.
+    /// Minimum state changes between snapshots. One entry can make thousands, and a restart replays them. The
+    /// threshold grows with the state.
+    pub snapshot_changes: u64,
+    /// Entries kept behind the snapshot, for followers that lag a little.
     pub keep_logs: u64,
-    /// An image is built, too, when the log after the last one has so many bytes, or as many as that image; a quarter of
-    /// them is kept behind it.
+    /// Log bytes that trigger a snapshot, or the size of the last snapshot if that is larger. A quarter of
+    /// this is kept after a purge.
     pub log_bytes: u64,
-    /// Most bytes of entries in one message to a follower.
+    /// Maximum bytes of entries in one message to a follower.
     pub batch_bytes: usize,
-    /// Most bytes of one proposal.
+    /// Maximum bytes of one proposal.
     pub proposal_bytes: usize,
     /// How long a proposal may take before its outcome counts as unknown.
     pub propose_timeout: Duration,
     /// How long a linearizable read may wait for its confirmation.
     pub read_timeout: Duration,
-    /// A replication or image stream without progress for so long is given up.
+    /// Timeout for a replication or snapshot stream that makes no progress.
     pub stall_timeout: Duration,
-    /// A leader that cannot flush or apply for so long hands leadership over:
-    /// heartbeats need none of that, so nobody else would notice.
+    /// A leader that cannot flush or apply for this long transfers leadership. Its heartbeats continue, so
+    /// followers cannot detect the fault.
     pub stuck_after: Duration,
-    /// The same for one whose threads for callers do not run. Much longer: on a
-    /// machine that is short of processors they are only late, and thousands of
-    /// agents that dial another leader would be more work for the same machines.
+    /// The same limit for stalled API threads. It is much longer because on an overloaded machine a leader
+    /// change adds load: every agent reconnects.
     pub stalled_after: Duration,
     /// Updates that a watcher may lag behind before it has to start over. Each keeps the state of its revision alive.
     pub update_queue: usize,
-    /// Has to be false. A leader that returns after a power cut as leader of the
-    /// same term, without the end of its log that it had not flushed, gives the
-    /// same log ids to other entries: acknowledged writes are lost. Here only so
-    /// that a test can see it refused.
+    /// Must be false; the field exists to test that check. A leader that resumed its term after losing its
+    /// unflushed log tail would reuse log ids and lose acknowledged writes.
     pub leader_restore: bool,
 }
 
@@ -162,7 +155,7 @@ impl Default for RaftConfig {
         RaftConfig {
             timers: Timers::LAN,
             snapshot_every: 50_000,
-            image_changes: 50_000,
+            snapshot_changes: 50_000,
             keep_logs: 5_000,
             log_bytes: 256 << 20,
             batch_bytes: 1 << 20,
@@ -178,7 +171,7 @@ impl Default for RaftConfig {
     }
 }
 
-/// `every` and up to a fifth more, by the node's id: not all build their images at the same moment.
+/// Adds up to 20 % to `every`, based on the node id, so that nodes snapshot at different times.
 pub(crate) fn staggered(every: u64, id: RaftId) -> u64 {
     every + every.saturating_mul(id.0 % 1000) / 5000
 }
@@ -200,8 +193,8 @@ impl RaftConfig {
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(self.leader_restore),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(staggered(self.snapshot_every, id)),
-            // Only `retention` purges: openraft's own rule could take back what that has scheduled on a leader whose
-            // followers still read it.
+            // Only `retention` purges. openraft's policy could override a purge that is pending while
+            // followers still read the entries.
             max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: self.snapshot_every.saturating_mul(2),
             max_payload_entries: 4096,
@@ -211,14 +204,6 @@ impl RaftConfig {
             backoff: "50ms 50ms 50ms".to_owned(),
             quorum_loss_probe_interval: Some(millis(self.timers.election_max).saturating_mul(QUIET)),
             ..Config::default()
-        };
-        let config = match Bug::LeaderRestore.is_planted() {
-            true => {
-                return Config { enable_leader_restore: Some(true), ..config }
-                    .validate()
-                    .map_err(|e| invalid(e.to_string()));
-            }
-            false => config,
         };
         if config.enable_leader_restore != Some(false) {
             return Err(StartError::LeaderRestore);
@@ -264,33 +249,35 @@ mod tests {
             (Timers::LAN, None),
             (Timers::WAN, None),
             (of(50, 100, 150), None),
-            (of(51, 100, 200), Some("a heartbeat every 51ms does not fit a least election timeout of 100ms")),
-            (of(4, 100, 200), Some("a heartbeat every 4ms does not fit")),
+            (
+                of(51, 100, 200),
+                Some("heartbeat interval 51ms is invalid for a minimum election timeout of 100ms"),
+            ),
+            (of(4, 100, 200), Some("heartbeat interval 4ms is invalid")),
             (
                 of(50, 100, 149),
-                Some("election timeouts from 100ms to 149ms do not span one heartbeat (50ms)"),
+                Some(
+                    "election timeout range 100ms to 149ms must span at least one heartbeat interval (50ms)",
+                ),
             ),
-            (of(50, 200, 3_600_001), Some("an election timeout of 1h1ms is too long: 1h is the most")),
-            (of(50, 200, u64::MAX), Some("an election timeout of ")),
-            (of(u64::MAX, 100, 200), Some("a heartbeat every ")),
-            (of(50, 200, 100), Some("election timeouts from 200ms to 100ms do not span")),
+            (of(50, 200, 3_600_001), Some("election timeout 1h1ms exceeds the maximum of 1h")),
+            (of(50, 200, u64::MAX), Some("election timeout ")),
+            (of(u64::MAX, 100, 200), Some("heartbeat interval ")),
+            (of(50, 200, 100), Some("election timeout range 200ms to 100ms must span")),
         ] {
             let built = RaftConfig { timers, ..RaftConfig::default() }.build(RaftId(1));
             match (wrong, built) {
                 (None, built) => assert!(built.is_ok(), "{timers:?}"),
                 (Some(wrong), built) => {
                     let text = built.unwrap_err().to_string();
-                    assert!(
-                        text.starts_with(&format!("the settings of consensus are invalid: {wrong}")),
-                        "{text}"
-                    );
+                    assert!(text.starts_with(&format!("invalid Raft configuration: {wrong}")), "{text}");
                 }
             }
         }
     }
 
     #[test]
-    fn nodes_build_their_images_at_different_times() {
+    fn nodes_build_their_snapshots_at_different_times() {
         let at = |id| RaftConfig::default().build(RaftId(id)).unwrap().snapshot_policy;
         assert_ne!(at(1), at(500));
     }

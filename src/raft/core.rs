@@ -1,4 +1,4 @@
-//! What the handle, the service and the tasks of one node share.
+//! State shared by a node's handle, gRPC service and background tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,21 +15,21 @@ use quorate_wire::raft as pb;
 use tokio::sync::{Notify, watch};
 use tonic::Request;
 
-use crate::claims::Claims;
 use crate::config::RaftConfig;
-use crate::confirm::{Confirmed, Questions, Unconfirmed};
-use crate::digests::Digests;
+use crate::election::watchdog::StepDown;
 use crate::error::{FatalError, ReadError};
-use crate::formation::FORMING;
-use crate::greeting::Acquaintances;
-use crate::machine::Published;
-use crate::peers::Peers;
-use crate::reads::Rounds;
+use crate::membership::bootstrap::FORMING;
+use crate::membership::claims::Claims;
+use crate::monitor::digests::Digests;
+use crate::monitor::peer_status::PeerStatuses;
+use crate::read::batch::Rounds;
+use crate::read::confirm::{Confirmed, Probes, Unconfirmed};
 use crate::status::{self, LeaderInfo, Leadership, Metrics};
+use crate::store::state_machine::Published;
+use crate::transport::peers::Peers;
 use crate::types::{LogId, Peer, Raft};
-use crate::watchdog::StepDown;
 
-/// One node's parts.
+/// The shared state of one node.
 pub(crate) struct Core {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<Published>,
@@ -37,44 +37,44 @@ pub(crate) struct Core {
     pub(crate) peers: Arc<Peers>,
     pub(crate) config: RaftConfig,
     pub(crate) clock: Clock,
-    /// Raft id, and how this node is called and reached.
+    /// This node's Raft id.
     pub(crate) id: u64,
     pub(crate) peer: Peer,
-    /// The managers that form a cluster with this one: name and Raft address. None: it joins one.
+    /// The bootstrap list: names and Raft addresses. Empty when joining an existing cluster.
     pub(crate) listed: BTreeMap<String, String>,
     /// Raft addresses of managers whose cluster it joins.
     pub(crate) join: Vec<String>,
-    /// Tells this process from others on a copy of its data directory.
+    /// Distinguishes this process from one that runs on a copy of its data directory.
     pub(crate) run: u64,
     pub(crate) started: Mono,
     pub(crate) claims: Mutex<Claims>,
     /// Whether the cluster has removed this manager.
     pub(crate) removed: AtomicBool,
-    /// Whether this disk was empty when the process started, and no log that it got since has it as a member. Nobody
-    /// remembers that over another start: an operator has to let in who lost its admission, and then its process.
+    /// Whether the disk was empty at startup and no membership since has included this node. Not persisted: a
+    /// node that loses its admission and then restarts must be added by an operator.
     pub(crate) newcomer: AtomicBool,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) fatal: watch::Sender<Option<FatalError>>,
     pub(crate) digests: Digests,
-    pub(crate) acquaintances: Mutex<Acquaintances>,
-    /// Managers whose removal a former leader left half done, and this one finished: who asks again is told that it is done.
-    pub(crate) let_go: Mutex<BTreeSet<String>>,
-    /// One change of members at a time.
+    pub(crate) peer_statuses: Mutex<PeerStatuses>,
+    /// Managers whose interrupted removal this leader completed, so that a retry reports success.
+    pub(crate) completed_removals: Mutex<BTreeSet<String>>,
+    /// Serializes membership changes.
     pub(crate) changing: tokio::sync::Mutex<()>,
     confirmations: Rounds<Confirmed>,
-    pub(crate) questions: Mutex<Questions>,
+    pub(crate) probes: Mutex<Probes>,
     leader_heard: Mutex<Option<Mono>>,
-    /// The last time that a quorum confirmed what a linearizable read has to see: when that round began, and the log index.
+    /// Start time and index of the last successful read index round.
     pub(crate) confirmed: Mutex<Option<(Mono, u64)>>,
-    /// The last time that a quorum confirmed this node's leadership: when that round began, and the term.
+    /// Start time and term of the last round that confirmed this node's leadership.
     pub(crate) led_at: Mutex<Option<(Mono, u64)>>,
     /// The term that this node led last, and since when.
     leading: Mutex<Option<(u64, Mono)>>,
-    /// A leader was heard while none counted as known, or was seen dead.
+    /// Triggers a re-evaluation of leadership after a leader appears or is found dead.
     pub(crate) heard_again: Notify,
     /// The last time that the watchdog ended this node's leadership.
     pub(crate) step_down: watch::Sender<Option<StepDown>>,
-    /// When the threads that serve callers last showed that they run.
+    /// The last liveness signal from the API threads.
     pulse: Mutex<Option<Mono>>,
 }
 
@@ -84,7 +84,7 @@ impl fmt::Debug for Core {
     }
 }
 
-/// What a core is made of, beyond what it makes itself.
+/// Arguments of [`Core::new`].
 pub(crate) struct Parts {
     pub(crate) raft: Raft,
     pub(crate) published: Arc<Published>,
@@ -123,11 +123,11 @@ impl Core {
             leadership,
             fatal: watch::Sender::new(None),
             digests: Digests::default(),
-            acquaintances: Mutex::default(),
-            let_go: Mutex::default(),
+            peer_statuses: Mutex::default(),
+            completed_removals: Mutex::default(),
             changing: tokio::sync::Mutex::new(()),
             confirmations: Rounds::default(),
-            questions: Mutex::default(),
+            probes: Mutex::default(),
             leader_heard: Mutex::new(None),
             confirmed: Mutex::default(),
             led_at: Mutex::default(),
@@ -142,14 +142,14 @@ impl Core {
         status::current(&self.raft)
     }
 
-    /// The end of this node's log; nothing once consensus has ended.
+    /// The last log id; `None` once Raft has stopped.
     pub(crate) async fn last_log(&self) -> Option<Option<LogId>> {
         self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()
     }
 
-    /// Notes whether the cluster has removed this manager; true if that is news. One that was removed asks for no votes:
-    /// it would disturb those that go on.
-    pub(crate) fn is_removed(&self, removed: bool) -> bool {
+    /// Records whether this manager was removed and returns true if that changed. A removed manager starts no
+    /// elections, which would disrupt the cluster.
+    pub(crate) fn set_removed(&self, removed: bool) -> bool {
         let news = self.removed.swap(removed, Ordering::Relaxed) != removed;
         if news {
             self.raft.runtime_config().elect(!removed);
@@ -157,7 +157,7 @@ impl Core {
         news
     }
 
-    /// Notes, durably, the cluster that this manager belongs to from now on.
+    /// Persists this manager's cluster and epoch.
     pub(crate) async fn adopt(&self, cluster: ClusterId, epoch: u64) -> Result<(), StorageError> {
         let header = self.header.clone();
         blocking("quorate-header", move || header.join_cluster(cluster, epoch)).await?;
@@ -166,7 +166,7 @@ impl Core {
         Ok(())
     }
 
-    /// Notes, durably, that the cluster is in a later epoch, in which this manager's data has no part.
+    /// Persists that a later epoch has superseded this manager's data.
     pub(crate) async fn retire(&self, by: u64) -> FatalError {
         let (header, epoch) = (self.header.clone(), self.header.epoch());
         match blocking("quorate-header", move || header.retire(by)).await {
@@ -175,14 +175,14 @@ impl Core {
         }
     }
 
-    /// Whether it forms a cluster, and its header does not yet say that there is one: were its log lost now, it would
-    /// begin another one. So it does not lead yet, and acknowledges nothing.
+    /// Whether bootstrap is incomplete. Losing the log now would bootstrap another cluster, so the node must
+    /// not lead or acknowledge writes yet.
     fn is_forming(&self) -> bool {
         let header = self.header.get();
         header.cluster.is_some() && header.epoch == FORMING
     }
 
-    /// Notes that the leader was heard, if it was accepted as such.
+    /// Records contact with the leader, unless its request was rejected.
     pub(crate) fn heard(&self, response: &pb::AppendResponse) {
         if !matches!(response.result, Some(pb::append_response::Result::Higher(_)) | None) {
             *lock(&self.leader_heard) = Some(self.clock.monotonic());
@@ -192,7 +192,7 @@ impl Core {
         }
     }
 
-    /// The leader was seen dead: it does not count as known any more.
+    /// Forgets a leader that was found dead.
     pub(crate) fn forget_leader(&self) {
         *lock(&self.leader_heard) = None;
         self.heard_again.notify_one();
@@ -202,7 +202,7 @@ impl Core {
         *lock(&self.leader_heard)
     }
 
-    /// Notes that the threads that serve callers run.
+    /// Records that the API threads are running.
     pub(crate) fn beat(&self) {
         *lock(&self.pulse) = Some(self.clock.monotonic());
     }
@@ -211,7 +211,7 @@ impl Core {
         *lock(&self.pulse)
     }
 
-    /// Records why this node has to stop; the first reason counts.
+    /// Records a fatal error. The first one wins.
     pub(crate) fn fail(&self, error: FatalError) {
         self.fatal.send_if_modified(|fatal| {
             let first = fatal.is_none();
@@ -220,15 +220,13 @@ impl Core {
         });
     }
 
-    /// A round with a quorum, which confirms that this node still leads. Reads here and at all other managers
-    /// that wait for one share it.
+    /// Confirms leadership with a quorum. Concurrent local and forwarded reads share the round.
     pub(crate) async fn confirm_leadership(&self) -> Confirmed {
         self.confirmations.join(self.ask_quorum()).await
     }
 
-    /// The log index for a linearizable read: from this node if it leads, else
-    /// from the leader. Whoever waits for a leader that is frozen or cut off
-    /// goes on as soon as another one leads.
+    /// Gets the read index locally or from the leader. Retries as soon as the leader changes, so a frozen or
+    /// partitioned leader does not block the read.
     pub(crate) async fn read_index(&self) -> Result<u64, ReadError> {
         loop {
             let leadership = self.leadership.subscribe();
@@ -241,7 +239,7 @@ impl Core {
             let Some((id, peer)) = leader else { return Err(ReadError::NoLeader) };
             tokio::select! {
                 biased;
-                answer = self.ask_read_index(id, &peer) => return answer,
+                response = self.ask_read_index(id, &peer) => return response,
                 () = another_leads(leadership, id) => {}
             }
         }
@@ -267,11 +265,9 @@ impl Core {
         self.leadership.borrow().leader.clone().filter(|leader| leader.id.0 != self.id)
     }
 
-    /// Who leads, and how long until a silent leader no longer counts as known.
-    ///
-    /// A stored vote still names the leader of long ago: whom this node has not
-    /// heard of late it does not name.
-    pub(crate) fn judge_leadership(&self, metrics: &Metrics) -> (Leadership, Option<Duration>) {
+    /// The current leadership and the time until it expires. A stored vote may name a long-gone leader, so
+    /// only one with recent contact is reported.
+    pub(crate) fn evaluate_leadership(&self, metrics: &Metrics) -> (Leadership, Option<Duration>) {
         let mut leadership = status::leadership(metrics);
         let quiet = if leadership.me {
             if self.is_forming() {
@@ -295,8 +291,8 @@ impl Core {
         (leadership, left)
     }
 
-    /// How long this leader has gone without an answer of a quorum. openraft
-    /// lets it call itself leader for ever; its agents and clients must not.
+    /// Time since a quorum last responded. openraft keeps an isolated leader in office indefinitely, but
+    /// agents and clients must not treat it as one.
     fn unconfirmed(&self, metrics: &Metrics) -> Duration {
         let leading_for = self.leading_for(metrics.current_term);
         metrics.last_quorum_acked.as_ref().map_or(leading_for, |at| at.elapsed().min(leading_for))
@@ -310,8 +306,7 @@ impl Core {
         now.since(since)
     }
 
-    /// Waits until the voters have answered this leader, as far as they may in that time. One that leads since a moment ago
-    /// has heard nobody yet.
+    /// Gives the voters time to respond to a newly elected leader.
     pub(crate) async fn hear_voters(&self) {
         let led = self.leading_for(self.metrics().current_term);
         let heard = |metrics: &Metrics| {
@@ -326,7 +321,7 @@ impl Core {
                 || metrics.membership_config.voter_ids().all(|id| id == self.id || known(&id))
         };
         if let Some(left) = self.silence().checked_sub(led).filter(|left| !left.is_zero()) {
-            // Who is silent for longer counts as silent.
+            // After the timeout, the remaining voters count as unreachable.
             let _silent = self.raft.wait(Some(left)).metrics(heard, "answers of the voters").await;
         }
     }
@@ -337,7 +332,7 @@ impl Core {
     }
 }
 
-/// Waits until somebody else than `id` is known to lead. That nobody is known is no reason to leave a leader.
+/// Waits for a leader other than `id`. Having no known leader does not end the wait.
 async fn another_leads(mut leadership: watch::Receiver<Leadership>, id: u64) {
     while leadership.changed().await.is_ok() {
         let now = leadership.borrow_and_update();
@@ -345,7 +340,7 @@ async fn another_leads(mut leadership: watch::Receiver<Leadership>, id: u64) {
             return;
         }
     }
-    // The node stops: whoever waits hears of that elsewhere.
+    // The node is stopping; callers are notified elsewhere.
     std::future::pending().await
 }
 
@@ -365,13 +360,13 @@ mod tests {
             Leadership { leader: leader.map(info), me, ..Leadership::default() }
         };
         for (last, ends) in [((Some(2), false), true), ((Some(3), true), true), ((Some(1), false), false)] {
-            let (tell, leadership) = watch::channel(led_by(Some(1), false));
+            let (sender, leadership) = watch::channel(led_by(Some(1), false));
             let mut wait = std::pin::pin!(another_leads(leadership, 1));
             let mut ended = || wait.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready();
             assert!(!ended());
-            tell.send_replace(led_by(None, false));
+            sender.send_replace(led_by(None, false));
             assert!(!ended(), "it may be heard again");
-            tell.send_replace(led_by(last.0, last.1));
+            sender.send_replace(led_by(last.0, last.1));
             assert_eq!(ended(), ends, "{last:?}");
         }
     }

@@ -1,19 +1,19 @@
-//! What can go wrong, and what a caller may conclude from it.
+//! Error types.
 
 use quorate_base::ClusterId;
 use quorate_state::Halt;
 use quorate_storage::StorageError;
 
-use crate::clocks::ClockOffset;
+use crate::monitor::clocks::ClockOffset;
 use crate::status::LeaderInfo;
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A setting is out of range or contradicts another.
-    #[error("the settings of consensus are invalid: {reason}")]
+    #[error("invalid Raft configuration: {reason}")]
     Config {
-        /// Which and why.
+        /// The setting and the problem.
         reason: String,
     },
     /// Leader restore is switched on.
@@ -24,7 +24,8 @@ pub enum StartError {
     LeaderRestore,
     /// This manager is not among the initial managers, or its address differs from theirs.
     #[error(
-        "the list of managers {list:?} lacks this one, {name} at {addr}; add it, the same on every manager"
+        "the list of managers {list:?} does not include this one, {name} at {addr}; add it and use the \
+         same list on every manager"
     )]
     NotListed {
         /// This manager's name.
@@ -37,16 +38,15 @@ pub enum StartError {
     /// The store failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Consensus refused what the store holds.
+    /// openraft rejected the stored data.
     #[error("consensus cannot start on this store: {reason}")]
     Core {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why a running node has to stop. The process must end and say so: nothing
-/// that it would still answer can be relied on.
+/// A fault after which the node's responses cannot be trusted. The process must report it and exit.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum FatalError {
     /// The store failed.
@@ -55,10 +55,10 @@ pub enum FatalError {
     /// An entry can't be applied.
     #[error(transparent)]
     Halt(#[from] Halt),
-    /// The core of consensus ended.
+    /// The Raft core stopped.
     #[error("consensus stopped: {0}")]
     Core(String),
-    /// A manager of another cluster answers on an address of the list.
+    /// A listed address belongs to a manager of another cluster.
     #[error(
         "manager {peer} at {addr} belongs to cluster {theirs}, this one's data directory to cluster {ours}: \
          correct the list of managers or the --data-dir"
@@ -73,7 +73,7 @@ pub enum FatalError {
         /// This manager's cluster.
         ours: ClusterId,
     },
-    /// Another manager answers on an address of the list.
+    /// A listed address belongs to a manager with another name.
     #[error(
         "{addr} is listed as manager {expected}, but {found} answers there: correct the list of managers"
     )]
@@ -85,10 +85,11 @@ pub enum FatalError {
         /// The name that answered.
         found: String,
     },
-    /// The cluster went on without what this manager holds.
+    /// The cluster was recovered without this manager.
     #[error(
-        "the cluster was recovered without this manager, in epoch {by}: what its data directory holds since epoch {epoch} \
-         counts no more; move the directory away, keep it until nothing is missed, and start again: it then joins anew"
+        "the cluster was recovered without this manager, in epoch {by}, so its data from epoch {epoch} \
+         is obsolete. Move the data directory away, keep it until you are sure that no data is missing, \
+         and start again to rejoin"
     )]
     Superseded {
         /// This manager's epoch.
@@ -98,42 +99,41 @@ pub enum FatalError {
     },
     /// Another process has the same data.
     #[error(
-        "another manager runs at {addr} on a copy of this data directory: a copy cannot take part beside it; stop one of \
-         them, and give it an empty data directory to have it join as a manager of its own"
+        "another manager is running at {addr} on a copy of this data directory; stop one of them and \
+         give it an empty data directory to join as a separate manager"
     )]
     Copied {
-        /// Where the other one is.
+        /// The other process's address.
         addr: String,
     },
-    /// The cluster refuses this manager for good.
-    #[error("the cluster refuses this manager: {0}")]
+    /// The cluster permanently rejected this manager.
+    #[error("the cluster rejected this manager: {0}")]
     Refused(String),
 }
 
-/// Why a proposal has no answer.
+/// Why a proposal failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ProposeError {
-    /// Another node leads, or none, or this leader has lost its quorum. Nothing
-    /// was done: the proposal may be sent elsewhere.
-    #[error("this manager does not lead{}; nothing was done", leader_text(.leader))]
+    /// This node is not the leader or has lost its quorum. The proposal was not applied and can be sent
+    /// elsewhere.
+    #[error("this manager is not the leader{}; nothing was done", leader_text(.leader))]
     NotLeader {
         /// Who leads, as far as this node knows.
         leader: Option<LeaderInfo>,
     },
     /// The proposal is too large. Nothing was done.
-    #[error("the proposal has {bytes} bytes, at most {limit} are taken; nothing was done")]
+    #[error("the proposal is {bytes} bytes, over the limit of {limit}; nothing was done")]
     TooLarge {
         /// Its size.
         bytes: usize,
         /// The limit.
         limit: usize,
     },
-    /// It took too long, or leadership was lost meanwhile: it may have been done
-    /// or may still be. Retry with the same request id.
-    #[error("the outcome is unknown: the write may have been done, or may still be")]
+    /// The proposal timed out or leadership was lost. It may still commit; retry with the same request id.
+    #[error("the outcome is unknown: the write may have been applied, or may be applied later")]
     Unknown,
-    /// The node stopped: it may have been done.
-    #[error("this manager is stopping; the write may have been done")]
+    /// The node stopped. The proposal may have committed.
+    #[error("this manager is stopping; the write may have been applied")]
     Stopped,
 }
 
@@ -154,8 +154,8 @@ pub enum ReadError {
 /// Why the members could not be changed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum MembershipError {
-    /// Only the leader can.
-    #[error("this manager does not lead{}; nothing was done", leader_text(.leader))]
+    /// This node is not the leader.
+    #[error("this manager is not the leader{}; nothing was done", leader_text(.leader))]
     NotLeader {
         /// Who leads, as far as this node knows.
         leader: Option<LeaderInfo>,
@@ -168,13 +168,13 @@ pub enum MembershipError {
     NotFound {
         /// The name.
         name: String,
-        /// Those of the members.
+        /// The names of the members.
         known: Vec<String>,
     },
     /// Another member has the name of the new one.
     #[error(
-        "the manager at {addr} is called {name}, and so is the member at {taken}: give the new one a name of its own; a \
-         manager whose disk was emptied takes its old place by itself"
+        "the manager at {addr} has the same name, {name}, as the member at {taken}: choose a unique \
+         name. A manager whose disk was replaced rejoins automatically"
     )]
     NameTaken {
         /// The name.
@@ -185,13 +185,13 @@ pub enum MembershipError {
         taken: String,
     },
     /// A manager does not answer.
-    #[error("{who} does not answer{}{}", at(.addr), .why.as_ref().map(|why| format!(": {why}")).unwrap_or_default())]
+    #[error("{who} is unreachable{}{}", at(.addr), .why.as_ref().map(|why| format!(": {why}")).unwrap_or_default())]
     Unreachable {
-        /// Who.
+        /// A description of the manager.
         who: String,
-        /// Where it was asked; empty = where it says.
+        /// The address tried; may be empty.
         addr: String,
-        /// What is known of it.
+        /// The cause, if known.
         why: Option<String>,
     },
     /// The new manager belongs to another cluster.
@@ -200,85 +200,86 @@ pub enum MembershipError {
          empty data directory and --join"
     )]
     OtherCluster {
-        /// The new one.
+        /// The new manager.
         name: String,
         /// Its address.
         addr: String,
         /// Its cluster.
         theirs: ClusterId,
-        /// The one that it was to join.
+        /// This cluster.
         ours: ClusterId,
     },
-    /// Its clock is far off.
+    /// The manager's clock skew is too large.
     #[error(
-        "the clock of manager {name} at {addr} is {offset} the other managers': have the time of that machine kept by NTP, \
-         or delays and schedules of jobs go wrong once it leads"
+        "the clock of manager {name} at {addr} is {offset} the other managers': synchronize it with NTP, \
+         or job delays and schedules will be wrong when it leads"
     )]
     ClockOff {
-        /// Who.
+        /// The manager.
         name: String,
         /// Its address.
         addr: String,
-        /// How far it is off what most members show.
+        /// Its offset from the median clock.
         offset: ClockOffset,
     },
-    /// Its binary cannot read what the cluster writes: it would stop at the first such entry.
+    /// The manager does not support the cluster version.
     #[error(
-        "manager {name} (quorate {binary}) follows cluster version {follows} at most, and this cluster is at {version}: \
-         upgrade that manager and start it again"
+        "manager {name} (quorate {binary}) supports cluster versions up to {supports}, but the cluster is \
+         at version {version}: upgrade and restart that manager"
     )]
     TooOld {
-        /// Who.
+        /// The manager.
         name: String,
         /// Version of its binary.
         binary: String,
-        /// The newest cluster version that it follows.
-        follows: u32,
-        /// The cluster's.
+        /// The newest cluster version that it supports.
+        supports: u32,
+        /// The current cluster version.
         version: u32,
     },
-    /// It lacks too much of the log.
+    /// The manager has not caught up.
     #[error("manager {name} {}: wait until it has caught up", behind_text(*.behind))]
     Lagging {
-        /// Who.
+        /// The manager.
         name: String,
-        /// Entries that it lacks; none: all of them.
+        /// Entries missing; `None` if it has none of the log.
         behind: Option<u64>,
     },
     /// Only voters lead.
-    #[error("manager {name} does not vote, and only voters lead")]
+    #[error("manager {name} is a learner; only voters can lead")]
     NotAVoter {
-        /// Who.
+        /// The manager.
         name: String,
     },
-    /// No other voter answers.
-    #[error("no other voter answers that could lead instead")]
-    NoHeir,
-    /// Nobody would be left to decide.
-    #[error("without {name} nobody votes, and the cluster is gone: add a manager first")]
+    /// No other voter can take over.
+    #[error("no other voter is available to take over leadership")]
+    NoTransferTarget,
+    /// The change would leave no voters.
+    #[error("the cluster would have no voters without {name}: add a manager first")]
     LastVoter {
         /// All voters.
         name: String,
     },
-    /// Too few of the voters that would be left answer and have caught up.
+    /// Too few of the remaining voters are reachable and caught up.
     #[error(
-        "{answering} of the {voters} voters that this leaves answer and have caught up, and {needed} have to: nothing could be written any more{}",
+        "the change would lose quorum: {answering} of the {voters} remaining voters are reachable and \
+         caught up, but {needed} are required{}",
         silent_text(.silent)
     )]
     QuorumLost {
         /// Voters after the change.
         voters: usize,
-        /// How many of them answer and have caught up.
+        /// How many are reachable and caught up.
         answering: usize,
-        /// How many have to.
+        /// The quorum size.
         needed: usize,
-        /// Those that do not.
+        /// The voters that are not ready.
         silent: Vec<String>,
     },
     /// An even number of voters.
     #[error(
-        "that makes {after} voters of {before}: an even number tolerates no more failures than one voter less, and needs \
-         one more to agree"
+        "the voter count would change from {before} to {after}: an even number needs a larger quorum \
+         without tolerating more failures"
     )]
     EvenVoters {
         /// Voters before.
@@ -286,8 +287,8 @@ pub enum MembershipError {
         /// Voters after the change.
         after: usize,
     },
-    /// It may have been done.
-    #[error("the outcome of the change of members is unknown: {0}")]
+    /// The change may have committed.
+    #[error("the outcome of the membership change is unknown: {0}")]
     Unknown(String),
 }
 
@@ -303,9 +304,9 @@ fn behind_text(behind: Option<u64>) -> String {
 }
 
 fn silent_text(silent: &[String]) -> String {
-    if silent.is_empty() { String::new() } else { format!(" (silent: {})", silent.join(", ")) }
+    if silent.is_empty() { String::new() } else { format!(" (not ready: {})", silent.join(", ")) }
 }
 
 fn leader_text(leader: &Option<LeaderInfo>) -> String {
-    leader.as_ref().map(|l| format!(" ({} at {} does)", l.name, l.addr)).unwrap_or_default()
+    leader.as_ref().map(|l| format!(" (the leader is {} at {})", l.name, l.addr)).unwrap_or_default()
 }

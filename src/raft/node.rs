@@ -1,4 +1,4 @@
-//! One member of the group, as the manager uses it.
+//! The public handle of a Raft node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{ClientWriteError, RaftError};
 use quorate_base::sync::lock;
-use quorate_base::{Bug, Clock, ClusterId, Rng, TaskGroup, TaskKind};
+use quorate_base::{Clock, ClusterId, Rng, TaskGroup, TaskKind};
 use quorate_model::{ClusterVersion, RaftId, Revision, Term};
 use quorate_pki::Security;
 use quorate_state::{Envelope, Receipt, Rejection, State};
@@ -20,40 +20,40 @@ use quorate_wire::raft::raft_service_server::RaftServiceServer;
 use quorate_wire::store::encode_batch;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
-use crate::backup::Backup;
 use crate::config::RaftConfig;
 use crate::core::{Core, Parts};
-use crate::death;
-use crate::digests;
+use crate::election::fast_failover;
+use crate::election::leadership;
+use crate::election::watchdog::{self, StepDown};
 use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
-use crate::formation;
-use crate::greeting;
-use crate::leadership;
-use crate::log::Log;
-use crate::machine::{Beginning, StateMachine, Update};
-use crate::membership::{ChangeOptions, replace_voters};
-use crate::network::Network;
-use crate::peers::{MESSAGE_BYTES, Peers};
-use crate::reads::{self, Reader};
-use crate::retention;
-use crate::roster::MemberChange;
-use crate::service::Service;
+use crate::membership::bootstrap;
+use crate::membership::changes::{ChangeOptions, replace_voters};
+use crate::membership::roster::MemberChange;
+use crate::monitor::digests;
+use crate::monitor::peer_status;
+use crate::read::batch::{self, Reader};
+use crate::recovery::backup::Backup;
 use crate::status::{self, Leadership, PeerCalls, RaftStatus};
-use crate::types::{Aim, Commands, Peer, Raft, seeded};
-use crate::watchdog::{self, StepDown};
+use crate::store::log::Log;
+use crate::store::retention;
+use crate::store::state_machine::{Baseline, StateMachine, Update};
+use crate::transport::network::Network;
+use crate::transport::peers::{MESSAGE_BYTES, Peers};
+use crate::transport::service::Service;
+use crate::types::{Commands, DesiredRole, Peer, Raft, seeded};
 
-/// Broken streams that may wait to be looked at.
+/// Capacity of the queue of broken replication streams.
 const BROKEN_QUEUE: usize = 8;
 
 /// The gRPC service of a node, for the Raft listener.
 pub type RaftServer = RaftServiceServer<Service>;
 
-/// One envelope's answer: the revision that it speaks of, and the outcome.
+/// The revision and outcome of one envelope.
 pub type Reply = (Revision, Result<Receipt, Rejection>);
 
-/// What a manager tells the others of itself; part of the membership, so that every manager can name it.
+/// Details that a manager advertises through the replicated membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Told {
+pub struct Advertised {
     /// `host:port` of its API listener.
     pub api_addr: String,
     /// `host:port` of its agent listener.
@@ -62,25 +62,25 @@ pub struct Told {
     pub version: String,
 }
 
-/// What a node is started with.
+/// Arguments of [`Node::start`].
 #[derive(Debug)]
 pub struct Setup {
     /// The opened store; its header says the node's name and Raft id.
     pub opened: Opened,
     /// `host:port` under which the other managers reach this one.
     pub addr: String,
-    /// What the other managers are told besides.
-    pub told: Told,
-    /// The managers that form a new cluster: name and Raft address, this one included, the same
-    /// on all of them. Not asked for where `join` is given.
+    /// Its other addresses and its version.
+    pub advertised: Advertised,
+    /// The bootstrap list: names and Raft addresses, including this manager, identical on all. Ignored if
+    /// `join` is set.
     pub managers: BTreeMap<String, String>,
-    /// Raft addresses of managers whose cluster this one joins: it never forms one, and waits until it is added.
+    /// Raft addresses in the cluster to join. If set, this manager never bootstraps and waits to be added.
     pub join: Vec<String>,
     /// Settings.
     pub config: RaftConfig,
     /// How connections are secured.
     pub security: Security,
-    /// For cluster ids and waiting times.
+    /// Randomness for cluster ids and jitter.
     pub rng: Rng,
 }
 
@@ -116,10 +116,8 @@ impl fmt::Debug for Node {
 }
 
 impl Node {
-    /// Starts a node on an opened store. It recovers, and comes into its cluster
-    /// in the background: serve [`Node::service`] right after this.
-    ///
-    /// Tasks run in `group`; the node has to be shut down before the group.
+    /// Starts a node on an open store. It bootstraps or joins in the background, so serve [`Node::service`]
+    /// immediately. Tasks run in `group`; shut the node down before the group.
     ///
     /// # Errors
     /// [`StartError`]; nothing runs then.
@@ -127,33 +125,40 @@ impl Node {
         Node::start_watched(setup, group, drop).await.map(|(node, ())| node)
     }
 
-    /// The same, where `watch` gets hold of the state before anything is read
-    /// back from the log; it must not block. What it returns comes back with the node.
+    /// Like [`Node::start`], but calls `watch` before log replay and returns its result. `watch` must not
+    /// block.
     ///
     /// # Errors
     /// As [`Node::start`].
     pub async fn start_watched<T>(
         setup: Setup,
         group: &TaskGroup,
-        watch: impl FnOnce(Beginning) -> T,
+        watch: impl FnOnce(Baseline) -> T,
     ) -> Result<(Node, T), StartError> {
         Box::pin(Node::start_at(setup, group, watch, Clock::system())).await
     }
 
-    /// The same with another clock.
+    /// Like [`Node::start_watched`], with a custom clock.
     pub(crate) async fn start_at<T>(
         setup: Setup,
         group: &TaskGroup,
-        watch: impl FnOnce(Beginning) -> T,
+        watch: impl FnOnce(Baseline) -> T,
         clock: Clock,
     ) -> Result<(Node, T), StartError> {
-        let Setup { opened, addr, told, managers, join, config, security, mut rng } = setup;
+        let Setup { opened, addr, advertised, managers, join, config, security, mut rng } = setup;
         let Opened { storage, recovered, .. } = opened;
         let header = storage.header.get();
-        let Told { api_addr, agent_addr, version } = told;
-        let follows = ClusterVersion::NEWEST.0;
-        let peer =
-            Peer { name: header.node.clone(), addr, api_addr, agent_addr, version, aim: Aim::Vote, follows };
+        let Advertised { api_addr, agent_addr, version } = advertised;
+        let supports = ClusterVersion::NEWEST.0;
+        let peer = Peer {
+            name: header.node.clone(),
+            addr,
+            api_addr,
+            agent_addr,
+            version,
+            desired_role: DesiredRole::Voter,
+            supports,
+        };
         if join.is_empty() && managers.get(&peer.name) != Some(&peer.addr) {
             let list = managers.into_keys().collect();
             return Err(StartError::NotListed { name: peer.name, addr: peer.addr, list });
@@ -161,10 +166,10 @@ impl Node {
         let settings = Arc::new(config.build(RaftId(header.raft_id))?);
         let failed = |e: std::io::Error| StartError::Core { reason: e.to_string() };
         let log = Log::new(storage.log.clone(), &recovered, config.batch_bytes).map_err(failed)?;
-        let (images, queue) = (storage.images.clone(), config.update_queue);
-        let machine = blocking("quorate-image", move || StateMachine::open(images, queue)).await?;
+        let (snapshots, queue) = (storage.snapshots.clone(), config.update_queue);
+        let machine = blocking("quorate-snap", move || StateMachine::open(snapshots, queue)).await?;
         let published = machine.published();
-        let watching = watch(published.beginning());
+        let watching = watch(published.baseline());
         let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone()));
         let (stall, entries) = (config.stall_timeout, storage.log.clone());
         let voters = Arc::default();
@@ -176,13 +181,13 @@ impl Node {
         let run = rng.next_u64();
         let parts = Parts { raft, published, header, peers, config, clock, peer, listed, join, run };
         let core = Arc::new(Core::new(parts));
-        let (reads, queue) = mpsc::channel(reads::AT_ONCE);
+        let (reads, queue) = mpsc::channel(batch::MAX_BATCH);
         let (broken, streams) = mpsc::channel(BROKEN_QUEUE);
         let node = Node { core, storage, reads, receiving: Arc::new(Semaphore::new(1)), broken };
         node.spawn_tasks(group, queue, rng);
-        group.spawn(TaskKind::critical("raft-death"), death::watch(node.core.clone(), streams));
+        group.spawn(TaskKind::critical("raft-failover"), fast_failover::watch(node.core.clone(), streams));
         group.spawn(TaskKind::critical("raft-watchdog"), watchdog::watch(node.clone()));
-        group.spawn(TaskKind::best_effort("raft-greetings"), greeting::run(node.clone()));
+        group.spawn(TaskKind::best_effort("raft-peer-status"), peer_status::run(node.clone()));
         Ok((node, watching))
     }
 
@@ -202,7 +207,7 @@ impl Node {
                     read
                 }
             };
-            reads::serve(&core.clock, queue, round).await;
+            batch::serve(&core.clock, queue, round).await;
             Ok::<(), FatalError>(())
         });
         let (core, log) = (self.core.clone(), self.storage.log.clone());
@@ -215,12 +220,13 @@ impl Node {
             core.fail(error);
             Ok::<(), FatalError>(())
         });
-        let (core, log, images) = (self.core.clone(), self.storage.log.clone(), self.storage.images.clone());
-        group.spawn(TaskKind::critical("raft-retention"), retention::watch(core, log, images));
+        let (core, log, snapshots) =
+            (self.core.clone(), self.storage.log.clone(), self.storage.snapshots.clone());
+        group.spawn(TaskKind::critical("raft-retention"), retention::watch(core, log, snapshots));
         group.spawn(TaskKind::best_effort("raft-digests"), digests::run(self.core.clone()));
         let core = self.core.clone();
-        group.spawn(TaskKind::critical("raft-formation"), async move {
-            let formed = formation::run(core.clone(), rng).await;
+        group.spawn(TaskKind::critical("raft-bootstrap"), async move {
+            let formed = bootstrap::run(core.clone(), rng).await;
             formed.inspect_err(|e| core.fail(e.clone()))
         });
     }
@@ -230,7 +236,7 @@ impl Node {
         let service = Service {
             core: self.core.clone(),
             header: self.storage.header.clone(),
-            images: self.storage.images.clone(),
+            snapshots: self.storage.snapshots.clone(),
             log: self.storage.log.clone(),
             stall: self.core.config.stall_timeout,
             receiving: self.receiving.clone(),
@@ -276,22 +282,21 @@ impl Node {
                 })
             }
             Ok(Err(RaftError::Fatal(_))) => Err(ProposeError::Stopped),
-            // Only changes of members give the other errors; nothing is known then.
+            // The other errors arise only from membership changes.
             Ok(Err(RaftError::APIError(_))) | Err(_) => Err(ProposeError::Unknown),
         }
     }
 
-    /// Confirms with a quorum what a linearizable read has to see, and waits
-    /// until this node's state has it. All who wait share one round. Works on
-    /// any node; on the leader it is also the barrier after an election.
+    /// Gets a quorum-confirmed read index and waits until it is applied locally. Concurrent callers share a
+    /// round. Works on any node, and serves as a new leader's barrier.
     pub async fn read_index(&self) -> Result<Revision, ReadError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.reads.send(reply).await.map_err(|_| ReadError::Stopped)?;
-        self.reach(answer.await.map_err(|_| ReadError::Stopped)??).await
+        self.reach(response.await.map_err(|_| ReadError::Stopped)??).await
     }
 
-    /// The same for a read that may be of the past, but of no older one than of `most`: what a quorum confirmed since then
-    /// serves it, too. That a leader was heard says nothing: it may be cut off from the others, or this node far behind.
+    /// A bounded-staleness barrier: reuses a read index confirmed within `most`. Recent leader contact would
+    /// not suffice, as the leader may be partitioned or this node lagging.
     pub async fn read_within(&self, most: Duration) -> Result<Revision, ReadError> {
         let (now, confirmed) = (self.core.clock.monotonic(), *lock(&self.core.confirmed));
         match confirmed.filter(|(begun, _)| now.since(*begun) <= most) {
@@ -300,12 +305,9 @@ impl Node {
         }
     }
 
-    /// Waits until the state has what a read must see.
+    /// Waits until `index` is applied.
     async fn reach(&self, index: u64) -> Result<Revision, ReadError> {
         let revision = Revision(index);
-        if Bug::ReadBeforeApply.is_planted() {
-            return Ok(revision);
-        }
         let applied = self.wait_applied(revision);
         tokio::time::timeout(self.core.config.read_timeout, applied)
             .await
@@ -313,18 +315,18 @@ impl Node {
         Ok(revision)
     }
 
-    /// A snapshot of the state; O(1).
+    /// A view of the state; O(1).
     pub fn view(&self) -> State {
         self.core.published.view()
     }
 
-    /// The whole state as it is now, with what makes a cluster of it; O(1).
+    /// A backup of the current state and membership; O(1).
     pub fn backup(&self) -> Backup {
         let peer = &self.core.peer;
         Backup::of(self.core.published.inner(), self.core.clock.now(), &peer.name, &peer.version)
     }
 
-    /// The revision of the state, as it grows.
+    /// Subscribes to the applied revision.
     pub fn applied(&self) -> watch::Receiver<Revision> {
         self.core.published.applied()
     }
@@ -335,8 +337,7 @@ impl Node {
         applied.wait_for(|r| *r >= revision).await.map(drop).map_err(|_| ReadError::Stopped)
     }
 
-    /// Changes of the state from now on. A receiver that lags too far is told
-    /// so, and has to start over from [`Node::view`].
+    /// Subscribes to state changes. A receiver that lags gets an error and must restart from [`Node::view`].
     pub fn updates(&self) -> broadcast::Receiver<Update> {
         self.core.published.updates()
     }
@@ -346,19 +347,19 @@ impl Node {
         self.core.leadership.subscribe()
     }
 
-    /// Shows that the threads that serve callers run. A leader that does so once and then stops for
-    /// [`RaftConfig::stalled_after`] hands its leadership over.
+    /// Signals that the API threads are running. After the first call, a leader that misses it for
+    /// [`RaftConfig::stalled_after`] transfers leadership.
     pub fn beat(&self) {
         self.core.beat();
     }
 
-    /// The last time that this node gave up its leadership because it could not do its work.
+    /// Subscribes to this node's last watchdog step-down.
     pub fn step_down(&self) -> watch::Receiver<Option<StepDown>> {
         self.core.step_down.subscribe()
     }
 
-    /// Whether this node may give orders as the leader of `term`: a quorum says so, or did a moment ago
-    /// ([`ORDERS_WITHIN`](crate::ORDERS_WITHIN)). What [`Node::leadership`] tells is older where others have elected a leader.
+    /// Whether a quorum confirmed this node as leader of `term` within
+    /// [`ORDERS_WITHIN`](crate::ORDERS_WITHIN). [`Node::leadership`] can be stale by comparison.
     pub async fn still_leads(&self, term: Term) -> bool {
         self.core.still_leads(term.0).await
     }
@@ -374,7 +375,7 @@ impl Node {
         self.core.removed.load(Ordering::Relaxed)
     }
 
-    /// When the members changed last, as far as this node knows; zero only where it does not.
+    /// The revision of the last known membership change; zero if there is none.
     pub fn members_revision(&self) -> Revision {
         let changed =
             self.core.raft.metrics().borrow_watched().membership_config.log_id().as_ref().map(|id| id.index);
@@ -382,7 +383,7 @@ impl Node {
         Revision(changed.map_or(0, |index| index.max(1)))
     }
 
-    /// How calls to other members go, by Raft id.
+    /// RPC statistics by peer.
     pub fn peer_calls(&self) -> BTreeMap<RaftId, PeerCalls> {
         self.core.peers.calls().into_iter().map(|(id, calls)| (RaftId(id), calls)).collect()
     }
@@ -392,12 +393,12 @@ impl Node {
         self.storage.log.stats()
     }
 
-    /// Resolves when the node can't go on: the process has to end then, and say why.
+    /// Resolves on a fatal error. The process must report it and exit.
     pub async fn fatal(&self) -> FatalError {
         let mut fatal = self.core.fatal.subscribe();
         loop {
             if let Some(e) = fatal.borrow_and_update().clone() {
-                // Consensus ends when its store fails, and says so in its own words.
+                // Prefer the storage error to openraft's description of it.
                 let cause = self.storage.log.failed().now_or_never();
                 return cause.map_or(e, FatalError::Storage);
             }
@@ -420,8 +421,8 @@ impl Node {
         self.core.change_members(replace_voters(voters), false).await
     }
 
-    /// Lets the manager whose Raft listener is at `addr` in, on the leader. It replicates at once; unless it is to stay a
-    /// `learner`, it votes as soon as it has caught up and the number of voters stays odd. Returns its name.
+    /// Adds the manager with Raft address `addr` and returns its name; leader only. Unless `learner` is set,
+    /// it is promoted once it has caught up and the voter count stays odd.
     ///
     /// # Errors
     /// [`MembershipError`]; all but `Unknown` mean that nothing was changed.
@@ -434,8 +435,8 @@ impl Node {
         self.core.add(addr, learner, options).await
     }
 
-    /// Has a new manager take the place of `old` in one step, as soon as it has caught up. `new` is the address of its Raft
-    /// listener, or the name of a learner. Returns its name.
+    /// Atomically replaces `old` with `new` (a Raft address or a learner's name) once that has caught up.
+    /// Returns its name.
     ///
     /// # Errors
     /// As [`Node::add_manager`].
@@ -448,8 +449,8 @@ impl Node {
         self.core.replace(old, new, options).await
     }
 
-    /// Promotes, demotes or removes managers by name, all in one step. A leader that would lose its vote hands over and
-    /// answers `NotLeader`: the next one does the rest.
+    /// Atomically promotes, demotes or removes managers. A leader that would lose its vote transfers
+    /// leadership and returns `NotLeader`; retry on the next leader.
     ///
     /// # Errors
     /// As [`Node::add_manager`].
@@ -462,11 +463,12 @@ impl Node {
         self.core.change(change, names, options).await
     }
 
-    /// Hands leadership to the named manager, or to the readiest one. Once it has handed over to one that is named it
-    /// answers `NotLeader`: ask the next leader, which is content if it is the one.
+    /// Transfers leadership to the named or most up-to-date voter. With a name it returns `NotLeader`; a
+    /// retry on the next leader succeeds if that is the target.
     ///
     /// # Errors
-    /// As [`Node::add_manager`]. After `NoHeir` this node may lead on in name: until somebody is elected it takes no writes.
+    /// As [`Node::add_manager`]. After `NoTransferTarget` this node may accept no writes until the next
+    /// election.
     pub async fn transfer_leadership(
         &self,
         to: Option<&str>,
@@ -475,23 +477,22 @@ impl Node {
         self.core.transfer(to, options).await
     }
 
-    /// Builds an image now, whatever the log's length.
-    pub async fn build_image(&self) -> Result<(), FatalError> {
+    /// Builds a snapshot now, whatever the log's length.
+    pub async fn build_snapshot(&self) -> Result<(), FatalError> {
         self.core.raft.trigger().snapshot().await.map_err(|e| FatalError::Core(e.to_string()))
     }
 
-    /// Hands leadership to the voter that has most of the log among those that
-    /// answer, if this node leads and there is one; true once it does not lead
-    /// any more.
+    /// Transfers leadership to the most up-to-date reachable voter. Returns true once this node no longer
+    /// leads.
     pub async fn hand_over(&self) -> bool {
-        self.core.hand_over(|| self.core.readiest_voter(|_| true)).await
+        self.core.hand_over(|| self.core.best_voter(|_| true)).await
     }
 
     /// Hands leadership over if possible, stops, and closes the store.
     pub async fn shutdown(&self) {
         self.hand_over().await;
         if let Err(error) = self.core.raft.shutdown().await {
-            tracing::warn!(%error, "consensus did not end in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         self.storage.clone().close().await;
     }

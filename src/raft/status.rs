@@ -1,4 +1,4 @@
-//! What a node knows of itself and its group.
+//! Status types for a node and its cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use openraft::{Instant, RaftMetrics, ServerState};
 use quorate_base::time::Mono;
 use quorate_model::{ClusterVersion, RaftId, Revision, Term};
 
-use crate::types::{Aim, LogId, Peer, Raft, TypeConfig};
+use crate::types::{DesiredRole, LogId, Peer, Raft, TypeConfig};
 
 pub(crate) type Metrics = RaftMetrics<TypeConfig>;
 
@@ -34,7 +34,7 @@ pub struct Leadership {
     pub me: bool,
 }
 
-/// What a node does in its group.
+/// A node's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// Replicates without a vote.
@@ -64,11 +64,11 @@ pub struct MemberStatus {
     pub agent_addr: String,
     /// Version of its binary.
     pub version: String,
-    /// Newest cluster version that its binary can follow.
-    pub follows: ClusterVersion,
+    /// The newest cluster version that its binary supports.
+    pub supports: ClusterVersion,
     /// Whether it votes.
     pub voter: bool,
-    /// Whether it is to vote as soon as it may.
+    /// Whether it awaits promotion.
     pub to_vote: bool,
     /// The member whose place it takes once it has caught up.
     pub replaces: Option<RaftId>,
@@ -78,16 +78,16 @@ pub struct MemberStatus {
     pub last_answer: Option<Duration>,
 }
 
-/// How calls to a member go.
+/// RPC statistics for a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PeerCalls {
-    /// What the newest heartbeat took to be answered.
+    /// The round trip of the last heartbeat.
     pub round_trip: Option<Duration>,
     /// Calls that failed since this node started.
     pub failures: u64,
 }
 
-/// A snapshot of everything above, for status pages and metrics.
+/// A node's status, for the API and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RaftStatus {
     /// This node.
@@ -96,7 +96,7 @@ pub struct RaftStatus {
     pub term: Term,
     /// Whom it voted for in that term, and whether a quorum did too.
     pub vote: (RaftId, bool),
-    /// What it does.
+    /// Its role.
     pub role: Role,
     /// Who leads.
     pub leader: Option<LeaderInfo>,
@@ -104,11 +104,11 @@ pub struct RaftStatus {
     pub last_log: Option<Revision>,
     /// The last index that it knows to be committed, and has.
     pub committed: Option<Revision>,
-    /// The last index that a quorum has, as far as it was told: it may lack some of it.
+    /// The cluster's commit index as last reported; may be ahead of the local log.
     pub quorum_committed: Option<Revision>,
     /// The last index that its state includes.
     pub applied: Option<Revision>,
-    /// The last index that its newest image includes.
+    /// The last index that its newest snapshot includes.
     pub snapshot: Option<Revision>,
     /// The last index that is gone from its log.
     pub purged: Option<Revision>,
@@ -116,7 +116,7 @@ pub struct RaftStatus {
     pub members: Vec<MemberStatus>,
     /// Whether a change of members is under way.
     pub changing: bool,
-    /// Whether the cluster has removed this node: what it knows of the members is old.
+    /// Whether this node was removed, in which case `members` is stale.
     pub removed: bool,
     /// On the leader: how long ago a quorum last confirmed it.
     pub last_quorum_ack: Option<Duration>,
@@ -178,11 +178,11 @@ fn members(metrics: &Metrics) -> Vec<MemberStatus> {
         api_addr: peer.api_addr.clone(),
         agent_addr: peer.agent_addr.clone(),
         version: peer.version.clone(),
-        follows: ClusterVersion(peer.follows),
+        supports: ClusterVersion(peer.supports),
         voter: voters.contains(id),
-        to_vote: !voters.contains(id) && peer.aim != Aim::Learn,
-        replaces: match peer.aim {
-            Aim::Replace(old) if !voters.contains(id) => Some(RaftId(old)),
+        to_vote: !voters.contains(id) && peer.desired_role != DesiredRole::Learner,
+        replaces: match peer.desired_role {
+            DesiredRole::Replace(old) if !voters.contains(id) => Some(RaftId(old)),
             _ => None,
         },
         matched: matched.get(id).and_then(|m| m.as_ref()).map(|id| Revision(id.index)),

@@ -9,19 +9,19 @@ use openraft::type_config::alias::{
 };
 use quorate_model::Revision;
 use quorate_state::{Receipt, Rejection};
-use quorate_storage::Image;
+use quorate_storage::SnapshotFile;
 
-use crate::machine::StateMachine;
+use crate::store::state_machine::StateMachine;
 
-/// Where tasks, timers and random numbers of consensus come from.
+/// openraft's source of tasks, timers and randomness.
 #[cfg(not(quorate_sim))]
 pub(crate) use openraft::impls::TokioRuntime as Runtime;
-/// Where they come from in a simulation: the numbers from a seed, see [`seeded`].
+/// The simulation's runtime, with seeded randomness; see [`seeded`].
 #[cfg(quorate_sim)]
 pub(crate) type Runtime = openraft_rt::deterministic_rng::DeterministicRng<openraft::impls::TokioRuntime>;
 
-/// Runs `future` so that whatever consensus draws at random in it, and in the tasks that it starts, comes from `seed`.
-/// That is so in a simulation alone; else it makes no difference.
+/// In the simulation, seeds openraft's randomness in `future` and the tasks it spawns. Otherwise just runs
+/// it.
 pub(crate) async fn seeded<F: Future>(_seed: u64, future: F) -> F::Output {
     #[cfg(quorate_sim)]
     return Runtime::scope(_seed, future).await;
@@ -48,7 +48,7 @@ pub(crate) type Entry = EntryOf<TypeConfig>;
 pub(crate) type Membership = openraft::Membership<u64, Peer>;
 pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
-pub(crate) type Snapshot = SnapshotOf<TypeConfig, Image>;
+pub(crate) type Snapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 
 /// What an entry carries: an encoded batch of envelopes, encoded once.
 #[derive(Clone, PartialEq, Eq)]
@@ -66,11 +66,11 @@ impl fmt::Display for Commands {
     }
 }
 
-/// One answer per envelope of an entry, with the revision that it speaks of.
+/// The revision and outcome of each envelope in an entry.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Replies(pub(crate) Vec<(Revision, Result<Receipt, Rejection>)>);
 
-/// How a member of the group is called and reached.
+/// A member's record in the replicated membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
     /// The manager's configured name.
@@ -83,28 +83,28 @@ pub(crate) struct Peer {
     pub(crate) agent_addr: String,
     /// Version of its binary.
     pub(crate) version: String,
-    /// What it is to be.
-    pub(crate) aim: Aim,
-    /// Newest cluster version that its binary can follow.
-    pub(crate) follows: u32,
+    /// The role that it should have.
+    pub(crate) desired_role: DesiredRole,
+    /// The newest cluster version that its binary supports.
+    pub(crate) supports: u32,
 }
 
 impl Peer {
-    /// Whether it is called and reached like `other`.
-    pub(crate) fn is_like(&self, other: &Peer) -> bool {
-        *self == Peer { aim: self.aim, ..other.clone() }
+    /// Whether the records are equal apart from the desired role.
+    pub(crate) fn matches_advertised(&self, other: &Peer) -> bool {
+        *self == Peer { desired_role: self.desired_role, ..other.clone() }
     }
 }
 
-/// What a member is to be. It is a part of the membership, so that any leader goes on where the last one stopped.
+/// A member's target role. It is replicated, so a new leader can continue a pending change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Aim {
-    /// To vote, as soon as it has caught up and the number of voters stays odd.
+pub(crate) enum DesiredRole {
+    /// Voter, once it has caught up and the voter count stays odd.
     #[default]
-    Vote,
-    /// To replicate without a vote.
-    Learn,
-    /// To take the place of the member with that id, as soon as it has caught up.
+    Voter,
+    /// Permanent learner.
+    Learner,
+    /// Replaces the member with this id once it has caught up.
     Replace(u64),
 }
 

@@ -1,0 +1,41 @@
+//! Leadership transfer.
+
+use std::time::Duration;
+
+use crate::core::Core;
+use crate::membership::roster::Roster;
+
+/// Attempts per transfer. Each waits for `TRY` or two heartbeats, whichever is longer.
+const TRIES: u32 = 6;
+const TRY: Duration = Duration::from_millis(150);
+
+impl Core {
+    /// Transfers leadership to the voter that `successor` returns. Returns true once this node no longer
+    /// leads.
+    pub(crate) async fn hand_over(&self, successor: impl Fn() -> Option<u64>) -> bool {
+        let mut leadership = self.leadership.subscribe();
+        let patience = TRY.max(self.config.timers.heartbeat * 2);
+        for _ in 0..TRIES {
+            if !leadership.borrow().me {
+                return true;
+            }
+            let Some(successor) = successor() else { return false };
+            // Retry if the request is lost or arrives before the successor is ready.
+            if self.raft.trigger().transfer_leader(successor).await.is_err() {
+                return false;
+            }
+            let handed = leadership.wait_for(|l| !l.me);
+            if tokio::time::timeout(patience, handed).await.is_ok_and(|l| l.is_ok()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// The most up-to-date other voter that is reachable and `wanted`.
+    pub(crate) fn best_voter(&self, wanted: impl Fn(u64) -> bool) -> Option<u64> {
+        let mut roster = Roster::new(&self.metrics(), self.silence());
+        roster.members.retain(|id, _| wanted(*id));
+        roster.transfer_target(None).ok().flatten()
+    }
+}

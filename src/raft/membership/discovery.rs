@@ -1,0 +1,72 @@
+//! Finds moved members without a leader.
+//!
+//! Only a leader can update addresses in the membership, and none can be elected if all members moved at
+//! once. A leaderless member therefore probes its configured addresses.
+
+use futures::future::join_all;
+use quorate_wire::raft as pb;
+
+use crate::core::Core;
+use crate::error::FatalError;
+use crate::transport::service::get_cluster;
+use crate::types::Peer;
+
+/// The member's advertised address, if it changed. The dialled address is not used, since a DNS name may
+/// resolve to several managers.
+fn moved<'a>(member: &Peer, response: &'a pb::IdentifyResponse) -> Option<&'a str> {
+    let addresses = response.member.as_ref()?.addr.as_str();
+    (!addresses.is_empty() && addresses != member.addr).then_some(addresses)
+}
+
+impl Core {
+    /// Probes the configured addresses and records which members are there.
+    pub(crate) async fn look_for_members(&self) {
+        let metrics = self.metrics();
+        let listed = self.listed.iter().filter(|(name, _)| **name != self.peer.name).map(|(_, addr)| addr);
+        let addresses = listed.chain(&self.join).filter(|addr| **addr != self.peer.addr);
+        join_all(addresses.map(async |addr| {
+            let response = self.identify(addr).await?;
+            let ours = get_cluster(&response.cluster).ok()? == self.header.cluster();
+            let member = metrics.membership_config.get_node(&response.raft_id).filter(|_| ours)?;
+            let now = moved(member, &response).filter(|_| response.raft_id != self.id)?;
+            self.peers.is_at(response.raft_id, &member.addr, now);
+            Some(())
+        }))
+        .await;
+    }
+
+    /// Fails if another process runs with this Raft id at the member's previous address, since both would
+    /// vote.
+    ///
+    /// # Errors
+    /// [`FatalError::Copied`]
+    pub(crate) async fn refuse_copy(&self) -> Result<(), FatalError> {
+        let metrics = self.metrics();
+        let before = metrics.membership_config.get_node(&self.id).map(|peer| &peer.addr);
+        let Some(addr) = before.filter(|addr| **addr != self.peer.addr) else { return Ok(()) };
+        let other = self.identify(addr).await;
+        match other.is_some_and(|other| other.raft_id == self.id && ![0, self.run].contains(&other.run)) {
+            true => Err(FatalError::Copied { addr: addr.clone() }),
+            false => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_where_it_says_whatever_name_led_to_it() {
+        let member = Peer { addr: "10.0.0.2:7422".to_owned(), ..Peer::default() };
+        let says = |addr: &str| pb::IdentifyResponse {
+            member: Some(pb::Member { addr: addr.to_owned(), ..Default::default() }),
+            ..Default::default()
+        };
+        assert_eq!(moved(&member, &says("10.1.0.2:7422")), Some("10.1.0.2:7422"));
+        for same in ["10.0.0.2:7422", ""] {
+            assert_eq!(moved(&member, &says(same)), None, "{same:?}");
+        }
+        assert_eq!(moved(&member, &pb::IdentifyResponse::default()), None);
+    }
+}

@@ -1,0 +1,6 @@
+//! Peer health: clock skew, latency and state consistency.
+
+pub(crate) mod clocks;
+pub(crate) mod digests;
+pub(crate) mod latency;
+pub(crate) mod peer_status;

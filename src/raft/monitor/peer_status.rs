@@ -1,0 +1,314 @@
+//! Peer status exchange (the `Greet` RPC).
+//!
+//! Once a second, managers exchange their wall clock and last step-down reason, and measure the round trip.
+//! No disk is involved, so a manager with a hung disk still reports.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_base::Timestamp;
+use quorate_base::sync::lock;
+use quorate_base::time::Mono;
+use quorate_model::{RaftId, Term};
+use quorate_storage::LogStats;
+use quorate_wire::raft as pb;
+use tonic::Request;
+
+use crate::core::Core;
+use crate::election::watchdog::{StepDown, StepDownReason};
+use crate::monitor::clocks::{ClockOffset, median};
+use crate::monitor::latency::{Latency, Samples, TimerUsage};
+use crate::node::Node;
+use crate::types::Peer;
+
+/// Interval between exchanges.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a clock reading remains valid.
+const CURRENT: Duration = Duration::from_secs(60);
+/// Interval at which a persistent warning is logged again.
+const REMIND: Duration = Duration::from_secs(3600);
+/// How long a step-down is reported.
+const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
+
+/// Local measurements and the status of each peer.
+#[derive(Debug, Default)]
+pub(crate) struct PeerStatuses {
+    flushes: Samples,
+    /// The group commit count at the last sample.
+    flushed: u64,
+    others: BTreeMap<u64, PeerStatus>,
+    /// When each warning was last logged.
+    logged: BTreeMap<(String, Topic), Mono>,
+}
+
+#[derive(Debug, Default)]
+struct PeerStatus {
+    trips: Samples,
+    /// The peer's clock offset and when it was measured.
+    clock: Option<(ClockOffset, Mono)>,
+    step_down: Option<StepDown>,
+}
+
+/// What a notice is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    /// Excessive clock skew.
+    Clock,
+    /// Timers too short for the measured latency.
+    Timers,
+    /// The watchdog made a leader step down.
+    StepDown,
+    /// Another cluster has a member at this manager's address.
+    Claimed,
+}
+
+/// A warning about a manager, for operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notice {
+    /// The manager.
+    pub manager: String,
+    /// What it is about.
+    pub topic: Topic,
+    /// The problem and any remedy.
+    pub message: String,
+    /// How long ago it happened; `None` if it is ongoing.
+    pub ago: Option<Duration>,
+}
+
+impl PeerStatuses {
+    /// Samples the flush latency. A hung flush is counted each time, because it would delay a vote.
+    fn sample_flush(&mut self, log: &LogStats) {
+        if log.groups != self.flushed || !log.flushing_for.is_zero() {
+            self.flushed = log.groups;
+            self.flushes.add(log.last_flush.max(log.flushing_for));
+        }
+    }
+
+    /// Recently measured clock offsets. An unreachable peer's clock may have been corrected.
+    fn clocks(&self, now: Mono) -> impl Iterator<Item = (u64, ClockOffset)> {
+        let current = move |at: Mono| now.since(at) < CURRENT;
+        let clock = move |(id, other): (&u64, &PeerStatus)| {
+            other.clock.filter(|(_, at)| current(*at)).map(|(offset, _)| (*id, offset))
+        };
+        self.others.iter().filter_map(clock)
+    }
+
+    /// Offsets from the median clock that exceed the tolerated skew. `me` is this node's id.
+    fn skewed(&self, me: u64, now: Mono) -> BTreeMap<u64, ClockOffset> {
+        let base = median(self.clocks(now).map(|(_, offset)| offset));
+        let all = self
+            .clocks(now)
+            .chain([(me, ClockOffset::default())])
+            .map(|(id, offset)| (id, offset.from(base)));
+        all.filter(|(_, offset)| offset.is_far()).collect()
+    }
+}
+
+fn put_step_down(last: StepDown, now: Mono) -> pb::StepDown {
+    let reason = match last.reason {
+        StepDownReason::Flush => pb::Trouble::Flush,
+        StepDownReason::Apply => pb::Trouble::Apply,
+        StepDownReason::Stall => pb::Trouble::Stall,
+    };
+    pb::StepDown {
+        term: last.term.0,
+        trouble: reason.into(),
+        count: last.count,
+        ago_ms: u64::try_from(now.since(last.at).as_millis()).unwrap_or(u64::MAX),
+    }
+}
+
+/// Returns `None` for an unknown reason or an unrepresentable time.
+fn get_step_down(reported: pb::StepDown, now: Mono) -> Option<StepDown> {
+    let reason = match reported.trouble() {
+        pb::Trouble::Unspecified => return None,
+        pb::Trouble::Flush => StepDownReason::Flush,
+        pb::Trouble::Apply => StepDownReason::Apply,
+        pb::Trouble::Stall => StepDownReason::Stall,
+    };
+    let at = now.checked_sub(Duration::from_millis(reported.ago_ms))?;
+    Some(StepDown { term: Term(reported.term), reason, count: reported.count, at })
+}
+
+impl Core {
+    /// The status sent to peers.
+    fn own_status(&self) -> pb::Greeting {
+        let now = self.clock.monotonic();
+        let step_down = *self.step_down.borrow();
+        pb::Greeting {
+            clock_ms: self.clock.now().as_millis(),
+            step_down: step_down.map(|last| put_step_down(last, now)),
+        }
+    }
+
+    /// Records a peer's status and returns ours.
+    pub(crate) fn on_peer_status(&self, from: u64, greeting: Option<pb::Greeting>) -> pb::GreetResponse {
+        if self.metrics().membership_config.get_node(&from).is_some() {
+            let step_down =
+                greeting.and_then(|reported| get_step_down(reported.step_down?, self.clock.monotonic()));
+            if let Some(last) = step_down {
+                lock(&self.peer_statuses).others.entry(from).or_default().step_down = Some(last);
+            }
+        }
+        pb::GreetResponse { greeting: Some(self.own_status()) }
+    }
+
+    /// Exchanges status with all other members.
+    async fn exchange_with_all(&self) {
+        let (metrics, removed) = (self.metrics(), self.removed.load(Ordering::Relaxed));
+        let others: Vec<(&u64, &Peer)> =
+            metrics.membership_config.nodes().filter(|(id, _)| **id != self.id && !removed).collect();
+        lock(&self.peer_statuses).others.retain(|id, _| others.iter().any(|(other, _)| *other == id));
+        join_all(others.into_iter().map(|(id, peer)| self.exchange_status(*id, peer))).await;
+    }
+
+    /// Exchanges status with one member. On failure its previous status is kept.
+    async fn exchange_status(&self, id: u64, peer: &Peer) -> Option<()> {
+        let mut client = self.peers.member(id, &peer.addr).ok()?;
+        let (asked, begun) = (self.clock.now(), self.clock.monotonic());
+        let call = client.greet(Request::new(pb::GreetRequest { greeting: Some(self.own_status()) }));
+        let response = tokio::time::timeout(self.config.read_timeout, call).await.ok()?.ok()?.into_inner();
+        let now = self.clock.monotonic();
+        let (reported, took) = (response.greeting?, now.since(begun));
+        let mut peer_statuses = lock(&self.peer_statuses);
+        let known = peer_statuses.others.entry(id).or_default();
+        known.trips.add(took);
+        known.clock = Some((ClockOffset::found(asked, took, Timestamp::from_millis(reported.clock_ms)), now));
+        if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
+            known.step_down = Some(last);
+        }
+        Some(())
+    }
+
+    /// The members with excessive skew, and their offsets from the median clock.
+    pub(crate) fn skewed_clocks(&self) -> BTreeMap<u64, ClockOffset> {
+        lock(&self.peer_statuses).skewed(self.id, self.clock.monotonic())
+    }
+
+    /// Converts an offset from our clock to one from the median clock.
+    pub(crate) fn offset_from_median(&self, offset: ClockOffset) -> ClockOffset {
+        let peer_statuses = lock(&self.peer_statuses);
+        offset.from(median(peer_statuses.clocks(self.clock.monotonic()).map(|(_, offset)| offset)))
+    }
+
+    /// Logs notices that are new or due for a reminder.
+    fn report(&self, notices: Vec<Notice>) {
+        let now = self.clock.monotonic();
+        let mut peer_statuses = lock(&self.peer_statuses);
+        let logged = &mut peer_statuses.logged;
+        logged.retain(|_, at| now.since(*at) < REMIND);
+        // The watchdog logs step-downs.
+        for notice in notices.into_iter().filter(|notice| notice.topic != Topic::StepDown) {
+            let Notice { manager, topic, message, .. } = notice;
+            logged.entry((manager, topic)).or_insert_with_key(|(manager, _)| {
+                tracing::warn!(manager, "{message}");
+                now
+            });
+        }
+    }
+}
+
+impl Node {
+    /// How far the clocks of the other managers are ahead of this one's, by name.
+    pub fn clock_offsets(&self) -> BTreeMap<String, ClockOffset> {
+        let (metrics, now) = (self.core.metrics(), self.core.clock.monotonic());
+        let name = |id| metrics.membership_config.get_node(&id).map(|peer| peer.name.clone());
+        let peer_statuses = lock(&self.core.peer_statuses);
+        peer_statuses.clocks(now).filter_map(|(id, offset)| Some((name(id)?, offset))).collect()
+    }
+
+    /// Measured latencies; `None` without peers or with too few samples.
+    pub fn latency(&self) -> Option<Latency> {
+        let metrics = self.core.metrics();
+        let peer_statuses = lock(&self.core.peer_statuses);
+        let trip =
+            |(id, peer): (&u64, &Peer)| Some((peer_statuses.others.get(id)?.trips.p99()?, peer.name.clone()));
+        let (round_trip, farthest) = metrics.membership_config.nodes().filter_map(trip).max()?;
+        let flush = peer_statuses.flushes.p99().unwrap_or_default();
+        Some(Latency { flush, round_trip, farthest })
+    }
+
+    /// The fraction of each timer that the measured latency uses.
+    pub fn timer_usage(&self) -> Option<TimerUsage> {
+        Some(self.latency()?.timer_usage(&self.core.config.timers))
+    }
+
+    /// The last known watchdog step-down of each member.
+    pub fn step_downs(&self) -> BTreeMap<RaftId, StepDown> {
+        let own = self.core.step_down.borrow().map(|last| (RaftId(self.core.id), last));
+        let peer_statuses = lock(&self.core.peer_statuses);
+        let theirs =
+            peer_statuses.others.iter().filter_map(|(id, other)| Some((RaftId(*id), other.step_down?)));
+        theirs.chain(own).collect()
+    }
+
+    /// Current warnings: clock skew, timers that are too short, address conflicts, and step-downs in the last
+    /// day.
+    pub fn notices(&self) -> Vec<Notice> {
+        let core = &self.core;
+        let (metrics, now) = (core.metrics(), core.clock.monotonic());
+        let warning = self.latency().and_then(|latency| latency.warning(&core.config.timers));
+        let mut notices: Vec<Notice> = warning
+            .map(|message| Notice {
+                manager: core.peer.name.clone(),
+                topic: Topic::Timers,
+                message,
+                ago: None,
+            })
+            .into_iter()
+            .collect();
+        notices.extend(core.claim_warning().map(|message| Notice {
+            manager: core.peer.name.clone(),
+            topic: Topic::Claimed,
+            message,
+            ago: None,
+        }));
+        let step_downs = self.step_downs();
+        let skewed = lock(&core.peer_statuses).skewed(core.id, now);
+        for (id, Peer { name, .. }) in metrics.membership_config.nodes() {
+            notices.extend(skewed.get(id).map(|offset| Notice {
+                manager: name.clone(),
+                topic: Topic::Clock,
+                message: format!(
+                    "its clock is {offset} the others': job delays and schedules will be wrong when it \
+                     leads; synchronize it with NTP"
+                ),
+                ago: None,
+            }));
+            let last = step_downs.get(&RaftId(*id));
+            notices.extend(last.filter(|last| now.since(last.at) < REMEMBERED).map(|last| Notice {
+                manager: name.clone(),
+                topic: Topic::StepDown,
+                message: format!("gave up its leadership in term {}: {}", last.term, last.reason),
+                ago: Some(now.since(last.at)),
+            }));
+        }
+        notices
+    }
+}
+
+/// Runs the periodic exchange.
+pub(crate) async fn run(node: Node) -> Result<(), Infallible> {
+    let (core, mut step_down) = (&node.core, node.step_down());
+    loop {
+        let round = async {
+            core.exchange_with_all().await;
+            lock(&core.peer_statuses).sample_flush(&node.log_stats());
+            core.report(node.notices());
+            tokio::time::sleep(INTERVAL).await;
+        };
+        tokio::select! {
+            biased;
+            // Report a step-down immediately. `core` keeps the sender alive.
+            _ = step_down.changed() => {}
+            () = round => {}
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "peer_status_tests.rs"]
+mod tests;

@@ -1,0 +1,4 @@
+//! Linearizable reads.
+
+pub(crate) mod batch;
+pub(crate) mod confirm;

@@ -1,0 +1,253 @@
+//! Implements openraft's log storage on [`LogStore`].
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures::Stream;
+use openraft::entry::RaftEntry;
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
+use prost::Message;
+use quorate_base::sync::lock;
+use quorate_storage::{LogStore, Recovered};
+use quorate_wire::raft as pb;
+
+use crate::codec::{decode_entry, encode_entry, get_log_id, get_vote, put_log_id, put_vote};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
+
+/// The log, vote and metadata. Clones share the log and serve as readers.
+#[derive(Debug, Clone)]
+pub(crate) struct Log {
+    store: LogStore,
+    purged: Arc<Mutex<Option<LogId>>>,
+    committed: Option<LogId>,
+    /// The vote that was saved last.
+    voted: Option<Vote>,
+    /// Maximum bytes of entries in one message to a follower, and in one step of apply.
+    batch_bytes: usize,
+}
+
+impl Log {
+    /// The log over a store that was just opened.
+    pub(crate) fn new(store: LogStore, recovered: &Recovered, batch_bytes: usize) -> io::Result<Log> {
+        let id = |bytes: &Bytes| pb::LogId::decode(bytes.clone()).map(get_log_id).map_err(io::Error::other);
+        let marker = recovered.purged.as_ref().filter(|marker| !marker.is_empty());
+        let purged = Arc::new(Mutex::new(marker.map(id).transpose()?));
+        let committed = recovered.committed.as_ref().map(id).transpose()?;
+        Ok(Log { store, purged, committed, voted: None, batch_bytes })
+    }
+
+    async fn read(&self, start: u64, end: u64, limit: usize) -> io::Result<Vec<Entry>> {
+        let (_, entries) = self.store.read(start..end, limit).await?;
+        entries.into_iter().map(|e| decode_entry(e).map_err(io::Error::from)).collect()
+    }
+
+    /// Moves the start of an empty log to `first`. Opening the store verifies that a snapshot covers the gap.
+    async fn begin_at(&self, first: u64) -> io::Result<()> {
+        let bounds = self.store.bounds();
+        if bounds.start == bounds.end && first > bounds.end {
+            let _proof = self.store.purge(first, Bytes::new()).await?;
+        }
+        Ok(())
+    }
+
+    /// The last entry's id; that of the purge marker if there is no entry.
+    async fn last(&self) -> io::Result<Option<LogId>> {
+        let bounds = self.store.bounds();
+        if bounds.start >= bounds.end {
+            return Ok(*lock(&self.purged));
+        }
+        let entries = self.read(bounds.end - 1, bounds.end, usize::MAX).await?;
+        Ok(entries.last().map(RaftEntry::log_id))
+    }
+}
+
+/// A range of indexes as a half-open one.
+fn half_open(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let start = match range.start_bound() {
+        Bound::Included(i) => *i,
+        Bound::Excluded(i) => i.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(i) => i.saturating_add(1),
+        Bound::Excluded(i) => *i,
+        Bound::Unbounded => u64::MAX,
+    };
+    (start, end)
+}
+
+impl RaftLogReader<TypeConfig> for Log {
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (start, end) = half_open(&range);
+        self.read(start, end, usize::MAX).await
+    }
+
+    /// Returns nothing if `start` is purged, because later entries would leave a hole in the follower's log.
+    /// openraft then sends a heartbeat, followed by a snapshot.
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        let entries = self.read(start, end, self.batch_bytes).await?;
+        let begins = entries.first().is_none_or(|entry| entry.log_id.index == start);
+        Ok(if begins { entries } else { Vec::new() })
+    }
+
+    /// Streams committed entries to the state machine in bounded batches.
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        use futures::{StreamExt, stream};
+        let (start, end) = half_open(&range);
+        let log = self.clone();
+        let pieces = stream::unfold(Some(start), move |next| {
+            let log = log.clone();
+            async move {
+                let start = next.filter(|start| *start < end)?;
+                match log.read(start, end, log.batch_bytes).await {
+                    Ok(entries) if entries.is_empty() => None,
+                    Ok(entries) => {
+                        let next = entries.last().map(|e| e.log_id.index + 1);
+                        Some((entries.into_iter().map(Ok).collect::<Vec<_>>(), next))
+                    }
+                    Err(e) => Some((vec![Err(e)], None)),
+                }
+            }
+        });
+        Box::pin(pieces.flat_map(stream::iter))
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        let Some(bytes) = self.store.vote() else { return Ok(None) };
+        let vote = pb::Vote::decode(bytes).map_err(io::Error::other)?;
+        Ok(Some(get_vote(Some(vote))?))
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for Log {
+    type LogReader = Log;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let last_log_id = self.last().await?;
+        Ok(LogState { last_purged_log_id: *lock(&self.purged), last_log_id })
+    }
+
+    async fn get_log_reader(&mut self) -> Log {
+        self.clone()
+    }
+
+    /// Durable on return, unless only the vote's `committed` flag changed. Losing that flag cannot cause a
+    /// second vote in the term, so it is persisted with the next entry. This saves two flushes before a new
+    /// leader's first commit.
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let bytes = put_vote(vote).encode_to_vec().into();
+        if vote.committed && self.voted.is_some_and(|voted| voted.leader_id == vote.leader_id) {
+            self.store.note_vote(bytes).await?;
+        } else {
+            let _proof = self.store.save_vote(bytes).await?;
+        }
+        self.voted = Some(*vote);
+        Ok(())
+    }
+
+    /// A hint that shortens recovery: it is not durable when this returns.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        if let Some(id) = &committed {
+            self.store.note_committed(put_log_id(id).encode_to_vec().into()).await?;
+        }
+        self.committed = committed;
+        Ok(())
+    }
+
+    /// The hint may be ahead of a log that lost its unflushed tail; then the whole remaining log is
+    /// committed.
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let last = self.last().await?;
+        Ok(self.committed.min(last))
+    }
+
+    async fn append<I>(&mut self, entries: I, flushed: IOFlushed<TypeConfig>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let (mut first, mut encoded) = (None, Vec::new());
+        for entry in entries {
+            first.get_or_insert(entry.log_id.index);
+            encoded.push(encode_entry(&entry));
+        }
+        let Some(first) = first else {
+            flushed.io_completed(Ok(()));
+            return Ok(());
+        };
+        self.begin_at(first).await?;
+        let done = Box::new(move |result: Result<quorate_storage::Durable, _>| {
+            flushed.io_completed(result.map(drop).map_err(io::Error::from));
+        });
+        Ok(self.store.append(first, encoded, done).await?)
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = last.map_or(0, |id| id.index + 1);
+        let _proof = self.store.truncate(from.min(self.store.bounds().end)).await?;
+        Ok(())
+    }
+
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        let _proof = self.store.purge(upto.index + 1, put_log_id(&upto).encode_to_vec().into()).await?;
+        let mut purged = lock(&self.purged);
+        *purged = (*purged).max(Some(upto));
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use quorate_base::Rng;
+    use quorate_storage::{LogOptions, MemoryDisk, Storage};
+
+    use super::*;
+    use crate::types::log_id;
+
+    #[tokio::test]
+    async fn only_a_vote_that_may_not_be_forgotten_waits_for_the_disk() {
+        let disk = MemoryDisk::new();
+        let opened = Storage::open_memory(&disk, "m1", LogOptions::default(), &mut Rng::seeded(1)).unwrap();
+        let mut log = Log::new(opened.storage.log.clone(), &opened.recovered, usize::MAX).unwrap();
+        log.save_vote(&Vote::new(3, 7)).await.unwrap();
+        disk.hold_flushes();
+        log.save_vote(&Vote::new_committed(3, 7)).await.unwrap();
+        for other in [Vote::new_committed(4, 7), Vote::new(5, 7)] {
+            let saved = log.save_vote(&other);
+            assert!(tokio::time::timeout(Duration::from_millis(1), saved).await.is_err(), "{other}");
+        }
+        disk.release_flushes();
+        log.save_vote(&Vote::new(6, 8)).await.unwrap();
+        assert_eq!(log.read_vote().await.unwrap(), Some(Vote::new(6, 8)));
+    }
+
+    #[tokio::test]
+    async fn what_follows_a_purged_entry_is_not_sent_in_its_place() {
+        let opened =
+            Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
+        let opened = opened.unwrap();
+        let mut log = Log::new(opened.storage.log.clone(), &opened.recovered, usize::MAX).unwrap();
+        log.begin_at(1).await.unwrap();
+        let entries = (1..10).map(|index| encode_entry(&Entry::new_blank(log_id(1, index)))).collect();
+        log.store.append(1, entries, Box::new(|flushed| assert!(flushed.is_ok()))).await.unwrap();
+        log.purge(log_id(1, 5)).await.unwrap();
+        let mut sent = async |start| {
+            let entries = log.limited_get_log_entries(start, 9).await.unwrap();
+            entries.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>()
+        };
+        assert_eq!(sent(2).await, [0_u64; 0]);
+        assert_eq!(sent(6).await, [6, 7, 8]);
+    }
+}

@@ -1,0 +1,388 @@
+//! The state machine adapter: applies entries, publishes changes, and builds and installs snapshots off the
+//! async workers.
+
+use std::io::{self, Read, Write};
+use std::sync::{Arc, Mutex};
+
+use futures::{Stream, StreamExt};
+use openraft::OptionalSend;
+use openraft::entry::{EntryPayload, RaftEntry};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use quorate_base::sync::lock;
+use quorate_base::tasks::spawn_thread;
+use quorate_model::{Revision, Term};
+use quorate_state::{Builder, Command, Event, Halt, Position, State, apply};
+use quorate_storage::{SnapshotFile, SnapshotId, SnapshotStore, StorageError};
+use quorate_wire::store::{ReadError, RecordReader, decode_batch, write_record};
+use tokio::sync::{broadcast, watch};
+
+use crate::codec::{get_meta, put_meta};
+use crate::monitor::digests::PendingChecks;
+use crate::store::retention::Work;
+use crate::types::{
+    Commands, Entry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, term_of,
+};
+
+/// Queued updates after which apply yields to watchers. Log replay would otherwise never pause.
+const YIELD_AFTER_UPDATES: usize = 64;
+/// Entry size after which apply yields, because heartbeats share its threads.
+const YIELD_AFTER_BYTES: usize = 16 << 10;
+
+/// A state change, delivered to watchers in order.
+#[derive(Debug, Clone)]
+pub enum Update {
+    /// One log entry changed these objects.
+    Changed {
+        /// The entry's index.
+        revision: Revision,
+        /// Its changes, in order.
+        events: Arc<[Event]>,
+        /// The state as it is after them.
+        state: State,
+    },
+    /// A snapshot replaced the state; the individual changes are unknown.
+    Replaced {
+        /// The revision of the new state.
+        revision: Revision,
+        /// The new state.
+        state: State,
+    },
+}
+
+impl Update {
+    /// The revision that the state has after it.
+    pub fn revision(&self) -> Revision {
+        match self {
+            Update::Changed { revision, .. } | Update::Replaced { revision, .. } => *revision,
+        }
+    }
+}
+
+/// The state loaded from the newest snapshot, and all later updates, including log replay.
+#[derive(Debug)]
+pub struct Baseline {
+    /// The state.
+    pub state: State,
+    /// Every change after it, as [`crate::Node::updates`]; those up to its revision may be among them.
+    pub updates: broadcast::Receiver<Update>,
+    /// The applied revision, as [`crate::Node::applied`]. An update is sent before its revision.
+    pub applied: watch::Receiver<Revision>,
+}
+
+/// The state with its log position and membership.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Inner {
+    pub(crate) state: State,
+    pub(crate) applied: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+    /// Changes since the newest snapshot, which a restart would replay.
+    pub(crate) unsaved: u64,
+}
+
+impl Inner {
+    /// The snapshot metadata.
+    pub(crate) fn meta(&self) -> SnapshotMeta {
+        SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
+    }
+
+    /// The last applied position; zero before the first entry.
+    pub(crate) fn snapshot_id(&self) -> SnapshotId {
+        let (index, term) = self.applied.map_or((0, 0), |last| (last.index, term_of(&last)));
+        SnapshotId { index, term }
+    }
+}
+
+/// What the rest of the crate sees of the state machine.
+#[derive(Debug)]
+pub(crate) struct Published {
+    inner: Mutex<Inner>,
+    applied: watch::Sender<Revision>,
+    updates: broadcast::Sender<Update>,
+    halt: watch::Sender<Option<Halt>>,
+    /// Views queued for a consistency check.
+    pub(crate) pending_checks: PendingChecks,
+}
+
+impl Published {
+    fn new(inner: Inner, update_queue: usize) -> Published {
+        let revision = Revision(inner.applied.map_or(0, |id| id.index));
+        Published {
+            inner: Mutex::new(inner),
+            applied: watch::Sender::new(revision),
+            updates: broadcast::Sender::new(update_queue.max(1)),
+            halt: watch::Sender::new(None),
+            pending_checks: PendingChecks::default(),
+        }
+    }
+
+    /// A view of the state; O(1).
+    pub(crate) fn view(&self) -> State {
+        lock(&self.inner).state.clone()
+    }
+
+    /// A view with its log position and membership.
+    pub(crate) fn inner(&self) -> Inner {
+        lock(&self.inner).clone()
+    }
+
+    /// What a restart would have to do.
+    pub(crate) fn work(&self) -> Work {
+        let inner = lock(&self.inner);
+        let objects = inner.state.task_count() + inner.state.request_count();
+        Work { objects: objects as u64, unsaved: inner.unsaved }
+    }
+
+    pub(crate) fn applied(&self) -> watch::Receiver<Revision> {
+        self.applied.subscribe()
+    }
+
+    pub(crate) fn updates(&self) -> broadcast::Receiver<Update> {
+        self.updates.subscribe()
+    }
+
+    /// Subscribes before taking the view, so updates may be duplicated but are never missed.
+    pub(crate) fn baseline(&self) -> Baseline {
+        Baseline { updates: self.updates(), applied: self.applied(), state: self.view() }
+    }
+
+    /// Resolves when an entry could not be applied.
+    pub(crate) async fn halted(&self) -> Halt {
+        let mut halt = self.halt.subscribe();
+        loop {
+            if let Some(halt) = halt.borrow_and_update().clone() {
+                return halt;
+            }
+            // The sender lives in `self`: this can't end early.
+            let _ = halt.changed().await;
+        }
+    }
+
+    fn fail(&self, halt: Halt) -> io::Error {
+        let error = io::Error::new(io::ErrorKind::InvalidData, halt.clone());
+        self.halt.send_if_modified(|h| h.replace(halt).is_none());
+        error
+    }
+}
+
+/// The state machine. Clones share the state.
+#[derive(Debug, Clone)]
+pub(crate) struct StateMachine {
+    published: Arc<Published>,
+    snapshots: SnapshotStore,
+}
+
+impl StateMachine {
+    /// Starts from the newest snapshot. Blocks while it is read.
+    pub(crate) fn open(snapshots: SnapshotStore, update_queue: usize) -> Result<StateMachine, StorageError> {
+        let inner = match snapshots.newest() {
+            None => Inner::default(),
+            Some(snapshot) => load(&snapshot)?,
+        };
+        Ok(StateMachine { published: Arc::new(Published::new(inner, update_queue)), snapshots })
+    }
+
+    pub(crate) fn published(&self) -> Arc<Published> {
+        self.published.clone()
+    }
+
+    pub(crate) fn apply_entry(&self, entry: &Entry) -> io::Result<Replies> {
+        let id = entry.log_id();
+        let at = Position { term: Term(term_of(&id)), index: Revision(id.index) };
+        let envelopes = match &entry.payload {
+            EntryPayload::Normal(Commands(bytes)) => {
+                decode_batch(bytes, at.index).map_err(|halt| self.published.fail(halt))?
+            }
+            EntryPayload::Blank | EntryPayload::Membership(_) => Vec::new(),
+        };
+        let (mut replies, mut events) = (Vec::with_capacity(envelopes.len()), Vec::new());
+        let changed = {
+            let inner = &mut *lock(&self.published.inner);
+            inner.state.advance(at);
+            for envelope in &envelopes {
+                let applied = apply(&mut inner.state, at, envelope);
+                replies.push((applied.revision, applied.outcome));
+                events.extend(applied.events);
+            }
+            inner.applied = Some(id);
+            inner.unsaved += events.len() as u64;
+            if let EntryPayload::Membership(m) = &entry.payload {
+                inner.membership = StoredMembership::new(Some(id), m.clone());
+            }
+            if envelopes.iter().any(|envelope| envelope.command == Command::MarkState) {
+                self.published.pending_checks.add(&inner.state);
+            }
+            (!events.is_empty()).then(|| inner.state.clone())
+        };
+        if let Some(state) = changed {
+            // There may be no subscribers.
+            let update = Update::Changed { revision: at.index, events: events.into(), state };
+            let _ = self.published.updates.send(update);
+        }
+        self.published.applied.send_replace(at.index);
+        Ok(Replies(replies))
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let inner = lock(&self.published.inner);
+        Ok((inner.applied, inner.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        while let Some(next) = entries.next().await {
+            let (entry, responder) = next?;
+            let replies = self.apply_entry(&entry)?;
+            if let Some(responder) = responder {
+                responder.send(replies);
+            }
+            let large = matches!(&entry.payload, EntryPayload::Normal(Commands(bytes)) if bytes.len() >= YIELD_AFTER_BYTES);
+            if large || self.published.updates.len() >= YIELD_AFTER_UPDATES {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let published = self.published();
+        SnapshotBuilder { inner: published.inner(), snapshots: self.snapshots.clone(), published }
+    }
+
+    async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        let snapshots = self.snapshots.clone();
+        let install = move |snapshot: &SnapshotFile| snapshots.adopt(snapshot).and_then(|()| load(snapshot));
+        let new = self.snapshots.load_with(snapshot, install).await?;
+        let revision = Revision(new.applied.map_or(0, |id| id.index));
+        let state = new.state.clone();
+        let old = std::mem::replace(&mut *lock(&self.published.inner), new);
+        // Dropping a large state is slow, so use another thread.
+        spawn_thread("quorate-drop", move || drop(old))?;
+        let _ = self.published.updates.send(Update::Replaced { revision, state });
+        self.published.applied.send_replace(revision);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let Some(snapshot) = self.snapshots.newest() else { return Ok(None) };
+        Ok(Some(Snapshot { meta: get_meta(snapshot.meta())?, snapshot }))
+    }
+}
+
+/// Writes a frozen state as a snapshot.
+pub(crate) struct SnapshotBuilder {
+    inner: Inner,
+    snapshots: SnapshotStore,
+    published: Arc<Published>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = SnapshotFile;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let (id, meta) = (self.inner.snapshot_id(), self.inner.meta());
+        let state = std::mem::take(&mut self.inner.state);
+        let write = move |out: &mut dyn Write| write_state(&state, out);
+        let snapshot = self.snapshots.write(id, put_meta(&meta), write).await?;
+        let inner = &mut *lock(&self.published.inner);
+        // A snapshot may have been installed in the meantime.
+        inner.unsaved = inner.unsaved.saturating_sub(self.inner.unsaved);
+        Ok(Snapshot { meta, snapshot })
+    }
+}
+
+/// Writes the body of a snapshot.
+pub(crate) fn write_state(state: &State, mut out: &mut dyn Write) -> io::Result<()> {
+    state.records().try_for_each(|record| write_record(&record, &mut out))
+}
+
+/// Rebuilds the state from a snapshot, and checks that its head and content agree.
+pub(crate) fn load(snapshot: &SnapshotFile) -> Result<Inner, StorageError> {
+    let damaged = |reason: String| StorageError::damaged(format!("snapshot {:?}", snapshot.id()), reason);
+    let meta = get_meta(snapshot.meta()).map_err(|e| damaged(e.to_string()))?;
+    let state = snapshot.read(|body| match rebuild(body) {
+        // Nothing is wrong with the snapshot.
+        Err(ReadError::Halt(halt @ Halt::NewerState { .. })) => Ok(Err(halt)),
+        rebuilt => rebuilt.map(Ok).map_err(io::Error::other),
+    })?;
+    let state =
+        state.map_err(|halt| StorageError::io("reading the newest snapshot", io::Error::other(halt)))?;
+    let (head, content) = (meta.last_log_id, state.applied());
+    if head.map_or((0, 0), |id| (term_of(&id), id.index)) != (content.term.0, content.index.0) {
+        return Err(damaged(format!("its head says {head:?}, its content {content:?}")));
+    }
+    Ok(Inner { state, applied: head, membership: meta.last_membership, unsaved: 0 })
+}
+
+fn rebuild(body: &mut dyn Read) -> Result<State, ReadError> {
+    let mut builder = Builder::default();
+    for record in RecordReader::new(io::BufReader::new(body)) {
+        builder.push(record?)?;
+    }
+    Ok(builder.finish()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+    use quorate_base::{Rng, time::Timestamp};
+    use quorate_model::{ClusterVersion, Manager, Name, RaftId};
+    use quorate_state::{Actor, Command, Envelope};
+    use quorate_storage::{LogOptions, MemoryDisk, Storage};
+    use quorate_wire::store::encode_batch;
+
+    use super::*;
+    use crate::{RaftConfig, types::log_id};
+
+    fn entry(index: u64) -> Entry {
+        let manager = Manager {
+            id: RaftId(index),
+            name: Name::parse("name", &format!("m{index}")).unwrap(),
+            api_addr: String::new(),
+            agent_addr: String::new(),
+            raft_addr: String::new(),
+            binary_version: String::new(),
+            can_follow: ClusterVersion::V1,
+            voter: false,
+            gave_up: None,
+            changed: Revision(0),
+        };
+        let envelope = Envelope {
+            proposed_at: Timestamp::from_millis(index),
+            fence: None,
+            actor: Actor::User(Arc::from("test")),
+            request: None,
+            trace: None,
+            command: Command::UpsertManager { manager },
+        };
+        Entry::new(
+            log_id(1, index),
+            EntryPayload::Normal(Commands(encode_batch(&[envelope], ClusterVersion::V1))),
+        )
+    }
+
+    #[tokio::test]
+    async fn a_watcher_keeps_up_with_a_log_that_is_read_back() {
+        let opened =
+            Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
+        let snapshots = opened.unwrap().storage.snapshots;
+        let queue = RaftConfig::default().update_queue;
+        let mut machine = StateMachine::open(snapshots, queue).unwrap();
+        let mut updates = machine.published().updates();
+        let last = 8 * queue as u64;
+        let watch = async {
+            for index in 1..=last {
+                assert_eq!(updates.recv().await.expect("none is dropped").revision(), Revision(index));
+            }
+        };
+        let entries = stream::iter((1..=last).map(|index| Ok((entry(index), None))));
+        let (applied, ()) = tokio::join!(machine.apply(entries), watch);
+        applied.unwrap();
+    }
+}

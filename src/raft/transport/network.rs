@@ -1,0 +1,503 @@
+//! openraft's network over gRPC.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::{Stream, StreamExt, stream};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::entry::RaftEntry;
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use quorate_base::Clock;
+use quorate_base::sync::lock;
+use quorate_storage::{LogStore, SnapshotFile};
+use quorate_wire::raft as pb;
+use tonic::{Code, Request, Status};
+
+use crate::codec::{
+    Malformed, decode_entry, get_append_result, get_log_id, get_transfer_response, get_vote,
+    get_vote_response, put_append, put_transfer, put_vote, put_vote_request,
+};
+use crate::transport::peers::{Client, Lane, Peers};
+use crate::transport::snapshot;
+use crate::types::{LogId, Peer, Snapshot, TypeConfig, Vote};
+
+type RpcError = RPCError<TypeConfig>;
+
+/// Creates links to members.
+#[derive(Debug, Clone)]
+pub(crate) struct Network {
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) me: u64,
+    /// Timeout for a stream that makes no progress.
+    pub(crate) stall: Duration,
+    /// The local log.
+    pub(crate) log: LogStore,
+    /// Last log ids of the members that voted for this node.
+    pub(crate) voters: Arc<Mutex<Voters>>,
+}
+
+/// Each voter's last log id at the time of its vote. It stays valid until this node sends entries, because
+/// the voter rejects older leaders.
+#[derive(Debug, Default)]
+pub(crate) struct Voters {
+    term: u64,
+    ends: BTreeMap<u64, LogId>,
+}
+
+impl Voters {
+    fn note(&mut self, term: u64, member: u64, end: LogId) {
+        if term > self.term {
+            *self = Self { term, ends: BTreeMap::new() };
+        }
+        if term == self.term {
+            self.ends.insert(member, end);
+        }
+    }
+
+    /// Removes and returns the member's last log id at the start of `term`.
+    fn take(&mut self, term: u64, member: u64) -> Option<LogId> {
+        (term == self.term).then(|| self.ends.remove(&member)).flatten()
+    }
+}
+
+impl Network {
+    fn link(&self, target: u64, peer: &Peer, lane: Lane) -> Link {
+        self.peers.is_listed_at(target, &peer.addr);
+        Link { network: self.clone(), target, addr: peer.addr.clone(), lane, shared: Mutex::default() }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = Link;
+
+    async fn new_client(&mut self, target: u64, peer: &Peer) -> Link {
+        self.link(target, peer, Lane::Append)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, peer: &Peer) -> Link {
+        self.link(target, peer, Lane::Control)
+    }
+
+    async fn new_snapshot_client(&mut self, target: u64, peer: &Peer) -> Link {
+        self.link(target, peer, Lane::Bulk)
+    }
+}
+
+/// A link to one member on one lane.
+#[derive(Debug)]
+pub(crate) struct Link {
+    network: Network,
+    target: u64,
+    addr: String,
+    lane: Lane,
+    /// The last entry that its log is known to share with this one.
+    shared: Mutex<Option<LogId>>,
+}
+
+impl Link {
+    fn client(&self, lane: Lane) -> Result<Client, Unreachable<TypeConfig>> {
+        let peers = &self.network.peers;
+        let moved = peers.address(self.target);
+        let addr = moved.as_deref().unwrap_or(&self.addr);
+        peers.client(self.target, addr, lane).map_err(|e| Unreachable::new(&e))
+    }
+
+    fn timeout(&self, action: RPCTypes, timeout: Duration) -> Timeout<TypeConfig> {
+        Timeout { action, id: self.network.me, target: self.target, timeout }
+    }
+
+    /// Makes a unary call with openraft's deadline.
+    async fn call<T>(
+        &self,
+        action: RPCTypes,
+        option: &RPCOption,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, RpcError> {
+        let (clock, peers) = (Clock::system(), &self.network.peers);
+        let started = clock.monotonic();
+        match tokio::time::timeout(option.hard_ttl(), call).await {
+            Ok(Ok(response)) => {
+                // Unlike votes, heartbeats involve no disk, so this is the network round trip.
+                if matches!(action, RPCTypes::AppendEntries) && self.lane == Lane::Control {
+                    peers.answered(self.target, clock.monotonic().since(started));
+                }
+                Ok(response.into_inner())
+            }
+            Ok(Err(status)) => Err(self.failed(self.rpc_error(&status))),
+            Err(_) => Err(self.failed(RPCError::Timeout(self.timeout(action, option.hard_ttl())))),
+        }
+    }
+
+    /// Maps a status to an openraft error. All but timeouts cause a backoff.
+    fn rpc_error(&self, status: &Status) -> RpcError {
+        self.network.peers.refused(status);
+        match status.code() {
+            Code::Cancelled | Code::DeadlineExceeded => RPCError::Network(NetworkError::new(status)),
+            _ => RPCError::Unreachable(Unreachable::new(status)),
+        }
+    }
+
+    /// Counts a failure.
+    fn failed(&self, error: RpcError) -> RpcError {
+        self.network.peers.failed(self.target);
+        error
+    }
+}
+
+fn bad_response(e: Malformed) -> RpcError {
+    RPCError::Unreachable(Unreachable::new(&e))
+}
+
+impl RaftNetworkV2<TypeConfig> for Link {
+    type SnapshotData = SnapshotFile;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
+        let mut client = self.client(self.lane)?;
+        let call = client.append(put_append(request));
+        let response = self.call(RPCTypes::AppendEntries, &option, call).await?;
+        Ok(match get_append_result(response).map_err(bad_response)? {
+            Ok(accepted) if accepted == last => AppendEntriesResponse::Success,
+            Ok(accepted) => AppendEntriesResponse::PartialSuccess(accepted),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        if self.lane == Lane::Control {
+            return stream_append_sequential(self, input, option);
+        }
+        self.pipeline(input)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let mut client = self.client(Lane::Control)?;
+        let call = client.vote(put_vote_request(&request));
+        let response = self.call(RPCTypes::Vote, &option, call).await?;
+        let response = get_vote_response(response).map_err(bad_response)?;
+        if response.vote_granted
+            && let Some(end) = response.last_log_id
+        {
+            lock(&self.network.voters).note(request.vote.leader_id.term, self.target, end);
+        }
+        Ok(response)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let mut client = self.client(Lane::Control)?;
+        let call = client.pre_vote(put_vote_request(&request));
+        get_vote_response(self.call(RPCTypes::Vote, &option, call).await?).map_err(bad_response)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let mut client = self.client(Lane::Bulk)?;
+        let _sending = self.network.peers.sends_snapshot(self.target, snapshot.meta.last_log_id);
+        let head =
+            pb::snapshot_chunk::Head { vote: Some(put_vote(&vote)), bytes: snapshot.snapshot.file_len() };
+        let (chunks, stalled) = snapshot::send(head, snapshot.snapshot, self.network.stall);
+        let call = client.install_snapshot(Request::new(chunks));
+        let response = tokio::select! {
+            closed = cancel => return Err(StreamingError::Closed(closed)),
+            () = stalled => {
+                let timeout = self.timeout(RPCTypes::InstallSnapshot, self.network.stall);
+                return Err(StreamingError::Timeout(timeout));
+            }
+            response = call => response,
+        };
+        let response = response.map_err(|status| StreamingError::from(self.rpc_error(&status)))?;
+        let vote = get_vote(response.into_inner().vote).map_err(|e| StreamingError::from(bad_response(e)))?;
+        Ok(SnapshotResponse::new(vote))
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        let mut client = self.client(Lane::Control)?;
+        let call = client.transfer_leader(put_transfer(&request));
+        let response = self.call(RPCTypes::TransferLeader, &option, call).await?;
+        get_transfer_response(&request, response).map_err(bad_response)
+    }
+}
+
+/// Whether a request is empty because the next entries are purged. openraft would retry it forever.
+fn is_behind(log: &LogStore, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let next = request.prev_log_id.map_or(0, |prev| prev.index + 1);
+    request.entries.is_empty() && next < log.bounds().start
+}
+
+type Pipelined<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>;
+
+impl Link {
+    /// Replicates, resolving log probes locally where possible.
+    ///
+    /// A new leader binary-searches each follower's log and commits nothing meanwhile. The follower's vote or
+    /// first response gives its last log id. If the leader has that entry, all earlier ones match too (Log
+    /// Matching), so those probes need no RPC. Entries of the leader's own term, which alone advance the
+    /// commit index, are never acknowledged this way.
+    fn pipeline<'s, S>(&'s mut self, mut input: S) -> BoxFuture<'s, Result<Pipelined<'s>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            // openraft applies its backoff before the first request. Opening the stream earlier would spin
+            // while the peer is down.
+            let Some(first) = input.next().await else {
+                return Ok(Box::pin(stream::empty()) as Pipelined<'s>);
+            };
+            let voted = lock(&self.network.voters).take(first.vote.leader_id.term, self.target);
+            if let Some(end) = voted {
+                self.compare(end, &first.vote).await;
+            }
+            let last = first.entries.last().map(RaftEntry::log_id);
+            if last.is_none() || last > *lock(&self.shared) {
+                return self.stream(first, input).await;
+            }
+            let rest = async move {
+                let rest = self.pipeline(input).await;
+                rest.unwrap_or_else(|error| Box::pin(stream::iter([Err(error)])))
+            };
+            Ok(Box::pin(stream::iter([Ok(Ok(last))]).chain(stream::once(rest).flatten())) as Pipelined<'s>)
+        })
+    }
+
+    /// Records `end` as shared if the local log contains it and its term precedes `vote`.
+    async fn compare(&self, end: LogId, vote: &Vote) {
+        if end.leader_id.term >= vote.leader_id.term {
+            return;
+        }
+        let own = self.network.log.read(end.index..end.index.saturating_add(1), 1).await;
+        let own = own.ok().and_then(|(_, entries)| decode_entry(entries.into_iter().next()?).ok());
+        if own.is_some_and(|own| own.log_id() == end) {
+            *lock(&self.shared) = Some(end);
+        }
+    }
+
+    /// Pipelines replication over a bidirectional stream. Fails if a response takes too long.
+    async fn stream<'s, S>(
+        &'s mut self,
+        first: AppendEntriesRequest<TypeConfig>,
+        input: S,
+    ) -> Result<Pipelined<'s>, RpcError>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        let log = self.network.log.clone();
+        if is_behind(&log, &first) {
+            // Only an error makes openraft re-examine the peer and switch to a snapshot.
+            let purged = std::io::Error::other("the entries that come next are purged");
+            return Err(NetworkError::new(&purged).into());
+        }
+        let vote = first.vote;
+        let input = stream::iter([first]).chain(input);
+        let input = input.take_while(move |request| std::future::ready(!is_behind(&log, request)));
+        let mut client = self.client(Lane::Append)?;
+        let open = Arc::new(AtomicUsize::new(0));
+        let sent = open.clone();
+        let requests = input.map(move |request| {
+            sent.fetch_add(1, Ordering::Relaxed);
+            put_append(request)
+        });
+        let stall = self.network.stall;
+        let timeout = move |link: &Link| RPCError::Timeout(link.timeout(RPCTypes::AppendEntries, stall));
+        let responses = match tokio::time::timeout(stall, client.stream_append(requests)).await {
+            Ok(Ok(response)) => response.into_inner(),
+            Ok(Err(status)) => return Err(self.failed(self.rpc_error(&status))),
+            Err(_) => return Err(self.failed(timeout(self))),
+        };
+        let link: &Link = self;
+        let results = stream::unfold(Some(responses), move |responses| {
+            let open = open.clone();
+            async move {
+                let mut responses = responses?;
+                loop {
+                    let waiting = open.load(Ordering::Relaxed) > 0;
+                    let Ok(message) = tokio::time::timeout(stall, responses.message()).await else {
+                        if waiting {
+                            return Some((Err(link.failed(timeout(link))), None));
+                        }
+                        continue;
+                    };
+                    open.fetch_sub(1, Ordering::Relaxed);
+                    return match message {
+                        Ok(None) => None,
+                        Ok(Some(response)) => {
+                            if let Some(end) = response.end {
+                                link.compare(get_log_id(end), &vote).await;
+                            }
+                            match get_append_result(response) {
+                                Ok(result) => Some((Ok(result), Some(responses))),
+                                Err(e) => Some((Err(bad_response(e)), None)),
+                            }
+                        }
+                        Err(status) => Some((Err(link.failed(link.rpc_error(&status))), None)),
+                    };
+                }
+            }
+        });
+        Ok(Box::pin(results))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicBool;
+
+    use openraft::EntryPayload;
+    use openraft::network::RaftNetworkFactory as _;
+    use quorate_base::Rng;
+    use quorate_base::test_util::ReservedPort;
+    use quorate_pki::Security;
+    use quorate_storage::{LogOptions, MemoryDisk, Storage};
+
+    use super::*;
+    use crate::codec::encode_entry;
+    use crate::types::{Entry, log_id};
+
+    /// The network of a manager with an empty log.
+    fn network() -> Network {
+        let (disk, options) = (MemoryDisk::new(), LogOptions::default());
+        let storage = Storage::open_memory(&disk, "m1", options, &mut Rng::seeded(1)).unwrap().storage;
+        let peers = Arc::new(Peers::new(Security::PlaintextLoopback, storage.header, String::new()));
+        let (stall, voters) = (Duration::from_secs(5), Arc::default());
+        Network { peers, me: 1, stall, log: storage.log, voters }
+    }
+
+    #[tokio::test]
+    async fn a_stream_to_a_dead_peer_waits_out_the_back_off_before_it_fails() {
+        let closed = ReservedPort::new().unwrap().leak();
+        let mut network = network();
+        let peer = Peer { name: "m2".to_owned(), addr: closed.to_string(), ..Peer::default() };
+        let mut link = network.new_client(2, &peer).await;
+        let asked = Arc::new(AtomicBool::new(false));
+        let seen = asked.clone();
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let input = stream::iter([request]).inspect(move |_| seen.store(true, Ordering::Relaxed));
+        let failed = link.pipeline(input).await.err();
+        assert!(matches!(failed, Some(RPCError::Unreachable(_))), "{failed:?}");
+        assert!(asked.load(Ordering::Relaxed), "the first request, behind the back-off, was never asked for");
+    }
+
+    /// A link from a manager whose log has entries 0 to 9 of term 2.
+    async fn linked() -> Link {
+        let mut network = network();
+        let entries = (0..10).map(|index| encode_entry(&blank(2, index))).collect();
+        network.log.append(0, entries, Box::new(drop)).await.unwrap();
+        network
+            .new_client(2, &Peer { addr: ReservedPort::new().unwrap().leak().to_string(), ..Peer::default() })
+            .await
+    }
+
+    fn blank(term: u64, index: u64) -> Entry {
+        Entry::new(log_id(term, index), EntryPayload::Blank)
+    }
+
+    fn probe(index: u64) -> AppendEntriesRequest<TypeConfig> {
+        AppendEntriesRequest {
+            vote: Vote::new_committed(3, 1),
+            prev_log_id: Some(log_id(2, index - 1)),
+            entries: vec![blank(2, index)],
+            leader_commit: None,
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_entry_that_both_logs_have_is_shared() {
+        let (link, vote) = (linked().await, Vote::new_committed(3, 1));
+        for (other, why) in [
+            (log_id(1, 5), "another leader's entry"),
+            (log_id(2, 12), "an entry that this log lacks"),
+            (log_id(3, 5), "one of the leader's own term"),
+        ] {
+            link.compare(other, &vote).await;
+            assert_eq!(*lock(&link.shared), None, "{why}");
+        }
+        link.compare(log_id(2, 7), &vote).await;
+        assert_eq!(*lock(&link.shared), Some(log_id(2, 7)));
+    }
+
+    #[tokio::test]
+    async fn the_other_is_not_asked_for_entries_that_it_is_known_to_have() {
+        let (mut asked, mut voted) = (linked().await, linked().await);
+        asked.compare(log_id(2, 7), &Vote::new_committed(3, 1)).await;
+        lock(&voted.network.voters).note(3, 2, log_id(2, 7));
+        for link in [&mut asked, &mut voted] {
+            // The port refuses connections, so any real RPC fails.
+            let mut answers = link.pipeline(stream::iter([5, 7, 8].map(probe))).await.unwrap();
+            for known in [5, 7] {
+                assert_eq!(answers.next().await.unwrap().unwrap().unwrap(), Some(log_id(2, known)));
+            }
+            assert!(matches!(answers.next().await, Some(Err(RPCError::Unreachable(_)))));
+        }
+    }
+
+    #[test]
+    fn a_voters_log_end_is_used_once_and_only_in_its_term() {
+        let mut voters = Voters::default();
+        voters.note(3, 2, log_id(2, 7));
+        voters.note(2, 5, log_id(1, 1));
+        assert_eq!([(2, 2), (2, 5), (3, 5)].map(|(term, id)| voters.take(term, id)), [None; 3]);
+        assert_eq!([3, 3].map(|term| voters.take(term, 2)), [Some(log_id(2, 7)), None]);
+        voters.note(3, 2, log_id(2, 7));
+        voters.note(4, 5, log_id(2, 8));
+        assert_eq!(
+            [(3, 2), (4, 2), (4, 5)].map(|(t, id)| voters.take(t, id)),
+            [None, None, Some(log_id(2, 8))]
+        );
+    }
+
+    #[tokio::test]
+    async fn a_stream_whose_next_entries_are_purged_ends_with_an_error() {
+        let mut network = network();
+        let _proof = network.log.purge(6, "5".into()).await.unwrap();
+        let mut link = network.new_client(2, &Peer::default()).await;
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let failed = link.pipeline(stream::iter([request])).await.err();
+        assert!(matches!(failed, Some(RPCError::Network(_))), "{failed:?}");
+    }
+}

@@ -1,0 +1,363 @@
+//! Connections to the other managers: three per peer, so that neither appends
+//! nor snapshots ever delay a heartbeat.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use quorate_base::ClusterId;
+use quorate_base::sync::lock;
+use quorate_pki::{EndpointError, Profile, Security};
+use quorate_storage::HeaderStore;
+use quorate_wire::raft::raft_service_client::RaftServiceClient;
+use tokio::sync::watch;
+use tonic::codegen::InterceptedService;
+use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
+
+use crate::membership::bootstrap::FORMED;
+use crate::status::PeerCalls;
+use crate::types::LogId;
+
+/// Metadata of every call but Identify and Join.
+const CLUSTER: &str = "quorate-cluster";
+const FROM: &str = "quorate-from";
+const TO: &str = "quorate-to";
+/// `host:port` of the caller's own Raft listener.
+const AT: &str = "quorate-at";
+/// The caller's epoch; in a rejection, the callee's.
+const EPOCH: &str = "quorate-epoch";
+
+/// Message size limit. An append is about 1 MiB unless a single entry is larger.
+pub(crate) const MESSAGE_BYTES: usize = 64 << 20;
+
+/// Peer tables are cleared at this size, to drop old addresses.
+const POOLED: usize = 64;
+
+/// What a connection is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// Replication.
+    Append,
+    /// Heartbeats, votes, read index, identification.
+    Control,
+    /// Snapshots.
+    Bulk,
+}
+
+#[derive(Debug, Clone)]
+struct Channels {
+    append: Channel,
+    control: Channel,
+    bulk: Channel,
+}
+
+pub(crate) type Client = RaftServiceClient<InterceptedService<Channel, Route>>;
+
+/// The pool of connections. They open on first use and again after a failure.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    security: Security,
+    header: HeaderStore,
+    me: u64,
+    /// `host:port` of this manager's Raft listener.
+    addr: String,
+    pool: Mutex<BTreeMap<String, Channels>>,
+    /// Current member addresses, which existing links follow.
+    addresses: Mutex<BTreeMap<u64, Address>>,
+    calls: Mutex<BTreeMap<u64, PeerCalls>>,
+    /// The last index of each snapshot in flight, by recipient.
+    snapshots: Mutex<BTreeMap<u64, u64>>,
+    /// A later epoch reported by a peer.
+    later: watch::Sender<Option<u64>>,
+}
+
+/// A member's address.
+#[derive(Debug, Default)]
+struct Address {
+    /// The address in the membership when the current one was discovered.
+    listed: String,
+    now: String,
+}
+
+impl Peers {
+    pub(crate) fn new(security: Security, header: HeaderStore, addr: String) -> Peers {
+        let me = header.get().raft_id;
+        let (pool, addresses, calls) = (Mutex::default(), Mutex::default(), Mutex::default());
+        let (snapshots, later) = (Mutex::default(), watch::Sender::new(None));
+        Peers { security, header, me, addr, pool, addresses, calls, snapshots, later }
+    }
+
+    /// Overrides the `listed` address of member `id` with `addr`.
+    pub(crate) fn is_at(&self, id: u64, listed: &str, addr: &str) {
+        let mut addresses = lock(&self.addresses);
+        if addresses.len() >= POOLED && !addresses.contains_key(&id) {
+            addresses.clear();
+        }
+        addresses.insert(id, Address { listed: listed.to_owned(), now: addr.to_owned() });
+    }
+
+    /// Records the membership's address for `id`, unless that address is already overridden.
+    pub(crate) fn is_listed_at(&self, id: u64, addr: &str) {
+        if lock(&self.addresses).get(&id).is_none_or(|place| place.listed != addr) {
+            self.is_at(id, addr, addr);
+        }
+    }
+
+    /// The current address of `id`; `None` means to use the membership's.
+    pub(crate) fn address(&self, id: u64) -> Option<String> {
+        lock(&self.addresses).get(&id).map(|place| place.now.clone())
+    }
+
+    /// Checks a rejection for a later epoch.
+    pub(crate) fn refused(&self, status: &Status) {
+        let reported = status.metadata().get(EPOCH).and_then(|epoch| epoch.to_str().ok()?.parse().ok());
+        if let Some(epoch) = reported.filter(|epoch| *epoch > epoch_of(self.header.epoch())) {
+            self.heard_of(epoch);
+        }
+    }
+
+    /// Records that the cluster is in a later epoch.
+    pub(crate) fn heard_of(&self, epoch: u64) {
+        self.later.send_replace(Some(epoch));
+    }
+
+    /// Resolves when a later epoch is reported.
+    pub(crate) async fn superseded(&self) -> u64 {
+        let mut later = self.later.subscribe();
+        loop {
+            if let Some(epoch) = *later.borrow_and_update() {
+                return epoch;
+            }
+            // The sender lives in `self`: this can't end early.
+            let _ = later.changed().await;
+        }
+    }
+
+    /// Registers a snapshot transfer to `to` until the guard is dropped.
+    pub(crate) fn sends_snapshot(&self, to: u64, last: Option<LogId>) -> SnapshotTransfer<'_> {
+        lock(&self.snapshots).insert(to, last.map_or(0, |id| id.index));
+        SnapshotTransfer { peers: self, to }
+    }
+
+    /// The last index of each snapshot in flight, by recipient.
+    pub(crate) fn snapshots(&self) -> BTreeMap<u64, u64> {
+        lock(&self.snapshots).clone()
+    }
+
+    /// RPC statistics by Raft id.
+    pub(crate) fn calls(&self) -> BTreeMap<u64, PeerCalls> {
+        lock(&self.calls).clone()
+    }
+
+    /// A heartbeat was answered.
+    pub(crate) fn answered(&self, by: u64, took: Duration) {
+        self.note(by, |calls| calls.round_trip = Some(took));
+    }
+
+    /// A call failed.
+    pub(crate) fn failed(&self, to: u64) {
+        self.note(to, |calls| calls.failures += 1);
+    }
+
+    fn note(&self, id: u64, what: impl FnOnce(&mut PeerCalls)) {
+        let mut calls = lock(&self.calls);
+        if calls.len() >= POOLED && !calls.contains_key(&id) {
+            calls.clear();
+        }
+        what(calls.entry(id).or_default());
+    }
+
+    /// A client for calls to member `to`, which the membership has at `listed`.
+    pub(crate) fn member(&self, to: u64, listed: &str) -> Result<Client, EndpointError> {
+        self.is_listed_at(to, listed);
+        self.client(to, self.address(to).as_deref().unwrap_or(listed), Lane::Control)
+    }
+
+    /// A client for calls to member `to` at `addr`.
+    pub(crate) fn client(&self, to: u64, addr: &str, lane: Lane) -> Result<Client, EndpointError> {
+        let mut route = Route::new(self.header.cluster(), self.header.epoch(), self.me, to);
+        route.at = self.addr.parse().ok();
+        let client = RaftServiceClient::with_interceptor(self.channel(addr, lane)?, route);
+        Ok(client.max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES))
+    }
+
+    /// A client for Identify and Join, before the peer's Raft id is known.
+    pub(crate) fn non_member(&self, addr: &str) -> Result<RaftServiceClient<Channel>, EndpointError> {
+        Ok(RaftServiceClient::new(self.channel(addr, Lane::Control)?))
+    }
+
+    fn channel(&self, addr: &str, lane: Lane) -> Result<Channel, EndpointError> {
+        let mut pool = lock(&self.pool);
+        let channels = match pool.get(addr) {
+            Some(channels) => channels.clone(),
+            None => {
+                let endpoint = self.security.endpoint(Profile::Peer, addr)?;
+                let open = || quorate_pki::open(&endpoint);
+                let channels = Channels { append: open(), control: open(), bulk: open() };
+                if pool.len() >= POOLED {
+                    pool.clear();
+                }
+                pool.insert(addr.to_owned(), channels.clone());
+                channels
+            }
+        };
+        Ok(match lane {
+            Lane::Append => channels.append,
+            Lane::Control => channels.control,
+            Lane::Bulk => channels.bulk,
+        })
+    }
+}
+
+/// Guard for a snapshot in flight.
+pub(crate) struct SnapshotTransfer<'a> {
+    peers: &'a Peers,
+    to: u64,
+}
+
+impl Drop for SnapshotTransfer<'_> {
+    fn drop(&mut self) {
+        lock(&self.peers.snapshots).remove(&self.to);
+    }
+}
+
+/// Adds cluster, epoch, sender and recipient metadata to each call.
+#[derive(Debug, Clone)]
+pub(crate) struct Route {
+    cluster: Option<MetadataValue<Ascii>>,
+    from: Option<MetadataValue<Ascii>>,
+    to: Option<MetadataValue<Ascii>>,
+    at: Option<MetadataValue<Ascii>>,
+    epoch: MetadataValue<Ascii>,
+}
+
+impl Route {
+    fn new(cluster: Option<ClusterId>, epoch: u64, from: u64, to: u64) -> Route {
+        // Hexadecimal digits and ULIDs are always valid metadata.
+        let id = |id: u64| format!("{id:016x}").parse().ok();
+        let cluster = cluster.and_then(|c| c.to_string().parse().ok());
+        Route { cluster, from: id(from), to: id(to), at: None, epoch: epoch_of(epoch).into() }
+    }
+}
+
+/// A cluster that is being formed is in its first epoch.
+pub(crate) fn epoch_of(stored: u64) -> u64 {
+    stored.max(FORMED)
+}
+
+/// The rejection for a caller from an earlier epoch.
+pub(crate) fn outdated(theirs: u64, ours: u64) -> Status {
+    let mut status = Status::failed_precondition(format!(
+        "the cluster was recovered in epoch {ours}; the caller's data from epoch {theirs} is obsolete"
+    ));
+    status.metadata_mut().insert(EPOCH, ours.into());
+    status
+}
+
+impl Interceptor for Route {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let metadata = request.metadata_mut();
+        for (name, value) in [(CLUSTER, &self.cluster), (FROM, &self.from), (TO, &self.to), (AT, &self.at)] {
+            if let Some(value) = value {
+                metadata.insert(name, value.clone());
+            }
+        }
+        metadata.insert(EPOCH, self.epoch.clone());
+        Ok(request)
+    }
+}
+
+/// The caller's Raft address, if present.
+pub(crate) fn caller(metadata: &MetadataMap) -> Option<&str> {
+    metadata.get(AT)?.to_str().ok()
+}
+
+/// The routing metadata of an incoming call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CallMetadata {
+    pub(crate) cluster: ClusterId,
+    pub(crate) epoch: u64,
+    pub(crate) from: u64,
+    pub(crate) to: u64,
+}
+
+impl CallMetadata {
+    pub(crate) fn read(metadata: &MetadataMap) -> Result<CallMetadata, Status> {
+        let text = |name: &'static str| {
+            let value = metadata.get(name).and_then(|v| v.to_str().ok());
+            value.ok_or_else(|| {
+                Status::invalid_argument(format!(
+                    "metadata {name} is missing: this port is for Raft traffic between managers"
+                ))
+            })
+        };
+        let id = |name: &'static str| {
+            let text = text(name)?;
+            u64::from_str_radix(text, 16)
+                .map_err(|_| Status::invalid_argument(format!("metadata {name}: invalid Raft id {text:?}")))
+        };
+        let cluster = text(CLUSTER)?
+            .parse()
+            .map_err(|e| Status::invalid_argument(format!("metadata {CLUSTER}: {e}")))?;
+        // A missing epoch means the first one.
+        let epoch = match text(EPOCH) {
+            Ok(epoch) => epoch.parse().map_err(|_| {
+                Status::invalid_argument(format!("metadata {EPOCH}: invalid number {epoch:?}"))
+            })?,
+            Err(_) => FORMED,
+        };
+        Ok(CallMetadata { cluster, epoch, from: id(FROM)?, to: id(TO)? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_base::Rng;
+    use quorate_storage::{LogOptions, MemoryDisk, Storage};
+
+    use super::*;
+
+    #[test]
+    fn a_member_is_where_it_was_found_until_the_membership_says_something_new() {
+        let opened =
+            Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
+        let header = opened.unwrap().storage.header;
+        let peers = Peers::new(Security::PlaintextLoopback, header, String::new());
+        peers.is_listed_at(2, "old:1");
+        peers.is_at(2, "old:1", "new:1");
+        peers.is_listed_at(2, "old:1");
+        assert_eq!(peers.address(2).unwrap(), "new:1");
+        peers.is_listed_at(2, "newest:1");
+        assert_eq!(peers.address(2).unwrap(), "newest:1");
+    }
+
+    #[tokio::test]
+    async fn calls_follow_a_member_that_moved() {
+        let opened =
+            Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
+        let peers = Peers::new(Security::PlaintextLoopback, opened.unwrap().storage.header, String::new());
+        peers.is_at(2, "127.0.0.1:1", "127.0.0.1:2");
+        drop(peers.member(2, "127.0.0.1:1").unwrap());
+        assert_eq!(lock(&peers.pool).keys().collect::<Vec<_>>(), ["127.0.0.1:2"]);
+    }
+
+    #[test]
+    fn a_route_arrives_as_it_was_sent() {
+        let cluster = ClusterId::from_u128(77);
+        let request = Route::new(Some(cluster), 7, 1, u64::MAX).call(Request::new(())).unwrap();
+        let arrival = CallMetadata::read(request.metadata()).unwrap();
+        assert_eq!(arrival, CallMetadata { cluster, epoch: 7, from: 1, to: u64::MAX });
+    }
+
+    #[test]
+    fn a_call_without_a_route_is_refused() {
+        let refused = CallMetadata::read(&MetadataMap::new()).unwrap_err();
+        assert_eq!(refused.code(), tonic::Code::InvalidArgument);
+        let mut metadata = MetadataMap::new();
+        metadata.insert(CLUSTER, "no".parse().unwrap());
+        assert!(CallMetadata::read(&metadata).unwrap_err().message().contains("not a ULID"));
+    }
+}

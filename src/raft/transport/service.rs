@@ -1,0 +1,292 @@
+//! The gRPC service for peers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{Stream, StreamExt};
+use openraft::entry::RaftEntry;
+use openraft::errors::Fatal;
+use prost::Message as _;
+use quorate_base::ClusterId;
+use quorate_storage::{HeaderStore, LogStore, SnapshotStore};
+use quorate_wire::raft as pb;
+use quorate_wire::raft::raft_service_server::RaftService;
+use tokio::sync::{Semaphore, mpsc};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::codec::{
+    Malformed, get_append, get_meta, get_transfer, get_vote, get_vote_request, put_append_response,
+    put_append_result, put_log_id, put_member, put_transfer_response, put_vote, put_vote_response,
+};
+use crate::core::Core;
+use crate::transport::peers::{CallMetadata, caller, epoch_of, outdated};
+use crate::transport::snapshot;
+use crate::types::{Snapshot, TypeConfig, seeded};
+
+/// The service of one node.
+#[derive(Debug, Clone)]
+pub struct Service {
+    pub(crate) core: Arc<Core>,
+    pub(crate) header: HeaderStore,
+    pub(crate) snapshots: SnapshotStore,
+    pub(crate) log: LogStore,
+    pub(crate) stall: Duration,
+    /// One snapshot at a time is received.
+    pub(crate) receiving: Arc<Semaphore>,
+    /// Receives the sender's id when a replication stream ends.
+    pub(crate) broken: mpsc::Sender<u64>,
+}
+
+/// Reports the end of a replication stream, however it came.
+struct EndOfStream {
+    from: u64,
+    broken: mpsc::Sender<u64>,
+}
+
+impl Drop for EndOfStream {
+    fn drop(&mut self) {
+        // A full queue means that a check is already pending.
+        let _ = self.broken.try_send(self.from);
+    }
+}
+
+fn malformed(e: Malformed) -> Status {
+    Status::invalid_argument(e.to_string())
+}
+
+fn stopped<E: std::fmt::Display>(e: E) -> Status {
+    Status::unavailable(format!("this manager is stopping: {e}"))
+}
+
+impl Service {
+    /// Rejects calls for another member, cluster or epoch. A manager without a cluster adopts that of the
+    /// first caller that uses its Raft id.
+    async fn admit(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
+        let arrival = CallMetadata::read(metadata)?;
+        let me = self.header.get();
+        let ours = epoch_of(me.epoch);
+        // Check the epoch first: a caller from an earlier one uses obsolete Raft ids.
+        if me.cluster == Some(arrival.cluster) && arrival.epoch < ours {
+            return Err(outdated(arrival.epoch, ours));
+        }
+        if arrival.to != me.raft_id {
+            if me.cluster != Some(arrival.cluster) {
+                self.core.note_claim(arrival.cluster, caller(metadata));
+            }
+            return Err(Status::failed_precondition(format!(
+                "this is manager {} with Raft id {:016x}, the call is for {:016x}",
+                me.node, me.raft_id, arrival.to
+            )));
+        }
+        match me.cluster {
+            Some(cluster) if cluster == arrival.cluster && arrival.epoch == ours => Ok(arrival),
+            Some(cluster) if cluster != arrival.cluster => {
+                tracing::warn!(from = format!("{:016x}", arrival.from), theirs = %arrival.cluster, ours = %cluster,
+                    "a manager of another cluster called");
+                Err(Status::failed_precondition(format!(
+                    "manager {} belongs to cluster {cluster}, the caller to {}",
+                    me.node, arrival.cluster
+                )))
+            }
+            // A later epoch supersedes this manager unless its log is empty.
+            Some(_) if self.core.raft.is_initialized().await.map_err(stopped)? => {
+                self.core.peers.heard_of(arrival.epoch);
+                let theirs = arrival.epoch;
+                Err(Status::unavailable(format!(
+                    "this manager is still in epoch {ours}, the caller in {theirs}"
+                )))
+            }
+            _ => {
+                let adopted = self.core.adopt(arrival.cluster, arrival.epoch).await;
+                adopted.map(|()| arrival).map_err(|e| Status::unavailable(e.to_string()))
+            }
+        }
+    }
+}
+
+type AppendStream = std::pin::Pin<Box<dyn Stream<Item = Result<pb::AppendResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl RaftService for Service {
+    type StreamAppendStream = AppendStream;
+
+    async fn append(
+        &self,
+        request: Request<pb::AppendRequest>,
+    ) -> Result<Response<pb::AppendResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        let request = get_append(request.into_inner()).map_err(malformed)?;
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(RaftEntry::log_id).or(previous);
+        let response = self.core.raft.append_entries(request).await.map_err(stopped)?;
+        let response = put_append_response(response, previous, last);
+        self.core.heard(&response);
+        Ok(Response::new(response))
+    }
+
+    async fn stream_append(
+        &self,
+        request: Request<Streaming<pb::AppendRequest>>,
+    ) -> Result<Response<AppendStream>, Status> {
+        let from = self.admit(request.metadata()).await?.from;
+        let requests = request.into_inner().map(|request| match request {
+            Ok(request) => get_append(request).map_err(malformed),
+            Err(status) => Err(status),
+        });
+        // The stream ends at the first request that can't be read.
+        let requests = requests.scan((), |(), request| {
+            let request =
+                request.inspect_err(|status| tracing::debug!(%status, "replication stream ended")).ok();
+            std::future::ready(request)
+        });
+        let core = self.core.clone();
+        let end = EndOfStream { from, broken: self.broken.clone() };
+        let raft = &self.core.raft;
+        // Read this first: entries from the stream may be appended but unflushed at the first success.
+        let before = core.last_log().await.flatten();
+        let results = seeded(from, async { raft.stream_append(requests) }).await;
+        let mut reported = false;
+        let responses = results.then(move |result| {
+            let (_held, core) = (&end, core.clone());
+            // A success implies that the earlier entries are flushed. After it, only this leader or a later
+            // one changes the log.
+            let report = !reported && matches!(result, Ok(Ok(_)));
+            reported |= report;
+            async move {
+                let mut response = put_append_result(&result.map_err(stopped)?);
+                core.heard(&response);
+                if report {
+                    response.end = before.as_ref().map(put_log_id);
+                }
+                Ok(response)
+            }
+        });
+        Ok(Response::new(Box::pin(responses)))
+    }
+
+    async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        let request = get_vote_request(request.into_inner()).map_err(malformed)?;
+        let response = self.core.raft.vote(request).await.map_err(stopped)?;
+        Ok(Response::new(put_vote_response(&response)))
+    }
+
+    async fn pre_vote(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<Response<pb::VoteResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        let request = get_vote_request(request.into_inner()).map_err(malformed)?;
+        let response = self.core.raft.pre_vote(request).await.map_err(stopped)?;
+        Ok(Response::new(put_vote_response(&response)))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<pb::SnapshotChunk>>,
+    ) -> Result<Response<pb::SnapshotResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        let Ok(_turn) = self.receiving.try_acquire() else {
+            return Err(Status::unavailable("another snapshot is being received"));
+        };
+        let (head, snapshot) =
+            snapshot::receive(self.snapshots.clone(), request.into_inner(), self.stall).await?;
+        let vote = get_vote(head.vote).map_err(malformed)?;
+        let meta = get_meta(snapshot.meta()).map_err(malformed)?;
+        let installed = self.core.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
+        let response = installed.map_err(|e: Fatal<TypeConfig>| stopped(e))?;
+        Ok(Response::new(pb::SnapshotResponse { vote: Some(put_vote(&response.vote)) }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<pb::TransferLeaderRequest>,
+    ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        let request = get_transfer(request.into_inner()).map_err(malformed)?;
+        let response = self.core.raft.handle_transfer_leader(request).await.map_err(stopped)?;
+        Ok(Response::new(put_transfer_response(&response)))
+    }
+
+    async fn leader_gone(
+        &self,
+        request: Request<pb::LeaderGoneRequest>,
+    ) -> Result<Response<pb::LeaderGoneResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        let leader = get_vote(request.into_inner().leader).map_err(malformed)?;
+        Ok(Response::new(self.core.sees_gone(leader).await))
+    }
+
+    async fn read_index(
+        &self,
+        request: Request<pb::ReadIndexRequest>,
+    ) -> Result<Response<pb::ReadIndexResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        match self.core.confirm_leadership().await {
+            Ok(led) => Ok(Response::new(pb::ReadIndexResponse { index: led.index })),
+            Err(reason) => Err(Status::unavailable(format!("the read cannot be confirmed: {reason}"))),
+        }
+    }
+
+    async fn last_term(
+        &self,
+        request: Request<pb::LastTermRequest>,
+    ) -> Result<Response<pb::LastTermResponse>, Status> {
+        self.admit(request.metadata()).await?;
+        // A vote takes effect only once it is stored.
+        let vote = self.log.vote().map(pb::Vote::decode).transpose();
+        let vote = vote.map_err(|e| Status::internal(format!("the stored vote is damaged: {e}")))?;
+        Ok(Response::new(pb::LastTermResponse { term: vote.map_or(0, |vote| vote.term) }))
+    }
+
+    async fn identify(
+        &self,
+        _request: Request<pb::IdentifyRequest>,
+    ) -> Result<Response<pb::IdentifyResponse>, Status> {
+        let me = self.header.get();
+        let leader = self.core.leadership.borrow().leader.as_ref().map(|leader| leader.name.clone());
+        let initialized = self.core.raft.is_initialized().await.map_err(stopped)?;
+        Ok(Response::new(pb::IdentifyResponse {
+            name: me.node,
+            raft_id: me.raft_id,
+            cluster: me.cluster.map(put_cluster).unwrap_or_default(),
+            initialized,
+            member: Some(put_member(me.raft_id, &self.core.peer)),
+            clock_ms: self.core.clock.now().as_millis(),
+            run: self.core.run,
+            leader: leader.unwrap_or_default(),
+        }))
+    }
+
+    async fn compare_state(
+        &self,
+        request: Request<pb::CompareStateRequest>,
+    ) -> Result<Response<pb::CompareStateResponse>, Status> {
+        let from = self.admit(request.metadata()).await?.from;
+        Ok(Response::new(self.core.compare_state(from, &request.into_inner())))
+    }
+
+    async fn greet(&self, request: Request<pb::GreetRequest>) -> Result<Response<pb::GreetResponse>, Status> {
+        let from = self.admit(request.metadata()).await?.from;
+        Ok(Response::new(self.core.on_peer_status(from, request.into_inner().greeting)))
+    }
+
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+        self.core.join(request.into_inner()).await.map(Response::new)
+    }
+}
+
+/// A cluster id as messages carry it.
+pub(crate) fn put_cluster(cluster: ClusterId) -> bytes::Bytes {
+    bytes::Bytes::copy_from_slice(&cluster.as_u128().to_be_bytes())
+}
+
+/// A cluster id from a message; empty means none.
+pub(crate) fn get_cluster(bytes: &[u8]) -> Result<Option<ClusterId>, Status> {
+    match <[u8; 16]>::try_from(bytes) {
+        Ok(bytes) => Ok(Some(ClusterId::from_u128(u128::from_be_bytes(bytes)))),
+        Err(_) if bytes.is_empty() => Ok(None),
+        Err(_) => Err(Status::invalid_argument(format!("a cluster id has 16 bytes, not {}", bytes.len()))),
+    }
+}

@@ -1,4 +1,4 @@
-//! The one place where clients connect.
+//! Outgoing connections.
 
 use std::io;
 use std::net::IpAddr;
@@ -13,22 +13,24 @@ use crate::{Profile, Security};
 pub enum EndpointError {
     /// Not a host and a port.
     #[error(
-        "the {profile} address {address:?} is invalid: {reason}; write HOST:PORT or http://HOST:PORT, like 127.0.0.1:7420"
+        "the {profile} address {address:?} is invalid: {reason}; use HOST:PORT or http://HOST:PORT, such as \
+         127.0.0.1:7420"
     )]
     Invalid {
-        /// Which zone.
+        /// The trust zone.
         profile: Profile,
         /// As given.
         address: String,
         /// What is wrong with it.
         reason: String,
     },
-    /// TLS asked for by a process that has none.
+    /// The address requires TLS, which is not enabled.
     #[error(
-        "the {profile} address {address:?} asks for TLS, but security is {security}; write http://HOST:PORT"
+        "the {profile} address {address:?} requires TLS, but the security mode is {security}; use \
+         http://HOST:PORT"
     )]
     TlsUnavailable {
-        /// Which zone.
+        /// The trust zone.
         profile: Profile,
         /// As given.
         address: String,
@@ -37,12 +39,12 @@ pub enum EndpointError {
     },
     /// Unprotected traffic would leave the machine.
     #[error(
-        "refusing to connect to the {profile} address {address:?}: the traffic would cross the network as plain text \
-         without authentication; use a loopback address like 127.0.0.1, or, where the network itself is protected, set \
-         security to plaintext-anywhere"
+        "refusing to connect to the {profile} address {address:?}: the traffic would cross the network as \
+         plain text without authentication; use a loopback address such as 127.0.0.1 or, on a trusted \
+         network, set security to plaintext-anywhere"
     )]
     Unprotected {
-        /// Which zone.
+        /// The trust zone.
         profile: Profile,
         /// As given.
         address: String,
@@ -50,16 +52,16 @@ pub enum EndpointError {
 }
 
 impl Security {
-    /// How to dial `address`, `HOST:PORT` or `http://HOST:PORT`, of a `profile` server. Dials nothing yet: the caller
-    /// connects, lazily or at once, and gives each call a deadline of its own.
+    /// Builds an endpoint for `HOST:PORT` or `http://HOST:PORT` without connecting. The caller sets per-call
+    /// deadlines.
     ///
     /// # Errors
-    /// [`EndpointError`]: not such an address, or unprotected traffic beyond the machine.
+    /// [`EndpointError`] if the address is invalid or not allowed by the security mode.
     pub fn endpoint(&self, profile: Profile, address: &str) -> Result<Endpoint, EndpointError> {
         let invalid =
             |reason: String| EndpointError::Invalid { profile, address: address.to_owned(), reason };
         let uri = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid("it is no URL".to_owned()))?;
+        let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid("not a valid URL".to_owned()))?;
         let uri = endpoint.uri();
         match uri.scheme_str() {
             Some("http") => {}
@@ -67,15 +69,15 @@ impl Security {
                 let security = self.clone();
                 return Err(EndpointError::TlsUnavailable { profile, address: address.to_owned(), security });
             }
-            other => return Err(invalid(format!("the scheme {:?} is unknown", other.unwrap_or_default()))),
+            other => return Err(invalid(format!("unknown scheme {:?}", other.unwrap_or_default()))),
         }
         let host =
-            uri.host().filter(|host| !host.is_empty()).ok_or_else(|| invalid("it has no host".to_owned()))?;
+            uri.host().filter(|host| !host.is_empty()).ok_or_else(|| invalid("missing host".to_owned()))?;
         if uri.port_u16().is_none_or(|port| port == 0) {
-            return Err(invalid("it has no port".to_owned()));
+            return Err(invalid("missing port".to_owned()));
         }
         if uri.path() != "/" || uri.query().is_some() {
-            return Err(invalid("it has a path".to_owned()));
+            return Err(invalid("a path is not allowed".to_owned()));
         }
         if !self.allows_host(host) {
             return Err(EndpointError::Unprotected { profile, address: address.to_owned() });
@@ -101,10 +103,10 @@ pub fn open(endpoint: &Endpoint) -> Channel {
     endpoint.connect_lazy()
 }
 
-/// The same, but connected already.
+/// Like [`open`], but connects immediately.
 ///
 /// # Errors
-/// Nobody answers there in time.
+/// The connection failed or timed out.
 pub async fn connect(endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
     #[cfg(quorate_sim)]
     return endpoint.connect_with_connector(crate::sim::connector()).await;
@@ -112,10 +114,10 @@ pub async fn connect(endpoint: &Endpoint) -> Result<Channel, tonic::transport::E
     endpoint.connect().await
 }
 
-/// Connects to `address`, `HOST:PORT`, and hangs up.
+/// Opens and closes a TCP connection to `HOST:PORT`.
 ///
 /// # Errors
-/// That of the operating system: `ConnectionRefused` says that nobody listens there.
+/// The OS error. `ConnectionRefused` means that nothing is listening.
 pub async fn knock(address: &str) -> io::Result<()> {
     #[cfg(not(quorate_sim))]
     use tokio::net::TcpStream;

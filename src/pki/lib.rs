@@ -1,14 +1,14 @@
-//! The security seam: how every server listens and every client connects.
+//! Transport security and tuning for every server and client.
 //!
-//! One [`Security`] per process decides what protects its traffic. Servers come from [`Security::listen`] and
-//! [`Security::server`], clients from [`Security::endpoint`], and from nowhere else, so that a change of protection is a
-//! change here alone. The [`Profile`] names the trust zone and carries the transport's numbers.
+//! Each process has one [`Security`] mode. All servers use [`Security::listen`] and [`Security::server`], and all
+//! clients use [`Security::endpoint`], so transport security is implemented only here. A [`Profile`] selects the
+//! trust zone and its transport settings.
 
+mod coalesce;
 mod connect;
-mod gather;
 mod listen;
+mod preface;
 mod profile;
-mod prompt;
 #[cfg(quorate_sim)]
 mod sim;
 
@@ -22,18 +22,18 @@ pub use connect::{EndpointError, connect, knock, open};
 pub use listen::{ListenError, Listener};
 pub use profile::Profile;
 
-/// What protects a process's traffic.
+/// A process's transport security mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Security {
-    /// Nothing, so nothing leaves the machine: loopback addresses only.
+    /// Plain text, restricted to loopback addresses.
     #[default]
     PlaintextLoopback,
-    /// Nothing, on any address: an explicit choice for networks that are trusted or protected otherwise.
+    /// Plain text on any address, for trusted networks.
     PlaintextAnywhere,
 }
 
 impl Security {
-    /// The sentence that a process logs once, at its start, when its traffic is not protected.
+    /// The warning to log at startup if traffic is unprotected.
     pub const fn warning(&self) -> Option<&'static str> {
         match self {
             Self::PlaintextLoopback => Some(
@@ -41,8 +41,8 @@ impl Security {
                  loopback addresses are allowed",
             ),
             Self::PlaintextAnywhere => Some(
-                "traffic is plain text without authentication on every address: whoever reaches these ports can read \
-                 it and control the cluster",
+                "traffic is plain text without authentication on every address: anyone who can reach these \
+                 ports can read it and control the cluster",
             ),
         }
     }
@@ -65,9 +65,9 @@ impl fmt::Display for Security {
     }
 }
 
-/// A text that names no [`Security`].
+/// An unrecognized security mode.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("security {text:?} is unknown; use plaintext-loopback or plaintext-anywhere")]
+#[error("unknown security mode {text:?}; use plaintext-loopback or plaintext-anywhere")]
 pub struct UnknownSecurity {
     /// As given.
     pub text: String,

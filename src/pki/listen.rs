@@ -1,4 +1,4 @@
-//! The one place where servers listen.
+//! Listeners and servers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,77 +11,77 @@ use tokio_stream::{Stream, StreamExt as _};
 use tonic::transport::Server;
 use tonic::transport::server::{Connected, TcpIncoming};
 
-use crate::gather::Gathered;
-use crate::prompt::Prompt;
+use crate::coalesce::Coalesced;
+use crate::preface::PrefaceTimeout;
 use crate::{Profile, Security};
 
-/// The most bytes of a request's headers.
+/// Maximum size of a request's headers.
 const MAX_HEADER_BYTES: u32 = 16 * 1024;
 
-/// How long a connection may be silent before the kernel asks whether anybody is there.
+/// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
-/// Why a server does not listen.
+/// A failure to bind a listener.
 #[derive(Debug, Error)]
 pub enum ListenError {
     /// Unprotected traffic would leave the machine.
     #[error(
-        "refusing the {profile} listener on {address}: its traffic would cross the network as plain text without \
-         authentication; listen on a loopback address like 127.0.0.1:{}, or, where the network itself is protected, set \
-         security to plaintext-anywhere", .address.port()
+        "refusing to bind the {profile} listener to {address}: its traffic would cross the network as plain \
+         text without authentication; use a loopback address such as 127.0.0.1:{} or, on a trusted network, \
+         set security to plaintext-anywhere", .address.port()
     )]
     Unprotected {
         /// Which listener.
         profile: Profile,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// Somebody else has the port.
+    /// The port is in use.
     #[error(
-        "the {profile} listener cannot have {address}: the port is in use; stop the process that has it \
-         (ss -ltnp 'sport = :{}' names it) or choose another port", .address.port()
+        "cannot bind the {profile} listener to {address}: the port is in use; stop the process using it \
+         (find it with ss -ltnp 'sport = :{}') or choose another port", .address.port()
     )]
     InUse {
         /// Which listener.
         profile: Profile,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
     },
     /// No interface has the address.
     #[error(
-        "the {profile} listener cannot have {address}: no interface of this machine has {}; choose one that `ip addr` \
-         lists", .address.ip()
+        "cannot bind the {profile} listener to {address}: no local interface has the address {}; choose one \
+         listed by `ip addr`", .address.ip()
     )]
     NoSuchAddress {
         /// Which listener.
         profile: Profile,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
     },
     /// A privileged port.
     #[error(
-        "the {profile} listener cannot have {address}: this user may not listen there; choose a port of 1024 or above, \
-         or grant CAP_NET_BIND_SERVICE"
+        "cannot bind the {profile} listener to {address}: permission denied; use port 1024 or above, or \
+         grant CAP_NET_BIND_SERVICE"
     )]
     Denied {
         /// Which listener.
         profile: Profile,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// Anything else that the operating system says.
-    #[error("the {profile} listener cannot have {address}: {source}")]
+    /// Any other OS error.
+    #[error("cannot bind the {profile} listener to {address}: {source}")]
     Io {
         /// Which listener.
         profile: Profile,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
-        /// The operating system's word.
+        /// The OS error.
         source: io::Error,
     },
 }
 
-/// An open port. Connections queue from now on, so a client may dial before anybody serves.
+/// A bound port. Connections queue until a server accepts them.
 #[derive(Debug)]
 pub struct Listener {
     tcp: TcpListener,
@@ -90,12 +90,12 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Where it listens: the real port if port 0 was asked for.
+    /// The bound address, with port 0 resolved.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// The same port, served from now on by the runtime in which this is called.
+    /// Moves the listener to the current Tokio runtime.
     ///
     /// # Errors
     /// [`ListenError::Io`].
@@ -106,8 +106,8 @@ impl Listener {
         Ok(Self { tcp, address, profile })
     }
 
-    /// The connections, for tonic's `serve_with_incoming` and its kin. Small frames go out at once; who does not begin
-    /// to speak, or is gone without a word, is hung up on.
+    /// Accepted connections for tonic's `serve_with_incoming`, with `TCP_NODELAY`, TCP keepalive and a timeout for
+    /// the client's first bytes.
     pub fn incoming(
         self,
     ) -> impl Stream<Item = io::Result<impl AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static>> + Send
@@ -116,7 +116,7 @@ impl Listener {
         let incoming = TcpIncoming::from(self.tcp).with_nodelay(Some(true)).with_keepalive(Some(KEEP_ALIVE));
         // An agent has one session on its connection.
         let alone = self.profile == Profile::Agent;
-        incoming.map(move |accepted| accepted.map(|tcp| Gathered::new(Prompt::new(tcp), alone)))
+        incoming.map(move |accepted| accepted.map(|tcp| Coalesced::new(PrefaceTimeout::new(tcp), alone)))
     }
 
     /// The bare socket, for plain HTTP ([`Profile::Admin`]).
@@ -129,7 +129,7 @@ impl Security {
     /// Opens the port `address` for `profile`. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// [`ListenError`]: unprotected traffic beyond the machine, or the port cannot be had.
+    /// [`ListenError`] if the security mode does not allow the address or the port cannot be bound.
     pub async fn listen(&self, profile: Profile, address: SocketAddr) -> Result<Listener, ListenError> {
         if !self.allows(address.ip()) {
             return Err(ListenError::Unprotected { profile, address });
@@ -145,8 +145,7 @@ impl Security {
         Ok(Listener { tcp, address, profile })
     }
 
-    /// A gRPC server for `profile`: pings silent connections and closes dead ones, bounds calls, headers and buffers.
-    /// That of [`Profile::Api`] takes HTTP/1.1 on the same port, for clients that have nothing else.
+    /// A gRPC server with the profile's keepalive settings and limits. [`Profile::Api`] also accepts HTTP/1.1.
     pub fn server(&self, profile: Profile) -> Server {
         let tuning = profile.tuning();
         Server::builder()

@@ -1,9 +1,9 @@
-//! The trust zones and their transport numbers.
+//! Trust zones and their transport settings.
 
 use std::fmt;
 use std::time::Duration;
 
-/// A trust zone: who talks to whom. Each has its own listener and its own numbers.
+/// A trust zone, with its own listener and transport settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Profile {
     /// Users, scripts and the web interface to a manager.
@@ -16,21 +16,21 @@ pub enum Profile {
     Admin,
 }
 
-/// The numbers of one zone. Pings go out also while nothing is in flight: without them a connection whose packets are
-/// eaten stays "open" and every later call hangs on it.
+/// Transport settings. Idle connections are pinged too; otherwise one whose packets are dropped stays open and
+/// later calls hang.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tuning {
-    /// The most that opening a connection may take.
+    /// Time limit for connecting.
     pub(crate) connect_timeout: Duration,
     /// How long a connection may be silent before it is pinged.
     pub(crate) ping_interval: Duration,
     /// How long a ping may go unanswered before the connection is given up.
     pub(crate) ping_timeout: Duration,
-    /// Calls at once on one connection.
+    /// Maximum concurrent streams per connection.
     pub(crate) max_streams: u32,
-    /// Bytes in flight of one call.
+    /// The HTTP/2 stream window in bytes.
     pub(crate) stream_window: u32,
-    /// Bytes in flight of one connection.
+    /// The HTTP/2 connection window in bytes.
     pub(crate) connection_window: u32,
 }
 
@@ -50,11 +50,10 @@ impl Profile {
             connection_window: 1024 * KIB,
         };
         match self {
-            // Proxies in between count pings: not too often.
+            // Proxies limit the ping rate.
             Self::Api | Self::Admin => lan,
-            // Only to be rid of dead connections: sessions have heartbeats and answers of their own, and thousands of
-            // pings a second, each to be answered in time, are what an overloaded manager fails at first. Each agent has
-            // a connection with each manager.
+            // Pings only clean up dead connections, since sessions have their own heartbeats. Every agent connects
+            // to every manager, and frequent pings would be the first thing to time out on an overloaded one.
             Self::Agent => Tuning {
                 ping_interval: Duration::from_secs(60),
                 ping_timeout: Duration::from_secs(20),

@@ -1,8 +1,7 @@
-//! Connections that write once for many who have something to say.
+//! Write coalescing for HTTP/2 server connections.
 //!
-//! A server that answers a hundred calls of one connection would write a hundred times: HTTP/2 flushes as soon as the first
-//! answer is there. The system calls and packets cost more than the answers. So what is written waits until everybody else on
-//! the runtime had one turn, and takes along what they add. grpc-go does the same (`loopyWriter`).
+//! HTTP/2 flushes as soon as one response is ready, and the system calls and packets cost more than the responses.
+//! Buffering writes until the runtime's other tasks have run once combines them, as grpc-go's `loopyWriter` does.
 
 use std::io;
 use std::pin::Pin;
@@ -11,40 +10,40 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
-/// Bytes that may wait.
-const MOST: usize = 64 << 10;
+/// Buffer capacity in bytes.
+const MAX_BUFFERED: usize = 64 << 10;
 
-/// What every client of HTTP/2 begins with.
+/// The start of the HTTP/2 client preface.
 const PREFACE: &[u8] = b"PRI";
 
 /// How a connection writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
-    /// Not known before its first words: only HTTP/2 looks for what came in at each of its turns.
+enum Mode {
+    /// No data has arrived yet. Only HTTP/2 can be coalesced, because it reads on every poll.
     Undecided,
-    Gathered,
-    AtOnce,
+    Coalesced,
+    Immediate,
 }
 
-/// A connection of which writes wait for one turn of all others.
-pub(crate) struct Gathered<T> {
+/// A connection that defers writes until its next poll.
+pub(crate) struct Coalesced<T> {
     inner: T,
-    way: Way,
-    /// What waits, and how much of it is written. It has memory only while there is something.
+    mode: Mode,
+    /// Buffered output, allocated only while non-empty.
     waiting: Vec<u8>,
     written: usize,
 }
 
-impl<T: AsyncWrite + Unpin> Gathered<T> {
-    /// `alone`: there is one call on it at a time, and nothing to be gathered.
+impl<T: AsyncWrite + Unpin> Coalesced<T> {
+    /// `alone` disables coalescing, for connections that carry one call at a time.
     pub(crate) const fn new(inner: T, alone: bool) -> Self {
-        let way = if alone { Way::AtOnce } else { Way::Undecided };
-        Self { inner, way, waiting: Vec::new(), written: 0 }
+        let mode = if alone { Mode::Immediate } else { Mode::Undecided };
+        Self { inner, mode, waiting: Vec::new(), written: 0 }
     }
 
-    /// Takes `parts` along, if there is room for any of them. The task is woken again after the others, and writes then.
+    /// Buffers as much of `parts` as fits, and reschedules the task to write it after other tasks have run.
     fn take(&mut self, cx: &mut Context<'_>, parts: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        if self.waiting.len() >= MOST {
+        if self.waiting.len() >= MAX_BUFFERED {
             ready!(self.write(cx))?;
         }
         if self.waiting.is_empty() {
@@ -52,13 +51,13 @@ impl<T: AsyncWrite + Unpin> Gathered<T> {
         }
         let before = self.waiting.len();
         for part in parts {
-            let room = MOST - self.waiting.len();
+            let room = MAX_BUFFERED - self.waiting.len();
             self.waiting.extend_from_slice(part.get(..room).unwrap_or(part));
         }
         Poll::Ready(Ok(self.waiting.len() - before))
     }
 
-    /// Writes all that waits.
+    /// Writes out the buffer.
     fn write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.waiting.get(self.written..).filter(|rest| !rest.is_empty()) {
             let written = ready!(Pin::new(&mut self.inner).poll_write(cx, rest))?;
@@ -72,31 +71,31 @@ impl<T: AsyncWrite + Unpin> Gathered<T> {
     }
 }
 
-impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Gathered<T> {
-    /// Every turn of a connection begins with a look for what came in; now the others had theirs.
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalesced<T> {
+    /// Every poll of the connection starts with a read, so this is where the buffer is written.
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // Pending: the other side takes nothing more at the moment, which is no reason not to read.
+        // Keep reading even if the write is blocked.
         if let Poll::Ready(Err(error)) = this.write(cx) {
             return Poll::Ready(Err(error));
         }
         let before = buf.filled().len();
         let read = Pin::new(&mut this.inner).poll_read(cx, buf);
-        if let Some(words) = buf.filled().get(before..).filter(|words| !words.is_empty())
-            && this.way == Way::Undecided
+        if let Some(data) = buf.filled().get(before..).filter(|data| !data.is_empty())
+            && this.mode == Mode::Undecided
         {
-            this.way = if words.starts_with(PREFACE) { Way::Gathered } else { Way::AtOnce };
+            this.mode = if data.starts_with(PREFACE) { Mode::Coalesced } else { Mode::Immediate };
         }
         read
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Gathered<T> {
+impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        match this.way {
-            Way::Gathered => this.take(cx, &[io::IoSlice::new(bytes)]),
-            Way::Undecided | Way::AtOnce => Pin::new(&mut this.inner).poll_write(cx, bytes),
+        match this.mode {
+            Mode::Coalesced => this.take(cx, &[io::IoSlice::new(bytes)]),
+            Mode::Undecided | Mode::Immediate => Pin::new(&mut this.inner).poll_write(cx, bytes),
         }
     }
 
@@ -106,17 +105,17 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Gathered<T> {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        match this.way {
-            Way::Gathered => this.take(cx, parts),
-            Way::Undecided | Way::AtOnce => Pin::new(&mut this.inner).poll_write_vectored(cx, parts),
+        match this.mode {
+            Mode::Coalesced => this.take(cx, parts),
+            Mode::Undecided | Mode::Immediate => Pin::new(&mut this.inner).poll_write_vectored(cx, parts),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.way == Way::Gathered || self.inner.is_write_vectored()
+        self.mode == Mode::Coalesced || self.inner.is_write_vectored()
     }
 
-    /// What waits is written at the connection's next turn, which is asked for.
+    /// Leaves the buffer for the next poll, which is already scheduled.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.get_mut().inner).poll_flush(cx)
     }
@@ -128,7 +127,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Gathered<T> {
     }
 }
 
-impl<T: Connected> Connected for Gathered<T> {
+impl<T: Connected> Connected for Coalesced<T> {
     type ConnectInfo = T::ConnectInfo;
 
     fn connect_info(&self) -> T::ConnectInfo {
@@ -144,7 +143,7 @@ mod tests {
 
     use super::*;
 
-    /// What the other side has by now.
+    /// The number of bytes that the peer can read now.
     async fn arrived(other: &mut tokio::io::DuplexStream) -> usize {
         let mut bytes = [0; 1 << 10];
         poll_fn(|cx| {
@@ -156,9 +155,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_said_in_one_turn_is_written_in_the_next() {
+    async fn writes_are_deferred_to_the_next_poll() {
         let (ours, mut other) = duplex(1 << 20);
-        let mut ours = Gathered::new(ours, false);
+        let mut ours = Coalesced::new(ours, false);
         other.write_all(b"PRI * HTTP/2.0").await.unwrap();
         ours.read_exact(&mut [0; 14]).await.unwrap();
         for _ in 0..10 {
@@ -174,21 +173,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_alone_or_speaks_something_else_is_answered_at_once() {
-        for (words, alone) in [("PRI * HTTP/2.0", true), ("POST /api HTTP/1.1", false)] {
+    async fn single_call_and_http1_connections_write_immediately() {
+        for (data, alone) in [("PRI * HTTP/2.0", true), ("POST /api HTTP/1.1", false)] {
             let (ours, mut other) = duplex(1 << 20);
-            let mut ours = Gathered::new(ours, alone);
-            other.write_all(words.as_bytes()).await.unwrap();
-            ours.read_exact(&mut vec![0; words.len()]).await.unwrap();
+            let mut ours = Coalesced::new(ours, alone);
+            other.write_all(data.as_bytes()).await.unwrap();
+            ours.read_exact(&mut vec![0; data.len()]).await.unwrap();
             ours.write_all(b"answer").await.unwrap();
-            assert_eq!(arrived(&mut other).await, 6, "{words}");
+            assert_eq!(arrived(&mut other).await, 6, "{data}");
         }
     }
 
     #[tokio::test]
     async fn a_side_that_does_not_read_holds_the_writer_up() {
         let (ours, mut other) = duplex(1 << 10);
-        let mut ours = Gathered::new(ours, false);
+        let mut ours = Coalesced::new(ours, false);
         other.write_all(PREFACE).await.unwrap();
         ours.read_exact(&mut [0; 3]).await.unwrap();
         let all = vec![7; 1 << 20];

@@ -1,4 +1,4 @@
-//! Connections whose other side must speak first, and soon.
+//! A timeout for the first bytes of an accepted connection.
 
 use std::future::Future;
 use std::io;
@@ -11,33 +11,33 @@ use tokio::net::TcpStream;
 use tokio::time::Sleep;
 use tonic::transport::server::{Connected, TcpConnectInfo};
 
-/// How long a client may take for its first words.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How much they are at least: the preface of HTTP/2; no useful request of HTTP/1.1 is shorter. Until then nothing of
-/// the protocols watches over the connection.
-const FIRST_WORDS: usize = 24;
+/// How long a client may take to send its first bytes.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The length of the HTTP/2 preface; no useful HTTP/1.1 request is shorter. Protocol timeouts apply only after this
+/// many bytes.
+const PREFACE_BYTES: usize = 24;
 
-/// A connection that fails when its client does not begin to speak.
-pub(crate) struct Prompt {
+/// A connection that fails unless the client sends its first bytes in time.
+pub(crate) struct PrefaceTimeout {
     tcp: TcpStream,
-    heard: usize,
+    received: usize,
     silence: Option<Pin<Box<Sleep>>>,
 }
 
-impl Prompt {
+impl PrefaceTimeout {
     pub(crate) fn new(tcp: TcpStream) -> Self {
-        Self { tcp, heard: 0, silence: Some(Box::pin(tokio::time::sleep(PATIENCE))) }
+        Self { tcp, received: 0, silence: Some(Box::pin(tokio::time::sleep(TIMEOUT))) }
     }
 }
 
-impl AsyncRead for Prompt {
+impl AsyncRead for PrefaceTimeout {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
         let read = Pin::new(&mut this.tcp).poll_read(cx, buf);
         let Some(silence) = this.silence.as_mut() else { return read };
-        this.heard += buf.filled().len() - before;
-        if this.heard >= FIRST_WORDS {
+        this.received += buf.filled().len() - before;
+        if this.received >= PREFACE_BYTES {
             this.silence = None;
         } else if read.is_pending() && silence.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
@@ -46,7 +46,7 @@ impl AsyncRead for Prompt {
     }
 }
 
-impl AsyncWrite for Prompt {
+impl AsyncWrite for PrefaceTimeout {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.get_mut().tcp).poll_write(cx, bytes)
     }
@@ -72,7 +72,7 @@ impl AsyncWrite for Prompt {
     }
 }
 
-impl Connected for Prompt {
+impl Connected for PrefaceTimeout {
     type ConnectInfo = TcpConnectInfo;
 
     fn connect_info(&self) -> TcpConnectInfo {

@@ -1,9 +1,10 @@
-//! What the seam refuses, and that neither side hangs on a silent peer.
+//! Address validation, and timeouts against silent peers.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 
+use quorate_base::test_util::ReservedPort;
 use quorate_pki::{EndpointError, ListenError, Profile, Security};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -21,7 +22,7 @@ fn security_is_named_in_configuration() {
         assert!(security.warning().unwrap().contains("plain text without authentication"));
     }
     let message = "off".parse::<Security>().unwrap_err().to_string();
-    assert_eq!(message, "security \"off\" is unknown; use plaintext-loopback or plaintext-anywhere");
+    assert_eq!(message, "unknown security mode \"off\"; use plaintext-loopback or plaintext-anywhere");
 }
 
 #[tokio::test]
@@ -33,9 +34,9 @@ async fn plain_text_beyond_the_machine_needs_an_explicit_choice() {
     let refused = LOOPBACK.listen(Profile::Api, "0.0.0.0:7420".parse().unwrap()).await.unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "refusing the API listener on 0.0.0.0:7420: its traffic would cross the network as plain text without \
-         authentication; listen on a loopback address like 127.0.0.1:7420, or, where the network itself is protected, \
-         set security to plaintext-anywhere"
+        "refusing to bind the API listener to 0.0.0.0:7420: its traffic would cross the network as plain \
+         text without authentication; use a loopback address such as 127.0.0.1:7420 or, on a trusted \
+         network, set security to plaintext-anywhere"
     );
     let open = Security::PlaintextAnywhere.listen(Profile::Api, "0.0.0.0:0".parse().unwrap()).await.unwrap();
     assert_ne!(open.local_addr().port(), 0);
@@ -43,14 +44,15 @@ async fn plain_text_beyond_the_machine_needs_an_explicit_choice() {
 
 #[tokio::test]
 async fn a_port_in_use_is_named_with_what_to_do() {
-    let first = LOOPBACK.listen(Profile::Api, "127.0.0.1:0".parse().unwrap()).await.unwrap();
-    let taken = first.local_addr();
+    let port = ReservedPort::new().unwrap();
+    let taken = port.addr();
+    let first = LOOPBACK.listen(Profile::Api, taken).await.unwrap();
     let refused = LOOPBACK.listen(Profile::Peer, taken).await.unwrap_err();
     assert_eq!(
         refused.to_string(),
         format!(
-            "the peer listener cannot have {taken}: the port is in use; stop the process that has it \
-             (ss -ltnp 'sport = :{port}' names it) or choose another port",
+            "cannot bind the peer listener to {taken}: the port is in use; stop the process using it (find \
+             it with ss -ltnp 'sport = :{port}') or choose another port",
             port = taken.port()
         )
     );
@@ -77,17 +79,17 @@ fn addresses_to_dial_are_checked() {
         assert!(endpoint.get_tcp_nodelay(), "{good}");
     }
     let table = [
-        ("", "it is no URL"),
-        ("a b:1", "it is no URL"),
-        ("127.0.0.1", "it has no port"),
-        ("127.0.0.1:0", "it has no port"),
-        ("127.0.0.1:7420/v1", "it has a path"),
-        ("ftp://127.0.0.1:7420", "the scheme \"ftp\" is unknown"),
+        ("", "not a valid URL"),
+        ("a b:1", "not a valid URL"),
+        ("127.0.0.1", "missing port"),
+        ("127.0.0.1:0", "missing port"),
+        ("127.0.0.1:7420/v1", "a path is not allowed"),
+        ("ftp://127.0.0.1:7420", "unknown scheme \"ftp\""),
     ];
     for (bad, reason) in table {
         let message = dial(&LOOPBACK, bad).unwrap_err().to_string();
         let expected =
-            format!("the API address {bad:?} is invalid: {reason}; write HOST:PORT or http://HOST:PORT");
+            format!("the API address {bad:?} is invalid: {reason}; use HOST:PORT or http://HOST:PORT");
         assert!(message.starts_with(&expected), "{message}");
     }
     assert!(matches!(dial(&LOOPBACK, "https://127.0.0.1:7420"), Err(EndpointError::TlsUnavailable { .. })));
@@ -97,7 +99,7 @@ fn addresses_to_dial_are_checked() {
     }
 }
 
-/// A frozen process or a partition that eats bytes: the connection stays open and nothing comes back.
+/// Models a frozen process or a partition: the connection stays open but nothing arrives.
 #[tokio::test]
 async fn a_call_to_a_silent_server_fails_instead_of_hanging() {
     for profile in Profile::ALL {
@@ -106,7 +108,7 @@ async fn a_call_to_a_silent_server_fails_instead_of_hanging() {
         let mut channel = LOOPBACK.endpoint(profile, &target).unwrap().connect().await.unwrap();
         let (_held_open, _) = silent.accept().await.unwrap();
 
-        // From here on time passes as fast as nothing else happens.
+        // Timers advance automatically from here on.
         tokio::time::pause();
         std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
         let failed = channel.call(http::Request::new(tonic::body::Body::empty())).await;
@@ -115,7 +117,7 @@ async fn a_call_to_a_silent_server_fails_instead_of_hanging() {
     }
 }
 
-/// What a client says before it falls silent; the server must close, at the latest by its timers.
+/// Sends some bytes, goes silent, and waits for the server to close the connection.
 async fn hears_the_end_after(profile: Profile, said: &[u8], answered: bool) {
     let listener = LOOPBACK.listen(profile, "127.0.0.1:0".parse().unwrap()).await.unwrap();
     let target = listener.local_addr();
@@ -163,9 +165,9 @@ async fn an_accepted_connection_carries_bytes_both_ways() {
     client.write_all(b"hello").await.unwrap();
     let mut incoming = std::pin::pin!(listener.incoming());
     let mut accepted = incoming.next().await.unwrap().unwrap();
-    let mut heard = [0; 5];
-    accepted.read_exact(&mut heard).await.unwrap();
-    accepted.write_all(&heard).await.unwrap();
+    let mut received = [0; 5];
+    accepted.read_exact(&mut received).await.unwrap();
+    accepted.write_all(&received).await.unwrap();
     let mut echoed = [0; 5];
     client.read_exact(&mut echoed).await.unwrap();
     assert_eq!(&echoed, b"hello");

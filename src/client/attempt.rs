@@ -1,4 +1,4 @@
-//! The tries of one call: which endpoint next, when, and for how long.
+//! Retry scheduling for one call: which endpoint to try next, when, and for how long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,32 +8,32 @@ use quorate_base::{Backoff, Mono, Rng};
 use crate::error::{Failure, Try};
 use crate::set::Candidate;
 
-/// The wait after a first failure: shorter than a failover by far, so that a dead or changed leader is not felt.
+/// Delay range after a first failure. It is much shorter than a failover, so it adds little latency.
 const QUICK: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(20));
 
-/// The memory of one call.
+/// The retry state of one call.
 pub(crate) struct Attempts {
     rng: Rng,
     backoff: Backoff,
     try_limit: Duration,
     deadline: Mono,
-    endpoints: BTreeMap<String, Past>,
-    /// Between any two tries, whatever the endpoints.
+    endpoints: BTreeMap<String, History>,
+    /// The earliest time for the next attempt at any endpoint.
     not_before: Mono,
 }
 
-/// What happened at one endpoint.
-struct Past {
+/// The attempts made at one endpoint.
+struct History {
     failures: u32,
     not_before: Mono,
     last: String,
     connected: bool,
 }
 
-/// The next try.
+/// The next attempt.
 pub(crate) struct Next {
     pub(crate) candidate: Candidate,
-    /// Not earlier.
+    /// The earliest start time.
     pub(crate) at: Mono,
 }
 
@@ -42,15 +42,15 @@ impl Attempts {
         Self { rng, backoff, try_limit, deadline, endpoints: BTreeMap::new(), not_before: now }
     }
 
-    /// The endpoint that may be tried first; among several the leader, then the least tried, then the nearest. `None`
-    /// when none may be tried within the deadline.
+    /// Picks the endpoint that is available soonest, preferring the leader, then the fewest failures, then the
+    /// lowest latency. Returns `None` if none is available before the deadline.
     pub(crate) fn next(&self, candidates: Vec<Candidate>) -> Option<Next> {
         let at = |candidate: &Candidate| {
-            let past = self.endpoints.get(&candidate.address);
-            past.map_or(self.not_before, |past| past.not_before.max(self.not_before))
+            let history = self.endpoints.get(&candidate.address);
+            history.map_or(self.not_before, |history| history.not_before.max(self.not_before))
         };
         let order = |candidate: &Candidate| {
-            let failures = self.endpoints.get(&candidate.address).map_or(0, |past| past.failures);
+            let failures = self.endpoints.get(&candidate.address).map_or(0, |history| history.failures);
             (
                 at(candidate),
                 candidate.rank.cooling,
@@ -64,17 +64,17 @@ impl Attempts {
         (at < self.deadline).then_some(Next { candidate: best, at })
     }
 
-    /// How long the try at `address` that begins `now` may take: doubled with each failure there, so that a frozen
-    /// manager is left soon and a slow cluster still answers.
+    /// The timeout for an attempt at `address`. It doubles with each failure there, so that a frozen manager is
+    /// abandoned quickly but a slow cluster can still respond.
     pub(crate) fn budget(&self, address: &str, now: Mono) -> Duration {
-        let failures = self.endpoints.get(address).map_or(0, |past| past.failures.min(8));
+        let failures = self.endpoints.get(address).map_or(0, |history| history.failures.min(8));
         self.try_limit.saturating_mul(1 << failures).min(self.deadline.since(now))
     }
 
-    /// A try failed `now`. A `retry_after` of the server is honoured at the endpoint that said so; `redirected` goes on
-    /// at once, elsewhere.
+    /// Records a failure. The server's `retry_after` applies only to that endpoint. After a redirect, the next
+    /// attempt starts immediately.
     pub(crate) fn failed(&mut self, address: &str, now: Mono, failure: &Failure, redirected: bool) {
-        let failures = self.endpoints.get(address).map_or(0, |past| past.failures);
+        let failures = self.endpoints.get(address).map_or(0, |history| history.failures);
         let quick = self.rng.duration_between(QUICK.0, QUICK.1);
         let own = match failures {
             0 => quick,
@@ -84,28 +84,28 @@ impl Attempts {
             Failure::Api(error) => error.retry_after.unwrap_or_default(),
             _ => Duration::ZERO,
         };
-        let past = Past {
+        let history = History {
             failures: failures + 1,
             not_before: now.saturating_add(own.max(asked)),
-            last: failure.words(),
+            last: failure.description(),
             connected: !matches!(failure, Failure::NotConnected(_))
-                || self.endpoints.get(address).is_some_and(|past| past.connected),
+                || self.endpoints.get(address).is_some_and(|history| history.connected),
         };
-        self.endpoints.insert(address.to_owned(), past);
+        self.endpoints.insert(address.to_owned(), history);
         self.not_before = if redirected { now } else { now.saturating_add(quick) };
     }
 
     /// Whether every endpoint was tried at least `times` and none ever accepted a connection.
     pub(crate) fn all_unreachable(&self, times: u32) -> bool {
         !self.endpoints.is_empty()
-            && self.endpoints.values().all(|past| !past.connected && past.failures >= times)
+            && self.endpoints.values().all(|history| !history.connected && history.failures >= times)
     }
 
     /// The report for the user.
     pub(crate) fn into_tries(self) -> Vec<Try> {
         self.endpoints
             .into_iter()
-            .map(|(endpoint, past)| Try { endpoint, times: past.failures, failure: past.last })
+            .map(|(endpoint, history)| Try { endpoint, times: history.failures, failure: history.last })
             .collect()
     }
 }

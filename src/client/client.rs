@@ -17,30 +17,30 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::ClientError;
-use crate::answer::Answer;
 use crate::attempt::Attempts;
-use crate::calls::Question;
+use crate::calls::ApiRequest;
 use crate::error::Failure;
+use crate::response::ApiResponse;
 use crate::set::ManagerSet;
 
-/// How a client behaves.
+/// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What protects the traffic.
+    /// The transport security mode.
     pub security: Security,
-    /// The most that a call takes, with all its retries. 10 s.
+    /// Time limit for a call, including retries. Default: 10 s.
     pub deadline: Duration,
-    /// The most that the first try at an endpoint takes, so that a frozen manager is left; doubles with each further
-    /// try there. 2 s.
+    /// Timeout for the first attempt at an endpoint. It doubles with each further attempt there. Default: 2 s.
     pub try_limit: Duration,
-    /// The waits between tries at the same endpoint, after a first quick one of 5-20 ms. From 50 ms doubling to 1 s.
+    /// Backoff between attempts at one endpoint, after a first retry within 5-20 ms. Default: 50 ms, doubling up to
+    /// 1 s.
     pub backoff: Backoff,
-    /// How long to go on when no endpoint even accepts a connection. 3 s.
+    /// How long to retry when no endpoint accepts a connection. Default: 3 s.
     pub unreachable_after: Duration,
-    /// Whether to call managers that only answers name, the leader above all. Not where the given addresses are those of
-    /// a balancer, and no manager can be reached but through it. Yes.
+    /// Whether to use managers discovered from responses. Disable this if managers are reachable only through a
+    /// load balancer. Default: true.
     pub learns: bool,
-    /// The trace that all calls belong to, told to the managers. None.
+    /// The trace context to send with calls. Default: none.
     pub trace: Option<TraceContext>,
 }
 
@@ -63,26 +63,26 @@ impl Default for Options {
     }
 }
 
-/// How much longer than others a call may take whose manager waits for a registry of images: it gives one five seconds.
+/// Extra time for an attempt that resolves image tags. Managers wait up to 5 s for a registry.
 const REGISTRY: Duration = Duration::from_secs(5);
-/// A client that is older than this follows the list of managers.
+/// A client older than this tracks membership changes.
 const LONG_LIVED: Duration = Duration::from_secs(1);
-/// How long a manager may take to show that it is at work.
+/// Timeout for health probes and membership lookups.
 const PROBE: Duration = Duration::from_secs(1);
-/// How often each endpoint is tried before all of them count as unreachable.
+/// Attempts per endpoint before the cluster counts as unreachable.
 const UNREACHABLE_TRIES: u32 = 3;
 
 /// What a call does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// With options of how fresh the answer must be.
+    /// A read with consistency options.
     Read,
-    /// Without.
+    /// A read without consistency options.
     Ask,
     Write,
-    /// Opens a stream, which may then last as long as it likes; the leader serves it at the least cost.
+    /// A long-lived stream that the leader serves most cheaply.
     Stream,
-    /// The same, and any manager serves it as well as another.
+    /// A long-lived stream that any manager can serve.
     Download,
 }
 
@@ -92,13 +92,13 @@ impl Kind {
         matches!(self, Self::Write | Self::Stream)
     }
 
-    /// Whether the answer goes on after it was given.
+    /// Whether the response is a stream.
     const fn is_open(self) -> bool {
         matches!(self, Self::Stream | Self::Download)
     }
 }
 
-/// Calls the managers of one cluster. A clone shares connections and memory.
+/// A client for one cluster. Clones share connections and discovered state.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -114,7 +114,7 @@ struct Shared {
     session: Mutex<Session>,
 }
 
-/// The newest that this client has seen of its cluster.
+/// The latest revision that this client has observed.
 #[derive(Debug, Default)]
 struct Session {
     cluster: String,
@@ -134,17 +134,17 @@ impl Session {
 }
 
 impl Client {
-    /// A client of the managers at `seeds` (`host:port`); it learns of further ones from their answers. Dials nothing
-    /// yet. Must be called within a tokio runtime.
+    /// Creates a client for the managers at `seeds` (`host:port`). It connects lazily and discovers other managers
+    /// from responses. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// No seed, or one that is no address or may not be dialled.
+    /// `seeds` is empty, or an address is invalid or not allowed by the security mode.
     pub fn new(seeds: &[String], options: Options) -> Result<Self, ClientError> {
         Self::with(seeds, options, Clock::system(), Rng::from_entropy())
     }
 
-    /// The same with a chosen source of randomness. `clock` must be the system's or a paused runtime's: tonic's own
-    /// timers follow tokio.
+    /// Like [`Client::new`], with an explicit clock and random source. `clock` must follow Tokio's time, as tonic's
+    /// timers do.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -163,13 +163,13 @@ impl Client {
         Ok(Self { shared: Arc::new(shared), options })
     }
 
-    /// The same client with another deadline per call.
+    /// Returns a clone with a different per-call deadline.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { shared: Arc::clone(&self.shared), options: Options { deadline, ..self.options.clone() } }
     }
 
-    /// A fresh request id: the way to repeat a write safely after this client gave up.
+    /// Generates a request ID, with which a write can be repeated safely after the client gives up.
     #[must_use]
     pub fn new_request_id(&self) -> String {
         self.shared.ids.generate().to_string()
@@ -199,12 +199,12 @@ impl Client {
         &self.shared.clock
     }
 
-    /// A source of randomness of its own.
+    /// Forks an independent random source.
     pub(crate) fn fork_rng(&self, name: &str) -> Rng {
         lock(&self.shared.rng).fork(name)
     }
 
-    /// The caller's request id, checked, or a fresh one.
+    /// Validates the caller's request ID, or generates one if it is empty.
     pub(crate) fn request_id(&self, given: &str) -> Result<String, ClientError> {
         if given.is_empty() {
             return Ok(self.new_request_id());
@@ -212,7 +212,7 @@ impl Client {
         Ok(RequestId::new(given)?.to_string())
     }
 
-    /// Sends `request` until a manager answers for good or the deadline is over.
+    /// Retries `request` until there is a definitive result or the deadline expires.
     pub(crate) async fn call<Q, A, F>(
         &self,
         name: &'static str,
@@ -221,8 +221,8 @@ impl Client {
         send: impl Fn(Channel, Request<Q>) -> F,
     ) -> Result<A, ClientError>
     where
-        Q: Question,
-        A: Answer,
+        Q: ApiRequest,
+        A: ApiResponse,
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let clock = &self.shared.clock;
@@ -240,20 +240,26 @@ impl Client {
             let more = if request.asks_registry() { REGISTRY.min(left) } else { Duration::ZERO };
             let channel = next.candidate.channel;
             let failure = match once(&send, channel.clone(), message, (budget, more), kind).await {
-                Ok(answer) => {
-                    self.learn(&address, &answer, clock.monotonic().since(began));
+                Ok(reply) => {
+                    self.learn(&address, &reply, clock.monotonic().since(began));
+                    let limit = deadline.since(clock.monotonic());
                     match kind {
-                        Kind::Stream => self.know_others(channel).await,
-                        _ => self.follow_members(answer.meta(), channel).await,
+                        Kind::Stream => self.discover_managers(channel, limit).await,
+                        _ => self.follow_members(reply.meta(), channel, limit).await,
                     }
-                    return Ok(answer);
+                    return Ok(reply);
                 }
                 Err(failure) => failure,
             };
-            tracing::debug!(call = name, endpoint = address, failure = failure.words(), "a try failed");
+            tracing::debug!(
+                call = name,
+                endpoint = address,
+                failure = failure.description(),
+                "attempt failed"
+            );
             let redirected = self.note(&address, &failure);
             progress.note(&failure);
-            if let Some(error) = final_answer(&failure, &address, request.request_id()) {
+            if let Some(error) = permanent_error(&failure, &address, request.request_id()) {
                 return Err(error);
             }
             attempts.failed(&address, clock.monotonic(), &failure, redirected);
@@ -270,7 +276,7 @@ impl Client {
         })
     }
 
-    /// The body as a message of this client.
+    /// Builds a request with this client's trace context.
     pub(crate) fn message<Q>(&self, body: Q) -> Request<Q> {
         let mut message = Request::new(body);
         if let Some(context) = self.options.trace
@@ -281,36 +287,36 @@ impl Client {
         message
     }
 
-    /// Remembers what an answer tells about the cluster.
-    pub(crate) fn learn<A: Answer>(&self, address: &str, answer: &A, latency: Duration) {
+    /// Updates the known managers and the session from a response.
+    pub(crate) fn learn<A: ApiResponse>(&self, address: &str, reply: &A, latency: Duration) {
         let set = &self.shared.set;
         set.succeeded(address, latency);
-        for manager in answer.managers() {
+        for manager in reply.managers() {
             set.learn(&manager.api_address);
         }
-        if let Some(meta) = answer.meta() {
+        if let Some(meta) = reply.meta() {
             set.learn_leader(&meta.leader_address);
             lock(&self.shared.session).learn(meta);
         }
     }
 
-    /// Asks for the list of managers where it changed: else a client that lives long would one day know former ones alone.
-    /// One that is done in a moment has no use for it.
-    async fn follow_members(&self, meta: Option<&ResponseMeta>, channel: Channel) {
+    /// Refreshes the manager list after a membership change, so that a long-lived client survives the replacement
+    /// of every manager. Short-lived clients skip this.
+    async fn follow_members(&self, meta: Option<&ResponseMeta>, channel: Channel, limit: Duration) {
         let clock = &self.shared.clock;
         let Some(meta) = meta.filter(|_| clock.monotonic().since(self.shared.since) >= LONG_LIVED) else {
             return;
         };
-        self.know_members(meta.members_revision, channel).await;
+        self.refresh_members(meta.members_revision, channel, limit).await;
     }
 
-    /// For a stream, which may outlive the manager that serves it, the only one that the caller may have named.
-    pub(crate) async fn know_others(&self, channel: Channel) {
-        self.know_members(1, channel).await;
+    /// Discovers the other managers, because a stream may outlive the only one that the caller specified.
+    pub(crate) async fn discover_managers(&self, channel: Channel, limit: Duration) {
+        self.refresh_members(1, channel, limit).await;
     }
 
-    /// Asks for the list of managers, unless one as of `revision` is known.
-    async fn know_members(&self, revision: u64, channel: Channel) {
+    /// Fetches the manager list unless it is known as of `revision`. Waits at most `limit`.
+    async fn refresh_members(&self, revision: u64, channel: Channel, limit: Duration) {
         let set = &self.shared.set;
         if !set.has_older_list(revision) {
             return;
@@ -319,9 +325,9 @@ impl Client {
         let mut request = Request::new(ListManagersRequest { read: Some(read) });
         request.set_timeout(PROBE);
         let mut client = ClusterServiceClient::new(channel);
-        match tokio::time::timeout(PROBE, client.list_managers(request)).await {
-            Ok(Ok(answer)) => {
-                let managers = &answer.get_ref().managers;
+        match tokio::time::timeout(PROBE.min(limit), client.list_managers(request)).await {
+            Ok(Ok(reply)) => {
+                let managers = &reply.get_ref().managers;
                 let addresses =
                     managers.iter().map(|one| one.api_address.as_str()).filter(|one| !one.is_empty());
                 set.replace(&addresses.collect::<Vec<_>>());
@@ -330,8 +336,7 @@ impl Client {
         }
     }
 
-    /// Makes a read that another manager may answer reflect what this client has seen, its own writes above all. One
-    /// with a token of its own, and one that is as fresh as can be, stay as they are.
+    /// Adds the session token to a stale or bounded read that has none, for read-your-writes consistency.
     pub(crate) fn read_own_writes(&self, read: Option<&mut ReadOptions>) {
         let Some(read) = read.filter(|read| read.session_token.is_empty()) else { return };
         if matches!(read.consistency(), Consistency::Stale | Consistency::Bounded) {
@@ -339,7 +344,7 @@ impl Client {
         }
     }
 
-    /// Remembers what a failure tells about the cluster; whether it named another endpoint to go to.
+    /// Updates the known managers from a failure. Returns whether it was a redirect.
     pub(crate) fn note(&self, address: &str, failure: &Failure) -> bool {
         let set = &self.shared.set;
         match failure {
@@ -365,7 +370,7 @@ impl Client {
     }
 }
 
-/// What all tries together say about a write.
+/// What is known about a write's outcome across all attempts.
 #[derive(Default)]
 struct Progress {
     last: Option<Box<quorate_wire::status::ApiError>>,
@@ -385,8 +390,8 @@ impl Progress {
     }
 }
 
-/// One try. `budget` also goes to the server, which stops working past it. A manager that is at work when it is over gets
-/// `more`.
+/// Makes one attempt and sends its timeout to the server. A manager that passes a health probe once `budget` is
+/// spent gets `more` time.
 async fn once<Q, A, F>(
     send: &impl Fn(Channel, Request<Q>) -> F,
     channel: Channel,
@@ -401,28 +406,32 @@ where
         request.set_timeout(budget.saturating_add(more));
     }
     let mut call = std::pin::pin!(send(channel.clone(), request));
-    // tonic's own timer starts only once a connection stands; this one bounds connecting, too.
-    let mut answer = tokio::time::timeout(budget, &mut call).await;
-    if answer.is_err() && !more.is_zero() && is_at_work(channel).await {
-        answer = tokio::time::timeout(more, call).await;
+    // tonic's timer starts only once connected. This one also covers connecting.
+    let mut reply = tokio::time::timeout(budget, &mut call).await;
+    if reply.is_err() && !more.is_zero() {
+        // The probe counts against the extension, so that the attempt ends by the call's deadline.
+        let extended = async { if is_healthy(channel).await { Some(call.await) } else { None } };
+        if let Ok(Some(result)) = tokio::time::timeout(more, extended).await {
+            reply = Ok(result);
+        }
     }
-    match answer {
+    match reply {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(Failure::of(status)),
-        Err(_) => Err(Failure::Lost("no answer in time".to_owned())),
+        Err(_) => Err(Failure::Lost("request timed out".to_owned())),
     }
 }
 
-/// Whether a manager answers what needs a quorum: it is neither frozen nor cut off.
-async fn is_at_work(channel: Channel) -> bool {
+/// Whether the manager can serve a linearizable read, which rules out a freeze or partition.
+async fn is_healthy(channel: Channel) -> bool {
     let mut request = Request::new(ListManagersRequest::default());
     request.set_timeout(PROBE);
     let mut client = ClusterServiceClient::new(channel);
     matches!(tokio::time::timeout(PROBE, client.list_managers(request)).await, Ok(Ok(_)))
 }
 
-/// The error for the caller when trying again cannot help.
-pub(crate) fn final_answer(
+/// Returns the caller's error if the failure is not retryable.
+pub(crate) fn permanent_error(
     failure: &Failure,
     address: &str,
     request_id: Option<&str>,

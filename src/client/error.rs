@@ -1,4 +1,4 @@
-//! Why a call failed.
+//! Client errors.
 
 use std::error::Error as _;
 use std::fmt;
@@ -10,14 +10,14 @@ use quorate_wire::status::ApiError;
 use thiserror::Error;
 use tonic::Status;
 
-/// What became of the tries at one endpoint.
+/// A summary of the failed attempts at one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Try {
     /// The endpoint, `host:port`.
     pub endpoint: String,
-    /// How often it was tried.
+    /// The number of attempts.
     pub times: u32,
-    /// How the last try failed, in words.
+    /// A description of the last failure.
     pub failure: String,
 }
 
@@ -28,54 +28,54 @@ impl fmt::Display for Try {
     }
 }
 
-/// Why a call failed, after all retries that made sense.
+/// A call that failed after any applicable retries.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// A manager refused.
+    /// A manager rejected the request.
     #[error("{error}")]
     Api {
-        /// The refusal.
+        /// The manager's error.
         error: Box<ApiError>,
-        /// Who answered.
+        /// The endpoint that responded.
         endpoint: String,
         /// The request id of a write.
         request_id: Option<String>,
     },
-    /// Something answered that is no manager of ours, or a very different version.
-    #[error("{endpoint} answered {code:?}: {message}; is it a manager of quorate?")]
+    /// The response did not come from a compatible manager.
+    #[error("unexpected response from {endpoint} ({code:?}): {message}; check that it is a Quorate manager")]
     Foreign {
-        /// Who answered.
+        /// The endpoint that responded.
         endpoint: String,
         /// The gRPC code.
         code: tonic::Code,
-        /// What it said.
+        /// The status message.
         message: String,
     },
     /// No endpoint could be connected to. Nothing was sent.
     #[error("no manager can be reached")]
     Unreachable {
-        /// The endpoints and why.
+        /// The failure at each endpoint.
         tries: Vec<Try>,
     },
-    /// The time was up before a manager gave the answer.
-    #[error("no answer within {}", format_duration(*.after))]
+    /// The deadline expired.
+    #[error("no response within {}", format_duration(*.after))]
     Deadline {
-        /// The time that the call had.
+        /// The call's time limit.
         after: Duration,
         /// The endpoints and how they failed.
         tries: Vec<Try>,
-        /// The last thing that a manager said, if one said something.
+        /// The last error returned by a manager, if any.
         last: Option<Box<ApiError>>,
         /// The request id of a write.
         request_id: Option<String>,
-        /// Whether the write may have happened all the same: sent at least once, and nobody said that it failed.
+        /// Whether the write may have been committed: it was sent, and no failure was confirmed.
         outcome_unknown: bool,
     },
     /// An address that cannot be used.
     #[error(transparent)]
     Address(#[from] EndpointError),
-    /// No address at all.
-    #[error("no manager is given; name at least one, like 127.0.0.1:7420")]
+    /// No manager address was given.
+    #[error("no manager address given; specify at least one, such as 127.0.0.1:7420")]
     NoManagers,
     /// A request id that cannot be used.
     #[error(transparent)]
@@ -83,7 +83,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// What a manager said, if one said something.
+    /// The error returned by a manager, if any.
     #[must_use]
     pub fn api(&self) -> Option<&ApiError> {
         match self {
@@ -93,7 +93,7 @@ impl ClientError {
         }
     }
 
-    /// The endpoints that were tried in vain.
+    /// The failed attempts, by endpoint.
     #[must_use]
     pub fn tries(&self) -> &[Try] {
         match self {
@@ -102,7 +102,7 @@ impl ClientError {
         }
     }
 
-    /// The request id of a write: repeating the call with it cannot do it twice.
+    /// The request ID of a write. Retrying with it applies the write at most once.
     #[must_use]
     pub fn request_id(&self) -> Option<&str> {
         match self {
@@ -122,21 +122,21 @@ pub(crate) fn broken(endpoint: String, status: Status) -> ClientError {
     ClientError::Foreign { endpoint, code, message }
 }
 
-/// How one try failed.
+/// The failure of one attempt.
 #[derive(Debug)]
 pub(crate) enum Failure {
     /// No connection: nothing was sent.
     NotConnected(String),
     /// The connection broke, or nothing came back in time.
     Lost(String),
-    /// A manager's own word.
+    /// An error from a manager.
     Api(Box<ApiError>),
-    /// An answer of something else.
+    /// An error from something other than a manager.
     Foreign(Status),
 }
 
 impl Failure {
-    /// Sorts out what tonic reports.
+    /// Classifies a tonic status.
     pub(crate) fn of(status: Status) -> Self {
         if ApiError::is_ours(&status) {
             return Self::Api(Box::new(ApiError::from_status(&status)));
@@ -145,16 +145,16 @@ impl Failure {
         let (mut innermost, mut connecting) = (None, false);
         while let Some(error) = cause {
             if error.is::<tonic::TimeoutExpired>() {
-                return Self::Lost("no answer in time".to_owned());
+                return Self::Lost("request timed out".to_owned());
             }
             connecting |= error.is::<tonic::ConnectError>();
             innermost = Some(error.to_string());
             cause = error.source();
         }
         match innermost {
-            Some(words) if connecting => Self::NotConnected(words),
-            Some(words) => Self::Lost(words),
-            // A proxy in between says so when the manager behind it is gone, and a reset stream looks like this.
+            Some(description) if connecting => Self::NotConnected(description),
+            Some(description) => Self::Lost(description),
+            // These codes come from a proxy whose backend is down, or from a reset stream.
             None => match status.code() {
                 tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::DeadlineExceeded => {
                     Self::Lost(status.message().to_owned())
@@ -167,11 +167,11 @@ impl Failure {
         }
     }
 
-    /// In words, for [`Try`].
-    pub(crate) fn words(&self) -> String {
+    /// A description for [`Try`].
+    pub(crate) fn description(&self) -> String {
         match self {
-            Self::NotConnected(words) => format!("cannot connect: {words}"),
-            Self::Lost(words) => words.clone(),
+            Self::NotConnected(description) => format!("cannot connect: {description}"),
+            Self::Lost(description) => description.clone(),
             Self::Api(error) => error.to_string(),
             Self::Foreign(status) => format!("{:?}: {}", status.code(), status.message()),
         }

@@ -12,42 +12,47 @@ use tonic::{Request, Streaming};
 use crate::error::{Failure, Try};
 use crate::{Client, ClientError};
 
-/// Messages to the command that may wait.
-const AHEAD: usize = 16;
+/// Capacity of the input queue.
+const INPUT_CAPACITY: usize = 16;
 /// How long a manager may take to start a command.
 const START_DEADLINE: Duration = Duration::from_secs(15);
 
 /// A command that runs in a task's container. Dropping it ends the command.
 pub struct Exec {
     say: mpsc::Sender<ExecRequest>,
-    hear: Streaming<ExecResponse>,
+    receive: Streaming<ExecResponse>,
     endpoint: String,
 }
 
 impl Client {
-    /// Starts a command in a task's container. It is started at most once: when it is not known whether it was, the call
-    /// fails.
+    /// Starts a command in a task's container, at most once. If the outcome is unknown, the call fails without
+    /// retrying. The client's deadline applies only to starting the command.
     ///
     /// # Errors
-    /// A refusal of the managers, or that none can be reached.
+    /// The request was rejected, or no manager responded.
     pub async fn exec(&self, start: ExecStart) -> Result<Exec, ClientError> {
+        let deadline = self.clock().monotonic().saturating_add(self.options().deadline);
         let mut tries = Vec::new();
         let mut candidates = self.set().candidates(true);
         candidates.sort_by_key(|one| (one.rank.not_leader, one.rank.cooling, one.rank.latency));
         for candidate in candidates {
-            let (say, said) = mpsc::channel(AHEAD);
+            let limit = deadline.since(self.clock().monotonic()).min(START_DEADLINE);
+            if limit.is_zero() {
+                break;
+            }
+            let (say, said) = mpsc::channel(INPUT_CAPACITY);
             let first = ExecRequest { body: Some(exec_request::Body::Start(start.clone())) };
             // A fresh channel has room.
             let _full = say.try_send(first);
             let mut client = TaskServiceClient::new(candidate.channel);
             let call = client.exec(Request::new(ReceiverStream::new(said)));
-            let failure = match tokio::time::timeout(START_DEADLINE, call).await {
-                Ok(Ok(hear)) => {
+            let failure = match tokio::time::timeout(limit, call).await {
+                Ok(Ok(receive)) => {
                     let endpoint = candidate.address;
-                    return Ok(Exec { say, hear: hear.into_inner(), endpoint });
+                    return Ok(Exec { say, receive: receive.into_inner(), endpoint });
                 }
                 Ok(Err(status)) => Failure::of(status),
-                Err(_) => Failure::Lost("no answer in time".to_owned()),
+                Err(_) => Failure::Lost("request timed out".to_owned()),
             };
             let elsewhere = match &failure {
                 Failure::NotConnected(_) => true,
@@ -59,7 +64,7 @@ impl Client {
             if !elsewhere {
                 return Err(failed(failure, candidate.address));
             }
-            tries.push(Try { endpoint: candidate.address, times: 1, failure: failure.words() });
+            tries.push(Try { endpoint: candidate.address, times: 1, failure: failure.description() });
         }
         Err(ClientError::Unreachable { tries })
     }
@@ -68,8 +73,8 @@ impl Client {
 fn failed(failure: Failure, endpoint: String) -> ClientError {
     match failure {
         Failure::Api(error) => ClientError::Api { error, endpoint, request_id: None },
-        Failure::NotConnected(words) | Failure::Lost(words) => {
-            let message = format!("{words}: the command may or may not have been started");
+        Failure::NotConnected(description) | Failure::Lost(description) => {
+            let message = format!("{description}: the command may or may not have been started");
             ClientError::Foreign { endpoint, code: tonic::Code::Unavailable, message }
         }
         Failure::Foreign(status) => {
@@ -79,24 +84,24 @@ fn failed(failure: Failure, endpoint: String) -> ClientError {
 }
 
 impl Exec {
-    /// The way to the command, to be used beside [`Exec::next`].
+    /// Returns an input handle that can be used concurrently with [`Exec::next`].
     #[must_use]
     pub fn input(&self) -> Input {
         Input(self.say.clone())
     }
 
-    /// The next word of the command; `None` after its exit code. Safe to cancel.
+    /// Returns the next output message, or `None` after the exit code. Cancel safe.
     ///
     /// # Errors
-    /// The connection or the command was lost: it was ended.
+    /// The connection or the command was lost, which terminates the command.
     pub async fn next(&mut self) -> Result<Option<exec_response::Body>, ClientError> {
-        match self.hear.message().await {
+        match self.receive.message().await {
             Ok(message) => Ok(message.and_then(|message| message.body)),
             Err(status) => Err(match Failure::of(status) {
-                Failure::NotConnected(words) | Failure::Lost(words) => ClientError::Foreign {
+                Failure::NotConnected(description) | Failure::Lost(description) => ClientError::Foreign {
                     endpoint: self.endpoint.clone(),
                     code: tonic::Code::Unavailable,
-                    message: format!("{words}: the command was ended"),
+                    message: format!("{description}: the command was terminated"),
                 },
                 other => failed(other, self.endpoint.clone()),
             }),
@@ -104,12 +109,12 @@ impl Exec {
     }
 }
 
-/// The way to a command, apart.
+/// A handle for sending input to a command.
 #[derive(Clone)]
 pub struct Input(mpsc::Sender<ExecRequest>);
 
 impl Input {
-    /// Says something to the command. False when it has ended.
+    /// Sends input. Returns `false` if the command has ended.
     pub async fn say(&self, body: exec_request::Body) -> bool {
         self.0.send(ExecRequest { body: Some(body) }).await.is_ok()
     }

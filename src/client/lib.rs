@@ -1,22 +1,22 @@
-//! Leader-aware channel set, retries with one request id.
+//! The Quorate API client, with leader discovery, failover and safe retries.
 //!
-//! A [`Client`] knows several managers and turns their failures into a short wait: a call goes to the leader (writes) or
-//! to the nearest manager (reads), moves on when that one is dead, frozen or without a leader, and stays inside one
-//! deadline. A write draws one request id and keeps it over all tries, so that it happens at most once however often it
-//! was sent.
+//! A [`Client`] sends writes to the leader and reads to the nearest manager. If that manager is down, frozen or has
+//! no leader, it tries another, all within one deadline. Every attempt of a write uses the same request ID, so the
+//! write is applied at most once.
 
-mod answer;
 mod attempt;
 mod calls;
 mod client;
 mod error;
 mod exec;
 mod logs;
+mod response;
 mod set;
 mod snapshot;
 mod status;
 #[cfg(test)]
 mod test;
+mod version_gate;
 mod watch;
 
 pub use client::{Client, Options};
@@ -24,5 +24,5 @@ pub use error::{ClientError, Try};
 pub use exec::{Exec, Input};
 pub use logs::{LogEvent, Logs};
 pub use snapshot::Saving;
-pub use status::{ManagerAnswer, Told};
+pub use status::{ManagerAnswer, ManagerResponse, Told};
 pub use watch::{Watch, WatchEvent};

@@ -1,4 +1,4 @@
-//! Logs that go on when a manager is lost.
+//! Log streams that resume after a manager failure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,62 +10,61 @@ use quorate_wire::api::{LogLine, LogNotice, LogPosition, ReadLogsRequest, ReadLo
 use quorate_wire::status::{ApiError, Reason};
 use tonic::{Status, Streaming};
 
-use crate::calls::Question;
+use crate::calls::ApiRequest;
 use crate::client::Kind;
 use crate::error::{Failure, broken};
 use crate::{Client, ClientError};
 
-/// Most bytes of one message.
+/// Maximum message size.
 const MAX_MESSAGE: usize = 4 << 20;
-/// Most positions that a request may carry; the managers' bound.
-const MOST_POSITIONS: usize = 16_384;
-/// Streams in a row that may break without having brought a line.
-const MOST_BARREN: u32 = 20;
-/// Signs of life in a row that may be missing.
-const MOST_MISSED: u32 = 4;
-/// A caller who asks for nothing for so long has paused: that its connection is gone then is no loss of a manager.
+/// The managers' limit on resume positions per request.
+const MAX_POSITIONS: usize = 16_384;
+/// Maximum consecutive streams that fail without delivering a line.
+const MAX_EMPTY_STREAMS: u32 = 20;
+/// Maximum consecutive missed keepalives.
+const MAX_MISSED: u32 = 4;
+/// If the caller stops reading for this long, a dropped connection is not reported as a manager failure.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// What a log brings.
+/// An event in a log stream.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LogEvent {
     /// Lines, in order of time.
     Lines(Vec<LogLine>),
-    /// A word on one task.
+    /// A notice about one task.
     Notice(LogNotice),
-    /// The stream broke and goes on, after the last line, at the manager of this name.
+    /// The stream failed and resumed after the last line.
     Resumed {
-        /// Name of the manager that answers now; may be empty.
+        /// The manager now serving the stream. May be empty.
         manager: String,
     },
 }
 
-impl Question for ReadLogsRequest {}
+impl ApiRequest for ReadLogsRequest {}
 
-/// The log of a task or of a whole job. Nothing is missing and nothing comes twice when a manager is lost, or when nothing
-/// was read for a while.
+/// The log of a task or job. It resumes without gaps or duplicates after a manager failure or a pause in reading.
 pub struct Logs {
     client: Client,
     request: ReadLogsRequest,
     stream: Option<Streaming<ReadLogsResponse>>,
     positions: Positions,
     waiting: VecDeque<LogEvent>,
-    /// Whether a manager was lost since the last word of one.
+    /// Whether a manager has failed since the last response.
     broken: bool,
-    barren: u32,
-    /// How long a manager may say nothing; `None` = for ever.
+    empty_streams: u32,
+    /// The idle timeout, if any.
     silence: Option<Duration>,
-    /// Since when its next word is waited for.
+    /// When the wait for the next message began.
     listens: Option<Mono>,
     /// When the caller got its last event, and whether it has paused since the stream began.
     left: Option<Mono>,
     paused: bool,
-    /// Since when the agent of the task is not reached.
+    /// When the task's agent became unreachable.
     away: Option<Mono>,
 }
 
 impl Client {
-    /// Reads logs. Nothing is asked before the first [`Logs::next`].
+    /// Creates a log stream. No request is sent until [`Logs::next`] is called.
     #[must_use]
     pub fn read_logs(&self, request: ReadLogsRequest) -> Logs {
         let mut positions = Positions::default();
@@ -77,7 +76,7 @@ impl Client {
             positions,
             waiting: VecDeque::new(),
             broken: false,
-            barren: 0,
+            empty_streams: 0,
             silence: None,
             listens: None,
             left: None,
@@ -91,7 +90,7 @@ impl Logs {
     /// The next event; `None` at the end. Safe to cancel.
     ///
     /// # Errors
-    /// A refusal of the managers, or that none can be reached within the client's deadline.
+    /// The request was rejected, or no manager responded within the client's deadline.
     pub async fn next(&mut self) -> Result<Option<LogEvent>, ClientError> {
         let now = self.client.clock().monotonic();
         self.paused |= self.left.take().is_some_and(|left| now.since(left) >= PAUSE);
@@ -104,13 +103,13 @@ impl Logs {
                 self.stream = Some(self.open().await?);
                 (self.silence, self.listens) = (Some(self.client.options().deadline), None);
             }
-            match self.hear().await {
-                Ok(Some(answer)) => self.take(answer),
+            match self.receive().await {
+                Ok(Some(reply)) => self.take(reply),
                 Ok(None) => return Ok(None),
                 Err(status) => {
                     self.stream = None;
-                    self.barren += 1;
-                    let wait = self.passes(&status).filter(|_| self.barren <= MOST_BARREN);
+                    self.empty_streams += 1;
+                    let wait = self.retry_delay(&status).filter(|_| self.empty_streams <= MAX_EMPTY_STREAMS);
                     let Some(wait) = wait else { return Err(self.refusal(status)) };
                     self.client.clock().sleep(wait).await;
                 }
@@ -118,11 +117,11 @@ impl Logs {
         }
     }
 
-    /// The next word of the manager. One that says nothing is left.
-    async fn hear(&mut self) -> Result<Option<ReadLogsResponse>, Status> {
-        let Some(stream) = &mut self.stream else { return Err(Status::unavailable("there is no stream")) };
+    /// Receives the next message, failing after the idle timeout.
+    async fn receive(&mut self) -> Result<Option<ReadLogsResponse>, Status> {
+        let Some(stream) = &mut self.stream else { return Err(Status::unavailable("the stream is closed")) };
         let clock = self.client.clock();
-        // Time in which nobody asked for the next event does not count.
+        // Count only the time that the caller spends waiting.
         let since = *self.listens.get_or_insert_with(|| clock.monotonic());
         let silent = async {
             match self.silence {
@@ -132,20 +131,20 @@ impl Logs {
         };
         tokio::select! {
             biased;
-            heard = stream.message() => {
+            received = stream.message() => {
                 self.listens = None;
-                heard
+                received
             }
             () = silent => {
                 // Logs come from the leader.
                 self.client.leader().iter().for_each(|leader| self.client.set().failed(leader));
-                Err(Status::unavailable("nothing was heard in time"))
+                Err(Status::unavailable("the stream timed out"))
             }
         }
     }
 
     async fn open(&self) -> Result<Streaming<ReadLogsResponse>, ClientError> {
-        let request = ReadLogsRequest { resume: self.positions.told(), ..self.request.clone() };
+        let request = ReadLogsRequest { resume: self.positions.to_proto(), ..self.request.clone() };
         self.client
             .call("read_logs", Kind::Stream, request, |channel, request| async move {
                 TaskServiceClient::new(channel)
@@ -156,36 +155,36 @@ impl Logs {
             .await
     }
 
-    fn take(&mut self, answer: ReadLogsResponse) {
-        if let Some(meta) = answer.meta {
+    fn take(&mut self, reply: ReadLogsResponse) {
+        if let Some(meta) = reply.meta {
             self.client.set().learn_leader(&meta.leader_address);
-            // Managers that name no pulse have none.
-            self.silence = answer
+            // A manager that announces no interval sends no keepalives.
+            self.silence = reply
                 .pulse
                 .and_then(|pulse| Duration::try_from(pulse).ok())
-                .map(|pulse| pulse.saturating_mul(MOST_MISSED));
+                .map(|pulse| pulse.saturating_mul(MAX_MISSED));
             self.paused = false;
             if std::mem::take(&mut self.broken) {
                 self.waiting.push_back(LogEvent::Resumed { manager: meta.manager });
             }
         }
         // Lines of the same message are newer.
-        answer.positions.iter().for_each(|position| self.positions.reach(&position.task, &position.cursor));
-        answer.lines.iter().for_each(|line| self.positions.reach(&line.task, &line.cursor));
-        if !answer.lines.is_empty() {
-            (self.barren, self.away) = (0, None);
-            self.waiting.push_back(LogEvent::Lines(answer.lines));
+        reply.positions.iter().for_each(|position| self.positions.reach(&position.task, &position.cursor));
+        reply.lines.iter().for_each(|line| self.positions.reach(&line.task, &line.cursor));
+        if !reply.lines.is_empty() {
+            (self.empty_streams, self.away) = (0, None);
+            self.waiting.push_back(LogEvent::Lines(reply.lines));
         }
-        for notice in answer.notices {
-            // A manager that goes on says once more what has ended before.
+        for notice in reply.notices {
+            // A resumed stream repeats notices for tasks that have already ended.
             if !notice.ended || self.positions.end(&notice.task) {
                 self.waiting.push_back(LogEvent::Notice(notice));
             }
         }
     }
 
-    /// Whether another try may go on where this one broke, and after which wait.
-    fn passes(&mut self, status: &Status) -> Option<Duration> {
+    /// Returns the delay before resuming, or `None` if the error is permanent.
+    fn retry_delay(&mut self, status: &Status) -> Option<Duration> {
         match Failure::of(status.clone()) {
             Failure::NotConnected(_) | Failure::Lost(_) => {
                 self.broken |= !self.paused;
@@ -196,17 +195,17 @@ impl Logs {
                     self.broken = true;
                     Some(Duration::ZERO)
                 }
-                // Somebody paused, and reads again.
+                // The caller paused and is reading again.
                 Reason::ReaderTooSlow => Some(Duration::ZERO),
-                Reason::AgentUnreachable => self.comes_back(&error),
+                Reason::AgentUnreachable => self.agent_retry_delay(&error),
                 _ => None,
             },
             Failure::Foreign(_) => None,
         }
     }
 
-    /// Whether the agent is expected back, as the manager says, and was waited for less than a call may take.
-    fn comes_back(&mut self, error: &ApiError) -> Option<Duration> {
+    /// Returns the retry delay if the manager expects the agent to reconnect and the deadline has not expired.
+    fn agent_retry_delay(&mut self, error: &ApiError) -> Option<Duration> {
         let now = self.client.clock().monotonic();
         let since = *self.away.get_or_insert(now);
         error.retry_after.filter(|_| now.since(since) < self.client.options().deadline)
@@ -217,7 +216,7 @@ impl Logs {
     }
 }
 
-/// How far the tasks are read: the newest of them, and those that still write before those that have ended.
+/// The position in each task's log. When full, it evicts ended tasks first, then the oldest.
 #[derive(Debug, Default)]
 struct Positions(BTreeMap<TaskId, Position>);
 
@@ -231,26 +230,26 @@ impl Positions {
     fn reach(&mut self, task: &str, cursor: &str) {
         let Ok(task) = task.parse() else { return };
         cursor.clone_into(&mut self.0.entry(task).or_default().cursor);
-        if self.0.len() > MOST_POSITIONS {
+        if self.0.len() > MAX_POSITIONS {
             let ended = self.0.iter().find(|(_, position)| position.ended).map(|(task, _)| *task);
             let least = ended.or_else(|| self.0.keys().next().copied());
             least.and_then(|least| self.0.remove(&least));
         }
     }
 
-    /// Nothing more comes of the task. Whether that is new.
+    /// Marks the task as ended. Returns `false` if it already was.
     fn end(&mut self, task: &str) -> bool {
         let position = task.parse().ok().and_then(|task: TaskId| self.0.get_mut(&task));
         position.is_none_or(|position| !std::mem::replace(&mut position.ended, true))
     }
 
-    /// As managers are told.
-    fn told(&self) -> Vec<LogPosition> {
-        let told = |(task, position): (&TaskId, &Position)| LogPosition {
+    /// The positions to send when resuming.
+    fn to_proto(&self) -> Vec<LogPosition> {
+        let convert = |(task, position): (&TaskId, &Position)| LogPosition {
             task: task.to_string(),
             cursor: position.cursor.clone(),
         };
-        self.0.iter().map(told).collect()
+        self.0.iter().map(convert).collect()
     }
 }
 
@@ -262,8 +261,8 @@ mod tests {
     fn all_tasks_of_a_large_job_are_remembered_and_beyond_that_those_that_still_write() {
         let mut positions = Positions::default();
         let mut reach = |task: usize| positions.reach(&format!("t{task}"), "c1");
-        (0..MOST_POSITIONS).for_each(&mut reach);
-        assert!(positions.told().len() > 10_000);
+        (0..MAX_POSITIONS).for_each(&mut reach);
+        assert!(positions.to_proto().len() > 10_000);
         assert!(positions.end("t7"));
         positions.reach("t99999", "c1");
         assert!(!positions.0.contains_key(&TaskId(7)) && positions.0.contains_key(&TaskId(0)));

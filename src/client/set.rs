@@ -8,20 +8,20 @@ use quorate_base::{Clock, Mono};
 use quorate_pki::{EndpointError, Profile, Security};
 use tonic::transport::Channel;
 
-/// Most managers that are remembered: far more than a cluster has, so that a broken answer cannot fill the memory.
+/// Maximum known managers, so that a faulty response cannot exhaust memory.
 const MAX_MEMBERS: usize = 64;
-/// How long an endpoint that failed stands behind the others.
+/// How long a failed endpoint is deprioritized.
 const COOLING: Duration = Duration::from_secs(5);
-/// What one that was not measured counts as having: whoever is nearer is near enough, whoever is farther is worth a
-/// comparison.
+/// The latency assumed for an unmeasured endpoint, which is therefore tried only if the others are slower than
+/// this.
 const UNMEASURED: Duration = Duration::from_millis(10);
-/// How long a measured latency counts.
+/// How long a latency measurement stays valid.
 const LATENCY_AGE: Duration = Duration::from_secs(60);
 
 /// One manager's endpoint.
 struct Member {
     address: String,
-    /// The user named it: it stays, whatever the managers say.
+    /// Whether the user configured it. Seeds are never removed.
     seed: bool,
     channel: Channel,
     failed_at: Option<Mono>,
@@ -30,7 +30,7 @@ struct Member {
 
 /// All known endpoints and which of them leads.
 pub(crate) struct ManagerSet {
-    /// Whether further managers are taken in.
+    /// Whether discovered managers are added.
     pub(crate) learns: bool,
     security: Security,
     clock: Clock,
@@ -41,18 +41,18 @@ pub(crate) struct ManagerSet {
 struct Inner {
     members: Vec<Member>,
     leader: Option<String>,
-    /// Of the newest list of managers that was asked for.
+    /// The membership revision at the last refresh.
     listed: u64,
 }
 
-/// What a call prefers among the endpoints: in each field the smaller is the better.
+/// An endpoint's sort key. Lower is better in every field.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rank {
-    /// It failed a moment ago.
+    /// It failed recently.
     pub(crate) cooling: bool,
-    /// A write, and another one leads or nobody knows who does.
+    /// The call is a write, and this endpoint is not the known leader.
     pub(crate) not_leader: bool,
-    /// Smoothed time of its answers.
+    /// The smoothed response time.
     pub(crate) latency: Duration,
 }
 
@@ -86,17 +86,17 @@ impl ManagerSet {
         Ok(())
     }
 
-    /// Remembers an address that a manager told. One that may not be dialled is left out: it was not the user's word.
+    /// Adds a discovered address, ignoring it if it is invalid or not allowed.
     pub(crate) fn learn(&self, address: &str) {
         if address.is_empty() || !self.learns {
             return;
         }
         if let Err(error) = self.add(address, false) {
-            tracing::debug!(address, %error, "a manager told an address that cannot be used");
+            tracing::debug!(address, %error, "ignoring an unusable manager address");
         }
     }
 
-    /// Whether the list of managers changed at `revision`, after it was asked for here. Says so once.
+    /// Whether the manager list predates `revision`. Returns `true` only once per revision.
     pub(crate) fn has_older_list(&self, revision: u64) -> bool {
         let mut inner = lock(&self.inner);
         let older = self.learns && inner.listed < revision;
@@ -104,12 +104,12 @@ impl ManagerSet {
         older
     }
 
-    /// The list could not be had: the next answer asks again.
+    /// Marks the list as outdated, so that the next response triggers a refresh.
     pub(crate) fn forget_list(&self) {
         lock(&self.inner).listed = 0;
     }
 
-    /// These are all managers now: former ones are forgotten.
+    /// Replaces the discovered managers, keeping the seeds.
     pub(crate) fn replace(&self, addresses: &[&str]) {
         for address in addresses {
             self.learn(address);
@@ -118,7 +118,7 @@ impl ManagerSet {
         inner.members.retain(|member| member.seed || addresses.contains(&member.address.as_str()));
     }
 
-    /// Remembers who leads, and its address.
+    /// Records the leader's address.
     pub(crate) fn learn_leader(&self, address: &str) {
         if address.is_empty() {
             return;
@@ -126,7 +126,7 @@ impl ManagerSet {
         self.learn(address);
         let mut inner = lock(&self.inner);
         if inner.leader.as_deref() != Some(address) {
-            tracing::debug!(leader = address, "the leader is known");
+            tracing::debug!(leader = address, "discovered the leader");
             inner.leader = Some(address.to_owned());
         }
     }
@@ -151,7 +151,7 @@ impl ManagerSet {
             .collect()
     }
 
-    /// The endpoint answered after `latency`.
+    /// Records a successful call.
     pub(crate) fn succeeded(&self, address: &str, latency: Duration) {
         let now = self.clock.monotonic();
         self.update(address, |member| {
@@ -162,14 +162,14 @@ impl ManagerSet {
         });
     }
 
-    /// The endpoint did not answer: it is not the leader any more, as far as this client knows.
+    /// Records a failure, and forgets the leader if it was this endpoint.
     pub(crate) fn failed(&self, address: &str) {
         let now = self.clock.monotonic();
         self.update(address, |member| member.failed_at = Some(now));
         self.forget_leader(address);
     }
 
-    /// The endpoint does not lead.
+    /// Forgets the leader if it is this endpoint.
     pub(crate) fn forget_leader(&self, address: &str) {
         let mut inner = lock(&self.inner);
         if inner.leader.as_deref() == Some(address) {
@@ -220,7 +220,7 @@ mod tests {
         set.succeeded(&address(2), Duration::from_millis(1));
         set.succeeded(&address(1), Duration::from_millis(50));
         assert_eq!((order(&set, true), order(&set, false)), ("321".to_owned(), "231".to_owned()));
-        // One that fails is neither near nor the leader, for a while.
+        // A failed endpoint is temporarily ranked last.
         set.failed(&address(3));
         set.failed(&address(2));
         assert_eq!((set.leader(), order(&set, true)), (None, "123".to_owned()));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_left_is_forgotten_unless_the_user_named_it() {
+    async fn removed_managers_are_forgotten_except_seeds() {
         let set = ManagerSet::new(&[address(1)], Security::default(), Clock::system()).unwrap();
         set.learn(&address(2));
         set.replace(&[&address(2), &address(3)]);
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_told_by_others_are_taken_once_bounded_and_only_if_they_may_be_dialled() {
+    async fn discovered_addresses_are_validated_deduplicated_and_bounded() {
         let set = ManagerSet::new(&[address(1)], Security::default(), Clock::system()).unwrap();
         for told in ["", "nonsense", "192.0.2.1:7420", "127.0.0.1:1", "127.0.0.1:2"] {
             set.learn(told);

@@ -1,4 +1,4 @@
-//! Backups, as they come from a manager.
+//! Backup downloads.
 
 use bytes::Bytes;
 use quorate_wire::api::snapshot_service_client::SnapshotServiceClient;
@@ -6,24 +6,25 @@ use quorate_wire::api::{SaveSnapshotRequest, SaveSnapshotResponse};
 use quorate_wire::common::ResponseMeta;
 use tonic::Streaming;
 
-use crate::calls::Question;
+use crate::calls::ApiRequest;
 use crate::client::Kind;
 use crate::error::broken;
 use crate::{Client, ClientError};
 
-impl Question for SaveSnapshotRequest {}
+impl ApiRequest for SaveSnapshotRequest {}
 
-/// The file of a backup on its way here.
+/// A backup download in progress.
 pub struct Saving {
     stream: Streaming<SaveSnapshotResponse>,
     manager: String,
 }
 
 impl Client {
-    /// Has a manager write a backup. Its end is only the end of the file if that checks out.
+    /// Starts downloading a backup. Verify the file afterwards: the end of the stream does not prove that it is
+    /// complete.
     ///
     /// # Errors
-    /// [`ClientError`], after all retries that make sense within the deadline, which does not bound the transfer.
+    /// [`ClientError`] after any applicable retries. The deadline does not apply to the transfer.
     pub async fn save_snapshot(&self, request: SaveSnapshotRequest) -> Result<Saving, ClientError> {
         let stream = self.call("save_snapshot", Kind::Download, request, |channel, request| async move {
             SnapshotServiceClient::new(channel).save_snapshot(request).await
@@ -36,10 +37,10 @@ impl Saving {
     /// The next bytes; `None` at the end.
     ///
     /// # Errors
-    /// The manager was lost, or cannot go on. The backup has to be begun anew.
+    /// The manager or the connection failed. The download must be restarted.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
-        let answer = self.stream.message().await.map_err(|status| broken(self.manager.clone(), status))?;
-        let Some(SaveSnapshotResponse { meta, data }) = answer else { return Ok(None) };
+        let reply = self.stream.message().await.map_err(|status| broken(self.manager.clone(), status))?;
+        let Some(SaveSnapshotResponse { meta, data }) = reply else { return Ok(None) };
         if let Some(ResponseMeta { manager, .. }) = meta {
             self.manager = manager;
         }

@@ -1,4 +1,4 @@
-//! Asking every manager by itself: works without a leader and shows who disagrees.
+//! Queries sent to every manager individually. They work without a leader and reveal disagreement.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -15,44 +15,50 @@ use crate::error::Failure;
 use crate::set::Candidate;
 use crate::{Client, Try};
 
-/// One manager's own word.
+/// The result of querying one manager.
 #[derive(Clone, Debug)]
-pub struct Told<A> {
-    /// Where it was asked.
+pub struct ManagerResponse<A> {
+    /// The endpoint that was queried.
     pub endpoint: String,
-    /// What it said, or why it said nothing.
+    /// The response, or the failure.
     pub answer: Result<A, Try>,
 }
 
-/// One manager's own word about the cluster.
-pub type ManagerAnswer = Told<api::GetClusterStatusResponse>;
+/// The name of [`ManagerResponse`] in 0.1.0.
+pub type Told<A> = ManagerResponse<A>;
+
+/// One manager's view of the cluster.
+pub type ManagerAnswer = ManagerResponse<api::GetClusterStatusResponse>;
 
 impl Client {
-    /// Asks every known manager, and every one that they tell of, what it knows; all at once, each once, none longer
-    /// than the time of one try. In the order in which they were learned. Never fails: silence is an answer.
+    /// Gets the cluster status from every known or newly discovered manager, concurrently and with one attempt
+    /// each. Results are in discovery order and include failures.
     pub async fn cluster_status_each(&self) -> Vec<ManagerAnswer> {
         let ask = |channel, request| async move {
             ClusterServiceClient::new(channel).get_cluster_status(request).await
         };
-        let told = |answer: &api::GetClusterStatusResponse| {
+        let discover = |answer: &api::GetClusterStatusResponse| {
             answer.managers.iter().map(|manager| manager.api_address.clone()).collect()
         };
-        self.each(self.try_limit(), api::GetClusterStatusRequest {}, ask, told).await
+        self.each(self.try_limit(), api::GetClusterStatusRequest {}, ask, discover).await
     }
 
-    /// Asks every manager in the same way for its Raft figures.
-    pub async fn raft_status_each(&self) -> Vec<Told<api::GetRaftStatusResponse>> {
+    /// Like [`Client::cluster_status_each`], for the Raft status.
+    pub async fn raft_status_each(&self) -> Vec<ManagerResponse<api::GetRaftStatusResponse>> {
         let ask =
             |channel, request| async move { RaftServiceClient::new(channel).get_raft_status(request).await };
-        let told = |answer: &api::GetRaftStatusResponse| {
+        let discover = |answer: &api::GetRaftStatusResponse| {
             answer.members.iter().map(|member| member.api_address.clone()).collect()
         };
-        self.each(self.try_limit(), api::GetRaftStatusRequest {}, ask, told).await
+        self.each(self.try_limit(), api::GetRaftStatusRequest {}, ask, discover).await
     }
 
-    /// Asks every known manager for the digests of its state, each for as long as a call may take: it waits until it has
-    /// that of `revision`; 0 = of its present state.
-    pub async fn state_digests_each(&self, revision: u64) -> Vec<Told<api::ListStateDigestsResponse>> {
+    /// Gets the state digests of every known manager. Each waits, up to the deadline, for its digest of `revision`;
+    /// 0 means its current state.
+    pub async fn state_digests_each(
+        &self,
+        revision: u64,
+    ) -> Vec<ManagerResponse<api::ListStateDigestsResponse>> {
         let ask = |channel, request| async move {
             RaftServiceClient::new(channel).list_state_digests(request).await
         };
@@ -60,45 +66,47 @@ impl Client {
         self.each(self.options().deadline, request, ask, |_| Vec::new()).await
     }
 
-    /// The time of one try.
+    /// The timeout for one attempt.
     fn try_limit(&self) -> Duration {
         self.options().try_limit.min(self.options().deadline)
     }
 
-    /// Asks every known manager, and those whose addresses an answer `told`.
+    /// Queries every known manager, and those that `discover` finds in the responses.
     async fn each<Q: Clone, A, F>(
         &self,
         limit: Duration,
-        question: Q,
+        body: Q,
         ask: impl Fn(Channel, Request<Q>) -> F,
-        told: impl Fn(&A) -> Vec<String>,
-    ) -> Vec<Told<A>>
+        discover: impl Fn(&A) -> Vec<String>,
+    ) -> Vec<ManagerResponse<A>>
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (question, ask) = (&question, &ask);
+        let (body, ask) = (&body, &ask);
         let one = |Candidate { address, channel, .. }: Candidate| async move {
-            let mut request = Request::new(question.clone());
+            let mut request = Request::new(body.clone());
             request.set_timeout(limit);
             let failure = match tokio::time::timeout(limit, ask(channel, request)).await {
-                Ok(Ok(response)) => return Told { endpoint: address, answer: Ok(response.into_inner()) },
+                Ok(Ok(response)) => {
+                    return ManagerResponse { endpoint: address, answer: Ok(response.into_inner()) };
+                }
                 Ok(Err(status)) => Failure::of(status),
-                Err(_) => Failure::Lost("no answer in time".to_owned()),
+                Err(_) => Failure::Lost("request timed out".to_owned()),
             };
-            let failed = Try { endpoint: address.clone(), times: 1, failure: failure.words() };
-            Told { endpoint: address, answer: Err(failed) }
+            let failed = Try { endpoint: address.clone(), times: 1, failure: failure.description() };
+            ManagerResponse { endpoint: address, answer: Err(failed) }
         };
-        let (mut answers, mut asked) = (Vec::new(), BTreeSet::new());
+        let (mut responses, mut asked) = (Vec::new(), BTreeSet::new());
         loop {
             let mut fresh = self.set().candidates(false);
             fresh.retain(|candidate| asked.insert(candidate.address.clone()));
             if fresh.is_empty() {
-                return answers;
+                return responses;
             }
             for answer in join_all(fresh.into_iter().map(&one)).await {
-                let addresses = answer.answer.as_ref().map(&told).unwrap_or_default();
+                let addresses = answer.answer.as_ref().map(&discover).unwrap_or_default();
                 addresses.iter().for_each(|address| self.set().learn(address));
-                answers.push(answer);
+                responses.push(answer);
             }
         }
     }

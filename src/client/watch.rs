@@ -1,4 +1,4 @@
-//! Watches that go on when a manager is lost: nothing is missing and nothing comes twice.
+//! Watches that resume after a manager failure without gaps or duplicates.
 
 mod assembly;
 
@@ -15,23 +15,23 @@ use quorate_wire::status::{ApiError, Reason};
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use crate::client::final_answer;
+use crate::client::permanent_error;
 use crate::error::{Failure, Try};
 use crate::set::Candidate;
 use crate::{Client, ClientError};
 use assembly::Assembly;
 
-/// Most bytes of one message; managers send far smaller ones.
+/// Maximum message size. Managers send much smaller messages.
 const MAX_MESSAGE: usize = 16 << 20;
-/// How long a manager may say nothing: its bookmarks come every 5 s.
-const SILENCE: Duration = Duration::from_secs(12);
-/// A manager that did not hear from the leader for so long is left, if another one has.
+/// The idle timeout. Managers send a bookmark every 5 s.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
+/// Look for a better manager if this one has had no leader contact for this long.
 const CUT_OFF: Duration = Duration::from_secs(5);
 
-/// What a watch brings, in the order of revisions.
+/// A watch event. Events arrive in revision order.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WatchEvent {
-    /// All objects as they are: complete, so that whatever is not among them is not there.
+    /// The complete set of matching objects.
     Snapshot {
         /// The revision that it shows.
         revision: u64,
@@ -42,82 +42,86 @@ pub enum WatchEvent {
     Changes {
         /// The revision.
         revision: u64,
-        /// When, by the replicated clock.
+        /// The replicated time of the revision.
         time: Option<Timestamp>,
         /// The changes, in order.
         changes: Vec<Change>,
     },
-    /// No change that is asked for, up to this revision.
+    /// There are no further matching changes up to this revision.
     Bookmark {
         /// The revision that is reached.
         revision: u64,
-        /// Who says so, and how fresh it is.
+        /// The serving manager and its freshness.
         meta: ResponseMeta,
     },
-    /// The watch broke and goes on at another manager.
+    /// The watch resumed on another manager.
     Moved {
         /// Name of the manager that served it before.
         from: String,
         /// Name of the one that serves it now.
         to: String,
-        /// What that one says about itself.
+        /// The new manager's metadata.
         meta: ResponseMeta,
     },
-    /// No manager keeps the changes since the last revision: forget everything, a new snapshot follows.
+    /// The last revision has been compacted on every manager. Discard local state; a new snapshot follows.
     Restarted {
-        /// What a manager said.
+        /// The compaction error.
         reason: Box<ApiError>,
     },
 }
 
-/// A watch. It resumes by itself, on any manager, for as long as it is asked for the next event.
+/// A watch that resumes automatically on any manager while it is polled.
 pub struct Watch {
     client: Client,
     request: WatchRequest,
-    way: Way,
-    /// A try to find a manager that is nearer to the leader.
+    connection: Connection,
+    /// An attempt to find a manager with more recent leader contact.
     probe: Option<Opening>,
     assembly: Assembly,
     waiting: VecDeque<WatchEvent>,
     /// Name of the manager that served last.
     manager: String,
-    past: Past,
+    history: History,
 }
 
 /// A future that opens a stream at the named address and waits for its first message.
 type Opening = Pin<Box<dyn Future<Output = (String, Result<Link, Failure>)> + Send>>;
 
-enum Way {
+enum Connection {
     Closed,
     Opening(Opening),
     Open(Box<Link>),
 }
 
-/// A stream that has begun.
+/// An established stream.
 struct Link {
     address: String,
     stream: Streaming<WatchResponse>,
     first: Option<WatchResponse>,
-    heard_at: Mono,
+    received_at: Mono,
     messages: u64,
 }
 
-/// What went wrong since the last progress.
-struct Past {
+/// Retry state, reset when the watch makes progress.
+struct History {
     delays: Delays,
     rounds: u32,
     /// Addresses tried in this round.
     tried: BTreeSet<String>,
-    /// What a manager said that does not keep the changes since our revision.
+    /// The compaction error, if a manager returned one in this round.
     compacted: Option<Box<ApiError>>,
     failures: BTreeMap<String, Try>,
+    /// The most recent failure.
+    last: Option<Failure>,
+    /// The address of the attempt in progress.
+    dialing: Option<String>,
     /// When the caller began to wait for the first message; `None` once there was one.
     since: Option<Mono>,
-    /// Not before that: a manager asked for it.
+    /// The retry delay that a manager requested.
     wait: Duration,
 }
 
-impl Past {
+impl History {
     fn forget(&mut self) {
         self.delays.reset();
         self.rounds = 0;
@@ -129,86 +133,102 @@ impl Past {
 }
 
 impl Client {
-    /// Watches objects: a snapshot and then every change, or, with a `start_revision`, the changes after it. Nothing is
-    /// asked before the first [`Watch::next`].
+    /// Watches objects: a snapshot followed by every change, or only the changes after `start_revision` if it is
+    /// set. No request is sent until [`Watch::next`] is called.
     #[must_use]
     pub fn watch(&self, request: WatchRequest) -> Watch {
         let delays = self.options().backoff.delays(self.fork_rng("watch"));
-        let past = Past {
+        let history = History {
             delays,
             rounds: 0,
             tried: BTreeSet::new(),
             compacted: None,
             failures: BTreeMap::new(),
+            last: None,
+            dialing: None,
             since: Some(self.clock().monotonic()),
             wait: Duration::ZERO,
         };
         let assembly = Assembly::resuming(request.start_revision);
-        let (way, waiting, manager) = (Way::Closed, VecDeque::new(), String::new());
-        Watch { client: self.clone(), request, way, probe: None, assembly, waiting, manager, past }
+        let (connection, waiting, manager) = (Connection::Closed, VecDeque::new(), String::new());
+        Watch { client: self.clone(), request, connection, probe: None, assembly, waiting, manager, history }
     }
 }
 
 impl Watch {
-    /// The last finished revision: where another watch could go on. 0 before the snapshot.
+    /// The last complete revision, from which another watch could resume. Zero before the snapshot.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.assembly.revision()
     }
 
-    /// The next event. Safe to cancel. Once a manager answered there is no limit on how long it looks for one that goes
-    /// on; wrap it to have one.
+    /// Returns the next event. Cancel safe. After the first response it reconnects indefinitely; wrap it in a
+    /// timeout to limit that.
     ///
     /// # Errors
-    /// A refusal for good, such as bad arguments or a revision in the future. Before the first answer also that no
-    /// manager could be reached, or none answered within the client's deadline; calling again tries again.
+    /// A permanent error, such as invalid arguments or a future revision. Before the first response, also fails if
+    /// no manager responds within the client's deadline; call again to retry.
     pub async fn next(&mut self) -> Result<WatchEvent, ClientError> {
         loop {
             if let Some(event) = self.waiting.pop_front() {
                 return Ok(event);
             }
-            match &mut self.way {
-                Way::Closed => self.dial(),
-                Way::Opening(opening) => {
-                    let (address, opened) = opening.await;
-                    self.way = Way::Closed;
+            match &mut self.connection {
+                Connection::Closed => self.dial(),
+                Connection::Opening(opening) => {
+                    let opened = match self.history.since {
+                        None => Ok(opening.await),
+                        Some(since) => {
+                            let deadline = since.saturating_add(self.client.options().deadline);
+                            tokio::time::timeout(deadline.since(self.client.clock().monotonic()), opening)
+                                .await
+                        }
+                    };
+                    self.connection = Connection::Closed;
                     match opened {
-                        Ok(link) => self.begin(link)?,
-                        Err(failure) => self.failed(address, failure)?,
+                        Ok((_, Ok(link))) => self.begin(link)?,
+                        Ok((address, Err(failure))) => self.failed(address, failure)?,
+                        Err(_) => self.timed_out()?,
                     }
                 }
-                Way::Open(_) => self.hear().await?,
+                Connection::Open(_) => self.receive().await?,
             }
         }
     }
 
-    /// Begins to open a stream at the manager that was tried least.
+    /// Starts opening a stream at the best manager not yet tried in this round.
     fn dial(&mut self) {
-        let mut delay = std::mem::take(&mut self.past.wait);
+        if self.history.since.is_some() && self.history.failures.is_empty() {
+            // The deadline runs from the first attempt, however long the caller waited before calling `next`.
+            self.history.since = Some(self.client.clock().monotonic());
+        }
+        let mut delay = std::mem::take(&mut self.history.wait);
         if self.untried().is_none() {
-            self.past.tried.clear();
-            self.past.rounds += 1;
-            delay = delay.max(self.past.delays.next_delay());
-            if let Some(reason) = self.past.compacted.take() {
+            self.history.tried.clear();
+            self.history.rounds += 1;
+            delay = delay.max(self.history.delays.next_delay());
+            if let Some(reason) = self.history.compacted.take() {
                 self.assembly = Assembly::resuming(0);
                 self.waiting.push_back(WatchEvent::Restarted { reason });
             }
         }
         let Some(candidate) = self.untried() else { return };
-        self.past.tried.insert(candidate.address.clone());
-        self.way = Way::Opening(self.open(candidate, delay));
+        self.history.tried.insert(candidate.address.clone());
+        self.history.dialing = Some(candidate.address.clone());
+        self.connection = Connection::Opening(self.open(candidate, delay));
     }
 
     fn untried(&self) -> Option<Candidate> {
         let candidates = self.client.set().candidates(false).into_iter();
-        let untried = candidates.filter(|one| !self.past.tried.contains(&one.address));
+        let untried = candidates.filter(|one| !self.history.tried.contains(&one.address));
         untried.min_by_key(|one| (one.rank.cooling, one.rank.latency))
     }
 
     fn open(&self, candidate: Candidate, delay: Duration) -> Opening {
         let request = WatchRequest { start_revision: self.assembly.revision(), ..self.request.clone() };
         let Candidate { address, channel, .. } = candidate;
-        let limit = self.client.options().try_limit.saturating_mul(1 << self.past.rounds.min(4)).min(SILENCE);
+        let limit =
+            self.client.options().try_limit.saturating_mul(1 << self.history.rounds.min(4)).min(IDLE_TIMEOUT);
         let client = self.client.clone();
         Box::pin(async move {
             let clock = client.clock();
@@ -216,28 +236,34 @@ impl Watch {
             let first = tokio::time::timeout(limit, first_message(channel.clone(), request)).await;
             let opened = match first {
                 Ok(Ok((stream, first))) => {
-                    client.know_others(channel).await;
-                    let heard_at = clock.monotonic();
-                    Ok(Link { address: address.clone(), stream, first: Some(first), heard_at, messages: 1 })
+                    client.discover_managers(channel, limit).await;
+                    let received_at = clock.monotonic();
+                    Ok(Link {
+                        address: address.clone(),
+                        stream,
+                        first: Some(first),
+                        received_at,
+                        messages: 1,
+                    })
                 }
                 Ok(Err(failure)) => Err(failure),
-                Err(_) => Err(Failure::Lost("no answer in time".to_owned())),
+                Err(_) => Err(Failure::Lost("request timed out".to_owned())),
             };
             (address, opened)
         })
     }
 
     fn begin(&mut self, mut link: Link) -> Result<(), ClientError> {
-        self.past.since = None;
+        self.history.since = None;
         self.assembly.drop_unfinished();
         let first = link.first.take();
-        self.way = Way::Open(Box::new(link));
+        self.connection = Connection::Open(Box::new(link));
         first.map_or(Ok(()), |first| self.take(first))
     }
 
-    async fn hear(&mut self) -> Result<(), ClientError> {
-        let Way::Open(link) = &mut self.way else { return Ok(()) };
-        let silent_at = link.heard_at.saturating_add(SILENCE);
+    async fn receive(&mut self) -> Result<(), ClientError> {
+        let Connection::Open(link) = &mut self.connection else { return Ok(()) };
+        let silent_at = link.received_at.saturating_add(IDLE_TIMEOUT);
         let clock = self.client.clock().clone();
         let probing = async {
             match &mut self.probe {
@@ -245,15 +271,15 @@ impl Watch {
                 None => std::future::pending().await,
             }
         };
-        let heard = tokio::select! {
-            heard = link.stream.message() => match heard {
+        let received = tokio::select! {
+            received = link.stream.message() => match received {
                 Ok(Some(message)) => Ok(message),
                 Ok(None) => Err(Failure::Lost("the watch ended".to_owned())),
                 Err(status) => Err(Failure::of(status)),
             },
             (_, probed) = probing => {
                 self.probe = None;
-                // One that cannot be reached, or is no better off, is no reason to move.
+                // Switch only to a manager that is reachable and up to date.
                 return match probed {
                     Ok(better) if better.first.as_ref().is_some_and(|first| is_fresh(first.meta.as_ref())) => {
                         self.begin(better)
@@ -261,26 +287,26 @@ impl Watch {
                     _ => Ok(()),
                 };
             }
-            () = clock.sleep_until(silent_at) => Err(Failure::Lost("nothing was heard in time".to_owned())),
+            () = clock.sleep_until(silent_at) => Err(Failure::Lost("the stream timed out".to_owned())),
         };
-        match heard {
+        match received {
             Ok(message) => {
-                link.heard_at = clock.monotonic();
+                link.received_at = clock.monotonic();
                 link.messages += 1;
                 self.take(message)
             }
             Err(failure) => {
                 let address = link.address.clone();
-                self.way = Way::Closed;
-                // Whoever had the watch is asked last.
-                self.past.tried.insert(address.clone());
+                self.connection = Connection::Closed;
+                // Try the manager that just failed last.
+                self.history.tried.insert(address.clone());
                 self.failed(address, failure)
             }
         }
     }
 
     fn take(&mut self, message: WatchResponse) -> Result<(), ClientError> {
-        let Way::Open(link) = &self.way else { return Ok(()) };
+        let Connection::Open(link) = &self.connection else { return Ok(()) };
         let (address, settled) = (link.address.clone(), link.messages > 1);
         if let Some(meta) = &message.meta {
             self.client.set().learn_leader(&meta.leader_address);
@@ -296,12 +322,12 @@ impl Watch {
         match self.assembly.take(message) {
             Ok(events) => {
                 if settled && !events.is_empty() {
-                    self.past.forget();
+                    self.history.forget();
                 }
                 self.waiting.extend(events);
             }
             Err(broken) => {
-                self.way = Way::Closed;
+                self.connection = Connection::Closed;
                 self.failed(address, broken)?;
                 return Ok(());
             }
@@ -309,64 +335,71 @@ impl Watch {
         if !lagging {
             self.probe = None;
         } else if self.probe.is_none() && self.assembly.revision() > 0 {
-            self.past.tried.insert(address);
+            self.history.tried.insert(address);
             if self.untried().is_none() {
-                self.past
-                    .tried
-                    .retain(|tried| matches!(&self.way, Way::Open(link) if link.address == *tried));
+                self.history.tried.retain(
+                    |tried| matches!(&self.connection, Connection::Open(link) if link.address == *tried),
+                );
             }
             if let Some(other) = self.untried() {
-                self.past.tried.insert(other.address.clone());
+                self.history.tried.insert(other.address.clone());
                 self.probe = Some(self.open(other, Duration::ZERO));
             }
         }
         Ok(())
     }
 
-    /// Remembers a failure, and ends the watch when another try cannot help.
+    /// Records a failure, and returns an error if it is not retryable.
     fn failed(&mut self, address: String, failure: Failure) -> Result<(), ClientError> {
         self.assembly.drop_unfinished();
-        tracing::debug!(endpoint = address, failure = failure.words(), "a watch broke");
+        tracing::debug!(endpoint = address, failure = failure.description(), "watch stream failed");
         self.client.note(&address, &failure);
         if let Failure::Api(error) = &failure {
             if error.reason == Reason::RevisionCompacted {
-                self.past.compacted = Some(error.clone());
+                self.history.compacted = Some(error.clone());
             }
-            // A wait is asked for by that manager alone: others are tried at once.
+            // A retry delay applies only to that manager, so try the others immediately.
             let asked = if self.untried().is_none() { error.retry_after } else { None };
-            self.past.wait = asked.unwrap_or_default();
+            self.history.wait = asked.unwrap_or_default();
         }
         let goes_on = matches!(&failure, Failure::Api(error)
             if matches!(error.reason, Reason::RevisionCompacted | Reason::WatchTooSlow));
-        if let Some(error) = final_answer(&failure, &address, None).filter(|_| !goes_on) {
+        if let Some(error) = permanent_error(&failure, &address, None).filter(|_| !goes_on) {
             return Err(error);
         }
-        let last = match &failure {
-            Failure::Api(error) => Some(error.clone()),
-            _ => None,
-        };
-        let entry = self.past.failures.entry(address.clone());
+        let entry = self.history.failures.entry(address.clone());
         let entry = entry.or_insert(Try { endpoint: address, times: 0, failure: String::new() });
         entry.times += 1;
-        entry.failure = failure.words();
-        self.gives_up(last, matches!(failure, Failure::NotConnected(_)))
+        entry.failure = failure.description();
+        self.history.last = Some(failure);
+        self.gives_up()
     }
 
-    /// Before the first answer a caller wants to know that there is none.
-    fn gives_up(
-        &mut self,
-        last: Option<Box<quorate_wire::status::ApiError>>,
-        refused: bool,
-    ) -> Result<(), ClientError> {
+    /// Handles a deadline that expired during an attempt or the delay before it.
+    fn timed_out(&mut self) -> Result<(), ClientError> {
+        match self.history.dialing.take().filter(|address| !self.history.failures.contains_key(address)) {
+            Some(address) => self.failed(address, Failure::Lost("request timed out".to_owned())),
+            // The endpoint's earlier failure is more informative than the timeout.
+            None => self.gives_up(),
+        }
+    }
+
+    /// Fails if no manager has responded yet and the time allowed for that is up.
+    fn gives_up(&mut self) -> Result<(), ClientError> {
         let (now, options) = (self.client.clock().monotonic(), self.client.options());
-        let Some(since) = self.past.since else { return Ok(()) };
+        let Some(since) = self.history.since else { return Ok(()) };
         let (waited, after) = (now.since(since), options.deadline);
-        let unreachable = refused && last.is_none() && self.untried().is_none();
+        let unreachable =
+            matches!(self.history.last, Some(Failure::NotConnected(_))) && self.untried().is_none();
         if waited < after && !(unreachable && waited >= options.unreachable_after) {
             return Ok(());
         }
-        self.past.since = Some(now);
-        let tries = std::mem::take(&mut self.past.failures).into_values().collect();
+        self.history.since = Some(now);
+        let tries = std::mem::take(&mut self.history.failures).into_values().collect();
+        let last = match self.history.last.take() {
+            Some(Failure::Api(error)) => Some(error),
+            _ => None,
+        };
         Err(if unreachable {
             ClientError::Unreachable { tries }
         } else {
@@ -375,7 +408,7 @@ impl Watch {
     }
 }
 
-/// Opens a stream and waits for what it brings first.
+/// Opens a stream and waits for its first message.
 async fn first_message(
     channel: Channel,
     request: WatchRequest,

@@ -1,10 +1,11 @@
-//! A manager that does what a test says.
+//! A scripted fake manager.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_base::sync::lock;
+use quorate_base::test_util::ReservedPort;
 use quorate_base::{Clock, Mono, TaskGroup, TaskKind};
 use quorate_pki::{Profile, Security};
 use quorate_wire::api::cluster_service_server::{ClusterService, ClusterServiceServer};
@@ -17,13 +18,13 @@ use tonic::{Request, Response, Status};
 /// What the fake does with one call.
 #[derive(Clone, Debug)]
 pub(crate) enum Act {
-    /// Answers.
+    /// Responds successfully.
     Answer,
     /// Refuses.
     Refuse(ApiError),
-    /// Never answers.
+    /// Never responds.
     Hang,
-    /// Answers once it got another call.
+    /// Responds after the next call arrives.
     AfterNext,
 }
 
@@ -67,17 +68,17 @@ impl Fake {
         fake
     }
 
-    /// What to do with the next calls; it answers after those.
+    /// Scripts the next calls. Later calls succeed.
     pub(crate) fn script(&self, acts: impl IntoIterator<Item = Act>) {
         lock(&self.state).script.extend(acts);
     }
 
-    /// Whom its answers name as the leader.
+    /// Sets the leader reported in responses.
     pub(crate) fn follows(&self, leader: &str) {
         lock(&self.state).leader = leader.to_owned();
     }
 
-    /// Whom its answers list as managers.
+    /// Sets the managers listed in responses.
     pub(crate) fn knows(&self, addresses: &[&str]) {
         let manager = |address: &&str| Manager { api_address: (*address).to_owned(), ..Manager::default() };
         lock(&self.state).managers = addresses.iter().map(manager).collect();
@@ -111,13 +112,12 @@ impl Fake {
     }
 }
 
-/// A port that nobody listens on.
-pub(crate) async fn dead_address() -> String {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
+/// An address that refuses connections until the process exits.
+pub(crate) fn dead_address() -> String {
+    ReservedPort::new().unwrap().leak().to_string()
 }
 
-/// A fast client of these managers.
+/// Options under which a slow test machine does not cause retries.
 pub(crate) fn options() -> crate::Options {
     crate::Options { try_limit: Duration::from_secs(30), ..crate::Options::default() }
 }

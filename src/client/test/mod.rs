@@ -1,5 +1,6 @@
-//! What callers feel of dead, frozen and changing managers.
+//! Client behaviour when managers fail, freeze or change.
 
+mod deadlines;
 mod fake;
 mod streams;
 mod watches;
@@ -90,7 +91,7 @@ async fn behind_a_balancer_only_the_given_address_is_called() {
 #[tokio::test]
 async fn a_dead_endpoint_is_passed_over_and_then_left_alone() {
     let group = group();
-    let (dead, alive) = (dead_address().await, Fake::start(&group).await);
+    let (dead, alive) = (dead_address(), Fake::start(&group).await);
     let client = client(&[&dead, &alive.address], options());
     for _ in 0..5 {
         client.get_job(GetJobRequest::default()).await.unwrap();
@@ -158,7 +159,7 @@ async fn the_deadline_bounds_everything_and_says_what_is_known() {
     match patient.apply_job(request).await.unwrap_err() {
         ClientError::Deadline { tries, last: None, request_id, outcome_unknown, .. } => {
             assert_eq!((tries.len(), tries[0].endpoint.as_str()), (1, frozen.address.as_str()));
-            assert_eq!(tries[0].failure, "no answer in time");
+            assert_eq!(tries[0].failure, "request timed out");
             assert_eq!(request_id.as_deref(), Some("my-own-id"));
             assert!(outcome_unknown);
         }
@@ -171,7 +172,7 @@ async fn the_deadline_bounds_everything_and_says_what_is_known() {
 async fn a_cluster_without_a_leader_is_reported_with_its_own_words() {
     let group = group();
     let a = Fake::start(&group).await;
-    // Longer than anybody waits: the call ends at once.
+    // The retry delay exceeds the deadline, so the call fails immediately.
     let refusal = ApiError::new(Reason::NoLeader, "m1 knows no leader").after(Duration::from_secs(3600));
     a.script([Act::Refuse(refusal)]);
     let options = Options { deadline: Duration::from_secs(60), ..options() };
@@ -203,9 +204,9 @@ async fn a_refusal_for_good_is_not_repeated() {
 
 #[tokio::test]
 async fn where_nobody_listens_the_call_ends_before_its_deadline() {
-    let (one, two) = (dead_address().await, dead_address().await);
+    let (one, two) = (dead_address(), dead_address());
     let options = Options {
-        deadline: Duration::from_secs(3600),
+        deadline: Duration::from_secs(60),
         unreachable_after: Duration::from_millis(1),
         ..options()
     };
@@ -235,7 +236,7 @@ async fn a_server_of_something_else_is_named_as_such() {
 #[tokio::test]
 async fn every_manager_is_asked_also_those_that_only_the_others_know() {
     let group = group();
-    let (a, b, dead) = (Fake::start(&group).await, Fake::start(&group).await, dead_address().await);
+    let (a, b, dead) = (Fake::start(&group).await, Fake::start(&group).await, dead_address());
     a.knows(&[&a.address, &b.address]);
     b.knows(&[&dead, "192.0.2.1:7420"]);
     let client = client(&[&a.address], options());
@@ -249,7 +250,7 @@ async fn every_manager_is_asked_also_those_that_only_the_others_know() {
 async fn bad_seeds_and_bad_ids_are_refused_before_anything_is_sent() {
     assert!(matches!(Client::new(&[], options()), Err(ClientError::NoManagers)));
     assert!(matches!(Client::new(&["nonsense".into()], options()), Err(ClientError::Address(_))));
-    let client = client(&[&dead_address().await], options());
+    let client = client(&[&dead_address()], options());
     let request = ApplyJobRequest { request_id: "not visible\u{7f}".into(), ..apply() };
     assert!(matches!(client.apply_job(request).await, Err(ClientError::RequestId(_))));
 }

@@ -1,4 +1,4 @@
-//! Logs over lost managers, and commands that are started at most once.
+//! Log resumption and at-most-once exec.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -221,7 +221,7 @@ async fn a_command_is_started_elsewhere_only_when_it_was_not_started() {
     let start = ExecStart { command: vec!["true".to_owned()], ..ExecStart::default() };
     let (first, second) =
         (Fake::start(&group, [(vec![], refusal(Reason::NoLeader))]).await, Fake::start(&group, []).await);
-    let dead = dead_address().await;
+    let dead = dead_address();
     let mut exec =
         client(&[&dead, &first.address, &second.address], options()).exec(start.clone()).await.unwrap();
     assert_eq!(exec.next().await.unwrap(), Some(exec_response::Body::ExitCode(3)));

@@ -1,4 +1,4 @@
-//! Watches over lost, silent, lagging and forgetful managers.
+//! Watch resumption after manager failure, silence, lag and compaction.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -221,7 +221,7 @@ async fn next_may_be_cancelled_at_any_moment() {
 }
 
 #[tokio::test]
-async fn refusals_for_good_and_managers_that_nobody_reaches_are_told() {
+async fn permanent_errors_and_unreachable_managers_fail_the_watch() {
     let group = group();
     for reason in [Reason::ArgumentInvalid, Reason::RevisionInFuture] {
         let a = Fake::start(&group, [(vec![], end(reason))]).await;
@@ -234,6 +234,6 @@ async fn refusals_for_good_and_managers_that_nobody_reaches_are_told() {
         }
     }
     let options = crate::Options { unreachable_after: Duration::from_millis(1), ..options() };
-    let mut watch = client(&[&dead_address().await], options).watch(WatchRequest::default());
+    let mut watch = client(&[&dead_address()], options).watch(WatchRequest::default());
     assert!(matches!(watch.next().await, Err(ClientError::Unreachable { .. })));
 }

@@ -1,4 +1,4 @@
-//! Puts whole revisions together out of messages.
+//! Reassembles complete revisions from watch messages.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use quorate_wire::common::moment;
 use super::WatchEvent;
 use crate::error::Failure;
 
-/// Most bytes of one revision or snapshot; far above what a cluster holds.
-const MOST_BYTES: usize = 1 << 30;
+/// Maximum size of a revision or snapshot, far above any realistic cluster state.
+const MAX_BYTES: usize = 1 << 30;
 
-/// The messages of the revision that is not finished yet, and how far the watch is.
+/// The watch's position and the messages of the incomplete revision.
 pub(super) struct Assembly {
     revision: u64,
     /// Whether the snapshot is still due.
@@ -21,7 +21,7 @@ pub(super) struct Assembly {
     of: Option<u64>,
     changes: Vec<Change>,
     bytes: usize,
-    /// Whether the snapshot has messages of several revisions: the last word on an object counts.
+    /// Whether the snapshot spans several revisions, in which case the last change to each object wins.
     corrected: bool,
 }
 
@@ -42,7 +42,7 @@ impl Assembly {
         self.changes = Vec::new();
     }
 
-    /// Takes one message and returns what is complete now. One that came before is passed over.
+    /// Consumes a message and returns the events that it completes. Ignores duplicates.
     pub(super) fn take(&mut self, message: WatchResponse) -> Result<Vec<WatchEvent>, Failure> {
         let WatchResponse { revision, partial, snapshot, bookmark, .. } = message;
         let finished = !self.snapshot && revision <= self.revision;
@@ -51,7 +51,7 @@ impl Assembly {
             if self.snapshot {
                 events.push(self.finish_snapshot(revision));
             } else if self.of.is_some() {
-                return Err(Failure::Lost("a revision was not finished".to_owned()));
+                return Err(Failure::Lost("received an incomplete revision".to_owned()));
             }
             self.revision = self.revision.max(revision);
             if let Some(meta) = message.meta {
@@ -64,13 +64,13 @@ impl Assembly {
         }
         let follows = |of| of == revision || snapshot && of < revision;
         if snapshot != self.snapshot || !self.of.is_none_or(follows) {
-            return Err(Failure::Lost(format!("a message of revision {revision} is out of place")));
+            return Err(Failure::Lost(format!("received revision {revision} out of order")));
         }
         self.corrected |= self.of.is_some_and(|of| of != revision);
         self.of = Some(revision);
         self.bytes += message.changes.iter().map(Change::encoded_len).sum::<usize>();
-        if self.bytes > MOST_BYTES {
-            let text = format!("revision {revision} is larger than {MOST_BYTES} bytes");
+        if self.bytes > MAX_BYTES {
+            let text = format!("revision {revision} is larger than {MAX_BYTES} bytes");
             return Err(Failure::Foreign(tonic::Status::resource_exhausted(text)));
         }
         self.changes.extend(message.changes);
@@ -89,7 +89,7 @@ impl Assembly {
     fn finish_snapshot(&mut self, revision: u64) -> WatchEvent {
         let mut changes = std::mem::take(&mut self.changes);
         if self.corrected {
-            changes = last_words(changes);
+            changes = latest_versions(changes);
         }
         self.drop_unfinished();
         (self.snapshot, self.revision) = (false, revision);
@@ -97,8 +97,8 @@ impl Assembly {
     }
 }
 
-/// What is there at the end of a snapshot that was corrected as it went.
-fn last_words(changes: Vec<Change>) -> Vec<Change> {
+/// Keeps the latest version of each object and drops deleted ones.
+fn latest_versions(changes: Vec<Change>) -> Vec<Change> {
     let mut last = BTreeMap::new();
     for change in changes {
         let gone = change.kind() == ChangeKind::Deleted;
@@ -111,7 +111,7 @@ fn last_words(changes: Vec<Change>) -> Vec<Change> {
     last.into_values().collect()
 }
 
-/// What an object is known by, in the order of snapshots.
+/// An object's identity, in snapshot order.
 fn key(object: &Object) -> (u8, String, String) {
     match object {
         Object::Manager(manager) => (0, manager.name.clone(), String::new()),
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_word_on_an_object_of_a_snapshot_counts() {
+    fn latest_version_in_a_snapshot_wins() {
         let present = |name, version| change(ChangeKind::Present, name, version);
         let mut assembly = Assembly::resuming(0);
         let first = vec![present("a", 1), present("b", 1), present("c", 1)];

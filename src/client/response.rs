@@ -1,23 +1,23 @@
-//! What all answers have in common.
+//! Cluster information carried by responses.
 
 use quorate_wire::api;
 use quorate_wire::common::ResponseMeta;
 use tonic::Streaming;
 
-/// An answer that says who gave it.
-pub(crate) trait Answer {
-    /// Who answered.
+/// A response from which the client can learn about the cluster.
+pub(crate) trait ApiResponse {
+    /// The response metadata.
     fn meta(&self) -> Option<&ResponseMeta>;
 
-    /// Managers that the answer lists.
+    /// The managers that the response lists.
     fn managers(&self) -> &[api::Manager] {
         &[]
     }
 }
 
-macro_rules! answers {
+macro_rules! responses {
     ($($name:ident),+) => {
-        $(impl Answer for api::$name {
+        $(impl ApiResponse for api::$name {
             fn meta(&self) -> Option<&ResponseMeta> {
                 self.meta.as_ref()
             }
@@ -25,7 +25,7 @@ macro_rules! answers {
     };
 }
 
-answers!(
+responses!(
     ApplyJobResponse,
     GetJobResponse,
     ListJobsResponse,
@@ -42,11 +42,12 @@ answers!(
     ListUsageResponse,
     TransferLeadershipResponse,
     ListLogEntriesResponse,
+    GetRaftStatusResponse,
     MarkStateResponse
 );
 
-/// A stream that was opened: what comes says who gives it.
-impl<T> Answer for Streaming<T> {
+/// A stream carries its metadata in its messages.
+impl<T> ApiResponse for Streaming<T> {
     fn meta(&self) -> Option<&ResponseMeta> {
         None
     }
@@ -54,7 +55,7 @@ impl<T> Answer for Streaming<T> {
 
 macro_rules! lists {
     ($($name:ident),+) => {
-        $(impl Answer for api::$name {
+        $(impl ApiResponse for api::$name {
             fn meta(&self) -> Option<&ResponseMeta> {
                 self.meta.as_ref()
             }

@@ -1,6 +1,6 @@
-//! The public API as JSON: every call by its path, its messages in both encodings, and errors as Connect writes them.
+//! JSON transcoding for the public API, and errors in Connect's format.
 //!
-//! The table comes from the descriptors (`build.rs`), so that a new call is there without a hand's turn.
+//! The method table is generated from the descriptors, so new methods appear automatically.
 
 mod codec;
 mod failure;
@@ -24,7 +24,7 @@ pub struct Method {
     pub path: &'static str,
     /// Whether the client sends a stream.
     pub client_streams: bool,
-    /// Whether the server answers with a stream.
+    /// Whether the server sends a stream.
     pub server_streams: bool,
     encode: fn(&[u8]) -> Result<Bytes, ApiError>,
     decode: fn(&[u8]) -> Result<Vec<u8>, String>,
@@ -46,6 +46,12 @@ pub fn services() -> impl Iterator<Item = &'static str> {
 }
 
 impl Method {
+    /// Whether either side sends a stream.
+    #[must_use]
+    pub const fn is_streaming(&self) -> bool {
+        self.client_streams || self.server_streams
+    }
+
     /// The full name of its service.
     #[must_use]
     pub fn service(&self) -> &'static str {
@@ -68,7 +74,7 @@ impl Method {
         if json.trim_ascii().is_empty() {
             return Err(ApiError::new(
                 Reason::ArgumentInvalid,
-                "the body is empty: send a JSON object, {} where there is nothing to say",
+                "the body is empty: send a JSON object, or {} for an empty request",
             ));
         }
         (self.encode)(json)
@@ -77,12 +83,12 @@ impl Method {
     /// A response, from protobuf to JSON.
     ///
     /// # Errors
-    /// [`Reason::Internal`]: the bytes are no such message.
+    /// [`Reason::Internal`] if the bytes cannot be decoded.
     pub fn response(&self, protobuf: &[u8]) -> Result<Vec<u8>, ApiError> {
         (self.decode)(protobuf).map_err(|why| {
             ApiError::new(
                 Reason::Internal,
-                format!("the answer of {} cannot be written as JSON: {why}", self.path),
+                format!("cannot encode the response of {} as JSON: {why}", self.path),
             )
         })
     }
@@ -91,8 +97,8 @@ impl Method {
 fn encode<Q: Message + DeserializeOwned>(json: &[u8]) -> Result<Bytes, ApiError> {
     let mut reader = serde_json::Deserializer::from_slice(json);
     let message: Q = serde_path_to_error::deserialize(&mut reader)
-        .map_err(|error| refused(&error.path().to_string(), error.inner()))?;
-    reader.end().map_err(|error| refused("", &error))?;
+        .map_err(|error| invalid_json(&error.path().to_string(), error.inner()))?;
+    reader.end().map_err(|error| invalid_json("", &error))?;
     Ok(message.encode_to_vec().into())
 }
 
@@ -101,24 +107,24 @@ fn decode<A: Message + Default + Serialize>(protobuf: &[u8]) -> Result<Vec<u8>, 
     serde_json::to_vec(&message).map_err(|e| e.to_string())
 }
 
-/// Without the insides of the reader: its words for a number out of range, and for two choices where there is one.
-fn plainly(text: &str) -> String {
+/// Rewords serde's errors for out-of-range numbers and duplicate fields, which expose its internals.
+fn reword(text: &str) -> String {
     if let Some((_, place)) = text.split_once("untagged enum Content") {
-        return format!("expected a number that this field can hold{place}");
+        return format!("expected a number within the field's range{place}");
     }
     match text.strip_prefix("duplicate field `").and_then(|rest| rest.split_once('`')) {
         Some((field, place)) => {
-            format!("{field} is given twice, or beside another field that excludes it{place}")
+            format!("{field} is set twice, or together with a mutually exclusive field{place}")
         }
         None => text.to_owned(),
     }
 }
 
-/// What serde found below `path`, as one violation; it tells line and column itself.
-fn refused(path: &str, error: &serde_json::Error) -> ApiError {
-    // The reader's word for the whole document, or for a place that it cannot name.
+/// Converts a serde error at `path` into a violation. Its message already has the line and column.
+fn invalid_json(path: &str, error: &serde_json::Error) -> ApiError {
+    // These denote the document root and an unknown location.
     let parent = if matches!(path, "." | "?") { "" } else { path };
-    let text = plainly(&error.to_string());
+    let text = reword(&error.to_string());
     let (reason, path) = match text.strip_prefix("unknown field `").and_then(|rest| rest.split_once('`')) {
         Some((field, _)) if parent.is_empty() => (Reason::UnknownField, field.to_owned()),
         Some((field, _)) if parent.ends_with(field) => (Reason::UnknownField, parent.to_owned()),
@@ -126,7 +132,7 @@ fn refused(path: &str, error: &serde_json::Error) -> ApiError {
         None => (Reason::ArgumentInvalid, parent.to_owned()),
     };
     let place = if path.is_empty() { String::new() } else { format!(" at {path}") };
-    let message = format!("the JSON is not valid{place}: {text}");
+    let message = format!("invalid JSON{place}: {text}");
     ApiError { violations: Invalid::new(path, text.as_str()).into(), ..ApiError::new(reason, message) }
 }
 

@@ -1,8 +1,7 @@
-//! Errors of the API: the catalogue of reasons, and how each travels as a gRPC status.
+//! The catalogue of API error reasons and their encoding as gRPC statuses.
 //!
-//! Servers build an [`ApiError`] and turn it into a [`Status`] with the details of google.rpc (`ErrorInfo`,
-//! `BadRequest`, `RetryInfo`); clients turn the status back with [`ApiError::from_status`]. What follows from a
-//! reason (code, retries, exit code, hints) stands in one table below.
+//! Servers convert an [`ApiError`] into a [`Status`] with google.rpc details (`ErrorInfo`, `BadRequest`,
+//! `RetryInfo`). Clients convert it back with [`ApiError::from_status`].
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -19,29 +18,29 @@ use crate::api::task_etag;
 
 /// The domain of our reasons in `google.rpc.ErrorInfo`.
 pub const DOMAIN: &str = "quorate.dev";
-/// Most bytes of a message.
+/// Maximum message length in bytes.
 const MAX_MESSAGE: usize = 1024;
-/// Most bytes of all violations together: a status must fit into HTTP headers, of which peers take 16 KiB.
+/// Maximum total size of the violations. A status must fit in the 16 KiB of headers that peers accept.
 const MAX_VIOLATIONS: usize = 4096;
-/// Most bytes of one metadata value.
+/// Maximum length of a metadata value in bytes.
 const MAX_VALUE: usize = 256;
-/// The gRPC header by which a server asks for a wait (gRPC proposal A6), in milliseconds.
+/// The gRPC header that carries the retry delay in milliseconds (gRPC proposal A6).
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
 
-/// Who may try again, and how.
+/// The retry policy for an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
-    /// Nobody: the same request fails again.
+    /// Do not retry: the same request would fail again.
     Never,
-    /// The client, by itself, with the same request id.
+    /// The client retries automatically with the same request ID.
     ClientSameRequestId,
-    /// The caller, after reading what is there now.
+    /// The caller may retry after reading the current state.
     CallerReReads,
-    /// The client, after the wait that the server gave.
+    /// The client retries after the delay that the server specified.
     HonourRetryInfo,
 }
 
-/// What follows from a reason.
+/// A row of the catalogue.
 struct Rule {
     word: &'static str,
     code: Code,
@@ -52,7 +51,7 @@ struct Rule {
 
 macro_rules! catalogue {
     ($($(#[$doc:meta])* $name:ident $word:literal $code:ident $retry:ident $exit:literal $hints:expr;)+) => {
-        /// Why a call failed: stable words, part of the API.
+        /// Why a call failed. The names are a stable part of the API.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
             $($(#[$doc])* $name,)+
@@ -77,151 +76,167 @@ macro_rules! catalogue {
     };
 }
 
-// Reason, word, code, who retries, exit code of the command line, hints ({key} = from the metadata).
+// Variant, name, gRPC code, retry policy, CLI exit code, hints ({key} is filled in from the metadata).
 catalogue! {
-    /// No manager leads at the moment; nothing was written.
+    /// The cluster has no leader. Nothing was written.
     NoLeader "NO_LEADER" Unavailable ClientSameRequestId 9
-        ["an election takes a second or two: try again", "quorate cluster status    see who can be reached"];
-    /// The asked manager does not lead; nothing was written. Metadata: leader, leader_address.
+        ["retry shortly: an election takes a second or two",
+         "quorate cluster status    show which managers are reachable"];
+    /// This manager is not the leader. Nothing was written. Metadata: leader, leader_address.
     NotLeader "NOT_LEADER" Unavailable ClientSameRequestId 9 ["try {leader_address} (manager {leader})"];
-    /// The manager is stopping; nothing was written.
+    /// The manager is shutting down. Nothing was written.
     ShuttingDown "SHUTTING_DOWN" Unavailable ClientSameRequestId 9 ["try another manager"];
-    /// No manager answers; the client's own finding.
+    /// The client could not reach any manager.
     Unreachable "UNREACHABLE" Unavailable ClientSameRequestId 9
-        ["check the addresses given with --manager (QUORATE_MANAGERS)", "quorate cluster status    see who can be reached"];
-    /// The manager cannot reach the freshness that the read asks for; another one may.
+        ["check the addresses given with --manager (QUORATE_MANAGERS)",
+         "quorate cluster status    show which managers are reachable"];
+    /// The manager's state is older than the read allows.
     StaleRead "STALE_READ" Unavailable ClientSameRequestId 9
-        ["another manager may be fresher: try again", "quorate cluster status    see which manager lags"];
-    /// The job is there already. Metadata: job, stored, changed_by, changed_at.
+        ["retry: another manager may be more up to date",
+         "quorate cluster status    show which managers are behind"];
+    /// The job already exists. Metadata: job, stored, changed_by, changed_at.
     JobExists "JOB_EXISTS" AlreadyExists Never 7
-        ["quorate job inspect {job}    see what is stored now", "submit without --etag 0 to replace it"];
-    /// The job or task moved since the caller read it. Metadata: job or task, stored, sent, changed_by, changed_at; image
-    /// when it is one that stands for something else than a plan showed.
+        ["quorate job inspect {job}    show the current job", "submit without --etag 0 to replace it"];
+    /// The job or task changed since it was read, or an image resolves to a different digest than in the plan.
+    /// Metadata: job or task, stored, sent, changed_by, changed_at, image.
     EtagMismatch "ETAG_MISMATCH" Aborted CallerReReads 7
-        ["quorate job inspect {job}    see what is stored now", "quorate task inspect {task}    see how it is now",
-            "then try again, without --etag to do it anyway"];
-    /// The state moved on since the request was made.
-    StateMoved "STATE_MOVED" Aborted CallerReReads 7 ["look at the present state, then try again"];
-    /// The job breaks rules; each violation has its path.
-    JobInvalid "JOB_INVALID" InvalidArgument Never 5 ["mend the fields above and submit again"];
-    /// A field that this manager does not know.
+        ["quorate job inspect {job}    show the current job",
+         "quorate task inspect {task}    show the current task",
+         "retry with the new etag, or omit --etag to skip the check"];
+    /// The cluster state changed while the request was being processed.
+    StateMoved "STATE_MOVED" Aborted CallerReReads 7 ["check the current state, then retry"];
+    /// The job spec is invalid. Each violation names its field.
+    JobInvalid "JOB_INVALID" InvalidArgument Never 5 ["fix the fields above and submit again"];
+    /// The request has a field that this manager does not recognize.
     UnknownField "UNKNOWN_FIELD" InvalidArgument Never 5 ["check the spelling, or upgrade the managers"];
-    /// The request id was used for another request.
-    RequestIdReused "REQUEST_ID_REUSED" InvalidArgument Never 5 ["draw a fresh request id for every intended write"];
-    /// The specification is larger than a mebibyte.
-    SpecTooLarge "SPEC_TOO_LARGE" InvalidArgument Never 5 ["move large values out of env and args, into a volume"];
-    /// A page token that this list did not give.
+    /// The request ID was already used for a different request.
+    RequestIdReused "REQUEST_ID_REUSED" InvalidArgument Never 5 ["use a new request ID for each distinct write"];
+    /// The job spec is larger than 1 MiB.
+    SpecTooLarge "SPEC_TOO_LARGE" InvalidArgument Never 5 ["move large values from env and args into a volume"];
+    /// The page token does not belong to this listing.
     PageTokenInvalid "PAGE_TOKEN_INVALID" InvalidArgument Never 5
-        ["list from the start; keep filters the same between pages"];
-    /// The list that the page token belongs to is not kept any more.
+        ["restart from the first page and use the same filters for every page"];
+    /// The page token has expired.
     PageTokenExpired "PAGE_TOKEN_EXPIRED" Aborted CallerReReads 7
-        ["list from the start; ask for the next page sooner, or for larger pages"];
-    /// The changes since that revision are not kept any more. Metadata: oldest.
+        ["restart from the first page; request pages sooner or increase the page size"];
+    /// The changes after this revision are no longer retained. Metadata: oldest.
     RevisionCompacted "REVISION_COMPACTED" OutOfRange CallerReReads 1
-        ["start over without a revision: the snapshot comes first", "the oldest revision to resume from is {oldest}"];
-    /// The revision lies in the future. Metadata: revision, applied.
+        ["restart the watch without a revision to get a new snapshot",
+         "the oldest revision to resume from is {oldest}"];
+    /// The cluster has not reached this revision. Metadata: revision, applied.
     RevisionInFuture "REVISION_IN_FUTURE" OutOfRange Never 1
-        ["check that the revision comes from this cluster; it is at {applied}"];
-    /// The watcher read too slowly. Metadata: revision.
+        ["check that the revision comes from this cluster, which is at revision {applied}"];
+    /// The client read the watch too slowly. Metadata: revision.
     WatchTooSlow "WATCH_TOO_SLOW" ResourceExhausted CallerReReads 1
-        ["resume after revision {revision}, and read faster or filter more"];
-    /// Too many watches are open on this manager.
+        ["resume after revision {revision}, and read faster or narrow the filter"];
+    /// The manager has reached its limit of open watches.
     TooManyWatches "TOO_MANY_WATCHES" ResourceExhausted HonourRetryInfo 1
         ["try another manager, or share one watch between readers"];
-    /// The reader of a log or of a command's output was too slow.
-    ReaderTooSlow "READER_TOO_SLOW" ResourceExhausted CallerReReads 1 ["read faster, or ask for less"];
-    /// The task has nothing that could be asked: it is not on a node yet, or it ended. Metadata: task.
+    /// The client read a log or a command's output too slowly.
+    ReaderTooSlow "READER_TOO_SLOW" ResourceExhausted CallerReReads 1 ["read faster, or request less output"];
+    /// The task is not assigned to a node yet, or has ended. Metadata: task.
     TaskNotRunning "TASK_NOT_RUNNING" FailedPrecondition CallerReReads 1
-        ["quorate task inspect {task}    see its state and history"];
-    /// The task wrote no log, or its container is gone. Metadata: task.
+        ["quorate task inspect {task}    show the task's state and history"];
+    /// The task has no log, or its container was removed. Metadata: task.
     LogNotFound "LOG_NOT_FOUND" NotFound CallerReReads 6
-        ["quorate task inspect {task}    see its state and history"];
-    /// The agent of the task's node has no session with the leader. Metadata: node.
+        ["quorate task inspect {task}    show the task's state and history"];
+    /// The agent on the task's node is not connected to the leader. Metadata: node.
     AgentUnreachable "AGENT_UNREACHABLE" FailedPrecondition CallerReReads 9
-        ["quorate node inspect {node}    see since when it is not heard"];
+        ["quorate node inspect {node}    show when the agent was last seen"];
     /// The command could not be started in the container. Metadata: task.
     ExecFailed "EXEC_FAILED" FailedPrecondition Never 1 ["check the program's path inside the container"];
-    /// Another argument breaks a rule.
-    ArgumentInvalid "ARGUMENT_INVALID" InvalidArgument Never 5 ["mend the arguments and try again"];
-    /// No such job. Metadata: job.
-    JobNotFound "JOB_NOT_FOUND" NotFound Never 6 ["quorate job ls    see all jobs"];
-    /// No such task. Metadata: task.
-    TaskNotFound "TASK_NOT_FOUND" NotFound Never 6 ["quorate ps --all    see all tasks, also ended ones"];
-    /// No such node. Metadata: node.
-    NodeNotFound "NODE_NOT_FOUND" NotFound Never 6 ["quorate node ls    see all nodes"];
-    /// No such manager. Metadata: name.
-    ManagerNotFound "MANAGER_NOT_FOUND" NotFound Never 6 ["quorate cluster members    see all managers"];
-    /// A member has the new manager's name. Metadata: name.
+    /// A request argument is invalid.
+    ArgumentInvalid "ARGUMENT_INVALID" InvalidArgument Never 5 ["fix the arguments and try again"];
+    /// The job does not exist. Metadata: job.
+    JobNotFound "JOB_NOT_FOUND" NotFound Never 6 ["quorate job ls    list all jobs"];
+    /// The task does not exist. Metadata: task.
+    TaskNotFound "TASK_NOT_FOUND" NotFound Never 6 ["quorate ps --all    list all tasks, including ended ones"];
+    /// The node does not exist. Metadata: node.
+    NodeNotFound "NODE_NOT_FOUND" NotFound Never 6 ["quorate node ls    list all nodes"];
+    /// The manager does not exist. Metadata: name.
+    ManagerNotFound "MANAGER_NOT_FOUND" NotFound Never 6 ["quorate cluster members    list all managers"];
+    /// Another manager already has this name. Metadata: name.
     ManagerExists "MANAGER_EXISTS" AlreadyExists Never 7
-        ["start the new manager with a name of its own", "quorate cluster members    see who has it"];
-    /// A manager that has to answer does not.
+        ["start the new manager with a unique name", "quorate cluster members    list the names in use"];
+    /// A manager required for the operation is not responding.
     ManagerUnreachable "MANAGER_UNREACHABLE" FailedPrecondition CallerReReads 9
-        ["check that it runs, and its raft address", "quorate cluster status    see who can be reached"];
-    /// The manager lacks too much of the log. Metadata: name, behind.
+        ["check that the manager is running and that its Raft address is correct",
+         "quorate cluster status    show which managers are reachable"];
+    /// The manager's log is too far behind the leader's. Metadata: name, behind.
     ManagerLags "MANAGER_LAGS" FailedPrecondition CallerReReads 9
-        ["try again in a while", "quorate cluster members    see how far it is"];
-    /// The clock of a manager that is to join or to vote is far off those of the others. Metadata: name, offset.
+        ["retry after the manager has caught up", "quorate cluster members    show replication progress"];
+    /// The clock of the manager being added or promoted differs too much from the others. Metadata: name, offset.
     ClockOff "CLOCK_OFF" FailedPrecondition CallerReReads 1
-        ["have the time of that machine kept by NTP (there: timedatectl), then try again"];
-    /// The manager is too old for what the cluster writes. Metadata: name, needs.
+        ["synchronize that machine's clock with NTP (see timedatectl), then retry"];
+    /// The manager does not support the cluster version. Metadata: name, needs.
     ManagerTooOld "MANAGER_TOO_OLD" FailedPrecondition CallerReReads 1
-        ["quorate raft status    see which version the cluster has"];
-    /// The manager does not vote. Metadata: name.
-    NotAVoter "NOT_A_VOTER" FailedPrecondition CallerReReads 1 ["quorate cluster promote {name}    let it vote first"];
-    /// Without a voter there is no cluster.
+        ["upgrade that manager, then retry", "quorate raft status    show the cluster version"];
+    /// The manager is not a voter. Metadata: name.
+    NotAVoter "NOT_A_VOTER" FailedPrecondition CallerReReads 1
+        ["quorate cluster promote {name}    make it a voter first"];
+    /// The change would leave the cluster without a voter.
     LastVoter "LAST_VOTER" FailedPrecondition CallerReReads 1
-        ["quorate cluster add HOST:PORT    let another manager in first"];
-    /// Too few of the voters that would be left answer and have caught up. Metadata: silent.
+        ["quorate cluster add HOST:PORT    add another manager first"];
+    /// Too few of the remaining voters are reachable and up to date. Metadata: silent.
     QuorumWouldBeLost "QUORUM_WOULD_BE_LOST" FailedPrecondition CallerReReads 1
-        ["start the managers that are silent, or remove or replace those", "quorate cluster status    see who can be reached"];
-    /// The number of voters would be even. Metadata: before, after.
+        ["start, remove or replace the unreachable managers",
+         "quorate cluster status    show which managers are reachable"];
+    /// The change would leave an even number of voters. Metadata: before, after.
     EvenVoters "EVEN_VOTERS" FailedPrecondition Never 1
-        ["name two managers, or replace one: quorate cluster replace OLD NEW", "--allow-even does it anyway"];
-    /// The name belongs to a job of another type. Metadata: job.
+        ["specify two managers, or replace one: quorate cluster replace OLD NEW",
+         "use --allow-even to proceed anyway"];
+    /// A job of a different type already has this name. Metadata: job.
     JobTypeChanged "JOB_TYPE_CHANGED" FailedPrecondition Never 7
-        ["give the new job another name", "quorate stop --purge {job}    forget the old one first"];
+        ["use a different job name", "quorate stop --purge {job}    purge the existing job first"];
     /// The job is being purged. Metadata: job.
-    JobPurging "JOB_PURGING" FailedPrecondition CallerReReads 7 ["quorate ps {job} -a    see which tasks are not gone yet"];
-    /// Only services have replicas. Metadata: job.
+    JobPurging "JOB_PURGING" FailedPrecondition CallerReReads 7
+        ["quorate ps {job} -a    list the remaining tasks"];
+    /// Only services can be scaled. Metadata: job.
     NotScalable "NOT_SCALABLE" FailedPrecondition Never 5 ["set parallelism in the job file and submit it again"];
-    /// A live agent has the node's name. Metadata: node.
+    /// Another live agent already uses this node name. Metadata: node.
     NodeNameTaken "NODE_NAME_TAKEN" AlreadyExists Never 7
-        ["give this agent a name of its own", "quorate node inspect {node}    see who has it"];
-    /// Some managers are too old for what the call needs. Metadata: needs, version.
+        ["give this agent a unique node name", "quorate node inspect {node}    show the node that has this name"];
+    /// The request uses an operation or spec field that some managers do not support. Metadata: needs, version.
     ClusterTooOld "CLUSTER_TOO_OLD" FailedPrecondition CallerReReads 1
-        ["quorate raft status    see which managers are to be upgraded"];
-    /// The peer belongs to another cluster. Metadata: cluster.
+        ["upgrade every manager, then retry; the cluster version advances automatically",
+         "quorate raft status    show which managers need upgrading"];
+    /// The peer belongs to a different cluster. Metadata: cluster.
     WrongCluster "WRONG_CLUSTER" FailedPrecondition Never 1
-        ["check the configured addresses of the managers", "an agent that moves for good needs an empty data directory"];
-    /// What an agent says of its node breaks a rule; said to agents alone.
-    InvalidFacts "INVALID_FACTS" InvalidArgument Never 5 ["mend the name, the labels or the sizes in the agent's configuration"];
-    /// An agent reports more than one write holds; said to agents alone.
-    BatchTooLarge "BATCH_TOO_LARGE" InvalidArgument Never 1 ["the agent may be of another version than the managers: upgrade it"];
-    /// The caller may not do this.
-    PermissionDenied "PERMISSION_DENIED" PermissionDenied Never 8 ["check the role of the certificate"];
-    /// Too much is waiting; nothing was written.
+        ["check the configured manager addresses",
+         "to move an agent to another cluster, start it with an empty data directory"];
+    /// The node information that an agent reported is invalid. Sent only to agents.
+    InvalidFacts "INVALID_FACTS" InvalidArgument Never 5
+        ["fix the name, labels or resources in the agent's configuration"];
+    /// An agent's status batch is too large for one write. Sent only to agents.
+    BatchTooLarge "BATCH_TOO_LARGE" InvalidArgument Never 1
+        ["upgrade the agent if its version differs from the managers'"];
+    /// The caller is not allowed to perform this operation.
+    PermissionDenied "PERMISSION_DENIED" PermissionDenied Never 8 ["check the certificate's role"];
+    /// The manager is overloaded. Nothing was written.
     Overloaded "OVERLOADED" ResourceExhausted HonourRetryInfo 9 ["wait a moment and try again"];
-    /// The outcome is unknown: the write may yet be committed. Metadata: request_id.
+    /// The outcome is unknown: the write may still be committed. Metadata: request_id.
     CommitTimeout "COMMIT_TIMEOUT" DeadlineExceeded ClientSameRequestId 9
-        ["the write may still happen: repeat it with --request-id {request_id}, or look first",
-            "quorate cluster status    see whether the cluster has a quorum"];
-    /// A read did not get its answer in time.
+        ["the write may still be committed; retry safely with --request-id {request_id}",
+         "quorate cluster status    check whether the cluster has a quorum"];
+    /// The read timed out.
     ReadTimeout "READ_TIMEOUT" DeadlineExceeded ClientSameRequestId 9
-        ["--consistency stale reads without a quorum", "quorate cluster status    see whether the cluster has a quorum"];
-    /// The manager does not offer this call.
-    Unsupported "UNSUPPORTED" Unimplemented Never 1 ["the manager may be older than this program: upgrade it"];
-    /// A defect of ours.
-    Internal "INTERNAL" Internal Never 1 ["please report this, with the log of the manager that answered"];
+        ["use --consistency stale to read without a quorum",
+         "quorate cluster status    check whether the cluster has a quorum"];
+    /// The manager does not support this method or compression format.
+    Unsupported "UNSUPPORTED" Unimplemented Never 1 ["upgrade the manager if it is older than this client"];
+    /// An internal error, caused by a bug in Quorate.
+    Internal "INTERNAL" Internal Never 1
+        ["please report this bug and include the log of the manager that responded"];
 }
 
 impl Reason {
-    /// The word in `ErrorInfo.reason`.
+    /// The value of `ErrorInfo.reason`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         self.rule().word
     }
 
-    /// The reason with that word.
+    /// Parses `ErrorInfo.reason`.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|reason| reason.as_str() == word)
@@ -233,7 +248,7 @@ impl Reason {
         self.rule().code
     }
 
-    /// Who may try again.
+    /// The retry policy.
     #[must_use]
     pub const fn retry(self) -> Retry {
         self.rule().retry
@@ -245,7 +260,7 @@ impl Reason {
         self.rule().exit
     }
 
-    /// What a status without our details means: from a proxy, from tonic itself, or from a newer manager.
+    /// Infers the reason for a status from a proxy, from tonic, or from a newer manager.
     fn of_code(code: Code) -> Self {
         match code {
             Code::Unavailable => Self::Unreachable,
@@ -268,19 +283,19 @@ impl fmt::Display for Reason {
     }
 }
 
-/// A failed call: the same on both sides of the wire.
+/// An API error, as used by both servers and clients.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ApiError {
-    /// Why.
+    /// The machine-readable cause.
     pub reason: Reason,
-    /// For people: what, where, why; one sentence.
+    /// A one-sentence, human-readable description.
     pub message: String,
     /// For programs and hints: names, revisions, addresses.
     pub metadata: BTreeMap<String, String>,
-    /// Fields that break rules.
+    /// The invalid fields.
     pub violations: InvalidList,
-    /// Wait before the next try.
+    /// How long to wait before retrying.
     pub retry_after: Option<Duration>,
 }
 
@@ -296,21 +311,21 @@ impl ApiError {
         }
     }
 
-    /// The same with a detail for programs and hints.
+    /// Adds a metadata entry.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl fmt::Display) -> Self {
         self.metadata.insert(key.to_owned(), value.to_string());
         self
     }
 
-    /// The same with a wait before the next try.
+    /// Sets the retry delay.
     #[must_use]
     pub fn after(mut self, wait: Duration) -> Self {
         self.retry_after = Some(wait);
         self
     }
 
-    /// A refusal with all the fields that break rules.
+    /// A validation error that lists every invalid field.
     #[must_use]
     pub fn invalid(reason: Reason, what: &str, violations: InvalidList) -> Self {
         let message = match violations.0.as_slice() {
@@ -327,7 +342,7 @@ impl ApiError {
         self.reason.rule().hints.iter().filter_map(|hint| fill(hint, &self.metadata)).collect()
     }
 
-    /// Whether a manager of ours made the status, and not a proxy or the transport.
+    /// Whether the status came from a manager rather than a proxy or the transport.
     #[must_use]
     pub fn is_ours(status: &Status) -> bool {
         status.get_error_details().error_info().is_some_and(|info| info.domain == DOMAIN)
@@ -361,7 +376,7 @@ impl ApiError {
     }
 }
 
-/// The hint with its `{key}`s filled in; `None` when the error does not know one of them.
+/// Fills in the hint's `{key}` placeholders. Returns `None` if a key is missing.
 fn fill(hint: &str, metadata: &BTreeMap<String, String>) -> Option<String> {
     let (mut out, mut rest) = (String::new(), hint);
     while let Some((before, after)) = rest.split_once('{') {
@@ -395,7 +410,7 @@ impl From<ApiError> for Status {
     }
 }
 
-/// As many violations as fit into a status; a last one says how many do not.
+/// Truncates the violations to fit in a status, appending a count of those omitted.
 fn bounded(list: &InvalidList) -> Vec<Invalid> {
     let (mut out, mut bytes) = (Vec::new(), 0);
     for (i, one) in list.0.iter().enumerate() {
@@ -450,7 +465,7 @@ impl From<Rejection> for ApiError {
             Rejection::NeedsVersion { needs, version } => {
                 Self::new(Reason::ClusterTooOld, message).with("needs", needs).with("version", version)
             }
-            // The last two are answers to the leader alone.
+            // Only the leader's own commands can get the last two.
             Rejection::Gone { .. }
             | Rejection::WrongJobStatus { .. }
             | Rejection::StaleFence { .. }

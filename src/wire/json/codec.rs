@@ -1,4 +1,4 @@
-//! Messages that are encoded already, as [`super::Method`] makes and takes them.
+//! A pass-through codec for messages that are already encoded.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use tonic::{
@@ -6,9 +6,9 @@ use tonic::{
     codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
 };
 
-use crate::codec::room;
+use crate::codec::buffer_settings;
 
-/// Passes encoded messages through as they are: for gRPC calls whose messages are no types of the caller's.
+/// Passes encoded messages through unchanged, for callers that do not know the message types.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Encoded;
 
@@ -37,7 +37,7 @@ impl Encoder for Encoded {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        room()
+        buffer_settings()
     }
 }
 
@@ -50,6 +50,6 @@ impl Decoder for Encoded {
     }
 
     fn buffer_settings(&self) -> BufferSettings {
-        room()
+        buffer_settings()
     }
 }

@@ -11,7 +11,7 @@ use tonic_types::{ErrorDetails, StatusExt as _, pb};
 /// A failed call, ready to be sent.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Failure {
-    /// Status code of HTTP.
+    /// The HTTP status code.
     pub http: u16,
     /// Seconds for the `Retry-After` header, at least one.
     pub retry_after: Option<u64>,
@@ -24,7 +24,7 @@ impl Failure {
     #[must_use]
     pub fn of(status: &Status) -> Self {
         let known = status.get_error_details();
-        // Bytes that are no google.rpc.Status come from a proxy: the code and the message are all there is.
+        // Undecodable details come from a proxy; keep only the code and the message.
         let sent = pb::Status::decode(status.details()).unwrap_or_default();
         let details: Vec<Value> = sent
             .details
@@ -47,7 +47,7 @@ impl Failure {
     }
 }
 
-/// What is in a detail, for people: of the kinds that we send.
+/// The human-readable form of the detail types that managers send.
 fn readable(name: &str, details: &ErrorDetails) -> Option<Value> {
     match name {
         "google.rpc.ErrorInfo" => details
@@ -70,12 +70,12 @@ fn whole_seconds(wait: Duration) -> u64 {
     (wait.as_secs() + u64::from(wait.subsec_nanos() > 0)).max(1)
 }
 
-/// Connect's word for a code.
+/// Connect's name for a code.
 #[must_use]
 pub const fn code_word(code: Code) -> &'static str {
     match code {
         Code::Cancelled => "canceled",
-        // Connect has no word for "ok" in an error.
+        // Connect errors have no "ok" code.
         Code::Ok | Code::Unknown => "unknown",
         Code::InvalidArgument => "invalid_argument",
         Code::DeadlineExceeded => "deadline_exceeded",
@@ -94,7 +94,7 @@ pub const fn code_word(code: Code) -> &'static str {
     }
 }
 
-/// The status of HTTP that goes with a code.
+/// The HTTP status for a code.
 #[must_use]
 pub const fn http_status(code: Code) -> u16 {
     match code {

@@ -80,20 +80,20 @@ fn bad_json_says_what_and_where() {
             "spec.name",
             "invalid type: integer `7`, expected a string",
         ),
-        (r#"{"updateMask":7}"#, Reason::ArgumentInvalid, "updateMask", "a string of paths with commas"),
+        (r#"{"updateMask":7}"#, Reason::ArgumentInvalid, "updateMask", "comma-separated paths"),
         (r#"{"spec":{"priority":-1}}"#, Reason::ArgumentInvalid, "spec.priority", "line 1 column"),
         (
             r#"{"spec":{"service":{"replicas":99999999999}}}"#,
             Reason::ArgumentInvalid,
             "spec.service.replicas",
-            "expected a number that this field can hold at line 1",
+            "expected a number within the field's range at line 1",
         ),
-        (r#"{"etag":"a","etag":"b"}"#, Reason::ArgumentInvalid, "", "etag is given twice"),
+        (r#"{"etag":"a","etag":"b"}"#, Reason::ArgumentInvalid, "", "etag is set twice"),
         (
             r#"{"spec":{"service":{},"batch":{}}}"#,
             Reason::ArgumentInvalid,
             "spec",
-            "or beside another field that excludes it",
+            "or together with a mutually exclusive field",
         ),
         (r#"{"etag":"a"} x"#, Reason::ArgumentInvalid, "", "trailing characters"),
         (r#"{"etag""#, Reason::ArgumentInvalid, "", "EOF"),
@@ -149,7 +149,7 @@ fn every_code_has_a_word_of_its_own_and_an_error_of_http() {
     assert!((0..17).all(|code| (400..600).contains(&http_status(Code::from(code)))));
 }
 
-/// What we publish for clients in other languages: single calls are tried again, streams have no deadline.
+/// The published service config retries unary calls and sets no deadline on streams.
 #[test]
 fn the_published_service_config_covers_every_call() {
     let text = include_str!("../../../config/clients/service_config.json");

@@ -65,7 +65,7 @@ fn hints_are_filled_in_and_left_out_where_a_part_is_unknown() {
     let error = ApiError::new(Reason::JobTypeChanged, "x").with("job", "default/web");
     assert_eq!(
         error.hints(),
-        ["give the new job another name", "quorate stop --purge default/web    forget the old one first"]
+        ["use a different job name", "quorate stop --purge default/web    purge the existing job first"]
     );
     assert_eq!(ApiError::new(Reason::NotLeader, "x").hints(), Vec::<String>::new());
 }
@@ -190,9 +190,9 @@ fn refused(rejection: Rejection, reason: Reason, detail: Option<(&str, &str)>) {
     }
 }
 
-/// What the catalogue for users says of a reason: code, status of HTTP, exit code.
+/// The gRPC code, HTTP status and exit code that errors.md lists for a reason.
 fn documented(reason: Reason) -> Option<(String, String, String)> {
-    let book = include_str!("../../docs/errors.md");
+    let book = include_str!("../../../docs/errors.md");
     let row = book.lines().find(|line| line.starts_with(&format!("| {reason} |")))?;
     let cells: Vec<&str> = row.split('|').map(str::trim).collect();
     assert!(cells.len() == 10 && !cells[7].is_empty() && !cells[8].is_empty(), "{row}");
@@ -209,7 +209,7 @@ fn every_reason_is_documented_as_it_is() {
         assert_eq!(http, crate::json::http_status(reason.code()).to_string(), "{reason}");
         assert_eq!(exit, reason.exit_code().to_string(), "{reason}");
     }
-    let book = include_str!("../../docs/errors.md");
+    let book = include_str!("../../../docs/errors.md");
     let rows = book.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| reason"));
     assert_eq!(rows.count(), Reason::ALL.len(), "errors.md has a row that is no reason");
 }

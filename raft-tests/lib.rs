@@ -1,8 +1,8 @@
-//! Consensus, storage and durability tests over in-process clusters.
+//! Consensus, storage and durability tests.
 //!
-//! The tests live in `tests/it`: real gRPC on loopback, a runtime per manager
-//! (so that a kill is as abrupt as that of a process), and the memory disk,
-//! which loses what was not flushed when the power is cut, or sled.
-//! [`rules`] are what must hold whatever happens; the simulation in `sim` feeds them.
+//! `tests/it` runs in-process clusters: real gRPC on loopback, one runtime per manager so that a kill is
+//! abrupt, and sled or an in-memory disk. The simulation in `sim` checks the invariants in [`rules`], and
+//! [`mutants`] verifies that those checks detect known bugs.
 
+pub mod mutants;
 pub mod rules;

@@ -1,31 +1,52 @@
 #!/usr/bin/env bash
-# Consensus in a simulated world (raft-tests/sim): network, disks and clocks from a seed.
-#   raft-tests/sim.sh one SEED              one seed; the same each time (SIM_TRACE=1 tells all that happens)
-#   raft-tests/sim.sh many FIRST COUNT SECONDS JOBS [FLOOR]     seeds in their order, so many at a time, until time is up;
-#                                           fewer than FLOOR are a failure
-#   raft-tests/sim.sh gate SECONDS JOBS     seeds that failed here or once found something, then 320 of the commit's own; fewer than 300 in
-#                                           that time are a failure
-#   raft-tests/sim.sh bugs JOBS             known bugs, put in on purpose: each has to be found
-#   raft-tests/sim.sh build                 only builds it
+# Builds and runs the deterministic Raft simulation (raft-tests/sim).
+#   sim.sh one SEED                              run one seed; SIM_TRACE=1 traces it, SIM_BUG=NAME enables a mutant
+#   sim.sh many FIRST COUNT SECONDS JOBS [MIN]   run consecutive seeds; fail if fewer than MIN finish in time
+#   sim.sh gate SECONDS JOBS                     run the regression seeds, then 300 to 320 derived from the sources
+#   sim.sh bugs JOBS                             check that every mutant is detected
+#   sim.sh build                                 only build
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-# Flags for the whole build: tokio draws its random numbers from the seed, and our seams take the simulated world. So it
-# has a target folder of its own.
+base=${CARGO_TARGET_DIR:-$PWD/target}
+workspace=$PWD
+target=$base/sim
+
+if [[ -n ${SIM_BUG:-} && ! -f raft-tests/mutants/$SIM_BUG.mutant ]]; then
+    echo "error: SIM_BUG names an unknown mutant, $SIM_BUG; see raft-tests/mutants" >&2
+    exit 2
+fi
+if [[ ${1:-} == bugs || -n ${SIM_BUG:-} ]]; then
+    # In a shared target directory Cargo could mistake mutated crates for the real ones. Start from a copy
+    # instead: third-party crates are reused, and ours are rebuilt because their sources are newer.
+    workspace=$base/mutants/workspace
+    target=$base/mutants/target
+    rm -rf "$workspace"
+    mkdir -p "$workspace"
+    if [[ ! -d $target && -d $base/sim ]]; then
+        cp -aT --reflink=auto "$base/sim" "$target.tmp"
+        mv "$target.tmp" "$target"
+    fi
+    cp -R Cargo.toml Cargo.lock chaos config docs proto raft-tests src "$workspace"
+    cargo run --quiet --locked -p quorate-raft-tests --bin quorate-mutate -- "$workspace"
+fi
+
+# These flags seed Tokio and switch our crates to the simulated environment. They affect every crate, hence
+# the separate target directory.
 export RUSTFLAGS="--cfg tokio_unstable --cfg quorate_sim"
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target}/sim
-# Seeds that failed here run first until they hold.
-export SIM_FAILED=$CARGO_TARGET_DIR/failed.txt
-cargo build --quiet --locked --profile simulation -p quorate-raft-tests --bin quorate-sim
+export CARGO_TARGET_DIR=$target
+# Seeds that failed run first until they pass.
+export SIM_FAILED=$target/failed.txt
+cargo build --quiet --locked --manifest-path "$workspace/Cargo.toml" --profile simulation \
+    -p quorate-raft-tests --bin quorate-sim
 case ${1:-} in
 build) exit 0 ;;
 gate)
-    # Other sources try other seeds, and the same ones the same, whatever their commit is called. Without git there is
-    # nothing to tell apart.
+    # The same sources always get the same seeds.
     tree=$(git rev-parse HEAD:src 2>/dev/null || echo 1)
     first=$((16#${tree:0:8}))
-    echo "seeds from $first on, by the commit's sources; one of them again: raft-tests/sim.sh one SEED"
+    echo "running seeds from $first; to repeat one: raft-tests/sim.sh one SEED"
     set -- many "$first" 320 "${2:?SECONDS}" "${3:?JOBS}" 300
     ;;
 esac
-exec "$CARGO_TARGET_DIR/simulation/quorate-sim" "$@"
+exec "$target/simulation/quorate-sim" "$@"

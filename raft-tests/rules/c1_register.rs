@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
-use super::Held;
+use super::Verdict;
 
-/// What a call did to a register, by its answer. Each value is written once.
+/// A call's effect on a register, according to its response. Each value is written once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Act {
     /// It holds this now.
@@ -27,7 +27,7 @@ impl Act {
     }
 }
 
-/// A call, from the moment when it was sent to that of its answer. No two moments are the same.
+/// A call from request to response. All timestamps are distinct.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Call {
     /// When it was sent.
@@ -38,18 +38,16 @@ pub struct Call {
     pub act: Act,
 }
 
-/// What may be the case: which of the calls under way have taken effect (a bit for each place), and what is held.
+/// A possible state: a bit for each pending call that has taken effect, and the register's value.
 type Outcome = (u64, u32);
 
-/// C1, without any trust in indexes: whether the calls on a register, which holds 0 at first, can have taken effect one by
-/// one, each between its begin and its end.
+/// C1, without indexes: checks that the calls on a register, initially 0, are linearizable.
 ///
-/// It keeps all outcomes that are possible so far, and lets a call take effect no sooner than it must: at the next end of
-/// any call. At most 64 may be under way at once.
+/// Tracks all possible states and applies each call as late as possible. At most 64 calls may be concurrent.
 ///
 /// # Errors
-/// They cannot.
-pub fn linearizable(calls: &[Call]) -> Held {
+/// No linearization exists.
+pub fn linearizable(calls: &[Call]) -> Verdict {
     let ends = calls.iter().map(|call| (call.ends, call, true));
     let mut moments: Vec<_> = calls.iter().map(|call| (call.begins, call, false)).chain(ends).collect();
     moments.sort_unstable_by_key(|(when, ..)| *when);
@@ -94,7 +92,7 @@ mod tests {
     use super::*;
 
     /// `(begins, ends, act)`
-    fn judge(calls: &[(u64, u64, Act)]) -> Held {
+    fn judge(calls: &[(u64, u64, Act)]) -> Verdict {
         let calls: Vec<_> = calls
             .iter()
             .map(|(begins, ends, act)| Call { begins: *begins, ends: *ends, act: *act })

@@ -1,7 +1,6 @@
 use std::collections::BTreeMap;
 
-/// What the log did to registers, index by index. C1 and C2: whoever is shown the state at an index sees what the log up to
-/// there has made of it, however stale the read may be.
+/// C1 and C2: a read at an index, however stale, returns the result of the log up to that index.
 #[derive(Debug, Default)]
 pub struct Replay(BTreeMap<(u64, u64), u32>);
 

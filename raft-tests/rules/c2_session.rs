@@ -1,17 +1,19 @@
-use super::Held;
+use super::Verdict;
 
-/// C2: a read that may be of the past, but of no older one than at `floor`, saw the state at `index`.
+/// C2: a bounded read that saw `index` must be at least as new as `min_index`.
 ///
 /// # Errors
 /// It is older.
-pub fn young(floor: u64, index: u64) -> Held {
-    match index >= floor {
+pub fn within_bound(min_index: u64, index: u64) -> Verdict {
+    match index >= min_index {
         true => Ok(()),
-        false => Err(format!("C2: a bounded read saw index {index}, and {floor} was known before its bound")),
+        false => {
+            Err(format!("C2: a bounded read saw index {index}, and {min_index} was known before its bound"))
+        }
     }
 }
 
-/// C2: who reads with a session token never sees less than before, whichever manager answers.
+/// C2: reads with a session token are monotonic across managers.
 #[derive(Debug, Default)]
 pub struct Session {
     seen: u64,
@@ -22,7 +24,7 @@ impl Session {
     ///
     /// # Errors
     /// It knew more before.
-    pub fn sees(&mut self, index: u64) -> Held {
+    pub fn sees(&mut self, index: u64) -> Verdict {
         if index < self.seen {
             return Err(format!("C2: a session that had seen index {} was shown index {index}", self.seen));
         }
@@ -45,7 +47,7 @@ mod tests {
 
     #[test]
     fn a_read_beyond_its_bound_is_found() {
-        assert_eq!(young(5, 5), Ok(()));
-        assert!(young(5, 4).is_err());
+        assert_eq!(within_bound(5, 5), Ok(()));
+        assert!(within_bound(5, 4).is_err());
     }
 }

@@ -1,6 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Held;
+use super::Verdict;
 
 /// Where a write took effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ impl Effects {
     ///
     /// # Errors
     /// One of them was written at another index, too.
-    pub fn entry(&mut self, index: u64, moment: u64, values: &[u32]) -> Held {
+    pub fn entry(&mut self, index: u64, moment: u64, values: &[u32]) -> Verdict {
         self.known.insert(index);
         for value in values {
             let first = self.done.entry(*value).or_insert(Done { index, seen: moment }).index;

@@ -1,36 +1,36 @@
 use std::collections::BTreeSet;
 
-use super::Held;
+use super::Verdict;
 
-/// C4: a watch tells every change after the place where it began, in order and once, whichever manager it goes on at.
+/// C4: a watch delivers every change once and in order, even when it resumes on another manager.
 #[derive(Debug, Default)]
 pub struct Watched {
     from: u64,
     place: u64,
-    told: BTreeSet<u64>,
+    reported: BTreeSet<u64>,
 }
 
 impl Watched {
     /// A watch that begins with the state at `index`.
     pub fn from(index: u64) -> Self {
-        Self { from: index, place: index, told: BTreeSet::new() }
+        Self { from: index, place: index, reported: BTreeSet::new() }
     }
 
-    /// Up to where everything was told.
+    /// The index up to which all changes were delivered.
     pub fn place(&self) -> u64 {
         self.place
     }
 
-    /// The changes of `index` were told.
+    /// Records delivery of the changes at `index`.
     ///
     /// # Errors
     /// They come twice, or too late.
-    pub fn tells(&mut self, index: u64) -> Held {
+    pub fn delivers(&mut self, index: u64) -> Verdict {
         if index <= self.place {
             return Err(format!("C4: a watch at {} was told the changes of {index}", self.place));
         }
         self.place = index;
-        self.told.insert(index);
+        self.reported.insert(index);
         Ok(())
     }
 
@@ -38,7 +38,7 @@ impl Watched {
     ///
     /// # Errors
     /// The watch was further already.
-    pub fn reaches(&mut self, index: u64) -> Held {
+    pub fn reaches(&mut self, index: u64) -> Verdict {
         if index < self.place {
             return Err(format!("C4: a watch went back from {} to {index}", self.place));
         }
@@ -50,8 +50,9 @@ impl Watched {
     ///
     /// # Errors
     /// The watch has a gap.
-    pub fn complete(&self, indexes: &BTreeSet<u64>) -> Held {
-        let due = |index: &&u64| (self.from + 1..=self.place).contains(*index) && !self.told.contains(*index);
+    pub fn complete(&self, indexes: &BTreeSet<u64>) -> Verdict {
+        let due =
+            |index: &&u64| (self.from + 1..=self.place).contains(*index) && !self.reported.contains(*index);
         match indexes.iter().find(due) {
             None => Ok(()),
             Some(index) => Err(format!(
@@ -69,7 +70,7 @@ mod tests {
     #[test]
     fn a_gap_a_repetition_and_a_wrong_order_are_found() {
         let mut watched = Watched::from(3);
-        watched.tells(5).unwrap();
+        watched.delivers(5).unwrap();
         watched.reaches(8).unwrap();
         assert_eq!(
             watched.complete(&[2, 3, 5, 9].into()),
@@ -77,7 +78,7 @@ mod tests {
             "3 was part of the snapshot, 9 is to come"
         );
         assert!(watched.complete(&[5, 6].into()).is_err());
-        assert!(watched.tells(7).is_err());
+        assert!(watched.delivers(7).is_err());
         assert!(watched.reaches(7).is_err());
         assert_eq!(Watched::from(3).complete(&[4].into()), Ok(()));
     }

@@ -1,10 +1,10 @@
-use super::{Effects, Held};
+use super::{Effects, Verdict};
 
-/// C5: what a client was told not to be done was not done. `values` are those of such writes.
+/// C5: a write reported as not applied never takes effect. `values` identifies those writes.
 ///
 /// # Errors
 /// One was done.
-pub fn refused(values: impl IntoIterator<Item = u32>, effects: &Effects) -> Held {
+pub fn refused(values: impl IntoIterator<Item = u32>, effects: &Effects) -> Verdict {
     match values.into_iter().find_map(|value| Some((value, effects.of(value)?))) {
         None => Ok(()),
         Some((value, done)) => {

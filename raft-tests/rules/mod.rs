@@ -1,7 +1,5 @@
-//! What must hold whatever happens, one rule per file.
-//!
-//! A rule is told what happens and says when it is broken; it knows no cluster, so that each is tested with a history
-//! that breaks it. R = replicas, C = clients, O = orders to agents.
+//! Invariants, one per file. Each checks a stream of observations and is tested against a history that
+//! violates it. R = replicas, C = clients, O = orders to agents.
 
 mod c1_order;
 mod c1_register;
@@ -15,14 +13,14 @@ mod r1_leader;
 mod r2_entry;
 mod r3_durable;
 mod r4_kept;
-mod r5_marks;
+mod r5_watermarks;
 mod r6_state;
 mod r7_identity;
 
 pub use c1_order::Order;
 pub use c1_register::{Act, Call, linearizable};
 pub use c1_replay::Replay;
-pub use c2_session::{Session, young};
+pub use c2_session::{Session, within_bound};
 pub use c3_once::Effects;
 pub use c4_watch::Watched;
 pub use c5_refused::refused;
@@ -31,9 +29,9 @@ pub use r1_leader::Leaders;
 pub use r2_entry::Entries;
 pub use r3_durable::{Durable, Memory};
 pub use r4_kept::kept;
-pub use r5_marks::Marks;
+pub use r5_watermarks::Watermarks;
 pub use r6_state::States;
 pub use r7_identity::Identities;
 
 /// Whether a rule holds; the error says how it was broken.
-pub type Held = Result<(), String>;
+pub type Verdict = Result<(), String>;

@@ -1,21 +1,21 @@
-use super::Held;
+use super::Verdict;
 
 /// O2 in the log: what a leader planned in a term is done in that term or not at all.
 ///
 /// # Errors
 /// It was done in another one.
-pub fn planned(index: u64, plan: u64, term: u64) -> Held {
+pub fn planned(index: u64, plan: u64, term: u64) -> Verdict {
     if plan == term {
         return Ok(());
     }
     Err(format!("O2: what was planned in term {plan} was done in term {term}, at index {index}"))
 }
 
-/// O2 at the leader: the one of `term` gives orders while the newest leader that there was a moment ago is that of `newest`.
+/// O2 at the leader: the leader of `term` sends no orders once a later term, `newest`, has a leader.
 ///
 /// # Errors
-/// That is a later one.
-pub fn ordered(term: u64, newest: u64) -> Held {
+/// `newest` is later than `term`.
+pub fn ordered(term: u64, newest: u64) -> Verdict {
     if term >= newest {
         return Ok(());
     }
@@ -32,7 +32,7 @@ impl Obeyed {
     ///
     /// # Errors
     /// That leader was replaced.
-    pub fn obeys(&mut self, epoch: u64, term: u64) -> Held {
+    pub fn obeys(&mut self, epoch: u64, term: u64) -> Verdict {
         let newest = self.0.max((epoch, term));
         let before = std::mem::replace(&mut self.0, newest);
         if before <= (epoch, term) {
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_word_of_a_replaced_leader_is_found() {
+    fn an_order_from_a_deposed_leader_is_found() {
         assert_eq!(planned(5, 2, 2), Ok(()));
         assert!(planned(5, 2, 3).is_err());
         assert_eq!(ordered(3, 3), Ok(()));

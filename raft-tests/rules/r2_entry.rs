@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-/// R2: what is committed at an index is the same on all members, for ever. `T` is what the entry did.
+/// R2: what is committed at an index is the same on all members, forever. `T` is what the entry did.
 #[derive(Debug)]
 pub struct Entries<T>(BTreeMap<u64, (u64, T)>);
 

@@ -1,10 +1,11 @@
 use std::collections::BTreeSet;
 
-use super::{Effects, Held};
+use super::{Effects, Verdict};
 
-/// R4: once the faults are over, every acknowledged write is there, at the index that its client was told. `acknowledged`
-/// are values with their indexes; `newest` is the last index of the cluster. At the indexes `without` a member applied entries
-/// that changed nothing: what others saw there was taken back.
+/// R4: after the faults, every acknowledged write is at the index reported to its client.
+///
+/// `acknowledged` pairs values with indexes, and `newest` is the cluster's last index. `without` lists
+/// indexes at which a member applied an entry with no effect.
 ///
 /// # Errors
 /// One is lost.
@@ -13,7 +14,7 @@ pub fn kept(
     effects: &Effects,
     without: &BTreeSet<u64>,
     newest: u64,
-) -> Held {
+) -> Verdict {
     for (value, index) in acknowledged {
         if without.contains(&index) {
             return Err(format!("R4: the write of {value} at {index} is lost: a member has nothing there"));
@@ -27,7 +28,7 @@ pub fn kept(
                 let at = done.index;
                 return Err(format!("R4: the write of {value} was acknowledged at {index} and done at {at}"));
             }
-            // Nobody may have watched when all who applied it were restarted from an image.
+            // Nobody may have watched when all who applied it were restarted from a snapshot.
             None if !effects.is_known(index) => {}
             None => return Err(format!("R4: the write of {value}, acknowledged at {index}, is lost")),
         }

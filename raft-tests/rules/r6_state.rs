@@ -1,8 +1,8 @@
 use std::collections::BTreeMap;
 
-use super::Held;
+use super::Verdict;
 
-/// R6: at the same index all members have the same state, however they came to it: by the whole log, or by an image and
+/// R6: at the same index all members have the same state, however they came to it: by the whole log, or by a snapshot and
 /// what follows it.
 #[derive(Debug, Default)]
 pub struct States(BTreeMap<u64, u64>);
@@ -12,7 +12,7 @@ impl States {
     ///
     /// # Errors
     /// Another state is known there.
-    pub fn has(&mut self, index: u64, digest: u64) -> Held {
+    pub fn has(&mut self, index: u64, digest: u64) -> Verdict {
         if *self.0.entry(index).or_insert(digest) == digest {
             return Ok(());
         }

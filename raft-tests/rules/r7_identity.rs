@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use super::Held;
+use super::Verdict;
 
 /// R7: a disk has its own Raft id, so that a member whose store was lost never votes under its old one.
 #[derive(Debug, Default)]
@@ -11,7 +11,7 @@ impl Identities {
     ///
     /// # Errors
     /// The id belongs to another disk.
-    pub fn starts(&mut self, id: u64, disk: u64) -> Held {
+    pub fn starts(&mut self, id: u64, disk: u64) -> Verdict {
         let known = *self.0.entry(id).or_insert(disk);
         if known == disk {
             return Ok(());

@@ -1,17 +1,17 @@
-//! What clients asked and were told, and the verdict on it.
+//! The history of client calls, and its verification.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_raft_tests::rules::{
-    Act, Call, Effects, Held, Order, Session, Watched, kept, linearizable, refused,
+    Act, Call, Effects, Order, Session, Verdict, Watched, kept, linearizable, refused,
 };
 use quorate_wire::api::ApplyJobRequest;
 
 use crate::world::{Rules, World};
 
-/// What became of a write, by the word that its client got.
+/// A write's outcome as reported to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// Nobody knows yet, or ever.
@@ -29,8 +29,8 @@ struct Write {
     request: ApplyJobRequest,
     /// The value that it replaces, if it says so.
     replaces: Option<u32>,
-    /// The newest index that anybody had been told when it was sent first.
-    floor: u64,
+    /// The highest index in any response when it was first sent.
+    min_index: u64,
     begins: u64,
     ends: u64,
     fate: Fate,
@@ -53,15 +53,15 @@ pub(crate) struct Calls {
     reads: RefCell<Vec<(u64, Call)>>,
     /// What any read saw: job, index, value.
     seen: RefCell<Vec<(u64, u64, u32)>>,
-    /// The newest index that anybody had been told, and since when in the simulated world.
-    told: RefCell<BTreeMap<Duration, u64>>,
+    /// The highest index in any response, by simulated time.
+    reported: RefCell<BTreeMap<Duration, u64>>,
     newest_value: Cell<u32>,
     pub(crate) readers: RefCell<Vec<Reader>>,
     /// How many watches run now.
     pub(crate) watching: Cell<usize>,
     /// Watches that go on at the next manager.
     pub(crate) watches: RefCell<Vec<Watched>>,
-    /// Those that had to begin anew.
+    /// Those that had to begin again.
     pub(crate) ended_watches: RefCell<Vec<Watched>>,
 }
 
@@ -75,19 +75,19 @@ pub(crate) fn job_of(value: u32) -> u64 {
 
 impl Calls {
     /// The newest index in any answer so far: what a read that begins now has to see.
-    pub(crate) fn floor(&self) -> u64 {
-        self.order.borrow().floor()
+    pub(crate) fn min_index(&self) -> u64 {
+        self.order.borrow().min_index()
     }
 
-    /// The newest index that anybody had been told `ago`.
-    pub(crate) fn floor_of(&self, ago: Duration) -> u64 {
+    /// The highest index in any response as of `ago`.
+    pub(crate) fn min_index_as_of(&self, ago: Duration) -> u64 {
         let Some(then) = turmoil::sim_elapsed().and_then(|now| now.checked_sub(ago)) else { return 0 };
-        self.told.borrow().range(..=then).next_back().map_or(0, |(_, index)| *index)
+        self.reported.borrow().range(..=then).next_back().map_or(0, |(_, index)| *index)
     }
 
-    /// Somebody was told an index.
+    /// Records the current highest index.
     fn note(&self) {
-        self.told.borrow_mut().insert(turmoil::sim_elapsed().unwrap_or_default(), self.floor());
+        self.reported.borrow_mut().insert(turmoil::sim_elapsed().unwrap_or_default(), self.min_index());
     }
 
     /// Any read saw `value` in a job, in the state at `index`.
@@ -103,8 +103,8 @@ impl Calls {
 
     /// A write is sent for the first time.
     pub(crate) fn sends(&self, world: &World, value: u32, request: ApplyJobRequest, replaces: Option<u32>) {
-        let (floor, begins) = (self.floor(), world.moment());
-        let write = Write { request, replaces, floor, begins, ends: 0, fate: Fate::Unknown };
+        let (min_index, begins) = (self.min_index(), world.moment());
+        let write = Write { request, replaces, min_index, begins, ends: 0, fate: Fate::Unknown };
         self.writes.borrow_mut().insert(value, write);
     }
 
@@ -114,8 +114,8 @@ impl Calls {
         Some((value, self.writes.borrow().get(&value)?.request.clone()))
     }
 
-    /// What the client of a write was told.
-    pub(crate) fn told(&self, world: &World, value: u32, fate: Fate) {
+    /// Records the response to a write.
+    pub(crate) fn reported(&self, world: &World, value: u32, fate: Fate) {
         world.note(u64::from(value));
         world.say(|| format!("the write of {value} is {fate:?}"));
         let mut writes = self.writes.borrow_mut();
@@ -130,7 +130,7 @@ impl Calls {
             }
             Fate::Done(index) => {
                 world.count("acknowledged");
-                world.judge(self.order.borrow_mut().write(write.floor, index));
+                world.judge(self.order.borrow_mut().write(write.min_index, index));
                 self.note();
             }
             Fate::Refused => world.count("refused"),
@@ -143,19 +143,19 @@ impl Calls {
         (write.fate, write.ends) = (fate, world.moment());
     }
 
-    /// A linearizable read that began at `floor` and `begins` saw `value` in a job, and the state at `index` unless there
+    /// A linearizable read that began at `min_index` and `begins` saw `value` in a job, and the state at `index` unless there
     /// was no such job.
     pub(crate) fn read(
         &self,
         world: &World,
         job: u64,
         value: u32,
-        (floor, begins): (u64, u64),
+        (min_index, begins): (u64, u64),
         index: Option<u64>,
     ) {
         world.count("reads");
         if let Some(index) = index {
-            world.judge(self.order.borrow_mut().read(floor, index));
+            world.judge(self.order.borrow_mut().read(min_index, index));
             self.note();
             self.saw(job, index, value);
         }
@@ -164,7 +164,7 @@ impl Calls {
     }
 
     /// The verdict, once all members are the same at `newest` and the jobs hold what was read last.
-    pub(crate) fn conclude(&self, world: &World, newest: u64) -> Held {
+    pub(crate) fn conclude(&self, world: &World, newest: u64) -> Verdict {
         let Rules { effects, replay, without, .. } = &*world.rules.borrow();
         let judged = replay.judge(self.seen.borrow().iter().copied())?;
         (0..judged).for_each(|_| world.count("replayed reads"));
@@ -186,7 +186,7 @@ impl Calls {
     fn on(&self, job: u64, effects: &Effects) -> Vec<Call> {
         let reads = self.reads.borrow();
         let mut calls: Vec<Call> = reads.iter().filter(|(on, _)| *on == job).map(|(_, call)| *call).collect();
-        // Nobody may have watched the entry of a write of unknown outcome, but who read it knows that it was done.
+        // A read of its value proves that a write with an unknown outcome took effect.
         let read =
             |value| calls.iter().filter(|call| call.act == Act::Read(value)).map(|call| call.ends).min();
         let writes = self.writes.borrow();

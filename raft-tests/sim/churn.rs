@@ -1,4 +1,4 @@
-//! Members that come and go: the leader makes any of them voters, and the others learners.
+//! Membership churn: the leader picks random voter sets.
 
 use std::time::Duration;
 
@@ -55,8 +55,8 @@ pub(crate) async fn run(world: &World, node: &Node, mut rng: Rng) {
     }
 }
 
-/// Lets a member in again that was out for long, so that it has found out; and leaves it alone with the newest log. From then
-/// on nobody else can lead.
+/// Re-adds a member that knows it was removed, and leaves it with the newest log, so that only it can be
+/// elected.
 async fn abandon(world: &World, node: &Node, member: usize) {
     let (me, ids) = (node.identity().id, world.ids.borrow().clone());
     let (Some(id), Some(own)) = (ids.get(member).copied().map(RaftId), ids.iter().position(|id| *id == me.0))

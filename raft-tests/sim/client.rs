@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_base::Rng;
 use quorate_manager::sim::Replica;
 use quorate_model::{JobKind, JobSpec};
-use quorate_raft_tests::rules::young;
+use quorate_raft_tests::rules::within_bound;
 use quorate_state::{State, lab};
 use quorate_wire::api::job_service_server::JobService as _;
 use quorate_wire::api::{ApplyJobRequest, ApplyJobResponse, GetJobRequest, GetJobResponse};
@@ -25,7 +25,7 @@ struct Sent<'a> {
 
 impl Drop for Sent<'_> {
     fn drop(&mut self) {
-        self.world.calls.told(self.world, self.value, self.fate);
+        self.world.calls.reported(self.world, self.value, self.fate);
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) fn finds(world: &World, state: &State) {
 
 /// A linearizable read of a job: its value and its etag.
 async fn read(world: &World, replica: &Replica, job: u64) -> Option<(u32, String)> {
-    let begun = (world.calls.floor(), world.moment());
+    let begun = (world.calls.min_index(), world.moment());
     let request = GetJobRequest { name: format!("job-{job}"), ..GetJobRequest::default() };
     let (value, etag, index) = match replica.jobs.get_job(Request::new(request)).await {
         Ok(found) => {
@@ -80,7 +80,7 @@ async fn read(world: &World, replica: &Replica, job: u64) -> Option<(u32, String
     Some((value, etag))
 }
 
-/// A read by somebody who goes from one manager to the next and wants to see no less than before.
+/// A session read that moves between managers.
 async fn read_on(world: &World, replica: &Replica, job: u64) {
     let mut reader = world.calls.readers.borrow_mut().pop().unwrap_or_default();
     let consistency = if reader.token.is_empty() { Consistency::Linearizable } else { Consistency::Stale };
@@ -101,10 +101,10 @@ async fn read_on(world: &World, replica: &Replica, job: u64) {
     world.calls.readers.borrow_mut().push(reader);
 }
 
-/// A read that may be of the past, within a bound.
+/// A bounded-staleness read.
 async fn read_old(world: &World, replica: &Replica, rng: &mut Rng) {
     let (job, most) = (rng.below(4), rng.duration_between(Duration::ZERO, Duration::from_secs(3)));
-    let floor = world.calls.floor_of(most);
+    let min_index = world.calls.min_index_as_of(most);
     let consistency = Consistency::Bounded.into();
     let options = ReadOptions { consistency, max_staleness: Some(duration(most)), ..ReadOptions::default() };
     let request =
@@ -113,7 +113,7 @@ async fn read_old(world: &World, replica: &Replica, rng: &mut Rng) {
         && let Some(meta) = saw(world, job, found.into_inner())
     {
         world.count("bounded reads");
-        world.judge(young(floor, meta.applied_revision));
+        world.judge(within_bound(min_index, meta.applied_revision));
     }
 }
 
@@ -134,12 +134,12 @@ async fn write(world: &World, replica: &Replica, rng: &mut Rng) {
         return send(world, replica, value, request, true).await;
     }
     let value = world.calls.invent();
-    // Who gives no id has only one try.
+    // A write without a request id is not retried.
     let id = if rng.chance(0.7) { format!("write-{value}") } else { String::new() };
     begin(world, replica, value, id, None).await;
 }
 
-/// A write that holds only if nobody came first.
+/// A compare-and-swap write.
 async fn replace(world: &World, replica: &Replica, rng: &mut Rng) {
     let value = world.calls.invent();
     let Some((old, etag)) = read(world, replica, job_of(value)).await else { return };

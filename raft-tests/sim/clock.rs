@@ -1,8 +1,7 @@
-//! The machine's clocks as libraries read them, and how they go wrong.
+//! Simulated system clocks and clock faults.
 //!
-//! HTTP/2 forgets streams that were reset a second ago, by the standard library's clock: a run that took longer went
-//! another way than the one before. The simulation's own definition of the C function is linked in place of the
-//! system's, and shows the simulated time.
+//! HTTP/2 expires reset streams by the standard library's clock, which would make runs nondeterministic. This
+//! module overrides the C function to return simulated time.
 
 #![allow(unsafe_code, reason = "the C function has no other form")]
 

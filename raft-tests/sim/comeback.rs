@@ -1,5 +1,5 @@
-//! The last thing in a seed: the leader is cut off until another one leads, or a follower for as long as it takes to stand for
-//! election again and again; then it comes back. It may cost nobody anything: no term begins, and the leader keeps its office.
+//! The last phase of a seed: a leader or follower is partitioned and then reconnected. Its return must not
+//! start a term or depose the leader.
 
 use std::time::Duration;
 

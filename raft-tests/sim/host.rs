@@ -11,7 +11,7 @@ use quorate_base::{Rng, TaskGroup};
 use quorate_manager::sim::Replica;
 use quorate_model::Name;
 use quorate_pki::{Profile, Security};
-use quorate_raft::{Beginning, RaftConfig, Setup, Told, Update};
+use quorate_raft::{Advertised, Baseline, RaftConfig, Setup, Update};
 use quorate_storage::{LogOptions, OpenError, Storage};
 use quorate_wire::agent::Fence;
 use tokio::sync::broadcast::error::RecvError;
@@ -36,11 +36,11 @@ pub(crate) fn address(member: usize) -> String {
     format!("{}:{PEERS}", name(member))
 }
 
-/// Small numbers, so that images, purges and batches of all sizes happen in seconds.
+/// Small numbers, so that snapshots, purges and batches of all sizes happen in seconds.
 fn config(rng: &mut Rng) -> RaftConfig {
     RaftConfig {
         snapshot_every: rng.between(15, 200),
-        image_changes: rng.between(20, 400),
+        snapshot_changes: rng.between(20, 400),
         keep_logs: rng.between(1, 40),
         log_bytes: rng.between(4, 200) << 10,
         batch_bytes: 4 << 10,
@@ -76,7 +76,7 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     let setup = Setup {
         opened,
         addr: address(member),
-        told: Told { api_addr, ..Told::default() },
+        advertised: Advertised { api_addr, ..Advertised::default() },
         managers: (0..world.disks.len()).map(|n| (name(n), address(n))).collect::<BTreeMap<_, _>>(),
         join: Vec::new(),
         config: config(&mut rng),
@@ -125,13 +125,13 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     Ok(())
 }
 
-/// Tells the world what this member has and does.
-async fn observe(world: &World, member: usize, replica: &Replica, beginning: Beginning) {
-    let Beginning { state, mut updates, .. } = beginning;
+/// Reports this member's state to the invariant checks.
+async fn observe(world: &World, member: usize, replica: &Replica, beginning: Baseline) {
+    let Baseline { state, mut updates, .. } = beginning;
     world.has(member, &state, true);
     let node = &replica.core.node;
     let (mut leadership, mut applied, mut compared) = (node.leadership(), state.applied().index.0, None);
-    // The last entry that it told of, as long as it told of all.
+    // The last entry reported, unless there was a gap.
     let mut last = Some(applied);
     loop {
         let leap = world.leaps.borrow_mut()[member].take();
@@ -170,7 +170,7 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Beg
                     world.applied(member, events, &state);
                 }
                 Ok(Update::Replaced { state, .. }) => {
-                    world.count("installed images");
+                    world.count("installed snapshots");
                     last = Some(state.applied().index.0);
                     world.has(member, &state, true);
                 }

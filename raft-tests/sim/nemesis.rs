@@ -69,8 +69,8 @@ const FAULTS: [Fault; 16] = [
 ];
 
 const CALM_LATENCY: Duration = Duration::from_millis(3);
-/// Wall clocks are off by less than answers are remembered, or a retry could be done anew.
-const MOST_SKEW: u64 = 1200;
+/// Wall clocks are off by less than answers are remembered, or a retry could be done again.
+const MAX_SKEW: u64 = 1200;
 
 /// The end of a fault.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +102,7 @@ impl Nemesis {
     pub(crate) fn new(world: Rc<World>) -> Self {
         let mut rng = world.rng("nemesis");
         let mut mix = FAULTS.to_vec();
-        // Who leaves takes its copy along: no disk may be lost besides.
+        // A removed member takes a replica away, so disks must not be lost as well.
         mix.retain(|fault| *fault != Fault::NewDisk || !world.churns);
         rng.shuffle(&mut mix);
         mix.truncate(usize::try_from(rng.between(3, 10)).unwrap_or(5));
@@ -150,7 +150,7 @@ impl Nemesis {
     }
 
     fn some_member(&mut self) -> usize {
-        // The leader is worth it.
+        // Prefer the leader as the target.
         let leader = self.world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads));
         match leader.filter(|_| self.rng.chance(0.5)) {
             Some(leader) => leader,
@@ -200,7 +200,7 @@ impl Nemesis {
             }
             Fault::WallClock => {
                 self.world.count("set clocks");
-                let off = self.rng.below(2 * MOST_SKEW) as i64 - MOST_SKEW as i64;
+                let off = self.rng.below(2 * MAX_SKEW) as i64 - MAX_SKEW as i64;
                 self.world.leaps.borrow_mut()[member] = Some(Leap::Wall(off));
             }
             Fault::Sleep => {

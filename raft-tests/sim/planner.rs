@@ -1,5 +1,4 @@
-//! A leader that plans and gives orders: what it plans as the leader of a term must not be done in another one, and once
-//! another one leads it must not order anything.
+//! Fencing: a leader's plans must not apply in another term, and a deposed leader must send no orders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +38,7 @@ pub(crate) async fn run(world: &World, replica: &Replica, mut rng: Rng) {
     }
 }
 
-/// The leader of `term` has something to tell an agent.
+/// The leader of `term` sends an order to an agent.
 async fn order(world: &World, replica: &Replica, term: Term) {
     let newest = world.newest_led();
     tokio::time::sleep(ORDERS_WITHIN).await;

@@ -1,4 +1,4 @@
-//! One seed: faults, then peace, then the verdict.
+//! Runs one seed: faults, recovery, then verification.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -82,7 +82,7 @@ fn network(seed: u64) -> Sim<'static> {
         .build()
 }
 
-/// The last index, once all members have it, all vote, one of them leads, and nothing that was told is missing.
+/// The last index, once all members have it and vote, one leads, and nothing acknowledged is missing.
 fn converged(world: &World) -> Option<u64> {
     let members: Option<Vec<_>> = world.members().into_iter().collect();
     let members = members?;
@@ -91,5 +91,5 @@ fn converged(world: &World) -> Option<u64> {
     let same = members.iter().all(|seen| seen.applied == newest && seen.settled && seen.compared);
     // Those that run are judged as well, when they have ended.
     let quiet = world.calls.watching.get() == 0;
-    (led && same && quiet && newest >= world.calls.floor()).then_some(newest)
+    (led && same && quiet && newest >= world.calls.min_index()).then_some(newest)
 }

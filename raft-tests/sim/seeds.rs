@@ -1,30 +1,31 @@
-//! Many seeds, each in a process of its own: what one leaves behind in its process must not change the next.
+//! Runs seeds, each in a separate process so that they share no state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
+use quorate_base::Clock;
 use quorate_base::time::Mono;
-use quorate_base::{Bug, Clock, plant};
+use quorate_raft_tests::mutants;
 
 use crate::run;
 
 const USAGE: &str = "usage: sim one SEED | sim many FIRST COUNT SECONDS JOBS [FLOOR] | sim bugs JOBS";
 
-/// Seeds that find defects which the product once had: `SEED BUG: what it was`. They run before all others. Whoever changes
-/// the simulated world changes what happens in each seed: `make mutants` names new ones.
+/// Regression seeds, as `SEED BUG: description`. They run first. Changing the simulation changes what a seed
+/// does; `make mutants` prints replacements.
 const KNOWN: &str = include_str!("known.txt");
 
 /// Where seeds that failed are kept, so that the next run begins with them.
 const FAILED: &str = "SIM_FAILED";
-/// Who runs seeds for hours hears of them after so many.
+/// Seeds between progress reports.
 const REPORT_EVERY: u64 = 500;
 
 /// A seed takes some seconds.
 const HANGS: Duration = Duration::from_secs(300);
 
-/// A planted bug has to be found within so many seeds.
+/// Each mutant must be detected within this many seeds.
 const TRIES: u64 = 200;
 
 /// The rare states that a set of seeds has to reach; a set that never did has proved little.
@@ -48,7 +49,7 @@ const SOMETIMES: [&str; 29] = [
     "slow disks",
     "failed disks",
     "replaced disks",
-    "installed images",
+    "installed snapshots",
     "changed members",
     "removed members",
     "abandoned members",
@@ -66,7 +67,9 @@ pub(crate) fn main() -> ExitCode {
     let done = match (words.first().map(String::as_str), &numbers[..]) {
         (Some("one"), [seed]) => one(*seed),
         (Some("many"), [first, count, seconds, jobs]) => many(*first, *count, *seconds, *jobs, 1),
-        (Some("many"), [first, count, seconds, jobs, floor]) => many(*first, *count, *seconds, *jobs, *floor),
+        (Some("many"), [first, count, seconds, jobs, minimum]) => {
+            many(*first, *count, *seconds, *jobs, *minimum)
+        }
         (Some("bugs"), [jobs]) => bugs(*jobs),
         _ => Err(USAGE.to_owned()),
     };
@@ -81,12 +84,12 @@ pub(crate) fn main() -> ExitCode {
 
 fn one(seed: u64) -> Result<(), String> {
     let usual = std::panic::take_hook();
-    // Whoever runs many seeds reads what is printed.
+    // The parent process reads standard output.
     std::panic::set_hook(Box::new(move |panic| {
         usual(panic);
         println!("broken: {}", panic.to_string().replace('\n', " "));
     }));
-    // One that never ends would keep all others waiting, and be named by nobody.
+    // Report a hung seed instead of blocking the run.
     std::thread::spawn(move || {
         std::thread::sleep(HANGS);
         println!("broken: seed {seed} still runs after {} s", HANGS.as_secs());
@@ -99,16 +102,12 @@ fn one(seed: u64) -> Result<(), String> {
 }
 
 /// The seeds that are known to find `bug`; without one, all that ever found any.
-fn known(bug: Option<Bug>) -> BTreeSet<u64> {
-    let wanted = bug.map(|bug| format!("{bug:?}"));
+fn known(bug: Option<&str>) -> BTreeSet<u64> {
     let seeds = KNOWN.lines().filter_map(|line| {
         let (seed, name) = line.split_once(':')?.0.split_once(' ')?;
         Some((seed.parse().ok()?, name))
     });
-    seeds
-        .filter(|(_, name)| wanted.as_ref().is_none_or(|wanted| wanted == name))
-        .map(|(seed, _)| seed)
-        .collect()
+    seeds.filter(|(_, name)| bug.is_none_or(|bug| bug == *name)).map(|(seed, _)| seed).collect()
 }
 
 /// Seeds that failed here before. That they cannot be read only costs time.
@@ -124,8 +123,8 @@ fn keep(seeds: &BTreeSet<u64>) -> Result<(), String> {
     std::fs::write(&file, text).map_err(|error| format!("cannot write {file}: {error}"))
 }
 
-/// What all seeds reached together, in words.
-fn told(sums: &BTreeMap<String, u64>) -> String {
+/// Formats the coverage counters.
+fn summary(sums: &BTreeMap<String, u64>) -> String {
     sums.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")
 }
 
@@ -133,13 +132,13 @@ fn told(sums: &BTreeMap<String, u64>) -> String {
 struct Ended {
     seed: u64,
     lines: Vec<String>,
-    held: bool,
+    passed: bool,
 }
 
 /// Runs seeds side by side, in their order, until `judge` has enough or time is up.
 struct Runner {
     jobs: u64,
-    bug: Option<Bug>,
+    bug: Option<String>,
     until: Option<Mono>,
 }
 
@@ -148,9 +147,9 @@ impl Runner {
         let itself = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut command = Command::new(itself);
         command.args(["one", &seed.to_string()]).stdout(Stdio::piped());
-        if let Some(bug) = self.bug {
-            // It is to fail: what it says of that is not worth reading.
-            command.env(plant::VARIABLE, format!("{bug:?}")).stderr(Stdio::null());
+        if let Some(bug) = &self.bug {
+            // The run is expected to fail, so discard its diagnostics.
+            command.env(mutants::VARIABLE, bug).stderr(Stdio::null());
         }
         Ok((seed, command.spawn().map_err(|error| format!("no process for seed {seed}: {error}"))?))
     }
@@ -170,8 +169,8 @@ impl Runner {
             let Some((seed, mut child)) = running.pop_front() else { return Ok(None) };
             let output = child.stdout.take().map(BufReader::new);
             let lines = output.into_iter().flat_map(|output| output.lines().map_while(Result::ok)).collect();
-            let held = child.wait().is_ok_and(|status| status.success());
-            if let Some(enough) = judge(Ended { seed, lines, held }) {
+            let passed = child.wait().is_ok_and(|status| status.success());
+            if let Some(enough) = judge(Ended { seed, lines, passed }) {
                 for (_, mut child) in running {
                     // It may have ended by itself.
                     let _ = child.kill();
@@ -183,8 +182,8 @@ impl Runner {
     }
 }
 
-/// Runs seeds from `first` on until there are `count` or the time is up; fewer than `floor` prove too little.
-fn many(first: u64, count: u64, seconds: u64, jobs: u64, floor: u64) -> Result<(), String> {
+/// Runs up to `count` seeds from `first` within the time limit. Fails if fewer than `minimum` ran.
+fn many(first: u64, count: u64, seconds: u64, jobs: u64, minimum: u64) -> Result<(), String> {
     let clock = Clock::system();
     let began = clock.monotonic();
     let until = began.saturating_add(Duration::from_secs(seconds));
@@ -194,9 +193,9 @@ fn many(first: u64, count: u64, seconds: u64, jobs: u64, floor: u64) -> Result<(
     let old: BTreeSet<u64> = before.union(&known(None)).copied().collect();
     let fresh = first..first.saturating_add(count);
     let seeds = old.into_iter().chain([first]).chain(fresh.clone());
-    let failure = runner.run(seeds, |Ended { seed, lines, held }| {
+    let failure = runner.run(seeds, |Ended { seed, lines, passed }| {
         let head = lines.first().cloned().unwrap_or_default();
-        if !held {
+        if !passed {
             before.insert(seed);
             return Some(format!("{}\nagain: raft-tests/sim.sh one {seed}", lines.join("\n")));
         }
@@ -211,7 +210,7 @@ fn many(first: u64, count: u64, seconds: u64, jobs: u64, floor: u64) -> Result<(
             *sums.entry(what.to_owned()).or_default() += count.parse::<u64>().unwrap_or(0);
         }
         if done > 0 && fresh.contains(&seed) && done.is_multiple_of(REPORT_EVERY) {
-            println!("{done} seeds held: {}", told(&sums));
+            println!("{done} seeds held: {}", summary(&sums));
         }
         None
     })?;
@@ -221,9 +220,9 @@ fn many(first: u64, count: u64, seconds: u64, jobs: u64, floor: u64) -> Result<(
     }
     // The first one was counted twice.
     done = done.saturating_sub(1);
-    println!("{done} new seeds in {} s: {}", clock.monotonic().since(began).as_secs(), told(&sums));
-    if done < floor {
-        return Err(format!("only {done} seeds ran in {seconds} s, and at least {floor} are wanted"));
+    println!("{done} new seeds in {} s: {}", clock.monotonic().since(began).as_secs(), summary(&sums));
+    if done < minimum {
+        return Err(format!("only {done} seeds ran in {seconds} s, and at least {minimum} are wanted"));
     }
     let missing: Vec<_> = SOMETIMES.iter().filter(|what| !sums.contains_key(**what)).collect();
     if !missing.is_empty() {
@@ -232,30 +231,30 @@ fn many(first: u64, count: u64, seconds: u64, jobs: u64, floor: u64) -> Result<(
     Ok(())
 }
 
-/// Each planted bug has to be found, by a seed that holds without it.
+/// Each mutant must fail a seed that passes without it.
 fn bugs(jobs: u64) -> Result<(), String> {
     let mut missed = Vec::new();
-    for bug in Bug::ALL {
-        let runner = Runner { jobs, bug: Some(bug), until: None };
+    for bug in mutants::load()?.into_iter().map(|mutant| mutant.name) {
+        let runner = Runner { jobs, bug: Some(bug.clone()), until: None };
         let mut tries = 0;
         let found =
-            runner.run(known(Some(bug)).into_iter().chain(1..=TRIES), |Ended { seed, lines, held }| {
+            runner.run(known(Some(&bug)).into_iter().chain(1..=TRIES), |Ended { seed, lines, passed }| {
                 tries += 1;
                 let how = lines.into_iter().find(|line| line.starts_with("broken"));
-                (!held).then(|| (seed, how.unwrap_or_default()))
+                (!passed).then(|| (seed, how.unwrap_or_default()))
             })?;
         let Some((seed, how)) = found else {
             missed.push(bug);
             continue;
         };
-        println!("{bug:?} was found by the try {tries}, seed {seed}, {how}");
+        println!("{bug} was detected on attempt {tries}, seed {seed}, {how}");
         let sound = Runner { jobs, bug: None, until: None };
-        if sound.run(std::iter::once(seed), |ended| (!ended.held).then_some(()))?.is_some() {
-            return Err(format!("seed {seed} does not hold without {bug:?} either"));
+        if sound.run(std::iter::once(seed), |ended| (!ended.passed).then_some(()))?.is_some() {
+            return Err(format!("seed {seed} does not hold without {bug} either"));
         }
     }
     if !missed.is_empty() {
-        return Err(format!("{TRIES} seeds did not find these planted bugs: {missed:?}"));
+        return Err(format!("{TRIES} seeds did not detect these mutants: {missed:?}"));
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ impl Drop for Watching<'_> {
 }
 
 impl Watching<'_> {
-    /// What the changes after the place cannot be had from anybody any more: it begins anew.
+    /// Restarts the watch because its revision was compacted.
     fn ends(&mut self) {
         self.world.count("compacted watches");
         self.world.calls.ended_watches.borrow_mut().extend(self.watched.take());
@@ -53,7 +53,7 @@ impl Watching<'_> {
             Some(_) if message.partial => {}
             Some(watched) => {
                 world.count("watched changes");
-                world.judge(watched.tells(index));
+                world.judge(watched.delivers(index));
             }
         }
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use quorate_base::Rng;
 use quorate_raft::{RaftStatus, Role};
 use quorate_raft_tests::rules::{
-    Durable, Effects, Entries, Held, Identities, Leaders, Marks, Memory, Obeyed, Replay, States, planned,
+    Durable, Effects, Entries, Identities, Leaders, Memory, Obeyed, Replay, States, Verdict, Watermarks,
+    planned,
 };
 use quorate_state::{Event, Object, State};
 use quorate_storage::MemoryDisk;
@@ -79,7 +80,7 @@ pub(crate) struct World {
     /// A running hash of everything that happened, to compare two runs of a seed.
     trace: Cell<u64>,
     broken: RefCell<Option<String>>,
-    /// Whether everything is told on standard error, for whoever looks into a seed.
+    /// Whether to trace every event to standard error.
     loud: bool,
     /// Rules that are left out, for the same.
     skips: Vec<String>,
@@ -142,7 +143,7 @@ impl World {
         self.moments.get()
     }
 
-    /// Tells what happens, where that is asked for.
+    /// Traces an event, if enabled.
     pub(crate) fn say(&self, what: impl FnOnce() -> String) {
         if self.loud {
             eprintln!("{:?} {}", turmoil::sim_elapsed().unwrap_or_default(), what());
@@ -165,9 +166,9 @@ impl World {
         self.trace.get()
     }
 
-    /// Judges by a rule; the first one that is broken counts.
-    pub(crate) fn judge(&self, held: Held) {
-        if let Err(how) = held
+    /// Records a check's result. The first violation wins.
+    pub(crate) fn judge(&self, verdict: Verdict) {
+        if let Err(how) = verdict
             && !self.skips.iter().any(|rule| how.starts_with(rule.as_str()))
         {
             self.say(|| how.clone());
@@ -208,19 +209,27 @@ impl World {
                 other => self.judge(other.map(drop)),
             }
         }
-        let marks = Marks {
+        let watermarks = Watermarks {
             purged: index(status.purged),
-            image: index(status.snapshot),
+            snapshot: index(status.snapshot),
             applied: index(status.applied),
             committed: index(status.committed),
             last: index(status.last_log),
         };
-        self.judge(marks.in_order().map_err(|how| format!("{how} on {id:016x}")));
+        self.judge(watermarks.in_order().map_err(|how| format!("{how} on {id:016x}")));
         let known = |mark: u64| Some(mark).filter(|mark| *mark > 0);
         let vote = Some((status.vote.0.0, status.vote.1)).filter(|_| term > 0);
-        let memory =
-            Memory { term: known(term), vote, image: known(marks.image), purged: known(marks.purged) };
-        if rules.ends.insert(id, marks.last).is_some_and(|before| before > marks.last && marks.last > 0) {
+        let memory = Memory {
+            term: known(term),
+            vote,
+            snapshot: known(watermarks.snapshot),
+            purged: known(watermarks.purged),
+        };
+        if rules
+            .ends
+            .insert(id, watermarks.last)
+            .is_some_and(|before| before > watermarks.last && watermarks.last > 0)
+        {
             self.count("cut logs");
         }
         self.judge(rules.durable.knows(id, memory));
@@ -236,7 +245,7 @@ impl World {
         }
     }
 
-    /// A member tells of each entry that changed something: `last` and then `next`.
+    /// Records that no entry between `last` and `next` changed anything.
     pub(crate) fn skips(&self, last: u64, next: u64) {
         self.rules.borrow_mut().without.extend(last + 1..next);
     }

@@ -1,11 +1,12 @@
 //! A cluster of managers' consensus parts in one process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use quorate_base::test_util::ReservedPort;
 use quorate_base::time::Timestamp;
 use quorate_base::{Rng, TaskGroup, TaskKind};
 use quorate_model::{ClusterVersion, Manager, Name, RaftId, Revision};
@@ -23,13 +24,11 @@ use tonic::transport::Channel;
 /// Nothing here takes longer unless it is stuck.
 const DEADLINE: Duration = Duration::from_secs(60);
 /// How often a condition without a channel is looked at.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Managers of one test process have an address of their own, so that tests in
-/// parallel never meet.
-fn loopback() -> IpAddr {
-    let pid = std::process::id();
-    IpAddr::V4(Ipv4Addr::new(127, (pid >> 16) as u8 | 1, (pid >> 8) as u8, (pid as u8).clamp(1, 254)))
+/// An address that stays reserved until the test exits, so that a manager can restart on it.
+pub(crate) fn reserved_addr() -> SocketAddr {
+    ReservedPort::new().unwrap().leak()
 }
 
 /// Slow enough for a debug build on a busy machine.
@@ -49,9 +48,9 @@ pub(crate) enum Disk {
 }
 
 impl Disk {
-    fn open(&self, name: &str, rng: &mut Rng) -> Result<Opened, OpenError> {
+    fn open(&self, name: &str, checkpoint_delay: Duration, rng: &mut Rng) -> Result<Opened, OpenError> {
         // A small cache: lagging members are served from the store.
-        let options = LogOptions { cache_bytes: 64 << 10, ..LogOptions::default() };
+        let options = LogOptions { cache_bytes: 64 << 10, checkpoint_delay, ..LogOptions::default() };
         match self {
             Disk::Memory(disk) => Storage::open_memory(disk, name, options, rng),
             Disk::Sled(dir) => Storage::open(dir.path(), name, options, rng),
@@ -83,13 +82,15 @@ pub(crate) struct Cluster {
     pub(crate) listed: BTreeMap<String, String>,
     /// Members whose stores are expected to be found damaged at their next start.
     pub(crate) damaged: BTreeSet<usize>,
+    /// Short by default, so that faults overlap with checkpoints.
+    pub(crate) checkpoint_delay: Duration,
 }
 
 impl Cluster {
     pub(crate) fn new(size: usize, memory: bool, seed: u64, config: RaftConfig) -> Cluster {
         let member = |n: usize| Member {
             name: format!("m{}", n + 1),
-            addr: SocketAddr::new(loopback(), 7401 + n as u16),
+            addr: reserved_addr(),
             disk: if memory {
                 Disk::Memory(MemoryDisk::new())
             } else {
@@ -100,7 +101,23 @@ impl Cluster {
         };
         let members: Vec<_> = (0..size).map(member).collect();
         let listed = members.iter().map(|m| (m.name.clone(), m.addr.to_string())).collect();
-        Cluster { members, config, rng: Rng::seeded(seed), listed, damaged: BTreeSet::new() }
+        Cluster {
+            members,
+            config,
+            rng: Rng::seeded(seed),
+            listed,
+            damaged: BTreeSet::new(),
+            checkpoint_delay: Duration::from_millis(100),
+        }
+    }
+
+    /// Gives the members, which must not be running, the addresses of an earlier cluster.
+    pub(crate) fn at(mut self, listed: BTreeMap<String, String>) -> Cluster {
+        for member in &mut self.members {
+            member.addr = listed[&member.name].parse().unwrap();
+        }
+        self.listed = listed;
+        self
     }
 
     /// A cluster of three on memory disks that has a leader.
@@ -150,18 +167,20 @@ impl Cluster {
         assert!(!self.is_running(n));
         let (mut rng, member) = (self.rng.fork("member"), &self.members[n]);
         // The store of a manager that was just killed takes a moment to close.
-        let opened = eventually("the store opens", || match member.disk.open(&member.name, &mut rng) {
-            Ok(opened) => Some(opened),
-            Err(OpenError::Locked { .. }) => None,
-            Err(e) if e.to_string().contains("could not acquire lock") => None,
-            Err(e) => panic!("{e}"),
+        let opened = eventually("the store opens", || {
+            match member.disk.open(&member.name, self.checkpoint_delay, &mut rng) {
+                Ok(opened) => Some(opened),
+                Err(OpenError::Locked { .. }) => None,
+                Err(e) if e.to_string().contains("could not acquire lock") => None,
+                Err(e) => panic!("{e}"),
+            }
         })
         .await;
         assert_eq!(opened.quarantined.is_some(), self.damaged.remove(&n), "{:?}", opened.quarantined);
         let setup = Setup {
             opened,
             addr: member.addr.to_string(),
-            told: Default::default(),
+            advertised: Default::default(),
             managers: self.listed.clone(),
             join: member.join.clone(),
             config: self.config.clone(),
@@ -212,7 +231,7 @@ impl Cluster {
                 let leader = self.running().into_iter().find(|n| self.node(*n).leadership().borrow().me);
                 match leader {
                     Some(n) if self.node(n).read_index().await.is_ok() => return n,
-                    _ => tokio::time::sleep(LOOK).await,
+                    _ => tokio::time::sleep(POLL_INTERVAL).await,
                 }
             }
         };
@@ -227,7 +246,7 @@ impl Cluster {
         self.running().into_iter().find(|n| *n != leader).unwrap()
     }
 
-    /// Writes until it is acknowledged; true if some try may have been done before.
+    /// Retries a write until it is acknowledged.
     pub(crate) async fn write(&self, id: u64) -> Revision {
         let deadline = tokio::time::timeout(DEADLINE, async {
             loop {
@@ -236,7 +255,7 @@ impl Cluster {
                     Ok(replies) => return replies[0].0,
                     Err(ProposeError::TooLarge { .. }) => panic!("too large"),
                     Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => {
-                        tokio::time::sleep(LOOK).await;
+                        tokio::time::sleep(POLL_INTERVAL).await;
                     }
                 }
             }
@@ -269,7 +288,6 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// The next cluster of the same test has the same addresses.
     fn drop(&mut self) {
         for n in self.running() {
             self.kill(n);
@@ -340,13 +358,13 @@ pub(crate) fn written(state: &State) -> BTreeSet<u64> {
     state.managers().map(|m| m.id.0).collect()
 }
 
-/// Looks again and again until there is an answer.
+/// Polls until a value is returned.
 pub(crate) async fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let waited = tokio::time::timeout(DEADLINE, async {
         loop {
             match look() {
                 Some(answer) => return answer,
-                None => tokio::time::sleep(LOOK).await,
+                None => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     });

@@ -1,4 +1,4 @@
-//! Managers compare their states: never a false alarm, and no silence where one of them is not as the others.
+//! Consistency checks detect divergence and raise no false alarms.
 
 use std::io;
 
@@ -10,18 +10,18 @@ use quorate_wire::store::{RecordReader, write_record};
 
 use crate::cluster::{Cluster, config, eventually, put};
 
-/// Images are built and installed often.
+/// Snapshots are built and installed often.
 fn often() -> RaftConfig {
     RaftConfig { snapshot_every: 40, keep_logs: 5, ..config() }
 }
 
-/// Has the managers compare their states; the revision.
-async fn mark(cluster: &Cluster) -> Revision {
+/// Starts a consistency check and returns its revision.
+async fn consistency_check(cluster: &Cluster) -> Revision {
     loop {
         let leader = cluster.leader().await;
-        let mark = Envelope { command: Command::MarkState, ..put(0) };
+        let consistency_check = Envelope { command: Command::MarkState, ..put(0) };
         // Once more does no harm.
-        if let Ok(replies) = cluster.node(leader).propose(vec![mark]).await {
+        if let Ok(replies) = cluster.node(leader).propose(vec![consistency_check]).await {
             return replies[0].0;
         }
     }
@@ -43,31 +43,31 @@ async fn agreed(cluster: &Cluster, revision: Revision) {
 }
 
 #[tokio::test]
-async fn managers_agree_over_images_restarts_and_different_speeds() {
+async fn managers_agree_over_snapshots_restarts_and_different_speeds() {
     let mut cluster = Cluster::started(Cluster::new(3, true, 11, often())).await;
     cluster.write_all(0..30).await;
-    agreed(&cluster, mark(&cluster).await).await;
+    agreed(&cluster, consistency_check(&cluster).await).await;
 
-    // One misses a mark, and finds it again in its log.
+    // One member misses a check and finds it in the log later.
     let late = cluster.follower().await;
     cluster.kill(late);
     cluster.write(30).await;
-    let missed = mark(&cluster).await;
+    let missed = consistency_check(&cluster).await;
     cluster.start(late).await;
     agreed(&cluster, missed).await;
 
-    // One gets an image in place of the log, with marks that it never sees.
+    // One member gets a snapshot and never sees the checks that it covers.
     cluster.kill(late);
     for id in 31..200 {
         cluster.write(id).await;
         if id % 40 == 0 {
-            mark(&cluster).await;
+            consistency_check(&cluster).await;
         }
     }
     cluster.start(late).await;
     let last = cluster.write(200).await;
     cluster.converged(last).await;
-    agreed(&cluster, mark(&cluster).await).await;
+    agreed(&cluster, consistency_check(&cluster).await).await;
 
     // All of them read back what they had.
     for n in 0..3 {
@@ -75,7 +75,7 @@ async fn managers_agree_over_images_restarts_and_different_speeds() {
         cluster.start(n).await;
         cluster.leader().await;
     }
-    agreed(&cluster, mark(&cluster).await).await;
+    agreed(&cluster, consistency_check(&cluster).await).await;
 }
 
 #[tokio::test]
@@ -97,34 +97,34 @@ async fn a_state_is_compared_without_a_leader() {
 async fn damage(cluster: &mut Cluster, n: usize) {
     let (disk, name) = (cluster.memory(n), cluster.members[n].name.clone());
     let opened = Storage::open_memory(&disk, &name, LogOptions::default(), &mut cluster.rng).unwrap();
-    let images = opened.storage.images.clone();
-    let image = images.newest().unwrap();
+    let snapshots = opened.storage.snapshots.clone();
+    let snapshot = snapshots.newest().unwrap();
     let read = |body: &mut dyn io::Read| {
         RecordReader::new(body).collect::<Result<Vec<_>, _>>().map_err(io::Error::other)
     };
-    let mut records = image.read(read).unwrap();
+    let mut records = snapshot.read(read).unwrap();
     let before = records.len();
     records.retain(|record| !matches!(record, Record::Manager(manager) if manager.id == RaftId(7)));
     assert_eq!(records.len(), before - 1);
     let write = move |mut out: &mut dyn io::Write| {
         records.iter().try_for_each(|record| write_record(record, &mut out))
     };
-    images.write(image.id(), image.meta().clone(), write).await.unwrap();
+    snapshots.write(snapshot.id(), snapshot.meta().clone(), write).await.unwrap();
     opened.storage.close().await;
 }
 
 #[tokio::test]
-async fn a_state_that_is_not_as_the_others_is_an_alarm_on_all_managers_until_it_is_replaced() {
+async fn divergence_alarms_all_managers_until_the_replica_is_replaced() {
     let mut cluster = Cluster::started(Cluster::new(3, true, 13, often())).await;
     let last = cluster.write(7).await;
     cluster.converged(last).await;
     let odd = cluster.follower().await;
-    cluster.node(odd).build_image().await.unwrap();
-    eventually("an image", || cluster.node(odd).status().snapshot.filter(|at| *at >= last)).await;
+    cluster.node(odd).build_snapshot().await.unwrap();
+    eventually("a snapshot", || cluster.node(odd).status().snapshot.filter(|at| *at >= last)).await;
     cluster.stop(odd).await;
     damage(&mut cluster, odd).await;
     cluster.start(odd).await;
-    let revision = mark(&cluster).await;
+    let revision = consistency_check(&cluster).await;
     let id = cluster.node(odd).identity().id;
     eventually("everybody knows", || {
         cluster
@@ -159,5 +159,5 @@ async fn a_state_that_is_not_as_the_others_is_an_alarm_on_all_managers_until_it_
             .then_some(())
     })
     .await;
-    agreed(&cluster, mark(&cluster).await).await;
+    agreed(&cluster, consistency_check(&cluster).await).await;
 }

@@ -102,7 +102,7 @@ async fn without_a_quorum_nothing_is_promised() {
 }
 
 #[tokio::test]
-async fn a_planted_leader_restore_is_refused_at_start() {
+async fn leader_restore_is_refused_at_start() {
     let mut cluster = Cluster::new(1, true, 6, RaftConfig { leader_restore: true, ..config() });
     let refused = cluster.try_start(0).await.unwrap_err();
     assert!(matches!(refused, StartError::LeaderRestore));
@@ -114,7 +114,7 @@ async fn a_manager_that_is_not_in_its_own_list_is_refused_at_start() {
     let mut cluster = Cluster::new(2, true, 7, config());
     cluster.listed.remove("m2");
     let refused = cluster.try_start(1).await.unwrap_err().to_string();
-    assert!(refused.contains("lacks this one, m2 at 127."), "{refused}");
+    assert!(refused.contains("does not include this one, m2 at 127."), "{refused}");
 }
 
 #[tokio::test]

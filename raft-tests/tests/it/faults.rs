@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_model::Revision;
-use quorate_raft::{ChangeOptions, FatalError, RaftConfig, Trouble};
+use quorate_raft::{ChangeOptions, FatalError, RaftConfig, StepDownReason};
 use quorate_state::{Actor, Envelope};
 
 use crate::cluster::{Acknowledged, Cluster, config, eventually, put, written};
@@ -166,13 +166,13 @@ async fn a_leader_whose_disk_hangs_hands_over_and_returns_when_it_recovers() {
 }
 
 #[tokio::test]
-async fn a_leader_whose_state_takes_up_nothing_hands_over() {
+async fn a_leader_that_cannot_apply_transfers_leadership() {
     let config = RaftConfig { stuck_after: Duration::from_millis(300), ..config() };
     let cluster = Cluster::started(Cluster::new(3, true, 12, config)).await;
     let (old, heir) = (cluster.leader().await, cluster.follower().await);
     let disk = cluster.memory(heir);
     disk.hold_reads(true);
-    // Too large for what the log keeps in memory: the state of the heir waits for its disk from here on.
+    // Too large for the log cache, so the successor's apply waits for its disk.
     let mut envelope = put(0);
     envelope.actor = Actor::User("x".repeat(100 << 10).into());
     let (revision, _) = cluster.node(old).propose(vec![envelope]).await.unwrap()[0];
@@ -180,7 +180,7 @@ async fn a_leader_whose_state_takes_up_nothing_hands_over() {
     cluster.node(old).transfer_leadership(Some(&name), ChangeOptions::default()).await.unwrap_err();
     let mut step_down = cluster.node(heir).step_down();
     let gave_up = *step_down.wait_for(Option::is_some).await.unwrap();
-    assert_eq!(gave_up.map(|last| last.trouble), Some(Trouble::Apply));
+    assert_eq!(gave_up.map(|last| last.reason), Some(StepDownReason::Apply));
     assert!(cluster.node(heir).view().applied().index < revision);
     cluster.write(1).await;
     disk.hold_reads(false);

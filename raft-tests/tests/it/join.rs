@@ -6,7 +6,7 @@ use tonic::Code;
 use crate::cluster::{Cluster, Disk, call, config, eventually, put, written};
 
 #[tokio::test]
-async fn a_member_with_an_emptied_disk_takes_the_place_of_its_old_self() {
+async fn a_member_with_a_wiped_disk_replaces_its_old_id() {
     let often = RaftConfig { snapshot_every: 40, keep_logs: 5, ..config() };
     let mut cluster = Cluster::started(Cluster::new(3, true, 1, often)).await;
     cluster.write_all(0..200).await;
@@ -100,13 +100,14 @@ async fn calls_for_others_change_nothing() {
 #[tokio::test]
 async fn a_manager_of_another_cluster_is_refused() {
     let mut other = Cluster::new(3, true, 3, config());
+    let addresses = other.listed.clone();
     other.listed.retain(|name, _| name == "m3");
     other.start(2).await;
     other.write(77).await;
     eventually("the other cluster is formed", || (other.node(2).identity().epoch == 1).then_some(())).await;
     other.kill(2);
     other.memory(2).power_cut(1);
-    let mut cluster = Cluster::three(2).await;
+    let mut cluster = Cluster::started(Cluster::new(3, true, 2, config()).at(addresses)).await;
     cluster.write_all(0..3).await;
     // m3 loses its membership and gets the disk of a manager of another cluster.
     cluster.power_cut(2);
@@ -124,7 +125,7 @@ async fn a_manager_of_another_cluster_is_refused() {
     }
     // Both sides are there for the operator to see.
     let ours = cluster.node(0).identity().cluster.unwrap().to_string();
-    let claimed = |notice: &Notice| notice.topic == Topic::Claimed && notice.words.contains(&ours);
+    let claimed = |notice: &Notice| notice.topic == Topic::Claimed && notice.message.contains(&ours);
     eventually("it tells whose member was here", || {
         cluster.node(2).notices().iter().any(claimed).then_some(())
     })
@@ -189,7 +190,7 @@ async fn a_manager_that_nobody_added_waits_outside() {
 }
 
 #[tokio::test]
-async fn a_manager_that_was_added_by_its_id_votes_when_it_is_told_to() {
+async fn a_learner_added_by_id_can_be_promoted() {
     let mut cluster = Cluster::new(4, true, 7, config());
     let all = cluster.listed.clone();
     cluster.listed.remove("m4");

@@ -1,7 +1,11 @@
 //! In-process clusters under faults.
 
 #[cfg(test)]
+mod addresses;
+#[cfg(test)]
 mod cluster;
+#[cfg(test)]
+mod delayed_responses;
 #[cfg(test)]
 mod digests;
 #[cfg(test)]
@@ -14,10 +18,6 @@ mod golden;
 mod join;
 #[cfg(test)]
 mod members;
-#[cfg(test)]
-mod old_answers;
-#[cfg(test)]
-mod places;
 #[cfg(test)]
 mod read;
 #[cfg(test)]

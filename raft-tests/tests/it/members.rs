@@ -1,4 +1,4 @@
-//! Managers come, go and take each other's places, while others write.
+//! Membership changes under write load.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_raft::{ChangeOptions, MemberChange, MembershipError, Node};
 
-use crate::cluster::{Acknowledged, Cluster, config, eventually, put, written};
+use crate::cluster::{Acknowledged, Cluster, config, eventually, put, reserved_addr, written};
 
 pub(crate) const USUAL: ChangeOptions = ChangeOptions { allow_even: false, dry_run: false };
 
-/// `formed` managers have a cluster, `others` are told to join it and do not run yet.
+/// `formed` managers have a cluster; `others` are configured to join but not started.
 async fn growing(formed: usize, others: usize, seed: u64) -> Cluster {
     let mut cluster = Cluster::new(formed + others, true, seed, config());
     let first = cluster.members[0].addr.to_string();
@@ -29,15 +29,14 @@ fn addr(cluster: &Cluster, n: usize) -> String {
     cluster.members[n].addr.to_string()
 }
 
-/// Asks whoever leads, also after it handed over for the sake of the change, or could not yet: a voter on a busy machine
-/// answers late.
+/// Calls the current leader, retrying across transfers and slow voters.
 pub(crate) async fn ask<T>(
     cluster: &Cluster,
     what: impl AsyncFn(&Node) -> Result<T, MembershipError>,
 ) -> Result<T, MembershipError> {
     loop {
         match what(cluster.node(cluster.leader().await)).await {
-            Err(MembershipError::NotLeader { .. } | MembershipError::NoHeir) => {
+            Err(MembershipError::NotLeader { .. } | MembershipError::NoTransferTarget) => {
                 tokio::time::sleep(Duration::from_millis(5)).await
             }
             answer => return answer,
@@ -54,9 +53,9 @@ async fn change(cluster: &Cluster, change: MemberChange, names: &[&str]) -> Resu
 async fn members(cluster: &Cluster) -> String {
     let status = cluster.node(cluster.leader().await).status();
     let word = |m: &quorate_raft::MemberStatus| format!("{}{}", m.name, if m.voter { "*" } else { "" });
-    let mut words: Vec<String> = status.members.iter().map(word).collect();
-    words.sort();
-    words.join(" ") + if status.changing { " changing" } else { "" }
+    let mut message: Vec<String> = status.members.iter().map(word).collect();
+    message.sort();
+    message.join(" ") + if status.changing { " changing" } else { "" }
 }
 
 async fn reaches(cluster: &Cluster, expected: &str) {
@@ -237,7 +236,7 @@ async fn what_cannot_be_done_is_refused_by_name_and_changes_nothing() {
     let node = cluster.node(leader);
     let before = node.members_revision();
     let add = async |addr: &str| node.add_manager(addr, false, USUAL).await.unwrap_err();
-    let nobody = "127.0.0.1:1";
+    let nobody = &reserved_addr().to_string();
     let refused = add(nobody).await;
     assert!(matches!(refused, MembershipError::Unreachable { .. }), "{refused}");
     let refused = add(&own).await;
@@ -293,7 +292,7 @@ async fn leadership_goes_to_whom_the_operator_names_unless_that_one_lags_or_is_s
 }
 
 #[tokio::test]
-async fn nobody_says_that_the_named_one_leads_when_it_does_not() {
+async fn a_failed_transfer_is_not_reported_as_success() {
     let cluster = Cluster::three(28).await;
     cluster.write_all(0..5).await;
     let (leader, named) = (cluster.leader().await, cluster.follower().await);
@@ -305,7 +304,10 @@ async fn nobody_says_that_the_named_one_leads_when_it_does_not() {
     // It answers, and cannot vote for itself.
     cluster.memory(named).hold_flushes();
     let moved = cluster.node(leader).transfer_leadership(Some(&name), USUAL).await;
-    assert!(matches!(moved, Err(MembershipError::NotLeader { .. } | MembershipError::NoHeir)), "{moved:?}");
+    assert!(
+        matches!(moved, Err(MembershipError::NotLeader { .. } | MembershipError::NoTransferTarget)),
+        "{moved:?}"
+    );
     cluster.memory(named).release_flushes();
     cluster.write(5).await;
 }
@@ -318,7 +320,7 @@ async fn a_member_that_moves_is_followed_by_a_leader_that_goes_on() {
     let leader = cluster.leader().await;
     let term = cluster.node(leader).leadership().borrow().term;
     cluster.kill(moves);
-    cluster.members[moves].addr.set_port(7_490);
+    cluster.members[moves].addr = reserved_addr();
     let (name, addr) = (cluster.members[moves].name.clone(), addr(&cluster, moves));
     cluster.listed.insert(name, addr.clone());
     cluster.start(moves).await;
@@ -370,7 +372,7 @@ async fn a_change_that_a_dead_leader_left_half_done_is_finished() {
 }
 
 #[tokio::test]
-async fn a_removal_that_a_dead_leader_left_half_done_is_told_to_be_done() {
+async fn retrying_an_interrupted_removal_succeeds() {
     let mut cluster = growing(5, 0, 28).await;
     cluster.write_all(0..5).await;
     let leader = cluster.leader().await;

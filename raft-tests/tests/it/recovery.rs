@@ -1,4 +1,4 @@
-//! What goes on when a quorum is lost for good, and from a backup.
+//! Recovery from quorum loss, and restore from backup.
 
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
@@ -8,14 +8,14 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Epoch, Revision};
 use quorate_pki::{EndpointError, Security};
 use quorate_raft::{
-    Backup, ChangeOptions, FatalError, Founder, Founding, MemberChange, MembershipError, RecoveryError,
-    Remains, recover, restore,
+    Backup, ChangeOptions, FatalError, MemberChange, MembershipError, NewEpoch, OfflineStore, RecoveryError,
+    RestoreTarget, recover, restore,
 };
 use quorate_state::{Command, Envelope};
 use quorate_storage::{LogOptions, OpenError, Storage};
 use quorate_wire::store::digest;
 
-use crate::cluster::{Cluster, Disk, config, eventually, put, written};
+use crate::cluster::{Cluster, Disk, config, eventually, put, reserved_addr, written};
 
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
@@ -33,17 +33,17 @@ async fn three(seed: u64, writes: u64) -> (Cluster, Revision) {
 }
 
 /// A killed manager's store takes a moment to close.
-async fn look(path: &Path) -> Remains {
-    eventually("the directory is free", || match Remains::look(path) {
+async fn open_offline(path: &Path) -> OfflineStore {
+    eventually("the directory is free", || match OfflineStore::open(path) {
         Err(RecoveryError::Open(OpenError::Locked { .. })) => None,
-        remains => Some(remains.unwrap()),
+        offline => Some(offline.unwrap()),
     })
     .await
 }
 
-async fn go_on(remains: Remains) -> Founding {
-    let known = (remains.epoch, remains.term);
-    recover(remains, known, NOW, &mut Rng::seeded(5)).await.unwrap()
+async fn recover_from(offline: OfflineStore) -> NewEpoch {
+    let known = (offline.epoch, offline.term);
+    recover(offline, known, NOW, &mut Rng::seeded(5)).await.unwrap()
 }
 
 /// Gives a member an empty disk.
@@ -61,15 +61,15 @@ async fn three_vote(cluster: &Cluster) {
 }
 
 #[tokio::test]
-async fn one_disk_of_three_goes_on_and_the_others_join_anew() {
+async fn one_disk_recovers_the_cluster_and_the_others_rejoin() {
     let (mut cluster, end) = three(31, 60).await;
     let old = cluster.node(0).identity();
     (0..3).for_each(|n| cluster.kill(n));
-    let remains = look(&dir(&cluster, 0)).await;
-    assert_eq!((remains.manager.as_str(), remains.id, remains.last.index), ("m1", old.id, end));
-    let absent: Vec<String> = remains.may_miss(&[]).into_iter().map(|voter| voter.name).collect();
+    let offline = open_offline(&dir(&cluster, 0)).await;
+    assert_eq!((offline.manager.as_str(), offline.id, offline.last.index), ("m1", old.id, end));
+    let absent: Vec<String> = offline.may_miss(&[]).into_iter().map(|voter| voter.name).collect();
     assert_eq!(absent, ["m1", "m2", "m3"], "with nothing at hand");
-    let new = go_on(remains).await;
+    let new = recover_from(offline).await;
     assert_eq!((new.epoch, new.cluster), (Epoch(1_800_000_000), old.cluster.unwrap()));
     assert_eq!(new.others, ["m2", "m3"]);
     assert_ne!(new.id, old.id);
@@ -93,22 +93,28 @@ async fn one_disk_of_three_goes_on_and_the_others_join_anew() {
 
 #[tokio::test]
 async fn a_flipped_bit_in_the_last_log_costs_only_what_follows_it() {
-    let (mut cluster, end) = three(38, 60).await;
+    let mut cluster = Cluster::new(3, false, 38, config());
+    // Keep the entries out of sled, which would make up for the damage.
+    cluster.checkpoint_delay = std::time::Duration::MAX;
+    let mut cluster = Cluster::started(cluster).await;
+    cluster.write_all(0..59).await;
+    let end = cluster.write(59).await;
+    cluster.converged(end).await;
     (0..3).for_each(|n| cluster.kill(n));
     let path = dir(&cluster, 0);
-    drop(look(&path).await);
+    drop(open_offline(&path).await);
     let journal = path.join("log/journal.1");
     let mut bytes = std::fs::read(&journal).unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[used * 2 / 3] ^= 1;
     std::fs::write(&journal, bytes).unwrap();
-    let remains = look(&path).await;
-    let last = remains.last.index;
+    let offline = open_offline(&path).await;
+    let last = offline.last.index;
     assert!(last > Revision(1) && last < end, "{last} of {end}");
-    let told = remains.damage.join("; ");
-    assert!(told.ends_with(&format!("; its log is used up to revision {last}")), "{told}");
-    assert_eq!(remains.may_miss(std::slice::from_ref(&remains)).len(), 3, "itself among them");
-    go_on(remains).await;
+    let reported = offline.damage.join("; ");
+    assert!(reported.ends_with(&format!("; its log is used up to revision {last}")), "{reported}");
+    assert_eq!(offline.may_miss(std::slice::from_ref(&offline)).len(), 3, "itself among them");
+    recover_from(offline).await;
     cluster.start(0).await;
     assert_eq!(cluster.leader().await, 0);
     let kept = written(&cluster.node(0).view());
@@ -119,7 +125,7 @@ async fn a_flipped_bit_in_the_last_log_costs_only_what_follows_it() {
 async fn members_of_the_old_epoch_stop_for_good_even_as_a_majority() {
     let (mut cluster, _) = three(32, 10).await;
     (0..3).for_each(|n| cluster.kill(n));
-    go_on(look(&dir(&cluster, 0)).await).await;
+    recover_from(open_offline(&dir(&cluster, 0)).await).await;
     cluster.start(0).await;
     cluster.leader().await;
     for n in [1, 2] {
@@ -143,7 +149,7 @@ async fn members_of_the_old_epoch_stop_for_good_even_as_a_majority() {
 }
 
 #[tokio::test]
-async fn the_best_directory_is_found_and_what_may_be_missing_is_told() {
+async fn the_best_directory_is_found_and_what_may_be_missing_is_reported() {
     let (mut cluster, _) = three(33, 20).await;
     // m3 misses the last writes.
     cluster.kill(2);
@@ -151,11 +157,11 @@ async fn the_best_directory_is_found_and_what_may_be_missing_is_told() {
     (0..2).for_each(|n| cluster.kill(n));
     let mut all = Vec::new();
     for n in 0..3 {
-        all.push(look(&dir(&cluster, n)).await);
+        all.push(open_offline(&dir(&cluster, n)).await);
     }
     assert!(all[0].rank() > all[2].rank() && all[1].rank() > all[2].rank());
-    let names = |remains: &Remains, given: &[Remains]| -> Vec<String> {
-        remains.may_miss(given).into_iter().map(|voter| voter.name).collect()
+    let names = |offline: &OfflineStore, given: &[OfflineStore]| -> Vec<String> {
+        offline.may_miss(given).into_iter().map(|voter| voter.name).collect()
     };
     assert!(names(&all[0], &all[..2]).is_empty(), "m3 alone acknowledges nothing");
     assert_eq!(names(&all[0], &all[..1]), ["m2", "m3"]);
@@ -163,7 +169,7 @@ async fn the_best_directory_is_found_and_what_may_be_missing_is_told() {
     assert!(all[0].answering(&Security::PlaintextLoopback).await.unwrap().is_empty());
     let lagging = all.remove(2);
     drop(all);
-    go_on(lagging).await;
+    recover_from(lagging).await;
     cluster.start(2).await;
     assert_eq!(cluster.leader().await, 2);
     assert_eq!(written(&cluster.node(2).view()), (0..20).collect(), "as was told");
@@ -172,23 +178,26 @@ async fn the_best_directory_is_found_and_what_may_be_missing_is_told() {
 #[tokio::test]
 async fn a_cluster_that_runs_is_seen_from_the_disk_of_one_that_does_not() {
     let (mut cluster, _) = three(34, 5).await;
-    assert!(matches!(Remains::look(&dir(&cluster, 2)), Err(RecoveryError::Open(OpenError::Locked { .. }))));
+    assert!(matches!(
+        OfflineStore::open(&dir(&cluster, 2)),
+        Err(RecoveryError::Open(OpenError::Locked { .. }))
+    ));
     cluster.kill(2);
-    let remains = look(&dir(&cluster, 2)).await;
-    let answering = remains.answering(&Security::PlaintextLoopback).await.unwrap();
+    let offline = open_offline(&dir(&cluster, 2)).await;
+    let answering = offline.answering(&Security::PlaintextLoopback).await.unwrap();
     let names: Vec<&str> = answering.iter().map(|voter| voter.name.as_str()).collect();
-    assert_eq!((names, remains.quorum()), (vec!["m1", "m2"], 2));
+    assert_eq!((names, offline.quorum()), (vec!["m1", "m2"], 2));
 }
 
 #[tokio::test]
-async fn who_left_the_cluster_knows_neither_that_it_is_dead_nor_that_nothing_is_missing() {
+async fn a_removed_members_store_detects_a_live_cluster_and_missing_writes() {
     let (mut cluster, _) = three(39, 5).await;
     let gone = ["m2".to_owned(), "m3".to_owned()];
     loop {
         let leader = cluster.node(cluster.leader().await);
         match leader.change_managers(MemberChange::Remove, &gone, ChangeOptions::default()).await {
             Ok(()) => break,
-            Err(MembershipError::NotLeader { .. } | MembershipError::NoHeir) => {
+            Err(MembershipError::NotLeader { .. } | MembershipError::NoTransferTarget) => {
                 tokio::task::yield_now().await
             }
             Err(other) => panic!("{other}"),
@@ -196,9 +205,9 @@ async fn who_left_the_cluster_knows_neither_that_it_is_dead_nor_that_nothing_is_
     }
     cluster.write(5).await;
     (1..3).for_each(|n| cluster.kill(n));
-    let left = [look(&dir(&cluster, 1)).await, look(&dir(&cluster, 2)).await];
+    let left = [open_offline(&dir(&cluster, 1)).await, open_offline(&dir(&cluster, 2)).await];
     // One of them has the change that let them go: it was committed.
-    let best = left.iter().max_by_key(|remains| remains.rank()).unwrap();
+    let best = left.iter().max_by_key(|offline| offline.rank()).unwrap();
     let missing: Vec<String> = best.may_miss(&left).into_iter().map(|voter| voter.name).collect();
     assert_eq!(missing, ["m1"], "{:?}", best.voters);
     assert_eq!(best.leader(&Security::PlaintextLoopback).await.unwrap().as_deref(), Some("m1"));
@@ -209,20 +218,20 @@ async fn a_manager_without_a_cluster_leaves_nothing_to_recover() {
     let dir = tempfile::tempdir().unwrap();
     let opened = Storage::open(dir.path(), "m1", LogOptions::default(), &mut Rng::seeded(1)).unwrap();
     opened.storage.close().await;
-    assert!(matches!(Remains::look(dir.path()), Err(RecoveryError::NothingThere { .. })));
+    assert!(matches!(OfflineStore::open(dir.path()), Err(RecoveryError::NothingThere { .. })));
 }
 
-/// Writes a backup of member `n` to a file of the folder.
-fn back_up(cluster: &Cluster, n: usize, folder: &Path) -> PathBuf {
-    let path = folder.join("backup");
+/// Writes a backup of member `n` to a file of the directory.
+fn back_up(cluster: &Cluster, n: usize, directory: &Path) -> PathBuf {
+    let path = directory.join("backup");
     cluster.node(n).backup().write(std::fs::File::create(&path).unwrap()).unwrap();
     path
 }
 
-fn founder(cluster: &Cluster, path: &Path) -> Founder {
+fn target(cluster: &Cluster, path: &Path) -> RestoreTarget {
     let (path, managers) = (path.to_owned(), cluster.listed.clone());
     let addr = managers["m1"].clone();
-    Founder { path, name: "m1".to_owned(), told: Default::default(), addr, managers }
+    RestoreTarget { path, name: "m1".to_owned(), advertised: Default::default(), addr, managers }
 }
 
 /// The state knows which cluster it is of.
@@ -236,20 +245,21 @@ async fn name(cluster: &Cluster) {
 #[tokio::test]
 async fn a_backup_begins_a_cluster_of_three_with_the_same_state() {
     let (cluster, _) = three(35, 40).await;
+    let addresses = cluster.listed.clone();
     name(&cluster).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = back_up(&cluster, cluster.follower().await, folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let file = back_up(&cluster, cluster.follower().await, directory.path());
     let saved = cluster.node(0).view();
     drop(cluster);
     let backup = Backup::read(&file).unwrap();
     assert_eq!(digest(backup.state()), digest(&saved));
     assert_eq!(backup.managers().count(), 3);
 
-    let mut cluster = Cluster::new(3, false, 36, config());
+    let mut cluster = Cluster::new(3, false, 36, config()).at(addresses);
     // It lists nobody else, as the first manager of a cluster that grew: the backup knows the others.
-    let mut founder = founder(&cluster, &dir(&cluster, 0));
-    founder.managers.clear();
-    let new = restore(backup, founder.clone(), NOW, &mut Rng::seeded(3)).await.unwrap();
+    let mut target = target(&cluster, &dir(&cluster, 0));
+    target.managers.clear();
+    let new = restore(backup, target.clone(), NOW, &mut Rng::seeded(3)).await.unwrap();
     assert_eq!(new.others, ["m2", "m3"]);
     assert_eq!((Some(new.cluster), new.epoch), (saved.cluster(), Epoch(1_800_000_000)));
     for n in 0..3 {
@@ -260,7 +270,7 @@ async fn a_backup_begins_a_cluster_of_three_with_the_same_state() {
     assert_eq!(written(&cluster.converged(revision).await), (0..41).collect());
 
     // Over data nothing is restored.
-    let again = restore(Backup::read(&file).unwrap(), founder, NOW, &mut Rng::seeded(3)).await;
+    let again = restore(Backup::read(&file).unwrap(), target, NOW, &mut Rng::seeded(3)).await;
     assert!(matches!(again, Err(RecoveryError::Open(OpenError::NotEmpty { .. }))), "{again:?}");
     cluster.write(41).await;
 }
@@ -269,8 +279,8 @@ async fn a_backup_begins_a_cluster_of_three_with_the_same_state() {
 async fn a_flipped_bit_of_a_backup_is_found_or_changes_nothing() {
     let cluster = Cluster::started(Cluster::new(1, true, 37, config())).await;
     cluster.write_all(0..30).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = back_up(&cluster, 0, folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let file = back_up(&cluster, 0, directory.path());
     let bytes = std::fs::read(&file).unwrap();
     let (whole, mut found) = (digest(Backup::read(&file).unwrap().state()), 0);
     for at in (0..bytes.len()).step_by(bytes.len() / 40) {
@@ -293,18 +303,19 @@ async fn a_flipped_bit_of_a_backup_is_found_or_changes_nothing() {
 }
 
 #[tokio::test]
-async fn who_may_not_ask_the_others_does_not_take_them_for_dead() {
+async fn a_forbidden_probe_is_an_error_not_a_dead_peer() {
     let (cluster, _) = three(41, 5).await;
     name(&cluster).await;
-    let folder = tempfile::tempdir().unwrap();
-    let backup = Backup::read(&back_up(&cluster, 0, folder.path())).unwrap();
-    let listed = backup.still_running([("m2", "10.77.0.2:7422")], &Security::PlaintextLoopback).await;
+    let directory = tempfile::tempdir().unwrap();
+    let backup = Backup::read(&back_up(&cluster, 0, directory.path())).unwrap();
+    // Not a loopback address, yet a call that slipped through would reach only this test's port.
+    let addr = format!("0.0.0.0:{}", reserved_addr().port());
+    let listed = backup.still_running([("m2", addr.as_str())], &Security::PlaintextLoopback).await;
     assert!(matches!(listed, Err(EndpointError::Unprotected { .. })), "{listed:?}");
-    let path = folder.path().join("m1");
-    let founder =
-        Founder { addr: "10.77.0.1:7422".to_owned(), path: path.clone(), ..founder(&cluster, &path) };
-    restore(backup, founder, NOW, &mut Rng::seeded(4)).await.unwrap();
-    let remains = look(&path).await;
-    assert!(remains.answering(&Security::PlaintextLoopback).await.is_err());
-    assert!(remains.leader(&Security::PlaintextLoopback).await.is_err());
+    let path = directory.path().join("m1");
+    let target = RestoreTarget { addr, path: path.clone(), ..target(&cluster, &path) };
+    restore(backup, target, NOW, &mut Rng::seeded(4)).await.unwrap();
+    let offline = open_offline(&path).await;
+    assert!(offline.answering(&Security::PlaintextLoopback).await.is_err());
+    assert!(offline.leader(&Security::PlaintextLoopback).await.is_err());
 }

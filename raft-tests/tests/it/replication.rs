@@ -9,7 +9,7 @@ use quorate_wire::raft::{AppendRequest, AppendResponse, LogEntry, LogId, Vote};
 
 use crate::cluster::{Cluster, call, config, eventually, put, written};
 
-/// Images after few entries, and hardly any log behind them.
+/// Snapshots after few entries, and hardly any log behind them.
 fn often() -> RaftConfig {
     RaftConfig { snapshot_every: 40, keep_logs: 5, ..config() }
 }
@@ -39,7 +39,7 @@ async fn the_whole_cluster_restarts_with_everything_it_acknowledged() {
         }
         let revision = cluster.write(130).await;
         assert_eq!(written(&cluster.converged(revision).await), (0..131).collect());
-        eventually("an image covers most, and the log before it is gone", || {
+        eventually("a snapshot covers most, and the log before it is gone", || {
             let status = cluster.node(0).status();
             (status.snapshot > Some(Revision(40)) && status.purged > Some(Revision(30))).then_some(())
         })
@@ -60,7 +60,7 @@ async fn a_log_of_few_large_entries_is_purged_by_its_size() {
 }
 
 #[tokio::test]
-async fn a_member_that_was_away_for_long_gets_an_image() {
+async fn a_member_that_was_away_for_long_gets_a_snapshot() {
     let mut cluster = Cluster::started(Cluster::new(3, true, 2, often())).await;
     cluster.write_all(0..10).await;
     let away = cluster.follower().await;
@@ -81,7 +81,7 @@ async fn a_member_that_was_away_for_long_gets_an_image() {
 }
 
 #[tokio::test]
-async fn a_large_image_arrives_while_heartbeats_go_on() {
+async fn a_large_snapshot_arrives_while_heartbeats_go_on() {
     // Longer than the worst moment of a busy machine.
     let (heartbeat, election_min) = (Duration::from_millis(200), Duration::from_secs(2));
     let timers = Timers { heartbeat, election_min, election_max: Duration::from_secs(3) };
@@ -101,7 +101,7 @@ async fn a_large_image_arrives_while_heartbeats_go_on() {
     }
     let leader = cluster.leader().await;
     let term = cluster.node(leader).leadership().borrow().term;
-    eventually("an image was built", || {
+    eventually("a snapshot was built", || {
         (cluster.node(leader).status().purged > Some(Revision(30))).then_some(())
     })
     .await;
@@ -157,9 +157,9 @@ async fn first_answer(cluster: &Cluster, index: u64) -> AppendResponse {
     answers.into_inner().message().await.unwrap().unwrap()
 }
 
-/// A leader takes the end that it is told to be on the disk: what comes over the same stream may not be there yet.
+/// The leader treats the reported log end as durable, which entries from the same stream may not be.
 #[tokio::test]
-async fn a_leader_is_told_the_end_of_the_log_before_its_stream() {
+async fn a_follower_reports_its_log_end_from_before_the_stream() {
     let mut cluster = Cluster::new(3, true, 14, config());
     // The others are not there: the test is the leader.
     cluster.start(0).await;

@@ -1,4 +1,4 @@
-//! Managers of several versions: nobody is let in, or goes on, who cannot read what the cluster writes.
+//! Mixed versions: a manager that cannot read the cluster's entries is rejected or stops.
 
 use futures::FutureExt as _;
 use quorate_model::ClusterVersion;
@@ -32,12 +32,12 @@ async fn a_manager_that_is_too_old_is_refused_and_nothing_changes() {
     let refused =
         client.join(pb::JoinRequest { member: Some(member), ..Default::default() }).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
-    let words = format!(
-        "manager {} (quorate 0.0.9) follows cluster version 0 at most, and this cluster is at 1: upgrade that manager and \
-         start it again",
+    let message = format!(
+        "manager {} (quorate 0.0.9) supports cluster versions up to 0, but the cluster is at version 1: \
+         upgrade and restart that manager",
         old.name
     );
-    assert_eq!(refused.message(), words);
+    assert_eq!(refused.message(), message);
     assert_eq!(cluster.node(leader).status().members.len(), before.len());
     let same = |one: &quorate_raft::MemberStatus| (one.id, one.addr.clone(), one.version.clone(), one.voter);
     let now = cluster.node(leader).status().members;
@@ -52,7 +52,7 @@ async fn a_manager_stops_before_an_entry_of_the_future_and_names_the_version() {
     let newer = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
     let raise = Envelope { command: Command::RaiseVersion { version: newer }, ..put(0) };
     let leader = cluster.leader().await;
-    // As a leader that follows more would do it, by mistake.
+    // Simulate a newer leader that raises the version by mistake.
     let _lost = cluster.node(leader).propose(vec![raise]).await;
     // Where two have stopped the third may never learn that the entry is committed.
     let stopped = |n: &usize| cluster.node(*n).fatal().now_or_never();
@@ -67,5 +67,35 @@ async fn a_manager_stops_before_an_entry_of_the_future_and_names_the_version() {
         let needs = format!("needs cluster version {newer}");
         assert!(fatal.to_string().contains(&needs), "{fatal}");
         assert_eq!(written(&cluster.node(n).view()), [1].into(), "the state is as before");
+    }
+}
+
+#[tokio::test]
+async fn upgraded_members_advertise_their_version_whether_they_lead_or_follow() {
+    let cluster = Cluster::three(23).await;
+    for n in 0..3 {
+        // Store the record that release 0.1.0 leaves in the membership.
+        let me = cluster.node(n).identity();
+        let member = pb::Member {
+            id: me.id.0,
+            name: me.name,
+            addr: me.addr,
+            version: "0.1.0".to_owned(),
+            follows: 1,
+            ..pb::Member::default()
+        };
+        let leader = cluster.leader().await;
+        let before = cluster.node(leader).members_revision();
+        cluster
+            .peer(leader)
+            .join(pb::JoinRequest { member: Some(member), ..Default::default() })
+            .await
+            .unwrap();
+        assert!(cluster.node(leader).members_revision() > before);
+        eventually("the member updates its record", || {
+            let members = cluster.node(leader).status().members;
+            members.iter().all(|m| m.supports == ClusterVersion::NEWEST && m.voter).then_some(())
+        })
+        .await;
     }
 }

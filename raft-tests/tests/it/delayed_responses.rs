@@ -1,4 +1,4 @@
-//! Answers that come when they are no longer true, from members that the test plays.
+//! Delayed responses from mock members.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -162,10 +162,9 @@ impl RaftService for Follower {
     }
 }
 
-/// An answer says that a member had voted for nobody else when it came to the question, and nothing of later questions:
-/// not even if they ask for nothing that the answer does not tell.
+/// A response confirms only its own request, never a later one with the same content.
 #[tokio::test]
-async fn an_old_answer_confirms_no_newer_read() {
+async fn a_delayed_response_does_not_confirm_a_newer_read() {
     let scene = Arc::new(watch::Sender::new(Scene::default()));
     let group = TaskGroup::new("followers", |failure| eprintln!("{failure}"));
     let mut cluster = Cluster::new(1, true, 5, config());

@@ -1,8 +1,8 @@
-//! Managers that are found where others were, and others where they were.
+//! Address changes and reuse of names and addresses.
 
 use quorate_raft::{FatalError, Identity, MembershipError};
 
-use crate::cluster::{Cluster, Disk, config, eventually, written};
+use crate::cluster::{Cluster, Disk, config, eventually, reserved_addr, written};
 use crate::join::is_voter_again;
 use crate::members::{USUAL, ask};
 
@@ -11,8 +11,8 @@ async fn a_cluster_whose_managers_all_moved_elects_a_leader_at_the_new_addresses
     let mut cluster = Cluster::three(50).await;
     cluster.write_all(0..5).await;
     (0..3).for_each(|n| cluster.kill(n));
-    for (n, port) in (0..3).zip(7_480..) {
-        cluster.members[n].addr.set_port(port);
+    for n in 0..3 {
+        cluster.members[n].addr = reserved_addr();
         let member = &cluster.members[n];
         cluster.listed.insert(member.name.clone(), member.addr.to_string());
     }
@@ -109,7 +109,7 @@ async fn with_namesake(seed: u64) -> (Cluster, usize, Identity) {
 }
 
 #[tokio::test]
-async fn a_manager_under_the_name_of_one_that_was_away_for_a_moment_does_not_take_its_place() {
+async fn a_duplicate_name_does_not_replace_a_briefly_offline_member() {
     let (mut cluster, away, old) = with_namesake(54).await;
     // It comes in, and cannot catch up yet.
     cluster.memory(3).hold_flushes();
@@ -127,7 +127,7 @@ async fn a_manager_under_the_name_of_one_that_was_away_for_a_moment_does_not_tak
 }
 
 #[tokio::test]
-async fn a_disk_that_lost_its_place_to_its_former_self_gets_it_by_word_of_an_operator_once_that_is_gone() {
+async fn an_operator_can_add_a_displaced_disk_once_its_predecessor_is_gone() {
     let (mut cluster, away, old) = with_namesake(56).await;
     cluster.memory(3).hold_flushes();
     let there = (0..3).find(|n| *n != away).unwrap();

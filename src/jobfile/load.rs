@@ -108,7 +108,11 @@ fn read(
     if resolver.errors.is_empty() {
         return Ok(JobFiles { jobs, warnings: resolver.warnings.into_problems(source).0 });
     }
-    resolver.errors.annotate(&resolver.warnings);
+    // A warning about an invalid value often names the cause.
+    let warnings = resolver.warnings.problems();
+    resolver
+        .errors
+        .annotate(|at| warnings.iter().find(|(span, _)| *span == at).map(|(_, text)| text.clone()));
     Err(resolver.errors.into_problems(source))
 }
 

@@ -9,6 +9,7 @@ mod problem;
 mod report;
 mod source;
 mod suggest;
+mod syntax_hint;
 mod toml_file;
 mod tree;
 mod yaml;
@@ -30,5 +31,8 @@ pub fn parse(source: &Source, report: &mut Report) -> Result<Vec<Node>, Problems
         Format::Json => yaml::parse_json(&source.text, report),
         Format::Toml => toml_file::parse(&source.text, report).map(|root| vec![root]),
     };
-    parsed.map_err(|report| report.into_problems(source))
+    parsed.map_err(|mut report| {
+        report.annotate(|at| syntax_hint::explain(source, at));
+        report.into_problems(source)
+    })
 }

@@ -94,7 +94,7 @@ impl fmt::Display for Problem {
 
 /// The problems of one or more files, ordered by file and line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Problems(pub(crate) Vec<Problem>);
+pub struct Problems(pub Vec<Problem>);
 
 impl From<Problem> for Problems {
     fn from(one: Problem) -> Self {

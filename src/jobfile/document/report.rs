@@ -42,11 +42,11 @@ impl Report {
         &self.0
     }
 
-    /// Appends to each message the warning about the same value, which often is its cause.
-    pub(crate) fn annotate(&mut self, warnings: &Self) {
+    /// Appends to each message the hint for its position, if there is one.
+    pub(crate) fn annotate(&mut self, hint: impl Fn(Span) -> Option<String>) {
         for (at, message) in &mut self.0 {
-            if let Some((_, warning)) = warnings.problems().iter().find(|(other, _)| other == at) {
-                message.push_str(&format!(" ({warning})"));
+            if let Some(hint) = hint(*at) {
+                message.push_str(&format!(" ({hint})"));
             }
         }
     }

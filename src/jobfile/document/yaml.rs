@@ -55,9 +55,7 @@ fn syntax(text: &str, error: &serde_saphyr::Error) -> Report {
     // Drop the library's position, since the report adds its own.
     let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
     let at = error.location().map_or_else(Span::default, |location| span(text, &location));
-    let unquoted = text.get(..at.start).is_some_and(|before| before.ends_with('$'));
-    let hint = if unquoted { "; inside [ ] or { }, put a value with ${…} in quotes" } else { "" };
-    Report::of(at, format!("invalid YAML: {message}{hint}"))
+    Report::of(at, format!("invalid YAML: {message}"))
 }
 
 /// Byte offset of a line and column (both from 1, the column in bytes as serde_json counts it).

@@ -317,3 +317,17 @@ fn output_is_bounded() {
     let shown = with_vars(&format!("type: {}", "é".repeat(50_000)), &[]).unwrap_err().to_string();
     assert!(shown.len() < 1000 && shown.contains("use one of service, batch"), "{shown}");
 }
+
+#[test]
+fn syntax_errors_name_hidden_causes() {
+    for (name, text, hint) in [
+        ("a.yaml", "a:\u{a0}1\nb: 2\n", "line 1 has a non-ASCII space (U+00A0)"),
+        ("a.toml", "a = 1\nb =\u{a0}'x'\n", "line 2 has a non-ASCII space"),
+        ("a.yaml", "```yaml\na: 1\n```\n", "code fence"),
+        ("a.json", "// a\n{}", "no comments"),
+        ("a.json", "{\"a\": 1,\n}", "trailing comma"),
+    ] {
+        let found = errors(name, text);
+        assert!(found[0].contains(hint), "{found:?}");
+    }
+}

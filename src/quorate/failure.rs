@@ -1,107 +1,109 @@
-//! Why a command failed: one shape for all, as text and as JSON, with the exit code.
+//! Command errors, with their exit code and their text and JSON forms.
 
 use std::io;
 
 use quorate_base::Clock;
 use quorate_client::ClientError;
+use quorate_jobfile::document::{Problem, Problems};
 use quorate_wire::common::moment;
 use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
 
-use crate::document::{Problem, Problems};
 use crate::render::Style;
 use crate::render::words::age;
 
-/// Column at which the code of an error begins, where the message leaves room.
+/// Column at which the error code is printed, if the message is short enough.
 const CODE_COLUMN: usize = 60;
+
+/// Suggested when no manager can be reached.
+pub(crate) const DEV_HINT: &str = "quorate dev    start a local development cluster";
 
 /// A failed command.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Failure {
     /// Exit code of the process.
     pub(crate) exit: u8,
-    /// The reader of our output is gone.
+    /// Standard output was closed by its reader.
     pub(crate) broken_pipe: bool,
-    /// There is nothing to say besides the exit code.
+    /// Exit without printing a message.
     pub(crate) quiet: bool,
-    /// What is not there, by name, where a manager said so.
+    /// The object that a manager reported as not found.
     pub(crate) missing: Option<(Reason, String)>,
-    told: Box<Told>,
+    report: Box<Report>,
 }
 
-/// What is said about it.
 #[derive(Clone, Debug, Default)]
-struct Told {
+struct Report {
     /// One sentence: what, where, why.
     message: String,
     /// gRPC code and reason.
     code: Option<(String, String)>,
-    /// More about it, a line each.
+    /// Additional context, one line each.
     details: Vec<String>,
-    /// What to do, at most two.
+    /// Suggested next steps. The text form shows the first two.
     hints: Vec<String>,
     request_id: Option<String>,
     answered_by: Option<String>,
-    /// Mistakes in files.
+    /// Errors located in input files.
     problems: Vec<Problem>,
 }
 
 impl Failure {
-    /// A failure of the command itself.
     pub(crate) fn new(exit: u8, message: impl Into<String>) -> Self {
-        let told = Told { message: message.into(), ..Told::default() };
-        Self { exit, told: Box::new(told), ..Self::default() }
+        let report = Report { message: message.into(), ..Report::default() };
+        Self { exit, report: Box::new(report), ..Self::default() }
     }
 
-    /// An exit code that says it all.
+    /// A failure that only sets the exit code.
     pub(crate) fn silent(exit: u8) -> Self {
         Self { quiet: true, ..Self::new(exit, "") }
     }
 
     /// What failed, in one sentence.
     pub(crate) fn message(&self) -> &str {
-        &self.told.message
+        &self.report.message
     }
 
-    /// The same with more about it.
+    /// Appends a line of context.
     pub(crate) fn detail(mut self, line: impl Into<String>) -> Self {
-        self.told.details.push(line.into());
+        self.report.details.push(line.into());
         self
     }
 
-    /// The same with what to do.
+    /// Appends a hint.
     pub(crate) fn hint(mut self, line: impl Into<String>) -> Self {
-        self.told.hints.push(line.into());
+        self.report.hints.push(line.into());
         self
     }
 
-    /// The same with what to do before all else.
+    /// Prepends a hint.
     pub(crate) fn first_hint(mut self, line: impl Into<String>) -> Self {
-        self.told.hints.insert(0, line.into());
+        self.report.hints.insert(0, line.into());
         self
     }
 
-    /// The same with places in a file, which take the place of the details.
+    /// Replaces the details with errors located in input files.
     pub(crate) fn with_problems(mut self, problems: Vec<Problem>) -> Self {
         if !problems.is_empty() {
-            self.told.details.clear();
-            self.told.problems = problems;
+            self.report.details.clear();
+            self.report.problems = problems;
         }
         self
     }
 
-    /// Several failures as one: each with its details, the hints of the first, the exit code of the gravest (a failed job
-    /// before tasks that find no place, before what may yet come).
+    /// Merges failures, keeping all details, the first failure's hints and the most severe exit code (failed
+    /// job, then unplaced tasks, then timeout).
     pub(crate) fn of_all(failures: Vec<Self>) -> Option<Self> {
-        const GRAVEST: [u8; 3] = [4, 3, 9];
-        let rank =
-            |failure: &Self| GRAVEST.iter().position(|exit| *exit == failure.exit).unwrap_or(GRAVEST.len());
+        const BY_SEVERITY: [u8; 3] = [4, 3, 9];
+        let rank = |failure: &Self| {
+            BY_SEVERITY.iter().position(|exit| *exit == failure.exit).unwrap_or(BY_SEVERITY.len())
+        };
         let exit = failures.iter().min_by_key(|failure| rank(failure))?.exit;
         let mut all = failures.into_iter();
         let mut first = all.next()?;
         for other in all {
-            first.told.details.push(other.told.message);
-            first.told.details.extend(other.told.details.into_iter().map(|line| format!("  {line}")));
+            first.report.details.push(other.report.message);
+            first.report.details.extend(other.report.details.into_iter().map(|line| format!("  {line}")));
         }
         first.exit = exit;
         Some(first)
@@ -113,26 +115,26 @@ impl Failure {
         Self { broken_pipe, ..Self::new(1, format!("cannot write to standard output: {error}")) }
     }
 
-    /// The same without the hints that say `words`: what was done already.
+    /// Removes hints that contain `words`, such as a flag that the user already passed.
     pub(crate) fn without_hint(mut self, words: &str) -> Self {
-        self.told.hints.retain(|hint| !hint.contains(words));
+        self.report.hints.retain(|hint| !hint.contains(words));
         self
     }
 
-    /// A refusal by a manager.
+    /// Converts an error returned by a manager.
     pub(crate) fn of_api(error: &ApiError) -> Self {
         let metadata = |key: &str| error.metadata.get(key).map(String::as_str);
         let answered_by = metadata("manager").map(|manager| match (metadata("leader"), metadata("term")) {
             (Some(leader), Some(term)) => format!("{manager} (leader {leader}, term {term})"),
             _ => manager.to_owned(),
         });
-        let told = Told {
+        let report = Report {
             message: without_violations(error),
-            code: Some((screaming(error.reason.code()), error.reason.to_string())),
-            details: error.violations.0.iter().map(ToString::to_string).chain(when(error)).collect(),
+            code: Some((code_name(error.reason.code()), error.reason.to_string())),
+            details: error.violations.0.iter().map(ToString::to_string).chain(conflict_time(error)).collect(),
             hints: error.hints(),
             answered_by,
-            ..Told::default()
+            ..Report::default()
         };
         let missing = match error.reason {
             Reason::JobNotFound => metadata("job"),
@@ -141,37 +143,37 @@ impl Failure {
             _ => None,
         };
         let missing = missing.map(|name| (error.reason, name.to_owned()));
-        Self { exit: error.reason.exit_code(), missing, told: Box::new(told), ..Self::default() }
+        Self { exit: error.reason.exit_code(), missing, report: Box::new(report), ..Self::default() }
     }
 
-    /// For people, on standard error.
+    /// Renders the failure for a terminal.
     pub(crate) fn to_text(&self, style: Style) -> String {
-        if !self.told.problems.is_empty() && self.told.message.is_empty() {
+        if !self.report.problems.is_empty() && self.report.message.is_empty() {
             let parts: Vec<String> = self
-                .told
+                .report
                 .problems
                 .iter()
                 .map(|problem| format!("{} {problem}", style.error("error:")))
                 .collect();
             return parts.join("\n");
         }
-        let mut out = format!("{} {}", style.error("error:"), self.told.message);
-        if let Some((code, reason)) = &self.told.code {
-            let gap = CODE_COLUMN.saturating_sub(self.told.message.chars().count() + 7).max(2);
+        let mut out = format!("{} {}", style.error("error:"), self.report.message);
+        if let Some((code, reason)) = &self.report.code {
+            let gap = CODE_COLUMN.saturating_sub(self.report.message.chars().count() + 7).max(2);
             out.push_str(&format!("{}[{code} · {reason}]", " ".repeat(gap)));
         }
-        for problem in &self.told.problems {
+        for problem in &self.report.problems {
             out.push_str(&format!("\n{problem}"));
         }
-        for detail in &self.told.details {
+        for detail in &self.report.details {
             out.push_str(&format!("\n  {}", detail.replace('\n', "\n  ")));
         }
-        for (i, hint) in self.told.hints.iter().take(2).enumerate() {
+        for (i, hint) in self.report.hints.iter().take(2).enumerate() {
             let lead = if i == 0 { "hint:" } else { "     " };
             out.push_str(&format!("\n  {} {hint}", style.dim(lead)));
         }
-        let request = self.told.request_id.as_ref().map(|id| format!("request {id}"));
-        let answered = self.told.answered_by.as_ref().map(|who| format!("answered by {who}"));
+        let request = self.report.request_id.as_ref().map(|id| format!("request {id}"));
+        let answered = self.report.answered_by.as_ref().map(|who| format!("answered by {who}"));
         let last: Vec<String> = [request, answered].into_iter().flatten().collect();
         if !last.is_empty() {
             out.push_str(&format!("\n  {}", style.dim(&last.join(" · "))));
@@ -179,7 +181,7 @@ impl Failure {
         out
     }
 
-    /// For programs, on standard error.
+    /// Renders the failure for structured output.
     pub(crate) fn to_json(&self) -> Value {
         let mut error = serde_json::Map::new();
         let mut put = |key: &str, value: Value| {
@@ -187,14 +189,14 @@ impl Failure {
                 error.insert(key.to_owned(), value);
             }
         };
-        put("code", json!(self.told.code.as_ref().map(|(code, _)| code)));
-        put("reason", json!(self.told.code.as_ref().map(|(_, reason)| reason)));
-        put("message", json!(self.told.message));
-        put("details", json!(self.told.details));
-        put("problems", json!(self.told.problems));
-        put("hints", json!(self.told.hints));
-        put("requestId", json!(self.told.request_id));
-        put("answeredBy", json!(self.told.answered_by));
+        put("code", json!(self.report.code.as_ref().map(|(code, _)| code)));
+        put("reason", json!(self.report.code.as_ref().map(|(_, reason)| reason)));
+        put("message", json!(self.report.message));
+        put("details", json!(self.report.details));
+        put("problems", json!(self.report.problems));
+        put("hints", json!(self.report.hints));
+        put("requestId", json!(self.report.request_id));
+        put("answeredBy", json!(self.report.answered_by));
         put("exitCode", json!(self.exit));
         json!({ "error": error })
     }
@@ -213,18 +215,18 @@ impl From<ClientError> for Failure {
         let mut failure = match &error {
             ClientError::Api { error, endpoint, .. } => {
                 let mut failure = Self::of_api(error);
-                failure.told.answered_by.get_or_insert_with(|| endpoint.clone());
+                failure.report.answered_by.get_or_insert_with(|| endpoint.clone());
                 failure
             }
             ClientError::Foreign { code, .. } => {
                 let mut failure = Self::new(1, error.to_string());
-                failure.told.code = Some((screaming(*code), "FOREIGN".to_owned()));
+                failure.report.code = Some((code_name(*code), "FOREIGN".to_owned()));
                 failure
             }
             ClientError::Unreachable { .. } => {
                 let finding = ApiError::new(Reason::Unreachable, error.to_string());
                 let mut failure = Self::of_api(&finding);
-                failure.told.details = tries;
+                failure.report.details = tries;
                 failure
             }
             ClientError::Deadline { last, outcome_unknown, .. } => {
@@ -234,12 +236,22 @@ impl From<ClientError> for Failure {
                 Self::new(5, error.to_string())
             }
         };
-        failure.told.request_id = request_id;
+        if matches!(error, ClientError::Unreachable { .. } | ClientError::Deadline { .. })
+            && failure
+                .report
+                .code
+                .as_ref()
+                .is_some_and(|(_, reason)| *reason == Reason::Unreachable.to_string())
+        {
+            let hints = &mut failure.report.hints;
+            hints.insert(hints.len().min(1), DEV_HINT.to_owned());
+        }
+        failure.report.request_id = request_id;
         failure
     }
 }
 
-/// The message of a refusal without the violation that it repeats: all of them stand below it.
+/// Strips the first violation from the message, because all violations are listed below it.
 fn without_violations(error: &ApiError) -> String {
     let first = error.violations.0.first().map(|first| format!(": {first}"));
     match first.and_then(|first| error.message.find(&first)) {
@@ -248,15 +260,15 @@ fn without_violations(error: &ApiError) -> String {
     }
 }
 
-/// How long ago somebody else made the change that this write conflicts with.
-fn when(error: &ApiError) -> Option<String> {
+/// Describes when the conflicting write happened.
+fn conflict_time(error: &ApiError) -> Option<String> {
     let text = error.metadata.get("changed_at")?;
     let at: pbjson_types::Timestamp = serde_json::from_value(json!(text)).ok()?;
     let ago = Clock::system().now().since(moment(&at));
-    Some(format!("that was {} ago ({text})", age(ago)))
+    Some(format!("changed {} ago ({text})", age(ago)))
 }
 
-/// The time was up: what the managers said last tells most.
+/// Describes a timeout, preferring the last error that a manager returned.
 fn deadline(
     message: &str,
     last: Option<&ApiError>,
@@ -280,17 +292,17 @@ fn deadline(
         None => finding,
     };
     let mut failure = Failure::of_api(&finding);
-    // Out of time is worth a retry, whatever was said on the way.
+    // A timeout is retryable regardless of earlier errors.
     failure.exit = 9;
     if outcome_unknown {
-        failure.told.details.push("it is not known whether the write happened".to_owned());
+        failure.report.details.push("the write may or may not have been committed".to_owned());
     }
-    failure.told.details.extend(tries);
+    failure.report.details.extend(tries);
     failure
 }
 
-/// `FAILED_PRECONDITION`, as gRPC spells its codes.
-fn screaming(code: tonic::Code) -> String {
+/// Formats a gRPC code in its canonical form, such as `FAILED_PRECONDITION`.
+fn code_name(code: tonic::Code) -> String {
     let mut out = String::new();
     for c in format!("{code:?}").chars() {
         if c.is_ascii_uppercase() && !out.is_empty() {
@@ -313,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_code_hints_request_and_who_answered() {
+    fn api_errors_show_code_hints_request_and_manager() {
         let error = ApiError::new(Reason::EtagMismatch, "job shop/web moved")
             .with("job", "shop/web")
             .with("manager", "m2")
@@ -337,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_said_once() {
+    fn a_violation_is_printed_once() {
         let mut violations = quorate_model::InvalidList::default();
         violations.push("name", "is too long");
         let error = ApiError::invalid(Reason::JobInvalid, "the job", violations);
@@ -361,13 +373,13 @@ mod tests {
             })
         };
         assert!(shown(vec![refused.clone()]).1.contains("UNREACHABLE"));
-        let silent = Try { failure: "no answer in time".into(), ..refused.clone() };
+        let silent = Try { failure: "request timed out".into(), ..refused.clone() };
         let (exit, late) = shown(vec![refused, silent]);
         assert!(exit == 9 && late.contains("READ_TIMEOUT") && late.contains("--consistency stale"), "{late}");
     }
 
     #[test]
-    fn nobody_reachable_lists_what_was_tried() {
+    fn unreachable_lists_the_attempts() {
         let tries =
             vec![Try { endpoint: "127.0.0.1:1".into(), times: 4, failure: "cannot connect: refused".into() }];
         let (exit, shown) = text(ClientError::Unreachable { tries });
@@ -384,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_ran_out_of_time_says_what_is_not_known() {
+    fn a_timed_out_write_reports_an_unknown_outcome() {
         let (exit, shown) = text(ClientError::Deadline {
             after: Duration::from_secs(10),
             tries: Vec::new(),
@@ -393,14 +405,14 @@ mod tests {
             outcome_unknown: true,
         });
         assert_eq!(exit, 9);
-        assert!(shown.starts_with("error: no answer within 10s "), "{shown}");
+        assert!(shown.starts_with("error: no response within 10s "), "{shown}");
         assert!(shown.contains("[DEADLINE_EXCEEDED · COMMIT_TIMEOUT]"), "{shown}");
-        assert!(shown.contains("not known whether the write happened"), "{shown}");
-        assert!(shown.contains("repeat it with --request-id 01JDZ"), "{shown}");
+        assert!(shown.contains("may or may not have been committed"), "{shown}");
+        assert!(shown.contains("retry safely with --request-id 01JDZ"), "{shown}");
     }
 
     #[test]
-    fn a_cluster_without_a_leader_is_told_in_its_own_words() {
+    fn a_timeout_includes_the_last_api_error() {
         let last = Some(Box::new(ApiError::new(Reason::NoLeader, "m1 knows no leader")));
         let (exit, shown) = text(ClientError::Deadline {
             after: Duration::from_secs(10),
@@ -410,25 +422,25 @@ mod tests {
             outcome_unknown: false,
         });
         assert_eq!(exit, 9);
-        assert!(shown.starts_with("error: no answer within 10s: m1 knows no leader"), "{shown}");
+        assert!(shown.starts_with("error: no response within 10s: m1 knows no leader"), "{shown}");
         assert!(shown.contains("[UNAVAILABLE · NO_LEADER]"), "{shown}");
     }
 
     #[test]
-    fn several_failures_become_one_with_the_gravest_exit_code() {
-        let late = Failure::new(9, "job a is not there yet").detail("a[0]: pending").hint("look");
+    fn merged_failures_use_the_most_severe_exit_code() {
+        let late = Failure::new(9, "job a has not converged yet").detail("a[0]: pending").hint("look");
         let unplaced = Failure::new(3, "job b: accepted").detail("b[0]: no node").hint("elsewhere");
         let one = Failure::of_all(vec![late, unplaced]).unwrap();
         assert_eq!(one.exit, 3);
         assert_eq!(
             one.to_text(Style::plain()),
-            "error: job a is not there yet\n  a[0]: pending\n  job b: accepted\n    b[0]: no node\n  hint: look"
+            "error: job a has not converged yet\n  a[0]: pending\n  job b: accepted\n    b[0]: no node\n  hint: look"
         );
         assert!(Failure::of_all(Vec::new()).is_none());
     }
 
     #[test]
-    fn json_carries_the_same() {
+    fn json_has_the_same_fields_as_text() {
         let failure =
             Failure::new(3, "not all tasks can be placed").detail("web[3]: no node").hint("quorate ps");
         let value = failure.to_json();
@@ -444,8 +456,8 @@ mod tests {
     }
 
     #[test]
-    fn every_code_is_spelt_as_grpc_does() {
-        assert_eq!(screaming(tonic::Code::FailedPrecondition), "FAILED_PRECONDITION");
-        assert_eq!(screaming(tonic::Code::Ok), "OK");
+    fn codes_use_canonical_grpc_names() {
+        assert_eq!(code_name(tonic::Code::FailedPrecondition), "FAILED_PRECONDITION");
+        assert_eq!(code_name(tonic::Code::Ok), "OK");
     }
 }

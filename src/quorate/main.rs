@@ -1,33 +1,40 @@
-//! The executable: config files, flags, composition, command line.
+//! The `quorate` executable: manager, agent and command-line client.
+
+#![allow(
+    rustdoc::broken_intra_doc_links,
+    reason = "argument docs are help text, where JOB[SLOT] is not a link"
+)]
 
 mod cli;
+mod commands;
 mod config;
 mod daemon;
-mod document;
 mod failure;
 mod render;
-mod spec;
 
 use std::process::ExitCode;
 
-/// glibc's allocator asks the kernel for each few kilobytes that a thread's heap grows: thousands of agents that come
-/// back at once cost a manager almost twice the processor time with it.
+/// glibc's allocator grows thread heaps a few kilobytes at a time, which nearly doubles a manager's CPU time
+/// when thousands of agents reconnect at once.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The subcommand with which an agent starts the supervisor of a process.
+/// The internal subcommand that supervises a process task.
 const SHIM: &str = "agent-shim";
 
 fn main() -> ExitCode {
-    // Not a verb of people: it must start whatever flags and environment mean at that moment.
+    // Handled before argument parsing, so that no flag or variable can prevent a shim from starting.
     let mut args = std::env::args_os().skip(1);
     if args.next().is_some_and(|first| first == SHIM) {
         return quorate_agent::shim_main(args);
     }
-    cli::complete::answer();
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let definition = <commands::Cli as clap::CommandFactory>::command;
+    clap_complete::CompleteEnv::with_factory(definition).var(cli::complete::REQUEST_VARIABLE).complete();
+    let words: Vec<String> =
+        std::env::args_os().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
     if let Some(text) = cli::help::topic(&words) {
-        return cli::print_help(text);
+        return cli::print_help(&text);
     }
-    cli::run(cli::args::Cli::typed())
+    let commands::Cli { global, command } = commands::parse::from_env();
+    cli::exit_code(&global.clone(), commands::dispatch(global, command))
 }

@@ -1,44 +1,22 @@
-//! Completion by the shell, with names from the live cluster. Whatever goes wrong, there are just no names.
+//! Dynamic shell completion with names from the cluster. Errors produce no candidates.
 
 use std::future::Future;
 use std::time::Duration;
 
-use clap::CommandFactory as _;
-use clap_complete::env::Shells;
-use clap_complete::{CompleteEnv, CompletionCandidate};
+use clap_complete::CompletionCandidate;
 use quorate_client::{Client, ClientError};
 use quorate_wire::api::{Job, ListJobsRequest, ListManagersRequest, ListNodesRequest, ListTasksRequest};
 
-use super::args::Cli;
-use super::context::{print, quick_client, stale};
-use super::contexts::Contexts;
-use crate::failure::Failure;
+use super::context::{quick_client, stale};
+use super::contexts_file::Contexts;
 use crate::render::task;
 use crate::render::words::job_name;
 
-/// By this variable the shell asks for completions.
-const ASKED: &str = "QUORATE_COMPLETE";
-/// The most that a shell waits, or who gets an error for a suggestion.
-pub(super) const BUDGET: Duration = Duration::from_millis(300);
-/// Most names: more help nobody.
-const MOST: u32 = 500;
-
-/// Answers a shell that asks for completions, and ends the process then.
-pub(crate) fn answer() {
-    CompleteEnv::with_factory(Cli::command).var(ASKED).complete();
-}
-
-/// Prints what makes a shell ask.
-pub(super) fn script(shell: clap_complete::Shell) -> Result<(), Failure> {
-    let mut script = Vec::new();
-    let shells = Shells::builtins();
-    let written = match shells.completer(&shell.to_string()) {
-        Some(completer) => completer.write_registration(ASKED, "quorate", "quorate", "quorate", &mut script),
-        None => return Err(Failure::new(5, format!("completion for {shell} is not supported"))),
-    };
-    written.map_err(|error| Failure::new(1, error.to_string()))?;
-    print(String::from_utf8_lossy(&script).trim())
-}
+/// Environment variable that marks a completion request.
+pub(crate) const REQUEST_VARIABLE: &str = "QUORATE_COMPLETE";
+/// Time limit for fetching completions or spelling suggestions.
+pub(crate) const BUDGET: Duration = Duration::from_millis(300);
+const MAX_NAMES: u32 = 500;
 
 /// Saved contexts.
 pub(crate) fn contexts() -> Vec<CompletionCandidate> {
@@ -73,19 +51,19 @@ async fn job_names(client: Client, namespace: String) -> Result<Vec<String>, Cli
 }
 
 async fn task_names(client: Client, namespace: String) -> Result<Vec<String>, ClientError> {
-    let request = ListTasksRequest { namespace, page_size: MOST, read: stale(), ..Default::default() };
+    let request = ListTasksRequest { namespace, page_size: MAX_NAMES, read: stale(), ..Default::default() };
     Ok(client.list_tasks(request).await?.tasks.iter().map(task::name).collect())
 }
 
-/// The jobs that a manager knows of, up to [`MOST`].
-pub(super) async fn known_jobs(client: &Client, namespace: String) -> Result<Vec<Job>, ClientError> {
-    let request = ListJobsRequest { namespace, page_size: MOST, read: stale(), ..Default::default() };
+/// Lists up to [`MAX_NAMES`] jobs.
+pub(crate) async fn known_jobs(client: &Client, namespace: String) -> Result<Vec<Job>, ClientError> {
+    let request = ListJobsRequest { namespace, page_size: MAX_NAMES, read: stale(), ..Default::default() };
     Ok(client.list_jobs(request).await?.jobs)
 }
 
-/// The names of the nodes that a manager knows of, up to [`MOST`].
-pub(super) async fn known_nodes(client: &Client) -> Result<Vec<String>, ClientError> {
-    let request = ListNodesRequest { page_size: MOST, read: stale(), ..Default::default() };
+/// Lists up to [`MAX_NAMES`] node names.
+pub(crate) async fn known_nodes(client: &Client) -> Result<Vec<String>, ClientError> {
+    let request = ListNodesRequest { page_size: MAX_NAMES, read: stale(), ..Default::default() };
     Ok(client.list_nodes(request).await?.nodes.into_iter().map(|node| node.name).collect())
 }
 
@@ -95,9 +73,9 @@ pub(crate) fn managers() -> Vec<CompletionCandidate> {
 }
 
 /// The names of the managers.
-pub(super) async fn known_managers(client: &Client) -> Result<Vec<String>, ClientError> {
-    let answer = client.list_managers(ListManagersRequest { read: stale() }).await?;
-    Ok(answer.managers.into_iter().map(|manager| manager.name).collect())
+pub(crate) async fn known_managers(client: &Client) -> Result<Vec<String>, ClientError> {
+    let response = client.list_managers(ListManagersRequest { read: stale() }).await?;
+    Ok(response.managers.into_iter().map(|manager| manager.name).collect())
 }
 
 /// Nodes.
@@ -105,7 +83,7 @@ pub(crate) fn nodes() -> Vec<CompletionCandidate> {
     names(|client, _| async move { known_nodes(&client).await })
 }
 
-/// The names that `ask` learns of the managers of the line, in the namespace of the line, within the budget.
+/// Runs `ask` against the managers and namespace selected by the partial command line.
 fn names<F>(ask: impl FnOnce(Client, String) -> F) -> Vec<CompletionCandidate>
 where
     F: Future<Output = Result<Vec<String>, ClientError>>,
@@ -115,14 +93,14 @@ where
         .skip_while(|word| word != "--")
         .skip(1)
         .collect();
-    let said = |short, long, variable: &str| {
+    let option = |short, long, variable: &str| {
         flag(&words, short, long).or_else(|| std::env::var(variable).ok()).filter(|value| !value.is_empty())
     };
-    let context = said(None, "--context", "QUORATE_CONTEXT");
-    let managers = said(Some("-m"), "--manager", "QUORATE_MANAGERS").unwrap_or_default();
+    let context = option(None, "--context", "QUORATE_CONTEXT");
+    let managers = option(Some("-m"), "--manager", "QUORATE_MANAGERS").unwrap_or_default();
     let managers: Vec<String> =
         managers.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect();
-    let namespace = said(Some("-n"), "--namespace", "QUORATE_NAMESPACE").unwrap_or_default();
+    let namespace = option(Some("-n"), "--namespace", "QUORATE_NAMESPACE").unwrap_or_default();
     let Ok(runtime) = super::runtime() else { return Vec::new() };
     let found = runtime.block_on(async {
         let client = quick_client(context.as_deref(), &managers, BUDGET).ok()?;
@@ -131,7 +109,7 @@ where
     found.unwrap_or_default().into_iter().map(CompletionCandidate::new).collect()
 }
 
-/// The value of a flag on an unfinished line; the last one counts.
+/// The last value of a flag on a partial command line.
 fn flag(words: &[String], short: Option<&str>, long: &str) -> Option<String> {
     words.iter().enumerate().rev().find_map(|(at, word)| {
         if Some(word.as_str()) == short || word == long {
@@ -146,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_of_the_line_are_heeded() {
+    fn flags_are_read_from_a_partial_line() {
         let words: Vec<String> =
             "quorate -m a:1 ps --context=prod --manager b:1 web".split(' ').map(str::to_owned).collect();
         assert_eq!(flag(&words, Some("-m"), "--manager").as_deref(), Some("b:1"));

@@ -1,4 +1,4 @@
-//! What every verb needs: the client, the flags, and where to print.
+//! Execution context of a client command: the API client, global options and printer.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,38 +12,32 @@ use quorate_pki::{Security, UnknownSecurity};
 use quorate_wire::common::{self, duration};
 use serde::Serialize;
 
-use super::args::{Consistency, Global, Output};
-use super::contexts::{Contexts, Saved};
-use super::print::Printer;
-pub(super) use super::print::{print, say};
+use super::contexts_file::{Contexts, Saved};
+use super::global::{Consistency, Global};
+use super::output::Output;
+use super::print::{Printer, print};
 use crate::failure::Failure;
 
-/// Where a manager is looked for, unless told.
-const HOME: &str = "127.0.0.1:7420";
+const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
 
-/// The time of a command that waits for tasks, unless told.
-const WAITING: Duration = Duration::from_secs(300);
+/// Default timeout of commands that wait for tasks.
+const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 
-/// What a single call has beyond the time of its command to say why it was late.
-const LAST_WORD: Duration = Duration::from_millis(500);
+/// Extra time that lets a single call report its own, more detailed timeout error.
+const TIMEOUT_SLACK: Duration = Duration::from_millis(500);
 
-/// The surroundings of a verb.
 pub(crate) struct Context {
-    /// The managers.
     pub(crate) client: Client,
-    /// The flags.
     pub(crate) global: Global,
-    /// The namespace of the command line, checked.
+    /// The namespace selected by flag, environment or saved context.
     pub(crate) namespace: Option<Name>,
-    /// The clock.
     pub(crate) clock: Clock,
-    /// Where and how results go.
-    pub(super) printer: Printer,
-    /// From the last answer: later reads reflect at least that one.
+    pub(crate) printer: Printer,
+    /// Session token of the last response, which keeps reads monotonic.
     session: Mutex<String>,
 }
 
-/// A job as the API names it.
+/// A fully qualified job name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct JobKey {
     /// Namespace.
@@ -53,9 +47,9 @@ pub(crate) struct JobKey {
 }
 
 impl Context {
-    /// Its calls belong to `trace`. Must be called within a runtime.
+    /// Creates a context whose calls are part of `trace`. Must be called within a runtime.
     pub(crate) fn new(global: Global, trace: Option<TraceContext>) -> Result<Self, Failure> {
-        bounds(&global)?;
+        check_consistency(&global)?;
         let saved = Contexts::load()?.choose(global.context.as_deref())?;
         let defaults = Options::default();
         let deadline = global.timeout.unwrap_or(defaults.deadline);
@@ -68,7 +62,7 @@ impl Context {
         Ok(Self { client, global, namespace, clock: Clock::system(), printer, session: Mutex::default() })
     }
 
-    /// How fresh reads must be.
+    /// Read options for the selected consistency level.
     pub(crate) fn read(&self) -> Option<common::ReadOptions> {
         let consistency = match self.global.consistency {
             Consistency::Linearizable => common::Consistency::Linearizable,
@@ -83,36 +77,36 @@ impl Context {
         })
     }
 
-    /// Remembers an answer, so that later reads of this command do not fall behind it.
-    pub(crate) fn saw(&self, meta: Option<&common::ResponseMeta>) {
+    /// Records a response so that later reads are at least as recent.
+    pub(crate) fn observe(&self, meta: Option<&common::ResponseMeta>) {
         if let Some(meta) = meta.filter(|meta| !meta.session_token.is_empty()) {
             lock(&self.session).clone_from(&meta.session_token);
         }
     }
 
-    /// The job that `text` names: `NAME` or `NAMESPACE/NAME`.
+    /// Parses `NAME` or `NAMESPACE/NAME`.
     pub(crate) fn job(&self, text: &str) -> Result<JobKey, Failure> {
         job_key(text, self.namespace.as_ref())
     }
 
-    /// A task as the API names it: an id, or a slot of a job in the namespace of the command line.
+    /// Qualifies `JOB[SLOT]` with the namespace. Task IDs are returned unchanged.
     pub(crate) fn task(&self, text: &str) -> Result<String, Failure> {
         let Some((job, slot)) = text.split_once('[') else { return Ok(text.to_owned()) };
         let JobKey { namespace, name } = self.job(job)?;
         Ok(format!("{namespace}/{name}[{slot}"))
     }
 
-    /// Namespace of lists: the one of the command line, else all.
+    /// The namespace filter for lists; empty means all namespaces.
     pub(crate) fn listed_namespace(&self) -> String {
         self.namespace.as_ref().map(ToString::to_string).unwrap_or_default()
     }
 
-    /// The request id of the command line for a verb that writes `writes` times.
+    /// Returns `--request-id`, which is only valid for a command that makes one write.
     pub(crate) fn request_id(&self, writes: usize) -> Result<String, Failure> {
         match &self.global.request_id {
             Some(_) if writes > 1 => {
                 let message = format!(
-                    "--request-id names one write, and this command makes {writes}: run it once for each"
+                    "--request-id identifies one write, but this command makes {writes}: run them separately"
                 );
                 Err(Failure::new(2, message))
             }
@@ -120,30 +114,28 @@ impl Context {
         }
     }
 
-    /// The time for waiting.
-    pub(crate) fn patience(&self) -> Duration {
-        self.global.timeout.unwrap_or(WAITING)
+    /// How long to wait for convergence.
+    pub(crate) fn wait_timeout(&self) -> Duration {
+        self.global.timeout.unwrap_or(DEFAULT_WAIT)
     }
 
-    /// Does `work`, which may be many calls, within the time of the command line.
+    /// Applies `--timeout` to `work`, which may make many calls.
     pub(crate) async fn within<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let Some(limit) = self.global.timeout else { return work.await };
-        // A single call that is late says more about it.
-        tokio::time::timeout(limit.saturating_add(LAST_WORD), work).await.unwrap_or_else(|_| {
-            let message = format!("no whole answer within {}", format_duration(limit));
-            Err(Failure::new(9, message).hint("give more time with --timeout, or ask for less"))
+        tokio::time::timeout(limit.saturating_add(TIMEOUT_SLACK), work).await.unwrap_or_else(|_| {
+            let message = format!("no complete response within {}", format_duration(limit));
+            Err(Failure::new(9, message).hint("increase --timeout, or narrow the query"))
         })
     }
 
-    /// The present moment.
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now()
     }
 
-    /// Whether results are documents, for programs.
+    /// Whether a structured output format is selected.
     pub(crate) fn json(&self) -> bool {
         self.global.output().is_document()
     }
@@ -153,33 +145,33 @@ impl Context {
         self.global.output() == Output::Name
     }
 
-    /// Prints the answer to a write: as a document, or the object's name, or `text`.
+    /// Prints the result of a write in the selected format.
     pub(crate) fn written<T: Serialize>(
         &self,
-        answer: &T,
+        response: &T,
         name: &str,
         text: impl FnOnce() -> String,
     ) -> Result<(), Failure> {
         match () {
-            () if self.json() => self.printer.document(answer),
+            () if self.json() => self.printer.document(response),
             () if self.names_only() => print(name),
             () => print(&text()),
         }
     }
 }
 
-/// The managers by flag or environment, else those of the context, else one on this machine.
+/// Selects managers from the flag or environment, then the saved context, then the default.
 fn managers(given: &[String], saved: Vec<String>) -> Vec<String> {
     let chosen = match (given.is_empty(), saved.is_empty()) {
         (false, _) => given.to_vec(),
         (true, false) => saved,
-        (true, true) => vec![HOME.to_owned()],
+        (true, true) => vec![DEFAULT_MANAGER.to_owned()],
     };
     chosen.iter().map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
 }
 
-/// What protects the traffic: the command line's word, or else the saved one.
-pub(super) fn security(global: &Global, saved: &Saved) -> Result<Security, Failure> {
+/// Selects the security mode from the flag or environment, then the saved context.
+pub(crate) fn security(global: &Global, saved: &Saved) -> Result<Security, Failure> {
     match (&global.security, &saved.security) {
         (Some(given), _) => Ok(given.clone()),
         (None, Some(saved)) => {
@@ -189,11 +181,8 @@ pub(super) fn security(global: &Global, saved: &Saved) -> Result<Security, Failu
     }
 }
 
-/// A client for completion, which knows of the line only what it found there itself.
-///
-/// # Errors
-/// There is nothing that could be asked.
-pub(super) fn quick_client(
+/// Builds a client for completion, where the command line is only partly parsed.
+pub(crate) fn quick_client(
     context: Option<&str>,
     given: &[String],
     deadline: Duration,
@@ -204,8 +193,8 @@ pub(super) fn quick_client(
     Ok(Client::new(&managers(given, saved.managers), options)?)
 }
 
-/// Whether the flags about freshness go together.
-fn bounds(global: &Global) -> Result<(), Failure> {
+/// Validates the combination of consistency flags.
+fn check_consistency(global: &Global) -> Result<(), Failure> {
     let bounded = global.min_revision.is_some() || global.max_staleness.is_some();
     if global.consistency == Consistency::Bounded && !bounded {
         let message = "--consistency bounded needs --min-revision or --max-staleness";
@@ -222,7 +211,7 @@ pub(crate) fn stale() -> Option<common::ReadOptions> {
     })
 }
 
-fn name(what: &str, text: &str) -> Result<Name, Failure> {
+pub(crate) fn name(what: &str, text: &str) -> Result<Name, Failure> {
     Name::parse(what, text).map_err(|invalid| Failure::new(5, invalid.to_string()))
 }
 
@@ -232,7 +221,7 @@ fn job_key(text: &str, namespace: Option<&Name>) -> Result<JobKey, Failure> {
         None => (namespace.cloned().unwrap_or_else(Name::default_namespace), text),
     };
     if namespace.is_some_and(|asked| *asked != space) {
-        let message = format!("{text} and --namespace contradict each other: give one of them");
+        let message = format!("{text} and --namespace contradict each other: specify the namespace once");
         return Err(Failure::new(5, message));
     }
     let job = name("job", job)?;

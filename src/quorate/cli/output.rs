@@ -1,114 +1,103 @@
-//! The forms of results: `-o`.
+//! Output formats (`-o`).
 
 use std::sync::Arc;
 
 use clap_complete::CompletionCandidate;
 use minijinja::value::Serde;
 use minijinja::{AutoEscape, Environment, UndefinedBehavior};
+use quorate_jobfile::document::did_you_mean;
 use serde::Serialize;
-
-use crate::document::did_you_mean;
 
 /// How results are printed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// For people.
     Table,
-    /// For people, with all columns.
     Wide,
-    /// The answer of the API as proto3 JSON.
     Json,
-    /// The same as YAML.
     Yaml,
-    /// JSON, one object a line.
     Jsonl,
-    /// Names only.
     Name,
-    /// Each object by a template.
     Template(Template),
 }
 
-/// The forms by their names, and what each is.
-const FORMS: [(&str, Output, &str); 6] = [
-    ("table", Output::Table, "For people"),
-    ("wide", Output::Wide, "For people, with all columns"),
-    ("json", Output::Json, "The answer of the API as proto3 JSON"),
-    ("yaml", Output::Yaml, "The same as YAML"),
-    ("jsonl", Output::Jsonl, "JSON, one object a line"),
+/// Name, value and description of each format.
+const FORMATS: [(&str, Output, &str); 6] = [
+    ("table", Output::Table, "Human-readable table"),
+    ("wide", Output::Wide, "Table with all columns"),
+    ("json", Output::Json, "The API response as proto3 JSON"),
+    ("yaml", Output::Yaml, "The API response as YAML"),
+    ("jsonl", Output::Jsonl, "One JSON object per line"),
     ("name", Output::Name, "Names only"),
 ];
-/// What a template stands behind.
+/// Prefix of a template argument.
 const TEMPLATE: &str = "template=";
 
 impl Output {
-    /// The form that a flag names.
-    ///
-    /// # Errors
-    /// There is none of that name, or a template with a mistake: where and which.
+    /// Parses the value of `-o`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         if let Some(source) = text.strip_prefix(TEMPLATE) {
             return Template::parse(source).map(Self::Template);
         }
-        if let Some((_, form, _)) = FORMS.iter().find(|(name, ..)| *name == text) {
+        if let Some((_, form, _)) = FORMATS.iter().find(|(name, ..)| *name == text) {
             return Ok(form.clone());
         }
-        let names: Vec<&str> = FORMS.iter().map(|(name, ..)| *name).collect();
+        let names: Vec<&str> = FORMATS.iter().map(|(name, ..)| *name).collect();
         Err(match did_you_mean(text, names.iter().copied()) {
             Some(meant) => format!("did you mean {meant}?"),
-            None => format!("there are {} and {TEMPLATE}'{{{{…}}}}' (quorate help output)", names.join(", ")),
+            None => format!(
+                "valid formats are {} and {TEMPLATE}'{{{{…}}}}' (quorate help output)",
+                names.join(", ")
+            ),
         })
     }
 
-    /// Whether it is for programs.
+    /// Whether this is a structured format.
     pub(crate) fn is_document(&self) -> bool {
         matches!(self, Self::Json | Self::Yaml | Self::Jsonl | Self::Template(_))
     }
 }
 
-/// What a shell may complete.
-pub(super) fn candidates() -> Vec<CompletionCandidate> {
-    let told = |(name, _, what): &(&str, Output, &'static str)| {
+/// Completion candidates for `-o`.
+pub(crate) fn candidates() -> Vec<CompletionCandidate> {
+    let describe = |(name, _, what): &(&str, Output, &'static str)| {
         CompletionCandidate::new(*name).help(Some((*what).into()))
     };
-    let template = CompletionCandidate::new(TEMPLATE).help(Some("Each object by a template".into()));
-    FORMS.iter().map(told).chain([template]).collect()
+    let template = CompletionCandidate::new(TEMPLATE).help(Some("Render each object with a template".into()));
+    FORMATS.iter().map(describe).chain([template]).collect()
 }
 
-/// A template in the language of Jinja, without mistakes of grammar.
+/// A syntactically valid Jinja template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Template(Arc<str>);
 
 impl Template {
     fn parse(source: &str) -> Result<Self, String> {
-        environment().template_from_str(source).map_err(|error| told(source, &error))?;
+        environment().template_from_str(source).map_err(|error| describe(source, &error))?;
         Ok(Self(source.into()))
     }
 
-    /// The text for one object, whose JSON fields are the template's variables. Fields that are not there are empty: JSON
-    /// leaves out what is zero.
-    ///
-    /// # Errors
-    /// What the template does cannot be done with this object: where and why.
+    /// Renders an object with its JSON fields as variables. Missing fields are empty, because proto3 JSON omits
+    /// defaults.
     pub(crate) fn render<T: Serialize>(&self, object: &T) -> Result<String, String> {
         let value = serde_json::to_value(object).map_err(|error| error.to_string())?;
         let environment = environment();
         let template = environment.template_from_str(&self.0);
-        template.and_then(|template| template.render(Serde(value))).map_err(|error| told(&self.0, &error))
+        template.and_then(|template| template.render(Serde(value))).map_err(|error| describe(&self.0, &error))
     }
 }
 
 fn environment() -> Environment<'static> {
     let mut environment = Environment::new();
-    // What is printed goes to a terminal or a program, never into a page.
+    // The output is not HTML.
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
-    // Errors know their column.
+    // Include column numbers in errors.
     environment.set_debug(true);
     environment
 }
 
-/// A mistake with its place: `line 1, column 4: unexpected end of input`.
-fn told(source: &str, error: &minijinja::Error) -> String {
+/// Formats a template error with its line and column.
+fn describe(source: &str, error: &minijinja::Error) -> String {
     let what = error.detail().map_or_else(|| error.kind().to_string(), str::to_owned);
     let place = error.range().and_then(|range| {
         let before = source.get(..range.start)?;
@@ -135,8 +124,8 @@ mod tests {
     }
 
     #[test]
-    fn forms_are_known_by_their_names() {
-        for (name, form, _) in FORMS {
+    fn formats_parse_by_name() {
+        for (name, form, _) in FORMATS {
             assert_eq!(Output::parse(name), Ok(form));
         }
         assert_eq!(Output::parse("jsno").unwrap_err(), "did you mean json?");
@@ -162,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_with_their_place() {
+    fn template_errors_have_a_location() {
         let value = json!({ "id": "t1", "restarts": 1 });
         for (source, place) in [
             ("{{ id", "template, line 1, column "),

@@ -1,21 +1,21 @@
-//! Whole lists, page by page.
+//! Fetches all pages of a list.
 
 use quorate_wire::api;
 use quorate_wire::status::Reason;
 
 use super::context::Context;
-use super::wait::is;
+use super::wait::has_reason;
 use crate::failure::Failure;
 
-/// Objects of one page: the most that a manager gives.
+/// The largest page size that managers accept.
 const PAGE: u32 = 1000;
-/// How often a list is begun anew whose pages were lost, with the manager that gave them or by their age.
+/// Maximum number of restarts after a page token expires or its manager fails.
 const RESTARTS: usize = 3;
 
 macro_rules! all {
     ($(#[$doc:meta])* $name:ident, $call:ident, $request:ident -> $response:ident.$field:ident) => {
         $(#[$doc])*
-        pub(super) async fn $name(
+        pub(crate) async fn $name(
             context: &Context,
             mut request: api::$request,
         ) -> Result<api::$response, Failure> {
@@ -30,8 +30,8 @@ macro_rules! all {
                             whole.$field.extend(next.$field);
                             (whole.meta, whole.next_page_token) = (next.meta, next.next_page_token);
                         }
-                        // All pages show one state: what was read so far does not fit to what another manager has.
-                        Err(error) if restarts < RESTARTS && is(&error, Reason::PageTokenExpired) => {
+                        // All pages must come from the same revision, so start over.
+                        Err(error) if restarts < RESTARTS && has_reason(&error, Reason::PageTokenExpired) => {
                             restarts += 1;
                             request.page_token.clear();
                             whole = context.client.$call(request.clone()).await?;

@@ -1,31 +1,32 @@
-//! Printing results, as they were asked for.
+//! Prints results and prompts.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
 use quorate_base::{Clock, Timestamp};
 use serde::Serialize;
 
-use super::args::{Colour, Global, Output};
-use super::verbs::ListArgs;
+use super::global::Global;
+use super::list::ListArgs;
+use super::output::Output;
 use crate::failure::Failure;
 use crate::render::Style;
+use crate::render::style::Color;
 use crate::render::table::{self, Column, Layout};
 
 /// How results are printed.
-pub(super) struct Printer {
+pub(crate) struct Printer {
     output: Output,
-    colour: Colour,
+    color: Color,
     clock: Clock,
 }
 
 impl Printer {
-    /// As the flags say.
-    pub(super) fn new(global: &Global) -> Self {
-        Self { output: global.output(), colour: global.color, clock: Clock::system() }
+    pub(crate) fn new(global: &Global) -> Self {
+        Self { output: global.output(), color: global.color, clock: Clock::system() }
     }
 
-    /// How tables are laid out: on a terminal within its width, piped uncut.
-    pub(super) fn layout(&self, list: &ListArgs) -> Layout {
+    /// The table layout: fitted to the width of a terminal, never truncated in a pipe.
+    pub(crate) fn layout(&self, list: &ListArgs) -> Layout {
         let terminal = io::stdout().is_terminal();
         let size = terminal.then(|| terminal_size::terminal_size_of(io::stdout())).flatten();
         Layout {
@@ -33,12 +34,12 @@ impl Printer {
             width: size.map(|(width, _)| usize::from(width.0)),
             headings: !list.no_headers,
             columns: list.columns.clone(),
-            style: Style::new(self.colour, terminal),
+            style: Style::new(self.color, terminal),
         }
     }
 
-    /// Prints a list: `whole` as a document, or its items one by one, or their names, or a table of them.
-    pub(super) fn list<D: Serialize, T: Serialize>(
+    /// Prints a list in the selected format.
+    pub(crate) fn list<D: Serialize, T: Serialize>(
         &self,
         whole: &D,
         items: &[T],
@@ -53,27 +54,22 @@ impl Printer {
         }
     }
 
-    /// Prints one object: as a document unless only its name is asked for.
-    pub(super) fn object<T: Serialize>(&self, object: &T, name: &str) -> Result<(), Failure> {
+    /// Prints an object as a document, or only its name with `-o name`.
+    pub(crate) fn object<T: Serialize>(&self, object: &T, name: &str) -> Result<(), Failure> {
         if self.output == Output::Name { print(name) } else { self.document(object) }
     }
 
-    /// Prints a document; for people as JSON.
-    pub(super) fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
+    /// Prints a document. Table formats fall back to JSON.
+    pub(crate) fn document<T: Serialize>(&self, value: &T) -> Result<(), Failure> {
         let text = document(&self.output, value);
         print(&text.map_err(|why| match self.output {
-            Output::Template(_) => {
-                Failure::new(2, why).hint("quorate help output    shows templates that work")
-            }
-            _ => Failure::new(1, format!("the answer cannot be printed as a document: {why}")),
+            Output::Template(_) => Failure::new(2, why).hint("quorate help output    show example templates"),
+            _ => Failure::new(1, format!("cannot serialize the response: {why}")),
         })?)
     }
 
-    /// Filters and sorts the rows of a list.
-    ///
-    /// # Errors
-    /// The flags name a column that there is not, be it in a list without rows.
-    pub(super) fn choose<T>(
+    /// Filters and sorts rows. An unknown column is an error even if there are no rows.
+    pub(crate) fn choose<T>(
         &self,
         columns: &[Column<T>],
         rows: &mut Vec<T>,
@@ -90,18 +86,17 @@ impl Printer {
         }
     }
 
-    /// The present moment.
-    pub(super) fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         self.clock.now()
     }
 }
 
-/// `value` as a document, as the flags ask for it; for people as JSON.
-pub(super) fn document<T: Serialize>(output: &Output, value: &T) -> Result<String, String> {
+/// Serializes `value`. Table formats fall back to JSON.
+pub(crate) fn document<T: Serialize>(output: &Output, value: &T) -> Result<String, String> {
     let json = |error: serde_json::Error| error.to_string();
     match output {
         Output::Yaml => {
-            // By way of JSON, which decides about names and numbers.
+            // Convert through JSON so that field names and numbers match.
             let value = serde_json::to_value(value).map_err(json)?;
             let text = serde_saphyr::to_string(&value).map_err(|error| error.to_string())?;
             Ok(format!("---\n{}", text.trim_end()))
@@ -113,44 +108,53 @@ pub(super) fn document<T: Serialize>(output: &Output, value: &T) -> Result<Strin
 }
 
 fn unknown_column(why: String) -> Failure {
-    Failure::new(2, why).hint("quorate help filters    shows the columns of each list")
+    Failure::new(2, why).hint("quorate help filters    list the available columns")
 }
 
-/// Asks on the terminal, unless `--yes` was given; anything but yes is no.
-///
-/// # Errors
-/// The answer is no, or there is nobody to ask.
-pub(super) fn confirm(global: &Global, question: &str) -> Result<(), Failure> {
+/// Prompts for confirmation unless `--yes` was given. Fails if the user declines or cannot be prompted.
+pub(crate) fn confirm(global: &Global, question: &str) -> Result<(), Failure> {
     if global.yes {
         return Ok(());
     }
     let why = match () {
-        () if global.no_input => "--no-input forbids to ask",
-        () if !io::stdin().is_terminal() || !io::stderr().is_terminal() => "there is no terminal to ask on",
+        () if global.no_input => "confirmation required, but --no-input is set",
+        () if !io::stdin().is_terminal() || !io::stderr().is_terminal() => {
+            "confirmation required, but there is no terminal"
+        }
         () => {
             let _ = write!(io::stderr(), "{question} [y/N] ");
             let mut line = String::new();
             io::stdin()
                 .read_line(&mut line)
-                .map_err(|error| Failure::new(1, format!("the answer cannot be read: {error}")))?;
+                .map_err(|error| Failure::new(1, format!("cannot read the confirmation: {error}")))?;
             return match line.trim().to_lowercase().as_str() {
                 "y" | "yes" => Ok(()),
                 _ => Err(Failure::new(1, "nothing was changed")),
             };
         }
     };
-    Err(Failure::new(2, format!("{why}: {question}")).hint("add --yes to answer yes"))
+    Err(Failure::new(2, format!("{why}: {question}")).hint("add --yes to confirm"))
 }
 
-/// Prints to standard output, with a line end.
-pub(super) fn print(text: &str) -> Result<(), Failure> {
+/// Prints a line to standard output.
+pub(crate) fn print(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let written =
         out.write_all(text.as_bytes()).and_then(|()| out.write_all(b"\n")).and_then(|()| out.flush());
     written.map_err(|error| Failure::output(&error))
 }
 
-/// Says something on standard error.
-pub(super) fn say(text: &str) {
+/// Prints a line to standard error.
+pub(crate) fn say(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
+}
+
+/// Quotes a word for a POSIX shell.
+pub(crate) fn quoted(word: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
+    if !word.is_empty() && word.chars().all(plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', "'\\''"))
+    }
 }

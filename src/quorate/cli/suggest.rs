@@ -1,17 +1,16 @@
-//! "did you mean …?" for names of the cluster.
+//! Spelling suggestions for job, node and manager names.
 
+use quorate_jobfile::document::did_you_mean;
 use quorate_wire::api::Job;
 use quorate_wire::status::Reason;
 
 use super::complete::{BUDGET, known_jobs, known_managers, known_nodes};
 use super::context::Context;
-use crate::document::did_you_mean;
 use crate::failure::Failure;
 use crate::render::words::job_name;
 
-/// The same failure, with the name that was probably meant where one was not found. Asks a manager for the names, within
-/// [`BUDGET`]; without an answer there is no suggestion.
-pub(super) async fn suggest(context: &Context, failure: Failure) -> Failure {
+/// Adds a suggestion to a not-found error, if a manager returns the known names within [`BUDGET`].
+pub(crate) async fn suggest(context: &Context, failure: Failure) -> Failure {
     let Some((reason, name)) = failure.missing.clone() else { return failure };
     let meant = async {
         match reason {
@@ -33,7 +32,7 @@ pub(super) async fn suggest(context: &Context, failure: Failure) -> Failure {
     }
 }
 
-/// The job that was probably meant by `NAMESPACE/NAME`: one of a similar name there, or of that name elsewhere.
+/// Finds a similar name in the same namespace, or the same name in another namespace.
 fn job(wanted: &str, known: &[Job]) -> Option<String> {
     let (namespace, name) = wanted.split_once('/')?;
     let here = known.iter().filter(|job| job.namespace == namespace).map(|job| job.name.as_str());
@@ -46,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_similar_name_there_goes_before_the_same_name_elsewhere() {
+    fn the_same_namespace_is_preferred() {
         let one = |namespace: &str, name: &str| Job {
             namespace: namespace.into(),
             name: name.into(),

@@ -4,24 +4,24 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use quorate_agent::config::{
-    AgentConfig, DockerConfig, LogLimits, MAX_TASKS, ORPHAN_GRACE, Pressure, ProcessConfig, RESERVE_AFTER,
-    RuntimeConfig, ShimCommand, Storage, TASKS_TAKEN,
+    AgentConfig, DEFAULT_MAX_TASKS, DockerConfig, LogLimits, MAX_TASKS, ORPHAN_GRACE, Pressure,
+    ProcessConfig, RuntimeConfig, STANDBY_AFTER, ShimCommand, Storage,
 };
 use quorate_agent::runtime::fake::FakeStore;
+use quorate_jobfile::document::Problems;
+use quorate_jobfile::document::fields;
 use quorate_model::{Name, Resources, RuntimeKind};
 use quorate_pki::Security;
 use quorate_telemetry::logging::{Identity, LogConfig};
 
+use super::flags::AgentRunArgs;
 use super::layers::{Layers, Schema, list, number};
 use super::{LOG_KEYS, files, log, socket};
-use crate::cli::args::AgentRunArgs;
-use crate::document::Problems;
-use crate::document::fields;
 
 /// Read when no file is given.
-const USUAL: &str = "/etc/quorate/agent.toml";
+const DEFAULT_FILE: &str = "/etc/quorate/agent.toml";
 
-const SCHEMA: Schema = Schema {
+pub(super) const SCHEMA: Schema = Schema {
     prefix: "QUORATE_AGENT_",
     keys: &[
         "node.name",
@@ -49,21 +49,16 @@ const SCHEMA: Schema = Schema {
     tables: &["node.labels"],
 };
 
-/// An agent as its operator wants it.
+/// Resolved agent configuration.
 #[derive(Debug)]
 pub(crate) struct Loaded {
-    /// For the agent.
     pub(crate) config: AgentConfig,
-    /// For its log.
     pub(crate) log: LogConfig,
-    /// Where it serves probes and metrics; `None` = nowhere.
+    /// Listen address for probes and metrics, if enabled.
     pub(crate) admin: Option<SocketAddr>,
 }
 
-/// Reads the files, the environment and the flags.
-///
-/// # Errors
-/// Everything that is wrong, each with where it comes from.
+/// Merges files, environment and flags. Reports every error with its origin.
 pub(crate) fn load(
     args: &AgentRunArgs,
     environment: impl IntoIterator<Item = (String, String)>,
@@ -71,7 +66,7 @@ pub(crate) fn load(
     shim: ShimCommand,
 ) -> Result<Loaded, Problems> {
     let mut layers = Layers::new(SCHEMA);
-    layers.files(&files(&args.config, USUAL));
+    layers.files(&files(&args.config, DEFAULT_FILE));
     layers.environment(environment);
     layers.flag("--name", "node.name", args.name.as_ref());
     layers.flag("--data-dir", "node.data_dir", args.data_dir.as_ref());
@@ -93,14 +88,14 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     });
     let data_dir = layers.require("node.data_dir", "--data-dir", fields::text).map(PathBuf::from);
     let managers = layers.get("managers", list).unwrap_or_else(|| vec!["127.0.0.1:7421".to_owned()]);
-    let labels = layers.table("node.labels", |_, node| fields::spelt(node));
+    let labels = layers.table("node.labels", |_, node| fields::scalar(node));
     let reserved = resources(layers, "node.reserved");
     let reserved = Resources {
         cpu_millis: reserved.0.unwrap_or_default(),
         memory_bytes: reserved.1.unwrap_or_default(),
     };
     let capacity = capacity(layers);
-    let max_tasks = layers.get("node.max_tasks", |node| fields::whole(node, 1, MAX_TASKS as u32));
+    let max_tasks = layers.get("node.max_tasks", |node| number(node, 1, MAX_TASKS as u64));
     let security = layers
         .get("tls.mode", |node| fields::text(node)?.parse().map_err(|error| format!("{error}")))
         .unwrap_or_default();
@@ -108,23 +103,23 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     let runtimes = runtimes(layers, shim);
     let orphan_grace = layers.get("orphan_grace", fields::duration).unwrap_or(ORPHAN_GRACE);
     let pressure = pressure(layers);
-    // A machine that is only simulated is never short of anything.
+    // Simulated nodes have no resource pressure.
     let measured = runtimes.docker.is_some() || runtimes.process.is_some();
     let identity = Identity::Node(name.as_ref().map(ToString::to_string).unwrap_or_default());
     let log = log(layers, identity);
     let config = AgentConfig {
         node: name?,
-        storage: Storage::Folder(data_dir?),
+        storage: Storage::Directory(data_dir?),
         labels: labels.into_iter().collect(),
         managers,
         security,
         reserved,
         capacity,
-        max_tasks: max_tasks.unwrap_or(TASKS_TAKEN),
+        max_tasks: max_tasks.and_then(|tasks| u32::try_from(tasks).ok()).unwrap_or(DEFAULT_MAX_TASKS),
         pressure: measured.then_some(pressure),
         runtimes,
         orphan_grace,
-        reserve_after: RESERVE_AFTER,
+        standby_after: STANDBY_AFTER,
     };
     Some(Loaded { config, log, admin })
 }
@@ -135,16 +130,16 @@ fn resources(layers: &mut Layers, table: &str) -> (Option<u64>, Option<u64>) {
     (cpu, memory)
 }
 
-/// Both or neither: half a machine cannot be measured.
+/// CPU and memory capacity must be overridden together.
 fn capacity(layers: &mut Layers) -> Option<Resources> {
     match resources(layers, "node.capacity") {
         (Some(cpu_millis), Some(memory_bytes)) => Some(Resources { cpu_millis, memory_bytes }),
         (Some(_), None) => {
-            layers.refuse("node.capacity.cpu", "give node.capacity.memory, too");
+            layers.refuse("node.capacity.cpu", "node.capacity.memory must also be set");
             None
         }
         (None, Some(_)) => {
-            layers.refuse("node.capacity.memory", "give node.capacity.cpu, too");
+            layers.refuse("node.capacity.memory", "node.capacity.cpu must also be set");
             None
         }
         (None, None) => None,
@@ -180,8 +175,8 @@ fn runtimes(layers: &mut Layers, shim: ShimCommand) -> RuntimeConfig {
     let auth_file = layers.get("docker.auth_file", fields::text).map(PathBuf::from);
     let mut logs = LogLimits::default();
     logs.file_bytes = layers.get("logs.max_size", fields::memory).unwrap_or(logs.file_bytes);
-    let most = layers.get("logs.max_files", |node| number(node, 1, 1_000));
-    logs.files = most.and_then(|files| u32::try_from(files).ok()).unwrap_or(logs.files);
+    let max = layers.get("logs.max_files", |node| number(node, 1, 1_000));
+    logs.files = max.and_then(|files| u32::try_from(files).ok()).unwrap_or(logs.files);
     let has = |kind| wanted.contains(&kind);
     RuntimeConfig {
         docker: has(RuntimeKind::Docker).then_some(DockerConfig { socket, logs, auth_file }),

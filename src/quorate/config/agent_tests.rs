@@ -1,11 +1,11 @@
-//! What becomes of files, environment and flags, and what is said about each mistake.
+//! Agent configuration: precedence, defaults and error messages.
 
 use super::*;
 
 fn load_all(file: Option<&str>, environment: &[(&str, &str)], flags: &str) -> Result<Loaded, String> {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("agent.toml");
-    let mut args = crate::cli::args::tests::agent_run(flags);
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("agent.toml");
+    let mut args = crate::commands::tests::agent_run(flags);
     if let Some(text) = file {
         std::fs::write(&path, text).unwrap();
         args.config.push(path.to_string_lossy().into_owned());
@@ -43,11 +43,11 @@ disk_free = "4GiB"
 "#;
 
 #[test]
-fn a_full_file_arrives() {
+fn a_complete_file_is_loaded() {
     let Loaded { config, log, admin } = load_all(Some(FULL), &[], "").unwrap();
     assert_eq!(admin, Some("127.0.0.1:7481".parse().unwrap()));
     assert_eq!((config.node.as_str(), config.managers.len()), ("n1", 2));
-    assert_eq!(config.storage, Storage::Folder("/var/lib/quorate-agent".into()));
+    assert_eq!(config.storage, Storage::Directory("/var/lib/quorate-agent".into()));
     let labels: Vec<String> = config.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     assert_eq!(labels, ["example.com/disk=ssd", "rack=7", "zone=a"]);
     assert_eq!(config.reserved, Resources { cpu_millis: 100, memory_bytes: 128 << 20 });
@@ -62,10 +62,10 @@ fn a_full_file_arrives() {
 }
 
 #[test]
-fn the_file_that_is_shipped_is_legal() {
+fn the_example_file_is_valid() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/agent.toml");
     let shim = ShimCommand { program: "quorate".into(), args: Vec::new() };
-    let args = crate::cli::args::tests::agent_run(&format!("-c {path}"));
+    let args = crate::commands::tests::agent_run(&format!("-c {path}"));
     assert_eq!(load(&args, [], None, shim).unwrap().config.node.as_str(), "n1");
 }
 
@@ -85,7 +85,7 @@ fn flags_add_labels_and_override_the_rest() {
 }
 
 #[test]
-fn the_defaults_dial_the_loopback_and_offer_what_is_real() {
+fn defaults_use_loopback_and_real_runtimes() {
     let config = load_all(None, &[], "--name n1 --data-dir d").unwrap().config;
     assert_eq!(config.managers, ["127.0.0.1:7421"]);
     assert_eq!(config.runtimes.wanted(), [RuntimeKind::Docker, RuntimeKind::Process]);
@@ -97,7 +97,7 @@ fn the_defaults_dial_the_loopback_and_offer_what_is_real() {
 }
 
 #[test]
-fn each_mistake_says_where_it_comes_from_and_what_to_do() {
+fn errors_name_their_origin_and_a_fix() {
     let head = "node.name = \"n1\"\nnode.data_dir = \"d\"\n";
     let table: &[(&str, &str)] = &[
         ("runtime = [\"docker\"]", "3:1: unknown setting \"runtime\"; did you mean \"runtimes\"?"),
@@ -105,16 +105,16 @@ fn each_mistake_says_where_it_comes_from_and_what_to_do() {
         ("managers = 5", "3:12: managers: expected a list, found 5"),
         (
             "node.reserved.cpu = \"lots\"",
-            "3:21: node.reserved.cpu: \"lots\" is no amount of CPU: write 500m, 2 or 0.5",
+            "3:21: node.reserved.cpu: invalid CPU amount \"lots\": use a value such as 500m, 2 or 0.5",
         ),
-        ("node.capacity.cpu = 4", "3:21: node.capacity.cpu: give node.capacity.memory, too"),
-        ("node.labels.zone = [\"a\"]", "3:20: node.labels.zone: expected a text, found a list"),
-        ("logs.max_files = 0", "3:18: logs.max_files: expected a whole number from 1 to 1000, found 0"),
+        ("node.capacity.cpu = 4", "3:21: node.capacity.cpu: node.capacity.memory must also be set"),
+        ("node.labels.zone = [\"a\"]", "3:20: node.labels.zone: expected a string, found a list"),
+        ("logs.max_files = 0", "3:18: logs.max_files: expected an integer from 1 to 1000, found 0"),
     ];
     for (text, expected) in table {
         let found = load_all(Some(&format!("{head}{text}\n")), &[], "").map(drop).unwrap_err();
         assert_eq!(found, *expected, "{text}");
     }
     let label = load_all(None, &[], "--name n1 --data-dir d --label zone").map(drop).unwrap_err();
-    assert_eq!(label, "0:0: \"zone\" is not KEY=VALUE: write a=1,b=2");
+    assert_eq!(label, "0:0: \"zone\" is not KEY=VALUE (for example, a=1,b=2)");
 }

@@ -1,35 +1,52 @@
-//! Settings from several places, each remembered with where it comes from.
+//! Merges settings from several sources and tracks their origin.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::document::{self, Format, Node, Problem, Problems, Report, Source, Span, Value, did_you_mean};
+use quorate_jobfile::document::{
+    self, Format, Node, Problem, Problems, Report, Source, Span, Value, did_you_mean,
+};
 
-/// What may be configured.
+/// The keys that a daemon accepts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Schema {
-    /// Begins each environment variable.
+    /// Prefix of the environment variables.
     pub(super) prefix: &'static str,
     /// Paths of settings.
     pub(super) keys: &'static [&'static str],
-    /// Paths of tables whose keys are free.
+    /// Paths of tables with user-defined keys.
     pub(super) tables: &'static [&'static str],
+}
+
+impl Schema {
+    /// The environment variable that sets `path`.
+    pub(super) fn variable(&self, path: &str) -> String {
+        format!("{}{}", self.prefix, path.to_uppercase().replace('.', "__"))
+    }
+
+    /// Whether `path` is one entry of a table, such as `node.labels.zone`.
+    fn is_table_entry(&self, path: &str) -> bool {
+        self.tables
+            .iter()
+            .filter_map(|table| path.strip_prefix(table)?.strip_prefix('.'))
+            .any(|key| !key.is_empty())
+    }
 }
 
 /// Where a setting comes from.
 #[derive(Clone, Debug)]
 enum Origin {
     File(Rc<Source>),
-    /// A variable of the environment, or a flag.
+    /// An environment variable or a flag.
     Named(String),
 }
 
-/// All settings, and all that is wrong with them.
+/// The merged settings and the errors found so far.
 pub(super) struct Layers {
     schema: Schema,
     settings: BTreeMap<String, (Node, Origin)>,
     problems: Vec<Problem>,
-    /// Whether something in the files was not understood, or a whole one.
+    /// Whether any file had errors.
     unread: bool,
 }
 
@@ -38,7 +55,7 @@ impl Layers {
         Self { schema, settings: BTreeMap::new(), problems: Vec::new(), unread: false }
     }
 
-    /// Adds files, each over the ones before.
+    /// Adds files. Later files take precedence.
     pub(super) fn files(&mut self, paths: &[String]) {
         for path in paths {
             match Source::read(path, Some(Format::Toml)) {
@@ -49,7 +66,7 @@ impl Layers {
         self.unread = !self.problems.is_empty();
     }
 
-    /// Adds a text.
+    /// Adds the contents of one file.
     pub(super) fn source(&mut self, source: Source) {
         let mut report = Report::default();
         let mut flat = Vec::new();
@@ -68,7 +85,7 @@ impl Layers {
         }
     }
 
-    /// The tree as paths and values; what the schema does not know is reported.
+    /// Flattens a tree into dotted paths and reports unknown keys.
     fn flatten(&self, node: Node, path: &str, flat: &mut Vec<(String, Node)>, report: &mut Report) {
         if self.schema.keys.contains(&path) {
             flat.push((path.to_owned(), node));
@@ -91,7 +108,7 @@ impl Layers {
         }
     }
 
-    /// Whether `path` is a setting, a table of free keys, or leads to one.
+    /// Whether `path` is a known key or a prefix of one.
     fn knows(&self, path: &str) -> bool {
         self.paths().any(|known| {
             known.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
@@ -103,20 +120,21 @@ impl Layers {
     }
 
     fn unknown(&self, path: &str) -> String {
-        // Compared with the same part of each known path: a slip in a table's name is found, too.
+        // Compare at the same depth, so that a misspelled table name gets a suggestion too.
         let depth = path.split('.').count();
         let cut = |known: &'static str| {
             known.match_indices('.').nth(depth - 1).map_or(known, |(at, _)| &known[..at])
         };
         match did_you_mean(path, self.paths().map(cut)) {
             Some(word) => format!("unknown setting {path:?}; did you mean {word:?}?"),
-            None => format!("unknown setting {path:?}; see the commented files in config/"),
+            None => format!("unknown setting {path:?}; see docs/configuration.md"),
         }
     }
 
-    /// Adds what the environment says: all variables with the schema's prefix.
+    /// Adds the environment variables that have the schema's prefix.
     pub(super) fn environment(&mut self, variables: impl IntoIterator<Item = (String, String)>) {
-        for (name, text) in variables {
+        // Sorted, so that the variable for one table entry overrides the one for the whole table.
+        for (name, text) in BTreeMap::from_iter(variables) {
             let Some(rest) = name.strip_prefix(self.schema.prefix) else { continue };
             let path = rest.to_lowercase().replace("__", ".");
             self.named(&name, &path, text);
@@ -133,7 +151,7 @@ impl Layers {
     fn named(&mut self, name: &str, path: &str, text: String) {
         let origin = Origin::Named(name.to_owned());
         let node = |text: &str| Node { value: Value::Text(text.to_owned()), at: Span::default() };
-        if self.schema.keys.contains(&path) {
+        if self.schema.keys.contains(&path) || self.schema.is_table_entry(path) {
             self.settings.insert(path.to_owned(), (node(&text), origin));
         } else if self.schema.tables.contains(&path) {
             for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
@@ -143,7 +161,7 @@ impl Layers {
                         self.settings.insert(inner, (node(value.trim()), origin.clone()));
                     }
                     None => {
-                        let message = format!("{pair:?} is not KEY=VALUE: write a=1,b=2");
+                        let message = format!("{pair:?} is not KEY=VALUE (for example, a=1,b=2)");
                         self.problems.push(Problem::of_file(name, message));
                     }
                 }
@@ -153,7 +171,7 @@ impl Layers {
         }
     }
 
-    /// The setting `path` as `read` understands it.
+    /// Parses the setting `path` with `read`.
     pub(super) fn get<T>(&mut self, path: &str, read: impl FnOnce(&Node) -> Result<T, String>) -> Option<T> {
         let (node, _) = self.settings.get(path)?;
         match read(node) {
@@ -165,25 +183,25 @@ impl Layers {
         }
     }
 
-    /// The same for one that must be given.
+    /// Like [`Layers::get`], but a missing setting is an error.
     pub(super) fn require<T>(
         &mut self,
         path: &str,
         how: &str,
         read: impl FnOnce(&Node) -> Result<T, String>,
     ) -> Option<T> {
-        // With a file that is not understood, what it may well say is not missing.
+        // The setting may be in a file that failed to parse.
         if !self.settings.contains_key(path) && !self.unread {
-            let variable = format!("{}{}", self.schema.prefix, path.to_uppercase().replace('.', "__"));
+            let variable = self.schema.variable(path);
             self.problems.push(Problem::of_file(
                 "configuration",
-                format!("{path} is missing: give {how}, {variable}, or {path} in a file (-c)"),
+                format!("{path} is required: set {how}, {variable}, or {path} in a file (-c)"),
             ));
         }
         self.get(path, read)
     }
 
-    /// All settings of the free table `path`.
+    /// Parses every entry of the table `path`.
     pub(super) fn table<T>(
         &mut self,
         path: &str,
@@ -200,7 +218,7 @@ impl Layers {
             .collect()
     }
 
-    /// Reports a setting, at the place that it comes from.
+    /// Records an error at the setting's origin.
     pub(super) fn refuse(&mut self, path: &str, message: &str) {
         let text = format!("{path}: {message}");
         self.problems.push(match self.settings.get(path) {
@@ -210,7 +228,7 @@ impl Layers {
         });
     }
 
-    /// The result, once everything was read.
+    /// Returns `value` unless errors were recorded.
     pub(super) fn finish<T>(self, value: Option<T>) -> Result<T, Problems> {
         match value {
             Some(value) if self.problems.is_empty() => Ok(value),
@@ -219,25 +237,31 @@ impl Layers {
     }
 }
 
-/// A list: of a file, or separated by commas.
+/// Parses a list, or a comma-separated string with optional brackets and quotes.
 pub(super) fn list(node: &Node) -> Result<Vec<String>, String> {
     match &node.value {
         Value::Text(text) => {
-            Ok(text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+            let text = text.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+            Ok(text
+                .split(',')
+                .map(|item| item.trim().trim_matches(['"', '\'']))
+                .filter(|item| !item.is_empty())
+                .map(str::to_owned)
+                .collect())
         }
         Value::List(items) => items.iter().map(document::fields::text).collect(),
         other => Err(format!("expected a list, found {}", other.describe())),
     }
 }
 
-/// A whole number: of a file, or spelt.
-pub(super) fn number(node: &Node, least: u64, most: u64) -> Result<u64, String> {
+/// Parses an integer, or a string that contains one.
+pub(super) fn number(node: &Node, min: u64, max: u64) -> Result<u64, String> {
     let value = match &node.value {
         Value::Integer(value, _) => u64::try_from(*value).ok(),
-        Value::Text(text) => text.replace('_', "").parse().ok(),
-        other => return Err(format!("expected a whole number, found {}", other.describe())),
+        Value::Text(text) => text.trim().replace('_', "").parse().ok(),
+        other => return Err(format!("expected an integer, found {}", other.describe())),
     };
-    value.filter(|value| (least..=most).contains(value)).ok_or_else(|| {
-        format!("expected a whole number from {least} to {most}, found {}", node.value.describe())
-    })
+    value
+        .filter(|value| (min..=max).contains(value))
+        .ok_or_else(|| format!("expected an integer from {min} to {max}, found {}", node.value.describe()))
 }

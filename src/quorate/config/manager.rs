@@ -5,22 +5,22 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_jobfile::document::Problems;
+use quorate_jobfile::document::fields;
 use quorate_manager::{Address, ManagerConfig};
 use quorate_model::{Name, Settings, Strategy};
 use quorate_pki::Security;
 use quorate_raft::{RaftConfig, TimerError, Timers};
 use quorate_telemetry::logging::{Identity, LogConfig};
 
+use super::flags::ManagerRunArgs;
 use super::layers::{Layers, Schema, list, number};
 use super::{LOG_KEYS, files, host_port, log, socket};
-use crate::cli::args::ManagerRunArgs;
-use crate::document::Problems;
-use crate::document::fields;
 
 /// Read when no file is given.
-const USUAL: &str = "/etc/quorate/manager.toml";
+const DEFAULT_FILE: &str = "/etc/quorate/manager.toml";
 
-const SCHEMA: Schema = Schema {
+pub(super) const SCHEMA: Schema = Schema {
     prefix: "QUORATE_MANAGER_",
     keys: &[
         "node.name",
@@ -49,26 +49,21 @@ const SCHEMA: Schema = Schema {
     tables: &["cluster.managers"],
 };
 
-/// A manager as its operator wants it.
+/// Resolved manager configuration.
 #[derive(Debug)]
 pub(crate) struct Loaded {
-    /// For the manager.
     pub(crate) config: ManagerConfig,
-    /// For its log.
     pub(crate) log: LogConfig,
 }
 
-/// Reads the files, the environment and the flags.
-///
-/// # Errors
-/// Everything that is wrong, each with where it comes from.
+/// Merges files, environment and flags. Reports every error with its origin.
 pub(crate) fn load(
     args: &ManagerRunArgs,
     environment: impl IntoIterator<Item = (String, String)>,
     security: Option<Security>,
 ) -> Result<Loaded, Problems> {
     let mut layers = Layers::new(SCHEMA);
-    layers.files(&files(&args.config, USUAL));
+    layers.files(&files(&args.config, DEFAULT_FILE));
     layers.environment(environment);
     layers.flag("--name", "node.name", args.name.as_ref());
     layers.flag("--data-dir", "node.data_dir", args.data_dir.as_ref());
@@ -104,7 +99,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     let log = log(layers, identity);
     let join = layers.get("cluster.join", |node| list(node)?.into_iter().map(super::address).collect());
     let join: Vec<String> = join.unwrap_or_default();
-    // Who joins is not one of those that form a cluster.
+    // A joining manager never bootstraps a cluster.
     let managers = if join.is_empty() { managers(layers, name.as_ref()?, &raft)? } else { BTreeMap::new() };
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let config = ManagerConfig {
@@ -122,7 +117,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         settings,
         resync: quorate_manager::RESYNC,
         compare: quorate_manager::COMPARE,
-        watches: quorate_manager::WatchLimits::USUAL,
+        watches: quorate_manager::WatchLimits::DEFAULT,
         version,
         log: None,
     };
@@ -138,16 +133,17 @@ fn address(layers: &mut Layers, table: &str, port: u16) -> Address {
     let path = format!("{table}.advertise");
     let advertise = layers.get(&path, host_port);
     if listen.ip().is_unspecified() && advertise.is_none() {
-        let message =
-            format!("{listen} is every address of this machine: say with {path} which one others dial");
+        let message = format!(
+            "{listen} is a wildcard address: set {path} to the address that others should connect to"
+        );
         layers.refuse(&format!("{table}.listen"), &message);
     }
     Address { listen, advertise }
 }
 
-/// The managers that form the cluster; this one alone when none are given.
+/// The initial members. Defaults to this manager only.
 fn managers(layers: &mut Layers, name: &Name, raft: &Address) -> Option<BTreeMap<Name, String>> {
-    let own = raft.told(raft.listen);
+    let own = raft.advertised(raft.listen);
     let given = layers.table("cluster.managers", |key, node| {
         let name = Name::parse("", key).map_err(|invalid| invalid.reason)?;
         Ok((name, host_port(node)?))
@@ -161,7 +157,7 @@ fn managers(layers: &mut Layers, name: &Name, raft: &Address) -> Option<BTreeMap
         None => {
             let known: Vec<&str> = managers.keys().map(Name::as_str).collect();
             let message = format!(
-                "{name} is not among cluster.managers ({}): add it, or mend the name",
+                "{name} is not listed in cluster.managers ({}): add it, or correct the name",
                 known.join(", ")
             );
             layers.refuse("node.name", &message);
@@ -169,7 +165,7 @@ fn managers(layers: &mut Layers, name: &Name, raft: &Address) -> Option<BTreeMap
         }
         Some(address) if *address != own => {
             let message = format!(
-                "{address} is not where this manager is reached ({own}): make it agree with raft.listen or raft.advertise"
+                "{address} is not this manager's Raft address ({own}): make it agree with raft.listen or raft.advertise"
             );
             layers.refuse(&path, &message);
             None
@@ -193,15 +189,15 @@ fn consensus(layers: &mut Layers) -> RaftConfig {
             .map(|text| quorate_base::parse_duration(text).map_err(|error| error.to_string()))
             .collect::<Result<_, _>>()?;
         match spans[..] {
-            [least, most] if least < most => Ok((least, most)),
-            _ => Err("expected the least and the most, like [\"150ms\", \"300ms\"]".to_owned()),
+            [min, max] if min < max => Ok((min, max)),
+            _ => Err("expected a minimum and a larger maximum, such as [\"150ms\", \"300ms\"]".to_owned()),
         }
     });
     timers.heartbeat = heartbeat.unwrap_or(timers.heartbeat);
     (timers.election_min, timers.election_max) =
         election.unwrap_or((timers.election_min, timers.election_max));
     if let Err(wrong) = timers.check() {
-        // The one that was given: the other may be the profile's.
+        // Blame the key that was set; the other may come from the profile.
         let path = match wrong {
             TimerError::Heartbeat { .. } if heartbeat.is_some() => "raft.heartbeat",
             _ => "raft.election_timeout",

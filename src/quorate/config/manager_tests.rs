@@ -1,15 +1,15 @@
-//! What becomes of files, environment and flags, and what is said about each mistake.
+//! Manager configuration: precedence, defaults and error messages.
 
 use super::*;
 
 fn args(line: &str) -> ManagerRunArgs {
-    crate::cli::args::tests::manager_run(line)
+    crate::commands::tests::manager_run(line)
 }
 
 /// Loads a file's text (if any) with an environment and flags.
 fn load_all(file: Option<&str>, environment: &[(&str, &str)], flags: &str) -> Result<Loaded, String> {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("manager.toml");
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("manager.toml");
     let mut args = args(flags);
     if let Some(text) = file {
         std::fs::write(&path, text).unwrap();
@@ -17,7 +17,7 @@ fn load_all(file: Option<&str>, environment: &[(&str, &str)], flags: &str) -> Re
     }
     let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let shown = |problems: Problems| {
-        let place = |one: &crate::document::Problem| match one.line {
+        let place = |one: &quorate_jobfile::document::Problem| match one.line {
             0 => format!("{}: {}", one.file, one.message),
             _ => format!("{}:{}: {}", one.line, one.column, one.message),
         };
@@ -48,13 +48,13 @@ m2 = "127.0.0.1:8522"
 "#;
 
 #[test]
-fn a_full_file_arrives() {
+fn a_complete_file_is_loaded() {
     let Loaded { config, log } = load_all(Some(FULL), &[], "").unwrap();
     assert_eq!(
         (config.name.as_str(), config.data_dir.as_path()),
         ("m1", std::path::Path::new("/var/lib/quorate"))
     );
-    assert_eq!(config.api.told(config.api.listen), "10.0.0.1:8420");
+    assert_eq!(config.api.advertised(config.api.listen), "10.0.0.1:8420");
     assert_eq!(config.admin.listen.port(), 8480);
     assert_eq!(config.drain, Duration::from_secs(30));
     assert_eq!(config.consensus.timers.election_max, Duration::from_millis(1_200));
@@ -70,7 +70,7 @@ fn a_full_file_arrives() {
 }
 
 #[test]
-fn the_file_that_is_shipped_is_legal() {
+fn the_example_file_is_valid() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/manager.toml");
     let config = load(&args(&format!("-c {path}")), [], None).unwrap().config;
     assert_eq!((config.name.as_str(), config.managers.len()), ("m1", 3));
@@ -87,11 +87,14 @@ fn two_flags_are_enough_and_the_rest_has_its_defaults() {
 }
 
 #[test]
-fn who_joins_needs_no_list_and_is_in_none() {
+fn a_joining_manager_ignores_the_initial_members() {
     let config = load_all(Some(FULL), &[], "--name m9 --join 10.0.0.1:8422,m2:8422").unwrap().config;
     assert_eq!((config.join, config.managers.len()), (vec!["10.0.0.1:8422".into(), "m2:8422".into()], 0));
     let refused = load_all(None, &[], "--name m1 --data-dir d --join m2").unwrap_err();
-    assert_eq!(refused, "--join: cluster.join: \"m2\" is no address: write HOST:PORT, like 10.0.0.1:7420");
+    assert_eq!(
+        refused,
+        "--join: cluster.join: \"m2\" is not a valid address: expected HOST:PORT, such as 10.0.0.1:7420"
+    );
 }
 
 #[test]
@@ -133,26 +136,26 @@ fn a_profile_sets_all_timers_and_single_ones_override_it() {
 }
 
 #[test]
-fn each_mistake_says_where_it_comes_from_and_what_to_do() {
+fn errors_name_their_origin_and_a_fix() {
     refused(&[
         ("apy = {listen = \"x\"}", "2:1: unknown setting \"apy\"; did you mean \"api\"?"),
         (
             "[raft]\nheartbaet = \"1s\"",
             "3:1: unknown setting \"raft.heartbaet\"; did you mean \"raft.heartbeat\"?",
         ),
-        ("zzz = 1", "2:1: unknown setting \"zzz\"; see the commented files in config/"),
+        ("zzz = 1", "2:1: unknown setting \"zzz\"; see docs/configuration.md"),
         ("raft = 5", "2:8: raft: expected a table, found 5"),
         (
             "api = {listen = \"7420\"}",
-            "2:17: api.listen: \"7420\" is no address to listen on: write IP:PORT, like 127.0.0.1:7420",
+            "2:17: api.listen: \"7420\" is not a valid listen address: expected IP:PORT, such as 127.0.0.1:7420",
         ),
         (
             "api = {listen = \"0.0.0.0:7420\"}",
-            "2:17: api.listen: 0.0.0.0:7420 is every address of this machine: say with api.advertise which one others dial",
+            "2:17: api.listen: 0.0.0.0:7420 is a wildcard address: set api.advertise to the address that others should connect to",
         ),
         (
             "api = {advertise = \"m1\"}",
-            "2:20: api.advertise: \"m1\" is no address: write HOST:PORT, like 10.0.0.1:7420",
+            "2:20: api.advertise: \"m1\" is not a valid address: expected HOST:PORT, such as 10.0.0.1:7420",
         ),
         ("raft = {heartbeat = 50}", "2:21: raft.heartbeat: 50 has no unit: write 50s or 50ms"),
         (
@@ -166,15 +169,15 @@ fn each_mistake_says_where_it_comes_from_and_what_to_do() {
         ),
         (
             "tls = {mode = \"none\"}",
-            "2:15: tls.mode: security \"none\" is unknown; use plaintext-loopback or plaintext-anywhere",
+            "2:15: tls.mode: unknown security mode \"none\"; use plaintext-loopback or plaintext-anywhere",
         ),
         (
             "[cluster.managers]\nm2 = \"127.0.0.1:1\"",
-            "1:16: node.name: m1 is not among cluster.managers (m2): add it, or mend the name",
+            "1:16: node.name: m1 is not listed in cluster.managers (m2): add it, or correct the name",
         ),
         (
             "[cluster.managers]\nm1 = \"127.0.0.1:1\"",
-            "3:6: cluster.managers.m1: 127.0.0.1:1 is not where this manager is reached (127.0.0.1:7422): make it agree \
+            "3:6: cluster.managers.m1: 127.0.0.1:1 is not this manager's Raft address (127.0.0.1:7422): make it agree \
              with raft.listen or raft.advertise",
         ),
         (
@@ -189,18 +192,18 @@ fn timers_that_do_not_fit_are_refused_where_they_were_given() {
     refused(&[
         (
             "raft = {heartbeat = \"1s\", election_timeout = [\"150ms\", \"300ms\"]}",
-            "2:21: raft.heartbeat: a heartbeat every 1s does not fit a least election timeout of 150ms: it has to be 5ms at \
-             least, and half of that timeout at most, so that one late heartbeat ends no leadership",
+            "2:21: raft.heartbeat: heartbeat interval 1s is invalid for a minimum election \
+             timeout of 150ms: it must be at least 5ms and at most half of that timeout",
         ),
         (
             "raft = {profile = \"wan\", election_timeout = [\"150ms\", \"300ms\"]}",
-            "2:45: raft.election_timeout: a heartbeat every 250ms does not fit a least election timeout of 150ms: it has to be \
-             5ms at least, and half of that timeout at most, so that one late heartbeat ends no leadership",
+            "2:45: raft.election_timeout: heartbeat interval 250ms is invalid for a minimum election \
+             timeout of 150ms: it must be at least 5ms and at most half of that timeout",
         ),
         (
             "raft = {election_timeout = [\"150ms\", \"151ms\"]}",
-            "2:28: raft.election_timeout: election timeouts from 150ms to 151ms do not span one heartbeat (40ms): managers \
-             that stand for election together split the votes",
+            "2:28: raft.election_timeout: election timeout range 150ms to 151ms must span at least one \
+             heartbeat interval (40ms) to avoid split votes",
         ),
         (
             "raft = {profile = \"moon\"}",
@@ -208,12 +211,12 @@ fn timers_that_do_not_fit_are_refused_where_they_were_given() {
         ),
         (
             "raft = {election_timeout = [\"2s\", \"1s\"]}",
-            "2:28: raft.election_timeout: expected the least and the most, like [\"150ms\", \"300ms\"]",
+            "2:28: raft.election_timeout: expected a minimum and a larger maximum, such as [\"150ms\", \"300ms\"]",
         ),
     ]);
 }
 
-/// Each text, behind a line with a name and a folder, and the first mistake that is told of it.
+/// Checks the first error reported for each snippet, appended to a minimal file.
 fn refused(files: &[(&str, &str)]) {
     let head = "node = {name = \"m1\", data_dir = \"d\"}\n";
     for (text, expected) in files {
@@ -223,7 +226,7 @@ fn refused(files: &[(&str, &str)]) {
 }
 
 #[test]
-fn mistakes_of_the_environment_and_of_flags_name_them() {
+fn errors_name_the_variable_or_flag() {
     let flags = "--name m1 --data-dir d";
     let environment: &[(&str, &str, &str)] = &[
         (
@@ -234,13 +237,13 @@ fn mistakes_of_the_environment_and_of_flags_name_them() {
         (
             "QUORATE_MANAGER_RAFT__SNAPSHOT_EVERY",
             "many",
-            "QUORATE_MANAGER_RAFT__SNAPSHOT_EVERY: raft.snapshot_every: expected a whole number from 100 to 100000000, \
-             found the text \"many\"",
+            "QUORATE_MANAGER_RAFT__SNAPSHOT_EVERY: raft.snapshot_every: expected an integer from 100 to 100000000, \
+             found the string \"many\"",
         ),
         (
             "QUORATE_MANAGER_CLUSTER__MANAGERS",
             "m1",
-            "QUORATE_MANAGER_CLUSTER__MANAGERS: \"m1\" is not KEY=VALUE: write a=1,b=2",
+            "QUORATE_MANAGER_CLUSTER__MANAGERS: \"m1\" is not KEY=VALUE (for example, a=1,b=2)",
         ),
     ];
     for (name, value, expected) in environment {
@@ -248,15 +251,15 @@ fn mistakes_of_the_environment_and_of_flags_name_them() {
     }
     assert_eq!(
         load_all(None, &[], &format!("{flags} --raft-listen x")).unwrap_err(),
-        "--raft-listen: raft.listen: \"x\" is no address to listen on: write IP:PORT, like 127.0.0.1:7420"
+        "--raft-listen: raft.listen: \"x\" is not a valid listen address: expected IP:PORT, such as 127.0.0.1:7420"
     );
     assert_eq!(
         load_all(None, &[], "--name M1").unwrap_err(),
         "--name: node.name: 'M' at position 1 of \"M1\": only a-z, 0-9 and '-' are allowed\n\
-         configuration: node.data_dir is missing: give --data-dir, QUORATE_MANAGER_NODE__DATA_DIR, or node.data_dir in a \
+         configuration: node.data_dir is required: set --data-dir, QUORATE_MANAGER_NODE__DATA_DIR, or node.data_dir in a \
          file (-c)"
     );
-    // What it may well say is not missing besides.
+    // Required keys are not also reported as missing.
     let missing = load(&args("-c /nonexistent.toml"), [], None).unwrap_err();
-    assert_eq!(missing.to_string(), "/nonexistent.toml: there is no such file");
+    assert_eq!(missing.to_string(), "/nonexistent.toml: no such file");
 }

@@ -1,4 +1,4 @@
-//! What is in a backup.
+//! Backup summaries.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::words::NONE;
 
-/// A backup in figures. Numbers of 64 bits are texts, as in the API's JSON.
+/// Summary of a backup. 64-bit numbers are strings, as in the API's JSON.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Contents {
@@ -21,7 +21,7 @@ pub(crate) struct Contents {
     term: String,
     revision: String,
     digest: String,
-    /// Empty for an image that a manager kept for itself.
+    /// Empty for an automatic Raft snapshot.
     saved_at: String,
     saved_by: String,
     version: String,
@@ -32,7 +32,7 @@ pub(crate) struct Contents {
     managers: Vec<Manager>,
 }
 
-/// A manager of that time.
+/// A member at the time of the backup.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Manager {
@@ -41,7 +41,7 @@ struct Manager {
 }
 
 impl Contents {
-    /// Of a backup that was read from `file` with so many bytes.
+    /// Summarizes a backup read from `file`.
     pub(crate) fn of(backup: &Backup, file: &Path, bytes: u64) -> Self {
         let state = backup.state();
         let manager =
@@ -67,18 +67,17 @@ impl Contents {
         }
     }
 
-    /// For people.
     pub(crate) fn to_text(&self) -> String {
         let cluster = if self.cluster_id.is_empty() { NONE } else { &self.cluster_id };
         let saved = match self.saved_at.as_str() {
-            "" => "by a manager for itself".to_owned(),
+            "" => "automatically, as a Raft snapshot".to_owned(),
             at => format!("{at} by {} ({})", self.saved_by, self.version),
         };
         let managers: Vec<String> =
             self.managers.iter().map(|one| format!("{} {}", one.name, one.raft_address)).collect();
         format!(
             "cluster   {cluster}, epoch {}\nrevision  {} (term {})\nsaved     {saved}\nsize      {}\ndigest    {}\n\
-             managers  {}\nholds     jobs {}, tasks {}, nodes {}, answers to request ids {}",
+             managers  {}\nholds     jobs {}, tasks {}, nodes {}, request IDs {}",
             self.epoch,
             self.revision,
             self.term,

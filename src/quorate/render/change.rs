@@ -1,4 +1,4 @@
-//! What changed, one line a change.
+//! Watch events, one per line.
 
 use quorate_base::Timestamp;
 use quorate_wire::api::change::Object;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::words::{or_none, word};
 use super::{job, node, task};
 
-/// A change for people: revision, time, kind of object, how it changed, its name, and how it is now.
+/// Formats an event: revision, time, object kind, change, name and new state.
 pub(crate) fn line(change: &Change, revision: u64, time: Option<Timestamp>, now: Timestamp) -> String {
     let how = word(change.kind().as_str_name(), "CHANGE_KIND");
     let (kind, name, what) = match &change.object {
@@ -30,7 +30,7 @@ pub(crate) fn line(change: &Change, revision: u64, time: Option<Timestamp>, now:
         Some(Object::Manager(manager)) => {
             let role = word(manager.role().as_str_name(), "MANAGER_ROLE");
             let role = if manager.role() == ManagerRole::Unspecified { String::new() } else { role };
-            // It stays in the record: later changes show it, too.
+            // The step-down reason persists, so later events include it too.
             let gave_up = Some(&manager.gave_up).filter(|words| !words.is_empty());
             let role = gave_up.map_or(role, |words| format!("last {words}"));
             ("manager", manager.name.clone(), role)
@@ -42,7 +42,7 @@ pub(crate) fn line(change: &Change, revision: u64, time: Option<Timestamp>, now:
     format!("{revision:>8}  {time:<24}  {kind:<7}  {how:<7}  {name}  {gone}").trim_end().to_owned()
 }
 
-/// A change for programs: the change of the API, with its revision and time.
+/// Formats an event as JSON, with its revision and time.
 pub(crate) fn document(change: &Change, revision: u64, time: Option<Timestamp>) -> Value {
     let mut out = json!({ "revision": revision.to_string() });
     if let (Some(out), Ok(Value::Object(change))) = (out.as_object_mut(), serde_json::to_value(change)) {

@@ -1,4 +1,4 @@
-//! The managers: who leads, how far each is, who disagrees.
+//! Cluster status: leadership, replication and disagreements between managers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +12,9 @@ use serde_json::{Value, json};
 
 use super::raft;
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
 use super::words::{NONE, flow, or_none, short, span, word};
 
-/// A line about a manager, cell by cell.
 struct Row {
     leads: bool,
     name: String,
@@ -31,92 +30,90 @@ struct Row {
     version: String,
 }
 
-/// What is shown of each manager.
 const COLUMNS: &[Column<Row>] = &[
-    column("leads", "", Side::Left, Keep::Always, |row, _| if row.leads { "*" } else { "" }.into()),
-    column("name", "NAME", Side::Left, Keep::Always, |row, _| row.name.as_str().into()),
-    column("address", "ADDRESS", Side::Left, Keep::Until(1), |row, _| row.address.as_str().into()),
-    column("role", "ROLE", Side::Left, Keep::Until(4), |row, _| row.role.as_str().into()),
-    column("state", "STATE", Side::Left, Keep::Always, |row, _| {
+    column("leads", "", Align::Left, Keep::Always, |row, _| if row.leads { "*" } else { "" }.into()),
+    column("name", "NAME", Align::Left, Keep::Always, |row, _| row.name.as_str().into()),
+    column("address", "ADDRESS", Align::Left, Keep::Until(1), |row, _| row.address.as_str().into()),
+    column("role", "ROLE", Align::Left, Keep::Until(4), |row, _| row.role.as_str().into()),
+    column("state", "STATE", Align::Left, Keep::Always, |row, _| {
         Cell::from(row.state.as_str()).tint(match row.state.as_str() {
             SILENT => Tint::Bad,
             "leader" | "follower" => Tint::Good,
             _ => Tint::Warn,
         })
     }),
-    column("term", "TERM", Side::Right, Keep::Until(5), |row, _| row.term.as_str().into()),
-    column("applied", "APPLIED", Side::Right, Keep::Until(2), |row, _| row.applied.as_str().into()),
-    column("lag", "LAG", Side::Right, Keep::Always, |row, _| row.lag.as_str().into()),
-    column("contact", "CONTACT", Side::Left, Keep::Until(3), |row, _| row.contact.as_str().into()),
-    column("flush", "FLUSH", Side::Right, Keep::Until(6), |row, _| row.flush.as_str().into()),
-    column("store", "STORE", Side::Right, Keep::Until(7), |row, _| row.store.as_str().into()),
-    column("version", "VERSION", Side::Left, Keep::Until(8), |row, _| row.version.as_str().into()),
+    column("term", "TERM", Align::Right, Keep::Until(5), |row, _| row.term.as_str().into()),
+    column("applied", "APPLIED", Align::Right, Keep::Until(2), |row, _| row.applied.as_str().into()),
+    column("lag", "LAG", Align::Right, Keep::Always, |row, _| row.lag.as_str().into()),
+    column("contact", "CONTACT", Align::Left, Keep::Until(3), |row, _| row.contact.as_str().into()),
+    column("flush", "FLUSH", Align::Right, Keep::Until(6), |row, _| row.flush.as_str().into()),
+    column("store", "STORE", Align::Right, Keep::Until(7), |row, _| row.store.as_str().into()),
+    column("version", "VERSION", Align::Left, Keep::Until(8), |row, _| row.version.as_str().into()),
 ];
 
-/// What is said of a manager that does not answer.
+/// State shown for an unreachable manager.
 const SILENT: &str = "silent";
 
-/// All that the managers said, put together.
+/// The combined status responses of all managers.
 pub(crate) struct View<'a> {
-    answers: &'a [ManagerAnswer],
-    /// The word of the leader, or else of whom has applied most.
+    responses: &'a [ManagerAnswer],
+    /// The response of the leader, or of the most up-to-date manager.
     best: Option<&'a GetClusterStatusResponse>,
     leads: bool,
     voters: usize,
     answering_voters: usize,
 }
 
-/// How the cluster is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
-    /// A leader, and room for a failure (or one manager alone, which never has any).
+    /// There is a leader and a failure can be tolerated, or the cluster has one manager.
     Good,
-    /// A leader, and the next failure stops all writes.
+    /// One more failure would lose quorum.
     Fragile,
-    /// A leader, and managers that hold different states.
+    /// Manager states differ.
     Diverged,
-    /// No manager answers at all.
+    /// No manager is reachable.
     Silent,
-    /// No leader answers.
+    /// No leader is reachable.
     NoLeader,
-    /// Fewer managers answer than a decision needs.
+    /// Fewer than a quorum of voters are reachable.
     NoQuorum,
     /// The managers have not found each other yet.
     NotFormed,
 }
 
-fn meta(answer: &GetClusterStatusResponse) -> ResponseMeta {
-    answer.meta.clone().unwrap_or_default()
+fn meta(response: &GetClusterStatusResponse) -> ResponseMeta {
+    response.meta.clone().unwrap_or_default()
 }
 
-fn state(answer: &GetClusterStatusResponse) -> ManagerState {
-    answer.raft.as_ref().map_or(ManagerState::Unspecified, |raft| raft.state())
+fn state(response: &GetClusterStatusResponse) -> ManagerState {
+    response.raft.as_ref().map_or(ManagerState::Unspecified, |raft| raft.state())
 }
 
 impl<'a> View<'a> {
-    /// Puts the answers together.
-    pub(crate) fn new(answers: &'a [ManagerAnswer]) -> Self {
-        let given = || answers.iter().filter_map(|one| one.answer.as_ref().ok());
+    pub(crate) fn new(responses: &'a [ManagerAnswer]) -> Self {
+        let given = || responses.iter().filter_map(|one| one.answer.as_ref().ok());
         // A deposed leader may not know it yet: the highest term counts.
         let leader = given()
-            .filter(|answer| state(answer) == ManagerState::Leader)
-            .max_by_key(|answer| meta(answer).term);
-        let best = leader
-            .or_else(|| given().max_by_key(|answer| (meta(answer).term, meta(answer).applied_revision)));
+            .filter(|response| state(response) == ManagerState::Leader)
+            .max_by_key(|response| meta(response).term);
+        let best = leader.or_else(|| {
+            given().max_by_key(|response| (meta(response).term, meta(response).applied_revision))
+        });
         let voters: Vec<&Manager> = best.map_or_else(Vec::new, |best| {
             best.managers.iter().filter(|manager| manager.role() == ManagerRole::Voter).collect()
         });
-        // One that lost its disk has the name, and no part in the cluster until it has joined anew.
+        // A manager that lost its disk keeps its name but does not count until it rejoins.
         let cluster = best.map(|best| meta(best).cluster_id);
-        let takes_part = |answer: &GetClusterStatusResponse| {
-            !matches!(state(answer), ManagerState::Joining | ManagerState::Removed)
-                && Some(meta(answer).cluster_id) == cluster
+        let takes_part = |response: &GetClusterStatusResponse| {
+            !matches!(state(response), ManagerState::Joining | ManagerState::Removed)
+                && Some(meta(response).cluster_id) == cluster
         };
         let answers_as = |manager: &&&Manager| {
-            given().any(|answer| meta(answer).manager == manager.name && takes_part(answer))
+            given().any(|response| meta(response).manager == manager.name && takes_part(response))
         };
         let answering_voters = voters.iter().filter(answers_as).count();
-        Self { answers, best, leads: leader.is_some(), voters: voters.len(), answering_voters }
+        Self { responses, best, leads: leader.is_some(), voters: voters.len(), answering_voters }
     }
 
     /// Voters needed for a decision.
@@ -129,7 +126,6 @@ impl<'a> View<'a> {
         self.answering_voters.saturating_sub(self.quorum())
     }
 
-    /// How the cluster is.
     pub(crate) fn health(&self) -> Health {
         match () {
             () if self.best.is_none() => Health::Silent,
@@ -142,16 +138,20 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether those who answer belong to no cluster yet.
+    /// Whether the cluster is still bootstrapping.
     fn forming(&self) -> bool {
         self.best.is_some() && self.voters == 0
     }
 
-    /// Whom those who answer wait for before there is a cluster.
+    /// Describes which managers the bootstrap is waiting for.
     fn formation(&self) -> String {
-        let silent: Vec<&str> =
-            self.answers.iter().filter(|one| one.answer.is_err()).map(|one| one.endpoint.as_str()).collect();
-        let mut joining: Vec<String> = self.given().map(|answer| meta(answer).manager).collect();
+        let silent: Vec<&str> = self
+            .responses
+            .iter()
+            .filter(|one| one.answer.is_err())
+            .map(|one| one.endpoint.as_str())
+            .collect();
+        let mut joining: Vec<String> = self.given().map(|response| meta(response).manager).collect();
         joining.sort();
         let (who, verb) = (joining.join(", "), if joining.len() == 1 { "is" } else { "are" });
         match silent.as_slice() {
@@ -161,23 +161,25 @@ impl<'a> View<'a> {
     }
 
     fn given(&self) -> impl Iterator<Item = &'a GetClusterStatusResponse> {
-        self.answers.iter().filter_map(|one| one.answer.as_ref().ok())
+        self.responses.iter().filter_map(|one| one.answer.as_ref().ok())
     }
 
-    /// Which managers hold different states.
+    /// Which manager states have diverged.
     fn divergences(&self) -> Vec<String> {
-        raft::divergences(self.given().map(|answer| (meta(answer).manager, answer.divergences.as_slice())))
+        raft::divergences(
+            self.given().map(|response| (meta(response).manager, response.divergences.as_slice())),
+        )
     }
 
-    /// How many voters answer, of how many, as a clause.
+    /// Describes how many voters are reachable and how many are needed.
     pub(crate) fn quorum_words(&self) -> String {
-        let verb = if self.answering_voters == 1 { "answers" } else { "answer" };
+        let verb = if self.answering_voters == 1 { "is reachable" } else { "are reachable" };
         format!("{} of {} managers {verb}, {} are needed", self.answering_voters, self.voters, self.quorum())
     }
 
-    /// One line about all of it.
+    /// A one-line summary.
     pub(crate) fn headline(&self, layout: &Layout) -> String {
-        let Some(best) = self.best else { return "no manager answers".to_owned() };
+        let Some(best) = self.best else { return "no manager is reachable".to_owned() };
         if self.forming() {
             return format!("cluster {}", self.formation());
         }
@@ -197,21 +199,18 @@ impl<'a> View<'a> {
         }
         parts.push(format!("revision {}", meta.applied_revision));
         if !self.divergences().is_empty() {
-            parts.push("managers hold different states".to_owned());
+            parts.push("manager states have diverged".to_owned());
         }
         flow(parts.iter().map(String::as_str), " · ", "  ", layout.width)
     }
 
-    /// The managers, one a line; then what is not as it should be.
-    ///
-    /// # Errors
-    /// The layout names a column that there is not.
+    /// The summary, the table of managers and any warnings.
     pub(crate) fn to_text(&self, layout: &Layout) -> Result<String, String> {
         let table = draw(COLUMNS, &self.rows(), layout, Timestamp::EPOCH)?;
         let mut out = format!("{}\n{table}", self.headline(layout));
         if let Some(best) = self.best {
             out.push_str(&format!(
-                "\n{} · {} tasks run, {} wait for a node · {} of {} nodes ready",
+                "\n{} · {} tasks running, {} pending · {} of {} nodes ready",
                 if best.jobs == 1 { "1 job".to_owned() } else { format!("{} jobs", best.jobs) },
                 best.tasks_running,
                 best.tasks_pending,
@@ -234,10 +233,10 @@ impl<'a> View<'a> {
             let silent = self.silence(&manager.api_address);
             rows.insert(manager.name.clone(), row(manager, role, silent.unwrap_or("not asked")));
         }
-        for one in self.answers {
-            let Ok(answer) = &one.answer else { continue };
-            let own = meta(answer);
-            let known = answer.managers.iter().find(|manager| manager.name == own.manager);
+        for one in self.responses {
+            let Ok(response) = &one.answer else { continue };
+            let own = meta(response);
+            let known = response.managers.iter().find(|manager| manager.name == own.manager);
             let known = known.or_else(|| {
                 self.best.and_then(|best| best.managers.iter().find(|manager| manager.name == own.manager))
             });
@@ -249,10 +248,10 @@ impl<'a> View<'a> {
             let manager = known.unwrap_or(&blank);
             let role =
                 known.map_or_else(|| NONE.to_owned(), |m| word(m.role().as_str_name(), "MANAGER_ROLE"));
-            let raft = answer.raft.unwrap_or_default();
+            let raft = response.raft.unwrap_or_default();
             let mut cells = row(manager, role, "");
-            cells.leads = state(answer) == ManagerState::Leader;
-            cells.state = word(state(answer).as_str_name(), "MANAGER_STATE");
+            cells.leads = state(response) == ManagerState::Leader;
+            cells.state = word(state(response).as_str_name(), "MANAGER_STATE");
             cells.term = own.term.to_string();
             cells.applied = own.applied_revision.to_string();
             cells.lag = top.applied_revision.saturating_sub(own.applied_revision).to_string();
@@ -269,8 +268,9 @@ impl<'a> View<'a> {
             rows.insert(own.manager, cells);
         }
         let listed: Vec<String> = rows.values().map(|cells| cells.address.clone()).collect();
-        // Endpoints that nobody told the name of.
-        for one in self.answers.iter().filter(|one| one.answer.is_err() && !listed.contains(&one.endpoint)) {
+        // Unreachable endpoints with no known name.
+        for one in self.responses.iter().filter(|one| one.answer.is_err() && !listed.contains(&one.endpoint))
+        {
             let unknown =
                 Manager { name: "?".into(), api_address: one.endpoint.clone(), ..Manager::default() };
             rows.insert(format!("~{}", one.endpoint), row(&unknown, NONE.to_owned(), SILENT));
@@ -278,60 +278,58 @@ impl<'a> View<'a> {
         rows.into_values().collect()
     }
 
-    /// Why the manager at `address` said nothing.
+    /// The state to show if the manager at `address` is unreachable.
     fn silence(&self, address: &str) -> Option<&'static str> {
-        self.answers.iter().any(|one| one.endpoint == address && one.answer.is_err()).then_some(SILENT)
+        self.responses.iter().any(|one| one.endpoint == address && one.answer.is_err()).then_some(SILENT)
     }
 
-    /// What is not as it should be, the gravest first: no leader, silence, and managers that see another leader, term or
-    /// cluster, by name.
+    /// Warnings, most severe first.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         let top = self.best.map(meta).unwrap_or_default();
         match self.health() {
-            Health::NoQuorum => notes.push(format!("no quorum: {}; writes wait", self.quorum_words())),
+            Health::NoQuorum => notes.push(format!("no quorum: {}; writes are blocked", self.quorum_words())),
             Health::NoLeader if self.best.is_some() => notes.push(format!(
-                "no leader: {} of {} managers answer, and none is elected since term {}; writes wait",
+                "no leader: {} of {} managers are reachable, but none has been elected since term {}; writes are blocked",
                 self.answering_voters, self.voters, top.term
             )),
             _ => {}
         }
         notes.append(&mut self.divergences());
-        notes.append(&mut raft::silent(self.answers));
+        notes.append(&mut raft::silent(self.responses));
         let mut others: Vec<String> =
-            self.given().filter_map(|answer| self.disagreement(answer, &top)).collect();
+            self.given().filter_map(|response| self.disagreement(response, &top)).collect();
         others.sort();
         notes.append(&mut others);
-        notes.append(&mut raft::notices(self.given().flat_map(|answer| &answer.notices)));
+        notes.append(&mut raft::notices(self.given().flat_map(|response| &response.notices)));
         notes
     }
 
-    /// How `answer` differs from the best one.
-    fn disagreement(&self, answer: &GetClusterStatusResponse, top: &ResponseMeta) -> Option<String> {
-        let own = meta(answer);
+    /// Describes how a response differs from the most authoritative one.
+    fn disagreement(&self, response: &GetClusterStatusResponse, top: &ResponseMeta) -> Option<String> {
+        let own = meta(response);
         let nobody = own.leader.is_empty();
         match () {
             () if !own.cluster_id.is_empty() && own.cluster_id != top.cluster_id => {
                 Some(format!("{} belongs to another cluster: {}", own.manager, own.cluster_id))
             }
-            () if state(answer) == ManagerState::Removed => {
-                Some(format!("{} was removed from the cluster, and still runs", own.manager))
+            () if state(response) == ManagerState::Removed => {
+                Some(format!("{} was removed from the cluster but is still running", own.manager))
             }
-            // Who has not joined cannot know, and where none leads all say so.
-            () if state(answer) == ManagerState::Joining || (nobody && !self.leads) => None,
+            // Expected while joining, or when there is no leader.
+            () if state(response) == ManagerState::Joining || (nobody && !self.leads) => None,
             () if (&own.leader, own.term) == (&top.leader, top.term) => None,
-            () if nobody => Some(format!("{} knows no leader (term {})", own.manager, own.term)),
+            () if nobody => Some(format!("{} reports no leader (term {})", own.manager, own.term)),
             () if top.leader.is_empty() => {
-                Some(format!("{} says that {} leads (term {})", own.manager, own.leader, own.term))
+                Some(format!("{} reports leader {} (term {})", own.manager, own.leader, own.term))
             }
             () => Some(format!(
-                "{} says that {} leads (term {}), {} says {} (term {})",
+                "{} reports leader {} (term {}), {} reports {} (term {})",
                 own.manager, own.leader, own.term, top.manager, top.leader, top.term
             )),
         }
     }
 
-    /// The same for programs.
     pub(crate) fn to_json(&self) -> Value {
         let top = self.best.map(meta).unwrap_or_default();
         json!({
@@ -342,7 +340,7 @@ impl<'a> View<'a> {
             "voters": self.voters,
             "quorum": self.quorum(),
             "tolerates": self.tolerates(),
-            "managers": raft::documents("status", self.answers),
+            "managers": raft::documents("status", self.responses),
             "notes": self.notes(),
         })
     }

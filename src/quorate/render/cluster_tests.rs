@@ -17,7 +17,7 @@ fn managers() -> Vec<Manager> {
         .collect()
 }
 
-fn answer(n: u64, leader: &str, term: u64, applied: u64) -> ManagerAnswer {
+fn response(n: u64, leader: &str, term: u64, applied: u64) -> ManagerAnswer {
     let leads = leader == format!("m{n}");
     let state = if leads { ManagerState::Leader } else { ManagerState::Follower };
     let meta = ResponseMeta {
@@ -58,8 +58,9 @@ fn silent(n: u64) -> ManagerAnswer {
 
 #[test]
 fn a_healthy_cluster() {
-    let answers = [answer(2, "m1", 7, 48_213), answer(1, "m1", 7, 48_213), answer(3, "m1", 7, 48_120)];
-    let view = View::new(&answers);
+    let responses =
+        [response(2, "m1", 7, 48_213), response(1, "m1", 7, 48_213), response(3, "m1", 7, 48_120)];
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::Good);
     assert_eq!(
         view.to_text(&Layout::plain()).unwrap(),
@@ -69,30 +70,30 @@ cluster 01JD0 · quorum 2 of 3 · tolerates 1 failure · leader m1 (term 7) · r
 *  m1    127.0.0.1:7421  voter  leader       7    48213    0  –        2.1ms  84MiB  0.1.0
    m2    127.0.0.1:7422  voter  follower     7    48213    0  38ms     2.1ms  84MiB  0.1.0
    m3    127.0.0.1:7423  voter  follower     7    48120   93  38ms     2.1ms  84MiB  0.1.0
-1 job · 6 tasks run, 0 wait for a node · 3 of 3 nodes ready"
+1 job · 6 tasks running, 0 pending · 3 of 3 nodes ready"
     );
 }
 
 #[test]
 fn no_line_is_wider_than_the_terminal() {
-    let mut answers = [answer(1, "m1", 7, 48_213), silent(2), answer(3, "m2", 6, 48_120)];
-    for one in &mut answers {
-        if let Ok(answer) = &mut one.answer {
-            answer.meta.as_mut().unwrap().cluster_id = "01KBBX2Q4ZJ7M0V3Y8N5T6R9WC".into();
+    let mut responses = [response(1, "m1", 7, 48_213), silent(2), response(3, "m2", 6, 48_120)];
+    for one in &mut responses {
+        if let Ok(response) = &mut one.answer {
+            response.meta.as_mut().unwrap().cluster_id = "01KBBX2Q4ZJ7M0V3Y8N5T6R9WC".into();
         }
     }
-    let view = View::new(&answers);
+    let view = View::new(&responses);
     for width in [60, 80, 120] {
         let text = view.to_text(&Layout { width: Some(width), ..Layout::plain() }).unwrap();
         assert!(text.lines().all(|line| line.chars().count() <= width), "{text}");
-        assert!(text.contains("silent") && text.contains("does not answer"), "{text}");
+        assert!(text.contains("silent") && text.contains("is unreachable"), "{text}");
     }
 }
 
 #[test]
 fn one_manager_is_dead_and_another_follows_an_old_leader() {
-    let answers = [answer(1, "m1", 7, 100), silent(2), answer(3, "m2", 6, 90)];
-    let view = View::new(&answers);
+    let responses = [response(1, "m1", 7, 100), silent(2), response(3, "m2", 6, 90)];
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::Fragile);
     assert_eq!(
         view.to_text(&Layout::plain()).unwrap(),
@@ -102,16 +103,16 @@ cluster 01JD0 · quorum 2 of 3 · tolerates no failure · leader m1 (term 7) · 
 *  m1    127.0.0.1:7421  voter  leader       7      100    0  –        2.1ms  84MiB  0.1.0
    m2    127.0.0.1:7422  voter  silent       –        –    –  –            –      –  0.1.0
    m3    127.0.0.1:7423  voter  follower     6       90   10  38ms     2.1ms  84MiB  0.1.0
-1 job · 6 tasks run, 0 wait for a node · 3 of 3 nodes ready
-! 127.0.0.1:7422 does not answer: cannot connect: refused
-! m3 says that m2 leads (term 6), m1 says m1 (term 7)"
+1 job · 6 tasks running, 0 pending · 3 of 3 nodes ready
+! 127.0.0.1:7422 is unreachable: cannot connect: refused
+! m3 reports leader m2 (term 6), m1 reports m1 (term 7)"
     );
 }
 
 #[test]
-fn without_a_leader_it_is_said_what_is_missing() {
-    let answers = [silent(1), silent(2), answer(3, "", 8, 90)];
-    let view = View::new(&answers);
+fn lost_quorum_is_explained() {
+    let responses = [silent(1), silent(2), response(3, "", 8, 90)];
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::NoQuorum);
     assert_eq!(
         view.headline(&Layout::plain()),
@@ -120,62 +121,64 @@ fn without_a_leader_it_is_said_what_is_missing() {
     assert_eq!(
         view.notes(),
         [
-            "no quorum: 1 of 3 managers answers, 2 are needed; writes wait",
-            "127.0.0.1:7421 does not answer: cannot connect: refused",
-            "127.0.0.1:7422 does not answer: cannot connect: refused",
+            "no quorum: 1 of 3 managers is reachable, 2 are needed; writes are blocked",
+            "127.0.0.1:7421 is unreachable: cannot connect: refused",
+            "127.0.0.1:7422 is unreachable: cannot connect: refused",
         ]
     );
 }
 
 #[test]
 fn a_leader_whose_majority_is_silent_is_no_quorum() {
-    let answers = [answer(1, "m1", 7, 100), silent(2), silent(3)];
-    assert_eq!(View::new(&answers).health(), Health::NoQuorum);
+    let responses = [response(1, "m1", 7, 100), silent(2), silent(3)];
+    assert_eq!(View::new(&responses).health(), Health::NoQuorum);
 }
 
 #[test]
-fn where_all_answer_and_none_leads_the_term_is_told_and_nothing_else() {
-    let answers = [answer(3, "", 8, 90), answer(1, "", 8, 91), answer(2, "", 7, 91)];
-    let view = View::new(&answers);
+fn a_leaderless_cluster_reports_its_term() {
+    let responses = [response(3, "", 8, 90), response(1, "", 8, 91), response(2, "", 7, 91)];
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::NoLeader);
     assert_eq!(
         view.notes(),
-        ["no leader: 3 of 3 managers answer, and none is elected since term 8; writes wait"]
+        [
+            "no leader: 3 of 3 managers are reachable, but none has been elected since term 8; writes are blocked"
+        ]
     );
 }
 
 #[test]
-fn before_a_cluster_is_formed_it_is_said_who_is_waited_for() {
+fn bootstrap_lists_the_missing_managers() {
     let joining = |n| {
-        let mut one = answer(n, "", 0, 0);
-        if let Ok(answer) = &mut one.answer {
-            answer.managers.clear();
-            answer.meta.as_mut().unwrap().cluster_id.clear();
-            answer.raft.as_mut().unwrap().state = ManagerState::Joining.into();
+        let mut one = response(n, "", 0, 0);
+        if let Ok(response) = &mut one.answer {
+            response.managers.clear();
+            response.meta.as_mut().unwrap().cluster_id.clear();
+            response.raft.as_mut().unwrap().state = ManagerState::Joining.into();
         }
         one
     };
-    let answers = [joining(2), silent(3), joining(1)];
-    let view = View::new(&answers);
+    let responses = [joining(2), silent(3), joining(1)];
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::NotFormed);
     assert_eq!(
         view.headline(&Layout::plain()),
         "cluster not formed yet: m1, m2 are waiting for 127.0.0.1:7423"
     );
-    assert_eq!(view.notes(), ["127.0.0.1:7423 does not answer: cannot connect: refused"]);
+    assert_eq!(view.notes(), ["127.0.0.1:7423 is unreachable: cannot connect: refused"]);
     assert_eq!(View::new(&[joining(1)]).headline(&Layout::plain()), "cluster not formed yet: m1 is joining");
-    // One that joins a cluster which stands says nothing about its leader.
-    let answers = [answer(1, "m1", 7, 9), answer(2, "m1", 7, 9), joining(3)];
-    assert!(View::new(&answers).notes().is_empty());
+    // A manager joining an existing cluster is not expected to know the leader.
+    let responses = [response(1, "m1", 7, 9), response(2, "m1", 7, 9), joining(3)];
+    assert!(View::new(&responses).notes().is_empty());
 }
 
 #[test]
-fn who_lost_its_disk_is_no_voter_until_it_has_joined_anew() {
+fn a_wiped_manager_does_not_count_until_it_rejoins() {
     let changed = |change: fn(&mut GetClusterStatusResponse)| {
-        let mut one = answer(3, "m1", 7, 9);
+        let mut one = response(3, "m1", 7, 9);
         change(one.answer.as_mut().unwrap());
-        let answers = [answer(1, "m1", 7, 9), answer(2, "m1", 7, 9), one];
-        View::new(&answers).health()
+        let responses = [response(1, "m1", 7, 9), response(2, "m1", 7, 9), one];
+        View::new(&responses).health()
     };
     assert_eq!(changed(|_| {}), Health::Good);
     assert_eq!(changed(|m3| m3.raft.as_mut().unwrap().state = ManagerState::Joining.into()), Health::Fragile);
@@ -183,27 +186,27 @@ fn who_lost_its_disk_is_no_voter_until_it_has_joined_anew() {
 }
 
 #[test]
-fn where_nobody_answers_the_endpoints_are_listed() {
-    let answers = [silent(1)];
-    let view = View::new(&answers);
+fn unreachable_endpoints_are_listed() {
+    let responses = [silent(1)];
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::Silent);
     let text = view.to_text(&Layout::plain()).unwrap();
-    assert!(text.starts_with("no manager answers\n"), "{text}");
+    assert!(text.starts_with("no manager is reachable\n"), "{text}");
     assert!(text.contains("?     127.0.0.1:7421  –     silent"), "{text}");
 }
 
 #[test]
 fn of_two_that_claim_to_lead_the_higher_term_counts() {
-    let answers = [answer(1, "m1", 7, 100), answer(2, "m2", 8, 101), answer(3, "m2", 8, 101)];
-    let view = View::new(&answers);
+    let responses = [response(1, "m1", 7, 100), response(2, "m2", 8, 101), response(3, "m2", 8, 101)];
+    let view = View::new(&responses);
     assert!(view.headline(&Layout::plain()).contains("leader m2 (term 8)"));
-    assert_eq!(view.notes(), ["m1 says that m1 leads (term 7), m2 says m2 (term 8)"]);
+    assert_eq!(view.notes(), ["m1 reports leader m1 (term 7), m2 reports m2 (term 8)"]);
 }
 
 #[test]
-fn programs_get_every_answer_and_every_silence() {
-    let answers = [answer(1, "m1", 7, 100), silent(2)];
-    let value = View::new(&answers).to_json();
+fn json_includes_responses_and_errors() {
+    let responses = [response(1, "m1", 7, 100), silent(2)];
+    let value = View::new(&responses).to_json();
     assert_eq!(value["leader"], "m1");
     assert_eq!(value["quorum"], 2);
     assert_eq!(value["managers"][0]["status"]["meta"]["manager"], "m1");
@@ -212,29 +215,29 @@ fn programs_get_every_answer_and_every_silence() {
 
 #[test]
 fn managers_with_different_states_are_an_alarm() {
-    let mut answers = [answer(1, "m1", 7, 100), answer(2, "m1", 7, 100), answer(3, "m1", 7, 100)];
-    if let Ok(answer) = &mut answers[1].answer {
-        answer.divergences = vec![StateDivergence {
+    let mut responses = [response(1, "m1", 7, 100), response(2, "m1", 7, 100), response(3, "m1", 7, 100)];
+    if let Ok(response) = &mut responses[1].answer {
+        response.divergences = vec![StateDivergence {
             manager: "m1".into(),
             revision: 90,
             digest: "a".into(),
             other_digest: "b".into(),
         }];
     }
-    let view = View::new(&answers);
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::Diverged);
-    assert!(view.headline(&Layout::plain()).ends_with("revision 100 · managers hold different states"));
+    assert!(view.headline(&Layout::plain()).ends_with("revision 100 · manager states have diverged"));
     assert_eq!(
         view.notes(),
-        ["m1 and m2 hold different states at revision 90: quorate raft verify tells who is alone"]
+        ["m1 and m2 have diverged at revision 90: run quorate raft verify to find the one that differs"]
     );
 }
 
 #[test]
-fn what_several_managers_tell_of_one_is_told_once_and_is_no_failure() {
-    let mut answers = [answer(1, "m2", 8, 100), answer(2, "m2", 8, 100), answer(3, "m2", 8, 100)];
-    for (at, one) in answers.iter_mut().enumerate() {
-        let Ok(answer) = &mut one.answer else { continue };
+fn notices_are_deduplicated_and_do_not_affect_health() {
+    let mut responses = [response(1, "m2", 8, 100), response(2, "m2", 8, 100), response(3, "m2", 8, 100)];
+    for (at, one) in responses.iter_mut().enumerate() {
+        let Ok(response) = &mut one.answer else { continue };
         let notice = |manager: &str, topic: NoticeTopic, words: &str, ago: Option<u64>| ManagerNotice {
             manager: manager.into(),
             topic: topic.into(),
@@ -242,14 +245,14 @@ fn what_several_managers_tell_of_one_is_told_once_and_is_no_failure() {
             ago: ago.map(|seconds| duration(Duration::from_secs(seconds))),
         };
         let words = "gave up its leadership in term 7: its disk does not finish a flush of the log";
-        answer.notices = vec![notice("m1", NoticeTopic::StepDown, words, Some(180 + at as u64))];
+        response.notices = vec![notice("m1", NoticeTopic::StepDown, words, Some(180 + at as u64))];
         if at > 0 {
-            answer
+            response
                 .notices
                 .insert(0, notice("m3", NoticeTopic::Clock, "its clock is 2h ahead of the others'", None));
         }
     }
-    let view = View::new(&answers);
+    let view = View::new(&responses);
     assert_eq!(view.health(), Health::Good);
     assert_eq!(
         view.notes(),

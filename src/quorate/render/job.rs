@@ -6,34 +6,29 @@ use quorate_wire::api::{Job, JobStatus, Task, TaskCounts};
 use quorate_wire::common::moment;
 
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Key, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
 use super::words::{NONE, ago, flow, job_name, since, word};
 
-/// What a list of jobs shows.
 pub(crate) const COLUMNS: &[Column<Job>] = &[
-    column("namespace", "NAMESPACE", Side::Left, Keep::Wide, |job, _| job.namespace.as_str().into()),
-    column("name", "JOB", Side::Left, Keep::Always, |job, _| {
+    column("namespace", "NAMESPACE", Align::Left, Keep::Wide, |job, _| job.namespace.as_str().into()),
+    column("name", "JOB", Align::Left, Keep::Always, |job, _| {
         Cell::from(job_name(&job.namespace, &job.name)).by(Key::Word(job.name.clone()))
     }),
-    column("type", "TYPE", Side::Left, Keep::Until(3), |job, _| kind(job).into()),
-    column("status", "STATUS", Side::Left, Keep::Always, |job, _| Cell::from(status(job)).tint(tint(job))),
-    column("tasks", "TASKS", Side::Left, Keep::Shorten(14), |job, _| tasks(job).into()),
-    column("version", "VER", Side::Right, Keep::Until(4), |job, _| Cell::number(job.version)),
-    column("image", "IMAGE", Side::Left, Keep::Shorten(12), |job, _| image(job).into()),
-    column("priority", "PRIORITY", Side::Right, Keep::Wide, |job, _| {
+    column("type", "TYPE", Align::Left, Keep::Until(3), |job, _| kind(job).into()),
+    column("status", "STATUS", Align::Left, Keep::Always, |job, _| Cell::from(status(job)).tint(tint(job))),
+    column("tasks", "TASKS", Align::Left, Keep::Shorten(14), |job, _| tasks(job).into()),
+    column("version", "VER", Align::Right, Keep::Until(4), |job, _| Cell::number(job.version)),
+    column("image", "IMAGE", Align::Left, Keep::Shorten(12), |job, _| image(job).into()),
+    column("priority", "PRIORITY", Align::Right, Keep::Wide, |job, _| {
         Cell::number(job.spec.as_ref().map_or(0, |spec| spec.priority))
     }),
-    column("etag", "ETAG", Side::Left, Keep::Wide, |job, _| job.etag.as_str().into()),
-    column("editor", "EDITOR", Side::Left, Keep::Wide, |job, _| job.edited_by.as_str().into()),
-    column("revision", "REVISION", Side::Right, Keep::Wide, |job, _| Cell::number(job.revision)),
-    column("changed", "CHANGED", Side::Right, Keep::Wide, |job, now| ago(job.update_time.as_ref(), now)),
-    column("age", "AGE", Side::Right, Keep::Until(2), |job, now| ago(job.create_time.as_ref(), now)),
+    column("etag", "ETAG", Align::Left, Keep::Wide, |job, _| job.etag.as_str().into()),
+    column("editor", "EDITOR", Align::Left, Keep::Wide, |job, _| job.edited_by.as_str().into()),
+    column("revision", "REVISION", Align::Right, Keep::Wide, |job, _| Cell::number(job.revision)),
+    column("changed", "CHANGED", Align::Right, Keep::Wide, |job, now| ago(job.update_time.as_ref(), now)),
+    column("age", "AGE", Align::Right, Keep::Until(2), |job, now| ago(job.create_time.as_ref(), now)),
 ];
 
-/// The jobs, one a line.
-///
-/// # Errors
-/// The layout names a column that there is not.
 pub(crate) fn table(jobs: &[Job], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let text = draw(COLUMNS, jobs, layout, now)?;
     Ok(if jobs.is_empty() { "no jobs".to_owned() } else { text })
@@ -50,10 +45,7 @@ fn tint(job: &Job) -> Tint {
     }
 }
 
-/// One job and its tasks.
-///
-/// # Errors
-/// The layout names a column that there is not.
+/// Renders a job and its tasks.
 pub(crate) fn details(
     job: &Job,
     tasks_of_job: &[Task],
@@ -89,7 +81,7 @@ pub(crate) fn kind(job: &Job) -> &'static str {
     }
 }
 
-/// The status in words; an active job whose tasks are not as wanted yet converges.
+/// The job status. An active service that has not converged is shown as `converging`.
 pub(crate) fn status(job: &Job) -> String {
     let status = word(job.status().as_str_name(), "JOB_STATUS");
     match status.as_str() {
@@ -115,7 +107,7 @@ pub(crate) fn tasks(job: &Job) -> String {
     out
 }
 
-/// What else there is to say about a job's tasks.
+/// Non-zero counts of tasks in other states.
 pub(crate) fn others(counts: &TaskCounts) -> impl Iterator<Item = (u32, &'static str)> {
     [
         (counts.pending, "pending"),
@@ -178,7 +170,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn jobs_show_what_runs_of_what_is_wanted() {
+    fn jobs_show_running_and_desired_counts() {
         let counts = TaskCounts { desired: 6, running: 4, pending: 1, starting: 1, ..TaskCounts::default() };
         let done = TaskCounts { desired: 3, running: 3, ..TaskCounts::default() };
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What people see, as pure functions from answers to text.
+//! Pure functions that render API responses as text.
 
 pub(crate) mod backup;
 pub(crate) mod change;
@@ -9,7 +9,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod raft;
-pub(crate) mod remains;
+pub(crate) mod recovery;
 pub(crate) mod style;
 pub(crate) mod table;
 pub(crate) mod task;

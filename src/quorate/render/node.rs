@@ -8,53 +8,48 @@ use quorate_wire::api::{Node, NodeStatus};
 use quorate_wire::common::{Resources, moment};
 
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Key, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
 use super::words::{NONE, age, or_none, percent, span, word};
 
-/// What a list of nodes shows.
 pub(crate) const COLUMNS: &[Column<Node>] = &[
-    column("name", "NAME", Side::Left, Keep::Always, |node, _| node.name.as_str().into()),
-    column("zone", "ZONE", Side::Left, Keep::Until(3), |node, _| {
+    column("name", "NAME", Align::Left, Keep::Always, |node, _| node.name.as_str().into()),
+    column("zone", "ZONE", Align::Left, Keep::Until(3), |node, _| {
         node.labels.get("zone").map_or(NONE, String::as_str).into()
     }),
-    column("status", "STATUS", Side::Left, Keep::Always, |node, now| {
+    column("status", "STATUS", Align::Left, Keep::Always, |node, now| {
         Cell::from(status(node, now)).by(Key::Word(status_word(node))).tint(tint(node))
     }),
-    column("sched", "SCHED", Side::Left, Keep::Until(4), |node, _| {
+    column("sched", "SCHED", Align::Left, Keep::Until(4), |node, _| {
         if node.eligible { "eligible" } else { "ineligible" }.into()
     }),
-    column("tasks", "TASKS", Side::Right, Keep::Always, |node, _| Cell::number(node.tasks)),
-    column("cpu", "CPU (res/cap)", Side::Left, Keep::Until(2), |node, _| {
+    column("tasks", "TASKS", Align::Right, Keep::Always, |node, _| Cell::number(node.tasks)),
+    column("cpu", "CPU (res/cap)", Align::Left, Keep::Until(2), |node, _| {
         share(node, |of| of.cpu_millis, quantity::cpu)
     }),
-    column("memory", "MEM (res/cap)", Side::Left, Keep::Until(1), |node, _| {
+    column("memory", "MEM (res/cap)", Align::Left, Keep::Until(1), |node, _| {
         share(node, |of| of.memory_bytes, quantity::memory)
     }),
-    column("runtimes", "RUNTIMES", Side::Left, Keep::Until(6), |node, _| {
+    column("runtimes", "RUNTIMES", Align::Left, Keep::Until(6), |node, _| {
         let runtimes: Vec<&str> = node.runtimes.keys().map(String::as_str).collect();
         or_none(&runtimes.join(",")).into()
     }),
-    column("version", "VERSION", Side::Left, Keep::Until(7), |node, _| or_none(&node.agent_version).into()),
-    column("host", "HOST", Side::Left, Keep::Wide, |node, _| node.hostname.as_str().into()),
-    column("arch", "ARCH", Side::Left, Keep::Wide, |node, _| node.arch.as_str().into()),
-    column("labels", "LABELS", Side::Left, Keep::Wide, |node, _| {
+    column("version", "VERSION", Align::Left, Keep::Until(7), |node, _| or_none(&node.agent_version).into()),
+    column("host", "HOST", Align::Left, Keep::Wide, |node, _| node.hostname.as_str().into()),
+    column("arch", "ARCH", Align::Left, Keep::Wide, |node, _| node.arch.as_str().into()),
+    column("labels", "LABELS", Align::Left, Keep::Wide, |node, _| {
         let labels: Vec<String> = node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         labels.join(",").into()
     }),
-    column("orphans", "ORPHANS", Side::Right, Keep::Wide, |node, _| Cell::number(node.orphans)),
-    column("revision", "REVISION", Side::Right, Keep::Wide, |node, _| Cell::number(node.revision)),
-    column("seen", "LAST SEEN", Side::Right, Keep::Until(5), |node, now| {
+    column("orphans", "ORPHANS", Align::Right, Keep::Wide, |node, _| Cell::number(node.orphans)),
+    column("revision", "REVISION", Align::Right, Keep::Wide, |node, _| Cell::number(node.revision)),
+    column("seen", "LAST SEEN", Align::Right, Keep::Until(5), |node, now| {
         let heard = last_seen(node, now);
         let text = heard.map_or_else(|| NONE.to_owned(), age);
         Cell::from(text).by(Key::Number(heard.map_or(u64::MAX, |heard| heard.as_secs())))
     }),
-    column("reason", "REASON", Side::Left, Keep::Shorten(32), |node, _| reason(node).into()),
+    column("reason", "REASON", Align::Left, Keep::Shorten(32), |node, _| reason(node).into()),
 ];
 
-/// The nodes, one a line.
-///
-/// # Errors
-/// The layout names a column that there is not.
 pub(crate) fn table(nodes: &[Node], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let text = draw(COLUMNS, nodes, layout, now)?;
     Ok(if nodes.is_empty() { "no node has joined the cluster".to_owned() } else { text })
@@ -67,8 +62,7 @@ fn share(node: &Node, part: fn(&Resources) -> u64, print: fn(u64) -> String) -> 
     Cell::from(format!("{}/{}  {full}%", print(reserved), print(room))).by(Key::Number(full))
 }
 
-/// How long its agent was not heard, as far as the manager that answered knows. Of a node that is down at least since it
-/// counts as such.
+/// Time since the last heartbeat. For a down node, at least the time since it was marked down.
 fn last_seen(node: &Node, now: Timestamp) -> Option<Duration> {
     let heard = node.last_heard.as_ref().map(span);
     match (node.status(), &node.status_time) {
@@ -77,7 +71,7 @@ fn last_seen(node: &Node, now: Timestamp) -> Option<Duration> {
     }
 }
 
-/// Why it takes no tasks.
+/// Why the node does not accept tasks.
 fn reason(node: &Node) -> String {
     let conditions = node.conditions.iter().map(|condition| condition.message.as_str());
     let all: Vec<&str> =

@@ -7,7 +7,7 @@ use quorate_wire::api::{DiffKind, FieldDiff, PlanJobResponse};
 use super::style::{Style, Tint};
 use super::words::flow;
 
-/// Most characters of a value.
+/// Maximum displayed length of a value.
 const VALUE: usize = 60;
 
 /// Whether a plan does nothing.
@@ -15,7 +15,7 @@ pub(crate) fn is_empty(plan: &PlanJobResponse) -> bool {
     plan.diff.is_empty() && plan.creates + plan.replaces + plan.stops == 0
 }
 
-/// The plan for `job`: what differs, what follows for tasks, where they would go, and how to apply exactly that.
+/// Renders a plan: the diff, task changes, placement and the command that applies it.
 pub(crate) fn text(
     job: &str,
     plan: &PlanJobResponse,
@@ -25,14 +25,14 @@ pub(crate) fn text(
 ) -> String {
     let (sign, tint, versions) = match (plan.version, is_empty(plan)) {
         (0, _) => ("+", Tint::Good, "new".to_owned()),
-        (version, true) => ("=", Tint::None, format!("version {version} stays: nothing changes")),
+        (version, true) => ("=", Tint::None, format!("version {version}, no changes")),
         (version, false) if version == plan.new_version => {
-            ("~", Tint::Warn, format!("version {version} stays"))
+            ("~", Tint::Warn, format!("remains at version {version}"))
         }
         (version, false) => ("~", Tint::Warn, format!("version {version} → {}", plan.new_version)),
     };
     let mut lines = vec![style.tint(tint, &format!("{sign} job {job}   ({versions})"))];
-    // A new job differs in everything.
+    // A new job has nothing to diff against.
     if plan.version > 0 {
         lines.extend(diff(&plan.diff, style));
     }
@@ -68,7 +68,7 @@ pub(crate) fn text(
     }
     lines.push(match is_empty(plan) {
         true => format!("etag:       {}   nothing to apply", plan.etag),
-        false => format!("etag:       {}   apply exactly this:  {apply}", plan.etag),
+        false => format!("etag:       {}   to apply this plan:  {apply}", plan.etag),
     });
     lines.join("\n")
 }
@@ -76,7 +76,7 @@ pub(crate) fn text(
 fn unplaced(count: u32, style: Style) -> String {
     match count {
         0 => String::new(),
-        count => format!(", {}", style.tint(Tint::Bad, &format!("{count} of them find no place"))),
+        count => format!(", {}", style.tint(Tint::Bad, &format!("{count} cannot be placed"))),
     }
 }
 
@@ -173,11 +173,11 @@ mod tests {
   ~ replicas                       6 → 9
   ~ container app: image           \"nginx:1.27.2\" → \"nginx:1.27.3\"   replaces tasks
   + container app: env.LOG_LEVEL   \"debug\"                           replaces tasks
-tasks:      create 3, replace 6, 1 of them find no place
+tasks:      create 3, replace 6, 1 cannot be placed
 placement:  n01 4 (4 new), n02 4 (4 new), n05 2
 unplaced:   3 of 3 nodes: need 2GiB, best free 1GiB
 warning:    the image nginx:1.27.3 could not be pinned
-etag:       W/\"48190\"   apply exactly this:  quorate run web.yaml --etag 'W/\"48190\"'"
+etag:       W/\"48190\"   to apply this plan:  quorate run web.yaml --etag 'W/\"48190\"'"
         );
     }
 
@@ -187,7 +187,7 @@ etag:       W/\"48190\"   apply exactly this:  quorate run web.yaml --etag 'W/\"
             PlanJobResponse { version: 7, new_version: 7, keeps: 6, etag: "e".into(), ..Default::default() };
         assert_eq!(
             text("default/web", &same, "x", Style::plain(), None),
-            "= job default/web   (version 7 stays: nothing changes)\ntasks:      keep 6\netag:       e   nothing to apply"
+            "= job default/web   (version 7, no changes)\ntasks:      keep 6\netag:       e   nothing to apply"
         );
         let fresh = PlanJobResponse {
             etag: "0".into(),
@@ -199,7 +199,7 @@ etag:       W/\"48190\"   apply exactly this:  quorate run web.yaml --etag 'W/\"
         assert_eq!(
             text("default/web", &fresh, "quorate run web.yaml --etag 0", Style::plain(), None),
             "+ job default/web   (new)\ntasks:      create 2\n\
-             etag:       0   apply exactly this:  quorate run web.yaml --etag 0"
+             etag:       0   to apply this plan:  quorate run web.yaml --etag 0"
         );
     }
 }

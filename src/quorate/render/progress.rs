@@ -1,4 +1,4 @@
-//! What is shown while a command waits.
+//! Progress of a job while a command waits.
 
 use std::time::Duration;
 
@@ -8,26 +8,25 @@ use quorate_wire::common::TaskProgress;
 use serde_json::{Value, json};
 
 use super::job::{kind, others, tasks};
-use super::task::{is_restarting, last_of_idle_slots, name, state, told};
-use super::usage::how_far;
+use super::task::{is_restarting, last_of_idle_slots, name, state, summary};
+use super::usage::describe_progress;
 use super::words::or_none;
 
-/// Cells of the bar.
+/// Width of the progress bar.
 const BAR: u32 = 20;
-/// Most tasks that are shown by themselves.
+/// Maximum number of tasks listed individually.
 const SHOWN: usize = 6;
 
-/// A moment of a job.
+/// One observation of a job and its tasks.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Moment {
-    /// The job.
+pub(crate) struct Observation {
     pub(crate) job: Job,
-    /// Its tasks, also ended ones; of a large job only the first.
+    /// Includes finished tasks. Truncated for large jobs.
     pub(crate) tasks: Vec<Task>,
 }
 
-impl Moment {
-    /// Tasks that are not where they should be, the least far first.
+impl Observation {
+    /// Tasks that are not running yet, least advanced first.
     pub(crate) fn unsettled(&self) -> Vec<&Task> {
         let mut out: Vec<&Task> = self
             .tasks
@@ -38,23 +37,23 @@ impl Moment {
         out
     }
 
-    /// The same with what agents do for tasks that start as their reason.
+    /// Returns a copy with startup progress as the tasks' reasons.
     pub(crate) fn busy_with(&self, progress: &[TaskProgress]) -> Self {
-        let mut told = self.clone();
-        for task in &mut told.tasks {
+        let mut summary = self.clone();
+        for task in &mut summary.tasks {
             if let Some(one) = progress.iter().find(|one| task.id == format!("t{}", one.task_id)) {
-                task.reason = how_far(one);
+                task.reason = describe_progress(one);
             }
         }
-        told
+        summary
     }
 
-    /// Tasks that no node takes.
+    /// Tasks that cannot be placed.
     pub(crate) fn unplaced(&self) -> Vec<&Task> {
         self.unsettled().into_iter().filter(|task| task.placement_failure.is_some()).collect()
     }
 
-    /// Whether replicas are missing that will not be tried again.
+    /// Whether any replica has exhausted its retries.
     pub(crate) fn gave_up(&self) -> bool {
         self.job.counts.is_some_and(|counts| counts.given_up > 0)
     }
@@ -64,12 +63,13 @@ impl Moment {
         self.job.counts.is_some_and(|counts| counts.desired > 0)
     }
 
-    /// The last task of each slot that has none now and ended badly.
+    /// The last task of each empty slot, if it failed.
     pub(crate) fn missing(&self) -> Vec<&Task> {
         last_of_idle_slots(&self.tasks).into_iter().filter(|task| ended_badly(task)).collect()
     }
 
-    /// Whether what a user wants now ended badly where nothing runs yet, and nothing else is in its way.
+    /// Whether the current version has failed in a slot that is still not running, and placement is not the
+    /// cause.
     pub(crate) fn keeps_failing(&self) -> bool {
         let wanted = |task: &&Task| task.job_version == self.job.version;
         let up = |task: &&Task| task.state() == TaskState::Running && !is_restarting(task);
@@ -78,7 +78,7 @@ impl Moment {
         self.tasks.iter().filter(wanted).any(failed) && self.unplaced().is_empty()
     }
 
-    /// The newest task that ended badly.
+    /// The most recently failed task.
     pub(crate) fn last_failure(&self) -> Option<&Task> {
         self.tasks.iter().filter(|task| ended_badly(task)).max_by_key(|task| task.revision)
     }
@@ -88,9 +88,14 @@ fn ended_badly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Failed | TaskState::Rejected | TaskState::Orphaned)
 }
 
-/// The display of a terminal, a line each; `verifying` that what runs stays up.
-pub(crate) fn frame(moment: &Moment, verifying: bool, elapsed: Duration, now: Timestamp) -> Vec<String> {
-    let job = &moment.job;
+/// Renders the lines of the terminal display.
+pub(crate) fn frame(
+    observed: &Observation,
+    verifying: bool,
+    elapsed: Duration,
+    now: Timestamp,
+) -> Vec<String> {
+    let job = &observed.job;
     let counts = job.counts.unwrap_or_default();
     let (done, wanted) = progress(job);
     let filled = (done.min(wanted) * BAR).checked_div(wanted).unwrap_or(BAR);
@@ -102,16 +107,16 @@ pub(crate) fn frame(moment: &Moment, verifying: bool, elapsed: Duration, now: Ti
         text.push_str(&format!(", {} failed so far", counts.failed));
     }
     let mut lines = vec![format!("{text}   {clock}")];
-    let unsettled = moment.unsettled();
+    let unsettled = observed.unsettled();
     for task in unsettled.iter().take(SHOWN) {
-        lines.push(format!("    {}  {}  {}", name(task), or_none(&task.node), told(task, now)));
+        lines.push(format!("    {}  {}  {}", name(task), or_none(&task.node), summary(task, now)));
     }
     if unsettled.len() > SHOWN {
         lines.push(format!("    and {} more", unsettled.len() - SHOWN));
     }
-    if let Some(failed) = moment.last_failure() {
+    if let Some(failed) = observed.last_failure() {
         let (name, node) = (name(failed), or_none(&failed.node));
-        lines.push(format!("    last failure: {name} on {node} {}", told(failed, now)));
+        lines.push(format!("    last failure: {name} on {node} {}", summary(failed, now)));
     }
     if verifying {
         lines.push("    verifying that the tasks stay up".to_owned());
@@ -119,29 +124,29 @@ pub(crate) fn frame(moment: &Moment, verifying: bool, elapsed: Duration, now: Ti
     lines
 }
 
-/// One line for a log: printed when it differs from the one before.
-pub(crate) fn line(moment: &Moment) -> String {
-    let job = &moment.job;
+/// Renders progress as a `key=value` line.
+pub(crate) fn line(observed: &Observation) -> String {
+    let job = &observed.job;
     let (done, wanted) = progress(job);
     let what = if kind(job) == "batch" { "succeeded" } else { "running" };
     let mut out =
         format!("job={}/{} version={} {what}={done} desired={wanted}", job.namespace, job.name, job.version);
     let counts = job.counts.unwrap_or_default();
     for (count, what) in others(&counts) {
-        // A key of the log has no blanks.
+        // Keys must not contain spaces.
         out.push_str(&format!(" {}={count}", what.replace(' ', "_")));
     }
     out.push_str(&format!(" failed={}", counts.failed));
-    if let Some(unplaced) = moment.unplaced().first() {
+    if let Some(unplaced) = observed.unplaced().first() {
         let why = unplaced.placement_failure.as_ref().map_or("", |failure| failure.summary.as_str());
         out.push_str(&format!(" unplaced={:?}", format!("{}: {why}", name(unplaced))));
     }
     out
 }
 
-/// The same for programs.
-pub(crate) fn document(moment: &Moment, verifying: bool) -> Value {
-    let job = &moment.job;
+/// Renders progress as JSON.
+pub(crate) fn document(observed: &Observation, verifying: bool) -> Value {
+    let job = &observed.job;
     let (done, wanted) = progress(job);
     let task = |task: &Task| {
         json!({
@@ -152,7 +157,7 @@ pub(crate) fn document(moment: &Moment, verifying: bool) -> Value {
             "reason": task.placement_failure.as_ref().map_or(&task.reason, |failure| &failure.summary),
         })
     };
-    let unsettled: Vec<Value> = moment.unsettled().into_iter().take(SHOWN).map(task).collect();
+    let unsettled: Vec<Value> = observed.unsettled().into_iter().take(SHOWN).map(task).collect();
     json!({
         "job": format!("{}/{}", job.namespace, job.name),
         "version": job.version,
@@ -165,7 +170,7 @@ pub(crate) fn document(moment: &Moment, verifying: bool) -> Value {
     })
 }
 
-/// How much of the job is there, and how much should be.
+/// The current and desired task counts.
 fn progress(job: &Job) -> (u32, u32) {
     let counts = job.counts.unwrap_or_default();
     match job.spec.as_ref().and_then(|spec| spec.kind.as_ref()) {
@@ -181,7 +186,7 @@ mod tests {
     use crate::render::task::tests::{NOW, task};
     use quorate_wire::api::{PlacementFailure, TaskCounts};
 
-    fn moment() -> Moment {
+    fn observed() -> Observation {
         let counts = TaskCounts {
             desired: 6,
             running: 4,
@@ -200,13 +205,13 @@ mod tests {
         let failed =
             Task { exit_code: Some(1), reason: "port 80 is taken".into(), ..task(3, 5, TaskState::Failed) };
         let running = task(1, 0, TaskState::Running);
-        Moment { job: service("web", counts), tasks: vec![pending, starting, running, failed] }
+        Observation { job: service("web", counts), tasks: vec![pending, starting, running, failed] }
     }
 
     #[test]
     fn a_terminal_shows_the_bar_and_what_is_not_settled() {
         assert_eq!(
-            frame(&moment(), false, Duration::from_secs(101), NOW),
+            frame(&observed(), false, Duration::from_secs(101), NOW),
             [
                 "  web  ▰▰▰▰▰▰▰▰▰▰▰▰▰▱▱▱▱▱▱▱  4/6, 1 pending, 1 starting, 2 failed so far   01:41",
                 "    web[5]  –  pending: 3 of 3 nodes: need 64GiB, best free 3GiB",
@@ -214,15 +219,14 @@ mod tests {
                 "    last failure: web[5] on n01 failed: port 80 is taken",
             ]
         );
-        // As agents tell it.
         let pull = TaskProgress {
             task_id: 5,
             activity: "pulling nginx:1.27".into(),
             done_bytes: 382 << 17,
             total_bytes: 541 << 17,
         };
-        let told = moment().busy_with(&[pull, TaskProgress::default()]);
-        let lines = frame(&told, false, Duration::ZERO, NOW);
+        let summary = observed().busy_with(&[pull, TaskProgress::default()]);
+        let lines = frame(&summary, false, Duration::ZERO, NOW);
         assert_eq!(lines[2], "    web[4]  n01  preparing: pulling nginx:1.27  47.7MiB/67.6MiB");
     }
 
@@ -230,26 +234,26 @@ mod tests {
     fn old_tasks_count_as_running_and_only_failures_of_the_new_version_count_against_it() {
         let counts = TaskCounts { desired: 4, running: 1, outdated: 2, ..TaskCounts::default() };
         let failed = |version| Task { job_version: version, ..task(1, 0, TaskState::Failed) };
-        let mut moment = Moment { job: service("web", counts), tasks: vec![failed(7)] };
-        assert_eq!(line(&moment), "job=default/web version=8 running=3 desired=4 outdated=2 failed=0");
-        assert!(!moment.keeps_failing());
-        moment.tasks.push(failed(8));
-        assert!(moment.keeps_failing());
+        let mut observed = Observation { job: service("web", counts), tasks: vec![failed(7)] };
+        assert_eq!(line(&observed), "job=default/web version=8 running=3 desired=4 outdated=2 failed=0");
+        assert!(!observed.keeps_failing());
+        observed.tasks.push(failed(8));
+        assert!(observed.keeps_failing());
         let next = |state| Task { job_version: 8, ..task(2, 0, state) };
-        moment.tasks.push(next(TaskState::Starting));
-        assert!(moment.keeps_failing(), "nobody knows how this one ends");
-        moment.tasks[2] = next(TaskState::Running);
-        assert!(!moment.keeps_failing(), "one failure that was made good");
+        observed.tasks.push(next(TaskState::Starting));
+        assert!(observed.keeps_failing(), "nobody knows how this one ends");
+        observed.tasks[2] = next(TaskState::Running);
+        assert!(!observed.keeps_failing(), "one failure that was made good");
     }
 
     #[test]
-    fn what_restarts_is_not_settled_and_what_runs_is_verified() {
-        let mut moment = moment();
-        moment.tasks = vec![
+    fn restarting_tasks_are_unsettled() {
+        let mut observed = observed();
+        observed.tasks = vec![
             Task { running_since: None, reason: "exit 1".into(), ..task(1, 0, TaskState::Running) },
             task(2, 1, TaskState::Running),
         ];
-        let lines = frame(&moment, true, Duration::ZERO, NOW);
+        let lines = frame(&observed, true, Duration::ZERO, NOW);
         assert_eq!(
             lines[1..],
             ["    web[0]  n01  restarting: exit 1", "    verifying that the tasks stay up"]
@@ -258,7 +262,7 @@ mod tests {
 
     #[test]
     fn missing_are_slots_without_a_live_task_whose_last_one_ended_badly() {
-        let moment = Moment {
+        let observed = Observation {
             tasks: vec![
                 task(1, 0, TaskState::Failed),
                 task(2, 0, TaskState::Rejected),
@@ -266,34 +270,34 @@ mod tests {
                 task(4, 1, TaskState::Running),
                 task(5, 2, TaskState::Shutdown),
             ],
-            ..Moment::default()
+            ..Observation::default()
         };
-        let ids: Vec<&str> = moment.missing().iter().map(|task| task.id.as_str()).collect();
+        let ids: Vec<&str> = observed.missing().iter().map(|task| task.id.as_str()).collect();
         assert_eq!(ids, ["t2"]);
     }
 
     #[test]
     fn many_tasks_are_counted_instead_of_shown() {
-        let mut moment = moment();
-        moment.tasks = (0..50).map(|n| task(n, n as u32, TaskState::Starting)).collect();
-        let lines = frame(&moment, false, Duration::ZERO, NOW);
+        let mut observed = observed();
+        observed.tasks = (0..50).map(|n| task(n, n as u32, TaskState::Starting)).collect();
+        let lines = frame(&observed, false, Duration::ZERO, NOW);
         assert_eq!((lines.len(), lines[7].as_str()), (8, "    and 44 more"));
     }
 
     #[test]
     fn a_log_gets_one_line() {
         assert_eq!(
-            line(&moment()),
+            line(&observed()),
             "job=default/web version=8 running=4 desired=6 pending=1 starting=1 failed=2 \
              unplaced=\"web[5]: 3 of 3 nodes: need 64GiB, best free 3GiB\""
         );
-        let value = document(&moment(), true);
+        let value = document(&observed(), true);
         assert_eq!(
             (&value["done"], &value["desired"], &value["verifying"]),
             (&json!(4), &json!(6), &json!(true))
         );
         assert_eq!(value["unsettled"][0]["reason"], "3 of 3 nodes: need 64GiB, best free 3GiB");
-        let batch = Moment { job: batch(), tasks: Vec::new() };
+        let batch = Observation { job: batch(), tasks: Vec::new() };
         assert_eq!(line(&batch), "job=shop/thumbs version=8 succeeded=3 desired=5 failed=0");
     }
 }

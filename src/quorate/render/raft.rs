@@ -1,9 +1,9 @@
-//! Raft, as each manager tells of it: figures, members, log entries, and whether all hold the same state.
+//! Raft status, members, log entries and state comparisons.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::Timestamp;
-use quorate_client::Told;
+use quorate_client::ManagerResponse;
 use quorate_model::quantity;
 use quorate_wire::api::{
     GetRaftStatusResponse, ListStateDigestsResponse, LogEntry, ManagerNotice, ManagerState, RaftMember,
@@ -14,28 +14,28 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
 use super::words::{NONE, age, flow, or_none, short, span, word};
 
-/// All answers for programs: each with where it is from, or why there is none.
-pub(crate) fn documents<A: Serialize>(key: &str, answers: &[Told<A>]) -> Vec<Value> {
-    let one = |one: &Told<A>| match &one.answer {
-        Ok(answer) => json!({ "endpoint": one.endpoint, key: answer }),
+/// Each endpoint's response or error as JSON.
+pub(crate) fn documents<A: Serialize>(key: &str, responses: &[ManagerResponse<A>]) -> Vec<Value> {
+    let one = |one: &ManagerResponse<A>| match &one.answer {
+        Ok(response) => json!({ "endpoint": one.endpoint, key: response }),
         Err(failed) => json!({ "endpoint": one.endpoint, "error": failed.failure }),
     };
-    answers.iter().map(one).collect()
+    responses.iter().map(one).collect()
 }
 
-/// A line for each manager that did not answer.
-pub(crate) fn silent<A>(answers: &[Told<A>]) -> Vec<String> {
-    let failed = answers.iter().filter_map(|one| Some((&one.endpoint, one.answer.as_ref().err()?)));
+/// One line per unreachable manager.
+pub(crate) fn silent<A>(responses: &[ManagerResponse<A>]) -> Vec<String> {
+    let failed = responses.iter().filter_map(|one| Some((&one.endpoint, one.answer.as_ref().err()?)));
     let mut lines: Vec<String> =
-        failed.map(|(endpoint, failed)| format!("{endpoint} does not answer: {}", failed.failure)).collect();
+        failed.map(|(endpoint, failed)| format!("{endpoint} is unreachable: {}", failed.failure)).collect();
     lines.sort();
     lines
 }
 
-/// A table, and below it what is not as it should be.
+/// Appends warnings to a table.
 fn noted(table: &str, notes: &[String], layout: &Layout) -> String {
     let mut out = table.to_owned();
     for note in notes {
@@ -45,37 +45,39 @@ fn noted(table: &str, notes: &[String], layout: &Layout) -> String {
     out
 }
 
-/// The answers themselves.
-fn given<A>(answers: &[Told<A>]) -> impl Iterator<Item = &A> {
-    answers.iter().filter_map(|one| one.answer.as_ref().ok())
+/// The successful responses.
+fn given<A>(responses: &[ManagerResponse<A>]) -> impl Iterator<Item = &A> {
+    responses.iter().filter_map(|one| one.answer.as_ref().ok())
 }
 
-fn meta(answer: &GetRaftStatusResponse) -> ResponseMeta {
-    answer.meta.clone().unwrap_or_default()
+fn meta(response: &GetRaftStatusResponse) -> ResponseMeta {
+    response.meta.clone().unwrap_or_default()
 }
 
-fn state(answer: &GetRaftStatusResponse) -> ManagerState {
-    answer.raft.as_ref().map_or(ManagerState::Unspecified, |raft| raft.state())
+fn state(response: &GetRaftStatusResponse) -> ManagerState {
+    response.raft.as_ref().map_or(ManagerState::Unspecified, |raft| raft.state())
 }
 
-/// Who knows most: the leader of the highest term, else whoever has applied most.
-pub(crate) fn best(answers: &[Told<GetRaftStatusResponse>]) -> Option<&GetRaftStatusResponse> {
-    let leads = |answer: &GetRaftStatusResponse| state(answer) == ManagerState::Leader;
-    given(answers).max_by_key(|answer| {
-        let meta = meta(answer);
-        (leads(answer), meta.term, meta.applied_revision)
+/// The response of the leader with the highest term, or of the most up-to-date manager.
+pub(crate) fn best(responses: &[ManagerResponse<GetRaftStatusResponse>]) -> Option<&GetRaftStatusResponse> {
+    let leads = |response: &GetRaftStatusResponse| state(response) == ManagerState::Leader;
+    given(responses).max_by_key(|response| {
+        let meta = meta(response);
+        (leads(response), meta.term, meta.applied_revision)
     })
 }
 
-/// Whether a leader is among those who answer.
-pub(crate) fn has_leader(answers: &[Told<GetRaftStatusResponse>]) -> bool {
-    given(answers).any(|answer| state(answer) == ManagerState::Leader)
+/// Whether a leader responded.
+pub(crate) fn has_leader(responses: &[ManagerResponse<GetRaftStatusResponse>]) -> bool {
+    given(responses).any(|response| state(response) == ManagerState::Leader)
 }
 
-/// Says which managers found that another one holds another state, each pair once.
-pub(crate) fn divergences<'a>(told: impl Iterator<Item = (String, &'a [StateDivergence])>) -> Vec<String> {
+/// One line per pair of managers whose states differ.
+pub(crate) fn divergences<'a>(
+    reported: impl Iterator<Item = (String, &'a [StateDivergence])>,
+) -> Vec<String> {
     let mut pairs = BTreeMap::new();
-    for (manager, others) in told {
+    for (manager, others) in reported {
         for other in others {
             let pair = [&manager, &other.manager].map(String::clone);
             let pair = if pair[0] <= pair[1] { pair } else { [other.manager.clone(), manager.clone()] };
@@ -84,16 +86,16 @@ pub(crate) fn divergences<'a>(told: impl Iterator<Item = (String, &'a [StateDive
     }
     let line = |([one, other], revision): ([String; 2], u64)| {
         format!(
-            "{one} and {other} hold different states at revision {revision}: quorate raft verify tells who is alone"
+            "{one} and {other} have diverged at revision {revision}: run quorate raft verify to find the one that differs"
         )
     };
     pairs.into_iter().map(line).collect()
 }
 
-/// What operators should know of managers, each thing once, though several managers tell it; `told` by any of them.
-pub(crate) fn notices<'a>(told: impl Iterator<Item = &'a ManagerNotice>) -> Vec<String> {
+/// Operator notices, deduplicated across managers.
+pub(crate) fn notices<'a>(reported: impl Iterator<Item = &'a ManagerNotice>) -> Vec<String> {
     let mut known: BTreeMap<(&str, i32), &ManagerNotice> = BTreeMap::new();
-    for notice in told {
+    for notice in reported {
         known.entry((&notice.manager, notice.topic)).or_insert(notice);
     }
     let line = |notice: &ManagerNotice| {
@@ -103,122 +105,125 @@ pub(crate) fn notices<'a>(told: impl Iterator<Item = &'a ManagerNotice>) -> Vec<
     known.into_values().map(line).collect()
 }
 
-/// What is shown of each manager's figures.
 const STATUS: &[Column<GetRaftStatusResponse>] = &[
-    column("leads", "", Side::Left, Keep::Always, |row, _| {
+    column("leads", "", Align::Left, Keep::Always, |row, _| {
         if state(row) == ManagerState::Leader { "*" } else { "" }.into()
     }),
-    column("name", "NAME", Side::Left, Keep::Always, |row, _| meta(row).manager.into()),
-    column("id", "RAFT ID", Side::Left, Keep::Until(6), |row, _| row.raft_id.as_str().into()),
-    column("state", "STATE", Side::Left, Keep::Always, |row, _| {
+    column("name", "NAME", Align::Left, Keep::Always, |row, _| meta(row).manager.into()),
+    column("id", "RAFT ID", Align::Left, Keep::Until(6), |row, _| row.raft_id.as_str().into()),
+    column("state", "STATE", Align::Left, Keep::Always, |row, _| {
         word(state(row).as_str_name(), "MANAGER_STATE").into()
     }),
-    column("term", "TERM", Side::Right, Keep::Always, |row, _| Cell::number(meta(row).term)),
-    column("vote", "VOTED FOR", Side::Left, Keep::Until(5), |row, _| {
+    column("term", "TERM", Align::Right, Keep::Always, |row, _| Cell::number(meta(row).term)),
+    column("vote", "VOTED FOR", Align::Left, Keep::Until(5), |row, _| {
         let voted = row.members.iter().find(|member| member.raft_id == row.voted_for);
         voted.map_or(NONE, |member| member.name.as_str()).into()
     }),
-    column("last", "LAST LOG", Side::Right, Keep::Until(1), |row, _| figure(row, |raft| raft.last_log_index)),
-    column("committed", "COMMITTED", Side::Right, Keep::Until(2), |row, _| {
+    column("last", "LAST LOG", Align::Right, Keep::Until(1), |row, _| {
+        figure(row, |raft| raft.last_log_index)
+    }),
+    column("committed", "COMMITTED", Align::Right, Keep::Until(2), |row, _| {
         figure(row, |raft| raft.committed_index)
     }),
-    column("applied", "APPLIED", Side::Right, Keep::Always, |row, _| figure(row, |raft| raft.applied_index)),
-    column("image", "IMAGE", Side::Right, Keep::Until(3), |row, _| figure(row, |raft| raft.image_index)),
-    column("purged", "PURGED", Side::Right, Keep::Until(7), |row, _| figure(row, |raft| raft.purged_index)),
-    column("agreed", "AGREED", Side::Right, Keep::Until(4), |row, _| match row.agreed_revision {
+    column("applied", "APPLIED", Align::Right, Keep::Always, |row, _| figure(row, |raft| raft.applied_index)),
+    column("image", "IMAGE", Align::Right, Keep::Until(3), |row, _| figure(row, |raft| raft.image_index)),
+    column("purged", "PURGED", Align::Right, Keep::Until(7), |row, _| figure(row, |raft| raft.purged_index)),
+    column("agreed", "AGREED", Align::Right, Keep::Until(4), |row, _| match row.agreed_revision {
         0 => NONE.into(),
         agreed => Cell::number(agreed),
     }),
-    column("store", "STORE", Side::Right, Keep::Until(8), |row, _| {
+    column("store", "STORE", Align::Right, Keep::Until(8), |row, _| {
         quantity::memory(row.raft.as_ref().map_or(0, |raft| raft.store_bytes)).into()
     }),
-    column("version", "VERSION", Side::Left, Keep::Until(9), |row, _| or_none(&row.binary_version).into()),
-    column("follows", "FOLLOWS", Side::Right, Keep::Until(10), |row, _| Cell::number(row.follows_version)),
+    column("version", "VERSION", Align::Left, Keep::Until(9), |row, _| or_none(&row.binary_version).into()),
+    column("follows", "FOLLOWS", Align::Right, Keep::Until(10), |row, _| Cell::number(row.follows_version)),
 ];
 
 fn figure(row: &GetRaftStatusResponse, part: fn(&RaftStatus) -> u64) -> Cell {
     Cell::number(row.raft.as_ref().map_or(0, part))
 }
 
-/// The figures of all managers, one a line.
-///
-/// # Errors
-/// The layout names a column that there is not.
-pub(crate) fn status(answers: &[Told<GetRaftStatusResponse>], layout: &Layout) -> Result<String, String> {
-    let mut rows: Vec<GetRaftStatusResponse> = given(answers).cloned().collect();
+/// Renders the Raft status of each manager.
+pub(crate) fn status(
+    responses: &[ManagerResponse<GetRaftStatusResponse>],
+    layout: &Layout,
+) -> Result<String, String> {
+    let mut rows: Vec<GetRaftStatusResponse> = given(responses).cloned().collect();
     rows.sort_by_key(|row| meta(row).manager);
     let table = draw(STATUS, &rows, layout, Timestamp::EPOCH)?;
-    let mut notes = silent(answers);
+    let mut notes = silent(responses);
     notes.extend(divergences(rows.iter().map(|row| (meta(row).manager, row.divergences.as_slice()))));
     notes.extend(notices(rows.iter().flat_map(|row| &row.notices)));
     let newest = rows.iter().map(|row| row.follows_version).max().unwrap_or(0);
     notes.extend(rows.iter().filter(|row| row.follows_version < newest).map(|row| {
         let (manager, follows) = (meta(row).manager, row.follows_version);
-        format!(
-            "{manager} follows cluster version {follows} at most: upgrade it, and the cluster has {newest}"
-        )
+        format!("{manager} only supports cluster version {follows}: upgrade it to enable version {newest}")
     }));
     Ok(noted(&table, &notes, layout))
 }
 
-/// A member, with the newest index that the answering manager knows of.
+/// A member and the responding manager's last log index.
 struct Peer {
     member: RaftMember,
     last: u64,
 }
 
-/// What is shown of each member.
 const PEERS: &[Column<Peer>] = &[
-    column("leads", "", Side::Left, Keep::Always, |row, _| if row.member.leader { "*" } else { "" }.into()),
-    column("name", "NAME", Side::Left, Keep::Always, |row, _| row.member.name.as_str().into()),
-    column("id", "RAFT ID", Side::Left, Keep::Until(4), |row, _| row.member.raft_id.as_str().into()),
-    column("address", "RAFT ADDRESS", Side::Left, Keep::Until(2), |row, _| {
+    column("leads", "", Align::Left, Keep::Always, |row, _| if row.member.leader { "*" } else { "" }.into()),
+    column("name", "NAME", Align::Left, Keep::Always, |row, _| row.member.name.as_str().into()),
+    column("id", "RAFT ID", Align::Left, Keep::Until(4), |row, _| row.member.raft_id.as_str().into()),
+    column("address", "RAFT ADDRESS", Align::Left, Keep::Until(2), |row, _| {
         row.member.raft_address.as_str().into()
     }),
-    column("role", "ROLE", Side::Left, Keep::Always, |row, _| {
+    column("role", "ROLE", Align::Left, Keep::Always, |row, _| {
         word(row.member.role().as_str_name(), "MANAGER_ROLE").into()
     }),
-    column("matched", "MATCHED", Side::Right, Keep::Always, |row, _| {
+    column("matched", "MATCHED", Align::Right, Keep::Always, |row, _| {
         row.member.matched_index.map_or_else(|| NONE.into(), Cell::number)
     }),
-    column("lag", "LAG", Side::Right, Keep::Always, |row, _| {
+    column("lag", "LAG", Align::Right, Keep::Always, |row, _| {
         let lag = row.member.matched_index.map(|matched| row.last.saturating_sub(matched));
         lag.map_or_else(|| NONE.into(), Cell::number)
     }),
-    column("answered", "ANSWERED", Side::Left, Keep::Always, |row, _| {
+    column("answered", "ANSWERED", Align::Left, Keep::Always, |row, _| {
         let answered = row.member.last_answer.as_ref();
         answered.map_or_else(|| NONE.to_owned(), |ago| format!("{} ago", short(span(ago)))).into()
     }),
-    column("rtt", "ROUND TRIP", Side::Right, Keep::Until(3), |row, _| {
+    column("rtt", "ROUND TRIP", Align::Right, Keep::Until(3), |row, _| {
         row.member.round_trip.as_ref().map_or_else(|| NONE.to_owned(), |took| short(span(took))).into()
     }),
-    column("failed", "FAILED CALLS", Side::Right, Keep::Until(5), |row, _| {
+    column("failed", "FAILED CALLS", Align::Right, Keep::Until(5), |row, _| {
         Cell::number(row.member.failed_calls)
     }),
-    column("version", "VERSION", Side::Left, Keep::Until(6), |row, _| {
+    column("version", "VERSION", Align::Left, Keep::Until(6), |row, _| {
         or_none(&row.member.binary_version).into()
     }),
 ];
 
-/// The members as who knows most knows them.
-///
-/// # Errors
-/// The layout names a column that there is not.
-pub(crate) fn peers(answers: &[Told<GetRaftStatusResponse>], layout: &Layout) -> Result<String, String> {
-    let Some(best) = best(answers) else { return Ok(noted("no manager answers", &silent(answers), layout)) };
+/// Renders the members from the most authoritative response.
+pub(crate) fn peers(
+    responses: &[ManagerResponse<GetRaftStatusResponse>],
+    layout: &Layout,
+) -> Result<String, String> {
+    let Some(best) = best(responses) else {
+        return Ok(noted("no manager is reachable", &silent(responses), layout));
+    };
     let (meta, leads) = (meta(best), state(best) == ManagerState::Leader);
     let last = best.raft.as_ref().map_or(0, |raft| raft.last_log_index);
     let rows: Vec<Peer> = best.members.iter().cloned().map(|member| Peer { member, last }).collect();
     let table = draw(PEERS, &rows, layout, Timestamp::EPOCH)?;
-    let mut notes = silent(answers);
+    let mut notes = silent(responses);
     if !leads {
-        notes.insert(0, format!("no leader answers: {} does not know how far the others are", meta.manager));
+        notes.insert(
+            0,
+            format!("no leader is reachable: {} has no replication progress to report", meta.manager),
+        );
     }
     if best.members_changing {
-        notes.push("the members are being changed".to_owned());
+        notes.push("a membership change is in progress".to_owned());
     }
-    let part = if leads { "leader" } else { "no leader" };
-    let head = format!("as {} knows them ({part}, term {}, last log {last})", meta.manager, meta.term);
+    let part = if leads { "leader" } else { "not the leader" };
+    let head = format!("members reported by {} ({part}, term {}, last log {last})", meta.manager, meta.term);
     Ok(noted(&format!("{head}\n{table}"), &notes, layout))
 }
 
@@ -233,23 +238,19 @@ struct Line {
     bytes: Option<u64>,
 }
 
-/// What is shown of the log.
 const LOG: &[Column<Line>] = &[
-    column("index", "INDEX", Side::Right, Keep::Always, |row, _| row.index.as_str().into()),
-    column("term", "TERM", Side::Right, Keep::Until(3), |row, _| row.term.as_str().into()),
-    column("time", "TIME", Side::Left, Keep::Until(2), |row, _| row.time.as_str().into()),
-    column("actor", "BY", Side::Left, Keep::Until(1), |row, _| row.actor.as_str().into()),
-    column("what", "WHAT", Side::Left, Keep::Shorten(24), |row, _| row.what.as_str().into()),
-    column("request", "REQUEST ID", Side::Left, Keep::Until(4), |row, _| row.request.as_str().into()),
-    column("bytes", "BYTES", Side::Right, Keep::Until(5), |row, _| {
+    column("index", "INDEX", Align::Right, Keep::Always, |row, _| row.index.as_str().into()),
+    column("term", "TERM", Align::Right, Keep::Until(3), |row, _| row.term.as_str().into()),
+    column("time", "TIME", Align::Left, Keep::Until(2), |row, _| row.time.as_str().into()),
+    column("actor", "BY", Align::Left, Keep::Until(1), |row, _| row.actor.as_str().into()),
+    column("what", "WHAT", Align::Left, Keep::Shorten(24), |row, _| row.what.as_str().into()),
+    column("request", "REQUEST ID", Align::Left, Keep::Until(4), |row, _| row.request.as_str().into()),
+    column("bytes", "BYTES", Align::Right, Keep::Until(5), |row, _| {
         row.bytes.map_or_else(|| "".into(), Cell::number)
     }),
 ];
 
-/// Log entries, a line for each command; `committed` is how far the log is known to be committed.
-///
-/// # Errors
-/// The layout names a column that there is not.
+/// Renders one line per command, marking entries after `committed`.
 pub(crate) fn log(entries: &[LogEntry], committed: u64, layout: &Layout) -> Result<String, String> {
     let mut lines = Vec::new();
     for entry in entries {
@@ -289,18 +290,17 @@ pub(crate) fn log(entries: &[LogEntry], committed: u64, layout: &Layout) -> Resu
     draw(LOG, &lines, layout, Timestamp::EPOCH)
 }
 
-/// What a manager's state is at the revision that is compared.
+/// One manager's result in a comparison.
 struct Verdict {
     name: String,
     digest: String,
     verdict: &'static str,
 }
 
-/// What is shown of a comparison.
 const VERDICTS: &[Column<Verdict>] = &[
-    column("name", "NAME", Side::Left, Keep::Always, |row, _| row.name.as_str().into()),
-    column("digest", "DIGEST", Side::Left, Keep::Always, |row, _| row.digest.as_str().into()),
-    column("state", "STATE", Side::Left, Keep::Always, |row, _| {
+    column("name", "NAME", Align::Left, Keep::Always, |row, _| row.name.as_str().into()),
+    column("digest", "DIGEST", Align::Left, Keep::Always, |row, _| row.digest.as_str().into()),
+    column("state", "STATE", Align::Left, Keep::Always, |row, _| {
         Cell::from(row.verdict).tint(match row.verdict {
             SAME => Tint::Good,
             OTHER => Tint::Bad,
@@ -314,24 +314,24 @@ const BEHIND: &str = "not there";
 
 /// The states of all managers, compared at one revision.
 pub(crate) struct Comparison {
-    /// Where; 0 = there is none that two managers have in common.
+    /// The compared revision, or 0 if there is none in common.
     pub(crate) revision: u64,
-    /// Managers with the state that most have.
+    /// Managers with the most common digest.
     pub(crate) same: Vec<String>,
-    /// Managers with another one; all of them where no state has more managers than the next.
+    /// Managers with another digest; all of them in a tie.
     pub(crate) other: Vec<String>,
-    /// Managers that answer, and do not have that revision.
+    /// Reachable managers that have no digest at this revision.
     pub(crate) behind: Vec<String>,
     digests: BTreeMap<String, String>,
 }
 
 impl Comparison {
     /// Compares at the revision that most managers have in common, the newest of those.
-    pub(crate) fn new(answers: &[Told<ListStateDigestsResponse>]) -> Self {
-        let by_manager: BTreeMap<String, BTreeMap<u64, String>> = given(answers)
-            .map(|answer| {
-                let digests = answer.digests.iter().map(|one| (one.revision, one.digest.clone()));
-                (answer.meta.clone().unwrap_or_default().manager, digests.collect())
+    pub(crate) fn new(responses: &[ManagerResponse<ListStateDigestsResponse>]) -> Self {
+        let by_manager: BTreeMap<String, BTreeMap<u64, String>> = given(responses)
+            .map(|response| {
+                let digests = response.digests.iter().map(|one| (one.revision, one.digest.clone()));
+                (response.meta.clone().unwrap_or_default().manager, digests.collect())
             })
             .collect();
         let revisions: BTreeSet<u64> = by_manager.values().flat_map(BTreeMap::keys).copied().collect();
@@ -345,9 +345,9 @@ impl Comparison {
             .collect();
         let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
         digests.values().for_each(|digest| *counts.entry(digest).or_default() += 1);
-        let most = counts.values().max().copied().unwrap_or(0);
-        let mut leading = counts.iter().filter(|(_, count)| **count == most).map(|(digest, _)| *digest);
-        // Of two states with as many managers neither is the right one.
+        let max = counts.values().max().copied().unwrap_or(0);
+        let mut leading = counts.iter().filter(|(_, count)| **count == max).map(|(digest, _)| *digest);
+        // A tie has no winner.
         let right = leading.next().filter(|_| leading.next().is_none()).cloned();
         let (same, other) =
             digests.iter().partition::<Vec<_>, _>(|(_, digest)| right.as_ref() == Some(*digest));
@@ -356,10 +356,6 @@ impl Comparison {
         Self { revision, same: names(same), other: names(other), behind, digests }
     }
 
-    /// One manager a line.
-    ///
-    /// # Errors
-    /// The layout names a column that there is not.
     pub(crate) fn to_text(&self, notes: &[String], layout: &Layout) -> Result<String, String> {
         let row = |names: &[String], verdict: &'static str| -> Vec<Verdict> {
             let digest = |name: &String| self.digests.get(name).cloned().unwrap_or_else(|| NONE.to_owned());
@@ -373,14 +369,13 @@ impl Comparison {
         Ok(noted(&format!("states at revision {}\n{table}", self.revision), notes, layout))
     }
 
-    /// The same for programs.
-    pub(crate) fn to_json(&self, answers: &[Told<ListStateDigestsResponse>]) -> Value {
+    pub(crate) fn to_json(&self, responses: &[ManagerResponse<ListStateDigestsResponse>]) -> Value {
         json!({
             "revision": self.revision.to_string(),
             "same": self.same,
             "differ": self.other,
             "behind": self.behind,
-            "managers": documents("digests", answers),
+            "managers": documents("digests", responses),
         })
     }
 }

@@ -1,45 +1,55 @@
-//! Colours: only besides words, never instead of them.
+//! Terminal colors. Color never carries information that the text does not.
 
-use crate::cli::args::Colour;
+use clap::ValueEnum;
 
-/// Whether text may be coloured.
+/// When output is colored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Color {
+    /// On a terminal, unless NO_COLOR is set or TERM is dumb.
+    Auto,
+    /// Always.
+    Always,
+    /// Never.
+    Never,
+}
+
+/// Whether text may be colored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Style(bool);
 
-/// What a text means, so that it can be coloured.
+/// The semantic color of a string.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Tint {
-    /// Nothing in particular.
     #[default]
     None,
-    /// As it should be: green.
+    /// Healthy: green.
     Good,
-    /// On its way, or worth a look: yellow.
+    /// In progress or degraded: yellow.
     Warn,
     /// Broken: red.
     Bad,
-    /// By the way: dim.
+    /// Secondary: dim.
     Dim,
 }
 
 impl Style {
-    /// By the flag and the surroundings of a stream that is a terminal or not (no-color.org; a dumb terminal cannot).
-    pub(crate) fn new(colour: Colour, terminal: bool) -> Self {
+    /// Honors `--color`, `NO_COLOR` and `TERM=dumb`.
+    pub(crate) fn new(color: Color, terminal: bool) -> Self {
         let set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
-        Self(match colour {
-            Colour::Always => true,
-            Colour::Never => false,
-            Colour::Auto => terminal && !set("NO_COLOR") && !dumb(),
+        Self(match color {
+            Color::Always => true,
+            Color::Never => false,
+            Color::Auto => terminal && !set("NO_COLOR") && !dumb(),
         })
     }
 
-    /// Without colours.
+    /// Without colors.
     #[cfg(test)]
     pub(crate) const fn plain() -> Self {
         Self(false)
     }
 
-    /// A mistake: bold red.
+    /// Bold red.
     pub(crate) fn error(self, text: &str) -> String {
         self.wrap("1;31", text)
     }
@@ -49,12 +59,10 @@ impl Style {
         self.tint(Tint::Good, text)
     }
 
-    /// By the way: dim.
     pub(crate) fn dim(self, text: &str) -> String {
         self.tint(Tint::Dim, text)
     }
 
-    /// By what it means.
     pub(crate) fn tint(self, tint: Tint, text: &str) -> String {
         match tint {
             Tint::None => text.to_owned(),
@@ -65,7 +73,7 @@ impl Style {
         }
     }
 
-    /// One of several: neighbours in their own colours, so that lines of different tasks are told apart at a glance.
+    /// Picks a color by number, to distinguish the log lines of different tasks.
     pub(crate) fn palette(self, number: u32, text: &str) -> String {
         const CODES: [&str; 6] = ["36", "33", "32", "35", "34", "31"];
         let code = CODES.get(number as usize % CODES.len()).copied().unwrap_or("0");
@@ -77,7 +85,7 @@ impl Style {
     }
 }
 
-/// Whether the terminal can neither colour nor move its cursor.
+/// Whether the terminal can neither color nor move its cursor.
 pub(crate) fn dumb() -> bool {
     std::env::var_os("TERM").is_some_and(|term| term == "dumb")
 }
@@ -87,10 +95,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_flag_decides_over_the_surroundings() {
-        assert_eq!(Style::new(Colour::Always, false).good("✔"), "\x1b[32m✔\x1b[0m");
-        assert_eq!(Style::new(Colour::Never, true).error("x"), "x");
-        assert_eq!(Style::new(Colour::Auto, false).dim("x"), "x");
+    fn the_flag_overrides_terminal_detection() {
+        assert_eq!(Style::new(Color::Always, false).good("✔"), "\x1b[32m✔\x1b[0m");
+        assert_eq!(Style::new(Color::Never, true).error("x"), "x");
+        assert_eq!(Style::new(Color::Auto, false).dim("x"), "x");
         assert_eq!(Style::plain().tint(Tint::Bad, "down"), "down");
     }
 }

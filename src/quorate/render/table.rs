@@ -1,45 +1,40 @@
-//! Lists: what is shown of each object, by columns that can be chosen, filtered and sorted by.
+//! Tables with selectable, filterable and sortable columns.
 
 use std::cmp::Ordering;
 
 use quorate_base::Timestamp;
+use quorate_jobfile::document::did_you_mean;
 
 use super::style::{Style, Tint};
 use super::words::shortened;
-use crate::document::did_you_mean;
 
-/// Which side of a column its texts keep to.
+/// Column alignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
-    /// Words.
+pub(crate) enum Align {
     Left,
-    /// Numbers.
     Right,
 }
 
-/// What becomes of a column where there is little room.
+/// How a column behaves on a narrow terminal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
-    /// It stays.
+    /// Always shown in full.
     Always,
-    /// It goes; the higher, the earlier.
+    /// May be dropped, highest rank first.
     Until(u8),
-    /// It stays, with texts shortened down to this many characters.
+    /// May be truncated to this width.
     Shorten(usize),
-    /// It is shown only by `-o wide`, or by name.
+    /// Shown only with `-o wide` or `--columns`.
     Wide,
 }
 
-/// What a cell is compared by.
+/// The sort and filter key of a cell.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
-    /// As a number.
     Number(u64),
-    /// As a word.
     Word(String),
 }
 
-/// A text and what it means.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Cell {
     text: String,
@@ -54,13 +49,13 @@ impl Cell {
         Self { text: number.to_string(), key: Key::Number(number), tint: Tint::None }
     }
 
-    /// The same, compared by `key`.
+    /// Sets the sort and filter key.
     pub(crate) fn by(mut self, key: Key) -> Self {
         self.key = key;
         self
     }
 
-    /// The same in a colour.
+    /// Sets the color.
     pub(crate) fn tint(mut self, tint: Tint) -> Self {
         self.tint = tint;
         self
@@ -79,31 +74,24 @@ impl<T: Into<String>> From<T> for Cell {
 pub(crate) struct Column<T> {
     /// Names it in `--columns`, `--sort-by` and `--filter`.
     pub(crate) key: &'static str,
-    /// Stands above it.
     pub(crate) heading: &'static str,
-    /// Which side its texts keep to.
-    pub(crate) side: Side,
-    /// What becomes of it where there is little room.
+    pub(crate) align: Align,
     pub(crate) keep: Keep,
-    /// Its text for one object.
+    /// Renders the cell of one row.
     pub(crate) cell: fn(&T, Timestamp) -> Cell,
 }
 
-/// A column.
 pub(crate) const fn column<T>(
     key: &'static str,
     heading: &'static str,
-    side: Side,
+    align: Align,
     keep: Keep,
     cell: fn(&T, Timestamp) -> Cell,
 ) -> Column<T> {
-    Column { key, heading, side, keep, cell }
+    Column { key, heading, align, keep, cell }
 }
 
-/// The column that `key` names; `state` and `status` mean the same.
-///
-/// # Errors
-/// There is none: what there is instead.
+/// Looks up a column. `state` and `status` are synonyms.
 pub(crate) fn find<'c, T>(columns: &'c [Column<T>], key: &str) -> Result<&'c Column<T>, String> {
     let wanted = key.to_lowercase();
     let same = |column: &&Column<T>| match (column.key, wanted.as_str()) {
@@ -114,8 +102,8 @@ pub(crate) fn find<'c, T>(columns: &'c [Column<T>], key: &str) -> Result<&'c Col
         let known: Vec<&str> =
             columns.iter().map(|column| column.key).filter(|key| !key.is_empty()).collect();
         match did_you_mean(&wanted, known.iter().copied()) {
-            Some(word) => format!("there is no column {key:?}; did you mean {word:?}?"),
-            None => format!("there is no column {key:?}; there are {}", known.join(", ")),
+            Some(word) => format!("unknown column {key:?}; did you mean {word:?}?"),
+            None => format!("unknown column {key:?}; available columns: {}", known.join(", ")),
         }
     })
 }
@@ -125,7 +113,7 @@ pub(crate) fn find<'c, T>(columns: &'c [Column<T>], key: &str) -> Result<&'c Col
 pub(crate) struct Filter {
     /// The column.
     pub(crate) key: String,
-    /// In lower case; `*` stands for anything.
+    /// Lowercase patterns in which `*` is a wildcard.
     values: Vec<String>,
     /// Whether none of the values may match.
     not: bool,
@@ -135,7 +123,9 @@ impl std::str::FromStr for Filter {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text:?} is no filter: write COLUMN=VALUE, like status=running,pending");
+        let bad = || {
+            format!("{text:?} is not a valid filter: expected COLUMN=VALUE, such as status=running,pending")
+        };
         let (key, values) = text.split_once('=').ok_or_else(bad)?;
         let (key, not) = key.strip_suffix('!').map_or((key, false), |key| (key, true));
         let values: Vec<String> = values.split(',').map(|value| value.trim().to_lowercase()).collect();
@@ -156,17 +146,14 @@ impl Filter {
     }
 }
 
-/// Whether `text` is as `pattern` says, where `*` stands for any characters.
+/// Matches `text` against a pattern with `*` wildcards.
 fn matches(pattern: &str, text: &str) -> bool {
     let Some((head, tail)) = pattern.split_once('*') else { return pattern == text };
     let Some(rest) = text.strip_prefix(head) else { return false };
     rest.char_indices().map(|(at, _)| at).chain([rest.len()]).any(|at| matches(tail, &rest[at..]))
 }
 
-/// Keeps the rows for which all filters hold.
-///
-/// # Errors
-/// A filter on a column that there is not.
+/// Keeps the rows that match all filters. Fails on an unknown column.
 pub(crate) fn filter<T>(
     columns: &[Column<T>],
     rows: &mut Vec<T>,
@@ -180,10 +167,7 @@ pub(crate) fn filter<T>(
     Ok(())
 }
 
-/// Sorts by the column `key`, downwards with a leading `-`; equal ones stay in their order.
-///
-/// # Errors
-/// There is no such column.
+/// Stable sort by column, descending with a leading `-`. Fails on an unknown column.
 pub(crate) fn sort<T>(
     columns: &[Column<T>],
     rows: &mut [T],
@@ -202,39 +186,36 @@ pub(crate) fn sort<T>(
 /// How lists are laid out.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
-    /// All columns, whatever the room.
+    /// Show all columns regardless of width.
     pub(crate) wide: bool,
-    /// Characters of a line; `None` = never cut.
+    /// Maximum line width, if any.
     pub(crate) width: Option<usize>,
-    /// Whether headings stand above.
+    /// Whether to print the header row.
     pub(crate) headings: bool,
-    /// Columns by name; empty = the usual ones.
+    /// Selected columns; empty for the defaults.
     pub(crate) columns: Vec<String>,
-    /// Colours.
+    /// Colors.
     pub(crate) style: Style,
 }
 
 impl Layout {
-    /// The usual columns, uncut and without colours.
+    /// Default columns, without truncation or color.
     #[cfg(test)]
     pub(crate) const fn plain() -> Self {
         Self { wide: false, width: None, headings: true, columns: Vec::new(), style: Style::plain() }
     }
 }
 
-/// A column with its texts.
+/// A column with its rendered cells.
 struct Drawn {
     heading: &'static str,
-    side: Side,
+    align: Align,
     keep: Keep,
     cells: Vec<Cell>,
     width: usize,
 }
 
-/// Draws rows under their headings: two blanks between columns, none at line ends. A column without any text is left out.
-///
-/// # Errors
-/// The layout names a column that there is not.
+/// Renders a table, omitting empty columns. Fails if the layout selects an unknown column.
 pub(crate) fn draw<T>(
     columns: &[Column<T>],
     rows: &[T],
@@ -258,7 +239,7 @@ pub(crate) fn draw<T>(
                 Keep::Until(_) | Keep::Wide if named => Keep::Always,
                 keep => keep,
             };
-            Drawn { heading: column.heading, side: column.side, keep, cells, width }
+            Drawn { heading: column.heading, align: column.align, keep, cells, width }
         })
         .filter(|column| named || column.cells.iter().any(|cell| !cell.text.is_empty()))
         .collect();
@@ -286,9 +267,9 @@ fn line(columns: &[Drawn], text: impl Fn(&Drawn) -> (String, Tint), style: Style
         let gap = " ".repeat(column.width.saturating_sub(text.chars().count()));
         let text = if text.is_empty() { text } else { style.tint(tint, &text) };
         let after = if at + 1 == columns.len() { "" } else { "  " };
-        match column.side {
-            Side::Left => out.push_str(&format!("{text}{gap}{after}")),
-            Side::Right => out.push_str(&format!("{gap}{text}{after}")),
+        match column.align {
+            Align::Left => out.push_str(&format!("{text}{gap}{after}")),
+            Align::Right => out.push_str(&format!("{gap}{text}{after}")),
         }
     }
     out.trim_end().to_owned()
@@ -296,21 +277,21 @@ fn line(columns: &[Drawn], text: impl Fn(&Drawn) -> (String, Tint), style: Style
 
 /// Drops and shortens columns until a line has at most `width` characters, as far as they allow it.
 fn fit(columns: &mut Vec<Drawn>, width: usize) {
-    let least = |column: &Drawn| match column.keep {
-        Keep::Shorten(least) => column.width.min(least.max(column.heading.chars().count())),
+    let min = |column: &Drawn| match column.keep {
+        Keep::Shorten(min) => column.width.min(min.max(column.heading.chars().count())),
         _ => column.width,
     };
     let gaps = |columns: &[Drawn]| 2 * columns.len().saturating_sub(1);
-    while columns.iter().map(least).sum::<usize>() + gaps(columns) > width {
+    while columns.iter().map(min).sum::<usize>() + gaps(columns) > width {
         let rank = |column: &Drawn| if let Keep::Until(rank) = column.keep { Some(rank) } else { None };
         let Some(highest) = columns.iter().filter_map(rank).max() else { break };
         columns.retain(|column| rank(column) != Some(highest));
     }
     let mut over =
         (columns.iter().map(|column| column.width).sum::<usize>() + gaps(columns)).saturating_sub(width);
-    // The one that is widest above its least gives first.
+    // Shrink the column with the most spare width first.
     while over > 0 {
-        let spare = |column: &&mut Drawn| column.width - least(column);
+        let spare = |column: &&mut Drawn| column.width - min(column);
         let Some(widest) = columns.iter_mut().max_by_key(spare).filter(|column| spare(column) > 0) else {
             break;
         };

@@ -5,11 +5,11 @@ use super::*;
 struct Item(&'static str, u64, &'static str);
 
 const COLUMNS: &[Column<Item>] = &[
-    column("name", "NAME", Side::Left, Keep::Always, |item, _| item.0.into()),
-    column("n", "N", Side::Right, Keep::Until(1), |item, _| Cell::number(item.1)),
-    column("status", "STATUS", Side::Left, Keep::Until(2), |item, _| Cell::from(item.2).tint(Tint::Bad)),
-    column("size", "SIZE", Side::Right, Keep::Wide, |item, _| (item.1 * 10).to_string().into()),
-    column("why", "WHY", Side::Left, Keep::Shorten(6), |item, _| {
+    column("name", "NAME", Align::Left, Keep::Always, |item, _| item.0.into()),
+    column("n", "N", Align::Right, Keep::Until(1), |item, _| Cell::number(item.1)),
+    column("status", "STATUS", Align::Left, Keep::Until(2), |item, _| Cell::from(item.2).tint(Tint::Bad)),
+    column("size", "SIZE", Align::Right, Keep::Wide, |item, _| (item.1 * 10).to_string().into()),
+    column("why", "WHY", Align::Left, Keep::Shorten(6), |item, _| {
         if item.1 == 10 { "because of all that\nwas" } else { "" }.into()
     }),
 ];
@@ -61,12 +61,12 @@ fn columns_are_shown_as_named_and_unknown_ones_are_refused() {
     };
     assert_eq!(drawn(&named(&["size", "NAME"])).lines().nth(1), Some(" 100  é"));
     let unknown = |name| draw(COLUMNS, &items(), &named(&[name]), Timestamp::EPOCH).unwrap_err();
-    assert_eq!(unknown("stats"), "there is no column \"stats\"; did you mean \"status\"?");
-    assert_eq!(unknown("zone"), "there is no column \"zone\"; there are name, n, status, size, why");
+    assert_eq!(unknown("stats"), "unknown column \"stats\"; did you mean \"status\"?");
+    assert_eq!(unknown("zone"), "unknown column \"zone\"; available columns: name, n, status, size, why");
 }
 
 #[test]
-fn filters_hold_all_together_and_each_by_one_of_its_values() {
+fn filters_are_anded_and_their_values_ored() {
     let kept = |filters: &[&str]| {
         let filters: Vec<Filter> = filters.iter().map(|text| text.parse().unwrap()).collect();
         let mut rows = items();
@@ -80,7 +80,7 @@ fn filters_hold_all_together_and_each_by_one_of_its_values() {
     assert_eq!(kept(&["name=l*g*r", "status=*"]), ["longer"]);
     assert_eq!(kept(&["name=l*x"]), Vec::<&str>::new());
     for bad in ["status", "=x", "status=", "status=a,,b"] {
-        assert!(bad.parse::<Filter>().unwrap_err().contains("write COLUMN=VALUE"), "{bad}");
+        assert!(bad.parse::<Filter>().unwrap_err().contains("expected COLUMN=VALUE"), "{bad}");
     }
 }
 
@@ -95,11 +95,11 @@ fn rows_are_sorted_as_numbers_or_words_up_or_down() {
 }
 
 #[test]
-fn colours_do_not_change_the_layout() {
-    let coloured = Layout {
-        style: Style::new(crate::cli::args::Colour::Always, false),
+fn colors_do_not_change_the_layout() {
+    let colored = Layout {
+        style: Style::new(crate::render::style::Color::Always, false),
         columns: vec!["status".into(), "n".into()],
         ..Layout::plain()
     };
-    assert_eq!(drawn(&coloured), "STATUS   N\n\x1b[31mdown\x1b[0m    10\n\x1b[31mready\x1b[0m    3");
+    assert_eq!(drawn(&colored), "STATUS   N\n\x1b[31mdown\x1b[0m    10\n\x1b[31mready\x1b[0m    3");
 }

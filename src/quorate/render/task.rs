@@ -1,4 +1,4 @@
-//! Tasks: where they run, or why they do not.
+//! Task lists.
 
 use std::collections::BTreeMap;
 
@@ -7,33 +7,32 @@ use quorate_wire::api::{Task, TaskState};
 use quorate_wire::common::moment;
 
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Key, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
 use super::words::{age, ago, job_name, or_none, word};
 
 /// Which tasks a table shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Show {
-    /// Those that are not over; ended ones only tell why the last one failed while its successor waits.
+    /// Active tasks. Finished tasks are only used to explain waiting replacements.
     Live,
-    /// Also the last one of a slot that has no live one: why nothing is there.
+    /// Active tasks and the last task of each empty slot.
     Slots,
-    /// Also all that ended, below their successors.
+    /// All tasks, with finished ones below their replacements.
     History,
 }
 
-/// Whether somebody who looks at these tasks will ask why they do not run, and only ended ones can tell.
+/// Whether finished tasks are needed to explain why a replacement is waiting.
 pub(crate) fn want_history(tasks: &[Task]) -> bool {
     tasks.iter().any(|task| task.attempt > 0 && task.state() < TaskState::Running)
 }
 
-/// The newest task of each slot without a live one, in the order of the slots; not of those that were stopped on
-/// request: nobody misses them.
+/// The newest task of each empty slot in slot order, unless it was stopped on request.
 pub(crate) fn last_of_idle_slots(tasks: &[Task]) -> Vec<&Task> {
     let mut last: BTreeMap<_, &Task> = BTreeMap::new();
     for task in tasks {
-        let held = last.entry((&task.namespace, &task.job, task.slot)).or_insert(task);
-        if (!is_ended(task), number(task)) > (!is_ended(held), number(held)) {
-            *held = task;
+        let newest_so_far = last.entry((&task.namespace, &task.job, task.slot)).or_insert(task);
+        if (!is_ended(task), number(task)) > (!is_ended(newest_so_far), number(newest_so_far)) {
+            *newest_so_far = task;
         }
     }
     last.into_values().filter(|task| is_ended(task) && task.state() != TaskState::Shutdown).collect()
@@ -42,45 +41,43 @@ pub(crate) fn last_of_idle_slots(tasks: &[Task]) -> Vec<&Task> {
 /// A line of a list of tasks.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
-    /// The task.
     pub(crate) task: Task,
-    /// Whether its successor stands above it.
+    /// Whether the row is nested below its replacement.
     below: bool,
     /// Why it is in its state.
     why: String,
 }
 
-/// What a list of tasks shows.
 pub(crate) const COLUMNS: &[Column<Row>] = &[
-    column("id", "ID", Side::Left, Keep::Always, |row, _| {
+    column("id", "ID", Align::Left, Keep::Always, |row, _| {
         Cell::from(row.task.id.as_str()).by(Key::Number(number(&row.task)))
     }),
-    column("namespace", "NAMESPACE", Side::Left, Keep::Wide, |row, _| row.task.namespace.as_str().into()),
-    column("job", "JOB", Side::Left, Keep::Wide, |row, _| row.task.job.as_str().into()),
-    column("task", "TASK", Side::Left, Keep::Always, |row, _| {
+    column("namespace", "NAMESPACE", Align::Left, Keep::Wide, |row, _| row.task.namespace.as_str().into()),
+    column("job", "JOB", Align::Left, Keep::Wide, |row, _| row.task.job.as_str().into()),
+    column("task", "TASK", Align::Left, Keep::Always, |row, _| {
         let lead = if row.below { " └ " } else { "" };
         Cell::from(format!("{lead}{}", name(&row.task))).by(Key::Word(name(&row.task)))
     }),
-    column("node", "NODE", Side::Left, Keep::Until(1), |row, _| or_none(&row.task.node).into()),
-    column("desired", "DESIRED", Side::Left, Keep::Until(5), |row, _| desired(&row.task).into()),
-    column("state", "STATE", Side::Left, Keep::Always, |row, _| {
+    column("node", "NODE", Align::Left, Keep::Until(1), |row, _| or_none(&row.task.node).into()),
+    column("desired", "DESIRED", Align::Left, Keep::Until(5), |row, _| desired(&row.task).into()),
+    column("state", "STATE", Align::Left, Keep::Always, |row, _| {
         Cell::from(state(&row.task)).by(Key::Word(state_word(&row.task))).tint(tint(row))
     }),
-    column("last", "LAST STATE", Side::Left, Keep::Wide, |row, _| {
+    column("last", "LAST STATE", Align::Left, Keep::Wide, |row, _| {
         word(row.task.state().as_str_name(), "TASK_STATE").into()
     }),
-    column("exit", "EXIT", Side::Right, Keep::Wide, |row, _| {
+    column("exit", "EXIT", Align::Right, Keep::Wide, |row, _| {
         row.task.exit_code.map(|code| code.to_string()).unwrap_or_default().into()
     }),
-    column("version", "VER", Side::Right, Keep::Until(4), |row, _| Cell::number(row.task.job_version)),
-    column("restarts", "RESTARTS", Side::Right, Keep::Until(3), |row, _| Cell::number(row.task.restarts)),
-    column("age", "AGE", Side::Right, Keep::Until(2), |row, now| ago(row.task.create_time.as_ref(), now)),
-    column("instance", "INSTANCE", Side::Left, Keep::Wide, |row, _| row.task.instance.as_str().into()),
-    column("revision", "REVISION", Side::Right, Keep::Wide, |row, _| Cell::number(row.task.revision)),
-    column("reason", "REASON", Side::Left, Keep::Shorten(24), |row, _| row.why.as_str().into()),
+    column("version", "VER", Align::Right, Keep::Until(4), |row, _| Cell::number(row.task.job_version)),
+    column("restarts", "RESTARTS", Align::Right, Keep::Until(3), |row, _| Cell::number(row.task.restarts)),
+    column("age", "AGE", Align::Right, Keep::Until(2), |row, now| ago(row.task.create_time.as_ref(), now)),
+    column("instance", "INSTANCE", Align::Left, Keep::Wide, |row, _| row.task.instance.as_str().into()),
+    column("revision", "REVISION", Align::Right, Keep::Wide, |row, _| Cell::number(row.task.revision)),
+    column("reason", "REASON", Align::Left, Keep::Shorten(24), |row, _| row.why.as_str().into()),
 ];
 
-/// The tasks as lines, each slot's newest first.
+/// Builds rows, newest first within each slot.
 pub(crate) fn rows(tasks: &[Task], show: Show, now: Timestamp) -> Vec<Row> {
     let history = show == Show::History;
     let mut sorted: Vec<&Task> = tasks.iter().filter(|task| history || !is_ended(task)).collect();
@@ -102,15 +99,11 @@ pub(crate) fn rows(tasks: &[Task], show: Show, now: Timestamp) -> Vec<Row> {
     out
 }
 
-/// The tasks as lines of a document: as they come.
+/// Builds rows in response order, for structured output.
 pub(crate) fn plain_rows(tasks: Vec<Task>) -> Vec<Row> {
     tasks.into_iter().map(|task| Row { why: task.reason.clone(), task, below: false }).collect()
 }
 
-/// The lines under their headings.
-///
-/// # Errors
-/// The layout names a column that there is not.
 pub(crate) fn table(rows: &[Row], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let text = draw(COLUMNS, rows, layout, now)?;
     Ok(if rows.is_empty() { "no tasks".to_owned() } else { text })
@@ -126,9 +119,9 @@ fn slot(task: &Task) -> Slot<'_> {
 fn newest_ended(tasks: &[Task]) -> BTreeMap<Slot<'_>, &Task> {
     let mut newest: BTreeMap<Slot<'_>, &Task> = BTreeMap::new();
     for task in tasks.iter().filter(|task| is_ended(task)) {
-        let held = newest.entry(slot(task)).or_insert(task);
-        if number(task) > number(held) {
-            *held = task;
+        let newest_so_far = newest.entry(slot(task)).or_insert(task);
+        if number(task) > number(newest_so_far) {
+            *newest_so_far = task;
         }
     }
     newest
@@ -150,12 +143,12 @@ pub(crate) fn name(task: &Task) -> String {
     format!("{}[{}]", job_name(&task.namespace, &task.job), task.slot)
 }
 
-/// Whether nothing of it runs any more.
+/// Whether the task is in a terminal state.
 pub(crate) fn is_ended(task: &Task) -> bool {
     task.state() >= TaskState::Complete
 }
 
-/// Whether it ended where it is and will be started there again: it counts as running, and nothing of it runs.
+/// Whether the task is waiting for an in-place restart. Its state is still `running`.
 pub(crate) fn is_restarting(task: &Task) -> bool {
     task.state() == TaskState::Running && task.running_since.is_none()
 }
@@ -174,7 +167,7 @@ pub(super) fn desired(task: &Task) -> &'static str {
     }
 }
 
-/// Whether its node is down, so that nobody knows how it is now.
+/// Whether the state is unknown because the node is down.
 fn is_unknown(task: &Task) -> bool {
     task.node_down && !is_ended(task)
 }
@@ -187,7 +180,7 @@ fn state_word(task: &Task) -> String {
     }
 }
 
-/// The state in words, with the exit code of an end.
+/// The state, with the exit code of a finished task.
 pub(crate) fn state(task: &Task) -> String {
     let state = state_word(task);
     match task.exit_code {
@@ -197,19 +190,19 @@ pub(crate) fn state(task: &Task) -> String {
 }
 
 /// State and reason as a phrase: `failed: exit 3, restarting in 2s`.
-pub(crate) fn told(task: &Task, now: Timestamp) -> String {
+pub(crate) fn summary(task: &Task, now: Timestamp) -> String {
     match why(task, now).as_str() {
         "" => state(task),
         why => format!("{}: {why}", state_word(task)),
     }
 }
 
-/// Why it is in that state, with the end of the one before it where that is not shown.
+/// The reason for the state, including how the previous task ended if that is not listed.
 fn explain(task: &Task, before: Option<&Task>, now: Timestamp) -> String {
     let own = match why(task, now) {
         own if is_unknown(task) && own.is_empty() => format!("node {} is down", task.node),
         own if is_unknown(task) => format!("node {} is down; {own}", task.node),
-        // The state says it.
+        // The state column already shows the exit code.
         own if task.exit_code.is_some_and(|code| is_ended(task) && own == format!("exit {code}")) => {
             String::new()
         }
@@ -217,13 +210,13 @@ fn explain(task: &Task, before: Option<&Task>, now: Timestamp) -> String {
     };
     match before {
         _ if task.attempt == 0 || is_ended(task) || task.state() >= TaskState::Running => own,
-        Some(before) if own.is_empty() => format!("before: {}", told(before, now)),
-        Some(before) => format!("{own}; before: {}", told(before, now)),
+        Some(before) if own.is_empty() => format!("before: {}", summary(before, now)),
+        Some(before) => format!("{own}; before: {}", summary(before, now)),
         None => own,
     }
 }
 
-/// Why it is in that state: what keeps it from a node, what it waits for, what went wrong.
+/// The placement failure, backoff delay or error behind the state.
 pub(crate) fn why(task: &Task, now: Timestamp) -> String {
     if let Some(failure) = &task.placement_failure {
         return failure.summary.clone();
@@ -275,7 +268,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_a_node_that_is_down_does_is_unknown() {
+    fn tasks_on_a_down_node_are_unknown() {
         let task = Task { node_down: true, ..task(1, 0, TaskState::Running) };
         let wide = Layout {
             columns: vec!["task".into(), "state".into(), "last".into(), "reason".into()],

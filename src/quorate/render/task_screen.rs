@@ -1,4 +1,4 @@
-//! One task: how it is, what happened to it, and the tasks before it in its slot.
+//! Task details: state, events and previous tasks in the slot.
 
 use std::time::Duration;
 
@@ -7,35 +7,31 @@ use quorate_wire::api::{Task, TaskEvent, TaskEventKind, TaskState};
 use quorate_wire::common::moment;
 
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
 use super::task::{self, Show, is_ended, is_restarting};
 use super::words::{age, flow, or_none, short, word};
 
-/// An event with how long after the one before it came.
+/// An event and the time since the previous one.
 struct Step {
     event: TaskEvent,
     after: Option<Duration>,
 }
 
-/// What is shown of each event.
 const STEPS: &[Column<Step>] = &[
-    column("time", "TIME", Side::Left, Keep::Always, |step, _| match &step.event.time {
+    column("time", "TIME", Align::Left, Keep::Always, |step, _| match &step.event.time {
         Some(time) => moment(time).to_string().into(),
         None => or_none("").into(),
     }),
-    column("after", "AFTER", Side::Right, Keep::Until(1), |step, _| {
+    column("after", "AFTER", Align::Right, Keep::Until(1), |step, _| {
         step.after.map(|after| format!("+{}", took(after))).unwrap_or_default().into()
     }),
-    column("event", "EVENT", Side::Left, Keep::Always, |step, _| {
-        Cell::from(told(&step.event)).tint(tint(step.event.kind()))
+    column("event", "EVENT", Align::Left, Keep::Always, |step, _| {
+        Cell::from(summary(&step.event)).tint(tint(step.event.kind()))
     }),
-    column("detail", "DETAIL", Side::Left, Keep::Shorten(20), |step, _| step.event.detail.as_str().into()),
+    column("detail", "DETAIL", Align::Left, Keep::Shorten(20), |step, _| step.event.detail.as_str().into()),
 ];
 
-/// A task with its history; `slot` holds the tasks of its job, of which those before it in its slot are shown.
-///
-/// # Errors
-/// The layout names a column that there is not.
+/// Renders a task. Its predecessors are selected from `slot`, which may contain all tasks of the job.
 pub(crate) fn screen(task: &Task, slot: &[Task], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let before: Vec<Task> = slot
         .iter()
@@ -59,12 +55,12 @@ pub(crate) fn screen(task: &Task, slot: &[Task], layout: &Layout, now: Timestamp
     }
     if !before.is_empty() {
         let earlier = task::rows(&before, Show::History, now);
-        out.push_str(&format!("\n\nbefore it in the slot:\n{}", task::table(&earlier, layout, now)?));
+        out.push_str(&format!("\n\nprevious tasks in this slot:\n{}", task::table(&earlier, layout, now)?));
     }
     Ok(out)
 }
 
-/// What is known, by label; what is not known is left out.
+/// Labeled fields, omitting unknown values.
 fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static str, String)> {
     let mut facts = vec![("job", format!("{}/{}, version {}", task.namespace, task.job, task.job_version))];
     let down = if task.node_down { ", which is down: the state may be out of date" } else { "" };
@@ -73,7 +69,7 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     match (last_run(task, now), before) {
         (Some(run), _) => facts.push(("last run", run)),
         (None, Some(before)) => {
-            facts.push(("last run", format!("{} {}", before.id, task::told(before, now))))
+            facts.push(("last run", format!("{} {}", before.id, task::summary(before, now))))
         }
         (None, None) => {}
     }
@@ -84,7 +80,7 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     if task.restarts + task.restarts_asked > 0 {
         let asked = match task.restarts_asked {
             0 => String::new(),
-            asked => format!(", {asked} asked for"),
+            asked => format!(", {asked} requested"),
         };
         facts.push(("restarts", format!("{} in place{asked}", task.restarts)));
     }
@@ -92,7 +88,7 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
         let tasks = if task.attempt == 1 { "task" } else { "tasks" };
         facts.push((
             "attempt",
-            format!("{} {tasks} of the slot ended badly in a row before it", task.attempt),
+            format!("{} {tasks} in this slot failed in a row before this one", task.attempt),
         ));
     }
     if !task.instance.is_empty() {
@@ -108,7 +104,7 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     facts
 }
 
-/// How it is, since when, and what the leader wants where that is something else.
+/// The state and its age, plus the desired state if it differs.
 fn since(task: &Task, now: Timestamp) -> String {
     let runs = task.running_since.as_ref().filter(|_| task.state() == TaskState::Running);
     let state = match runs.or(task.state_time.as_ref()) {
@@ -121,10 +117,10 @@ fn since(task: &Task, now: Timestamp) -> String {
         TaskState::Complete | TaskState::Remove | TaskState::Shutdown => is_ended(task),
         _ => false,
     };
-    if as_wanted { state } else { format!("{state}; wanted: {wanted}") }
+    if as_wanted { state } else { format!("{state}; desired: {wanted}") }
 }
 
-/// How the container's last run ended, and how long it was, as far as the events reach.
+/// Result and duration of the last run, from the retained events.
 fn last_run(task: &Task, now: Timestamp) -> Option<String> {
     let ends = |event: &&TaskEvent| {
         matches!(event.kind(), TaskEventKind::Exited | TaskEventKind::Killed | TaskEventKind::OutOfMemory)
@@ -135,7 +131,7 @@ fn last_run(task: &Task, now: Timestamp) -> Option<String> {
         // The events do not reach back that far.
         return code().filter(|_| task.restarts > 0 || is_ended(task));
     };
-    let mut out = told(end);
+    let mut out = summary(end);
     let started = task.events[..at].iter().rev().find(|event| event.kind() == TaskEventKind::Started);
     if let (Some(started), Some(ended)) = (started.and_then(|one| one.time.as_ref()), &end.time) {
         out.push_str(&format!(" after {}", took(moment(ended).since(moment(started)))));
@@ -162,7 +158,7 @@ fn steps(events: &[TaskEvent]) -> Vec<Step> {
 }
 
 /// What happened, with the exit code or signal: `exited (exit 3)`, `killed (SIGKILL)`.
-fn told(event: &TaskEvent) -> String {
+fn summary(event: &TaskEvent) -> String {
     let what = word(event.kind().as_str_name(), "TASK_EVENT_KIND").replace('_', " ");
     match (event.kind(), event.code) {
         (TaskEventKind::Killed | TaskEventKind::Signaled, Some(number)) => {
@@ -185,7 +181,7 @@ fn tint(kind: TaskEventKind) -> Tint {
     }
 }
 
-/// The name of a signal of Linux.
+/// The name of a Linux signal.
 fn signal(number: i32) -> String {
     let name = match number {
         1 => "SIGHUP",
@@ -208,7 +204,7 @@ fn signal(number: i32) -> String {
     name.to_owned()
 }
 
-/// A span as it was: short ones exactly, long ones in their largest units.
+/// Formats a duration, with more precision below one minute.
 fn took(span: Duration) -> String {
     if span < Duration::from_secs(60) { short(span) } else { age(span) }
 }
@@ -261,7 +257,7 @@ node        n01
 state       running for 13s
 last run    exited (exit 3) after 6.0s, 14s ago
 restarts    1 in place
-attempt     1 task of the slot ended badly in a row before it
+attempt     1 task in this slot failed in a row before this one
 instance    758:79898
 etag        W/\"42-t10\"
 created     1970-01-12T13:44:40.000Z (2m ago)
@@ -273,7 +269,7 @@ TIME                       AFTER  EVENT            DETAIL
 1970-01-12T13:46:26.000Z  +0.0ms  restarting       in 1s (1 of 1)
 1970-01-12T13:46:27.000Z   +1.0s  started
 
-before it in the slot:
+previous tasks in this slot:
 ID  TASK    NODE  DESIRED  STATE            VER  RESTARTS  AGE  REASON
 t4  web[0]  n01   run      failed (exit 3)    8         0   2m  exit 3, all 1 restarts in 5m are used up"
         );
@@ -303,9 +299,9 @@ t4  web[0]  n01   run      failed (exit 3)    8         0   2m  exit 3, all 1 re
     }
 
     #[test]
-    fn what_is_wanted_is_said_where_it_is_not_so() {
+    fn the_desired_state_is_shown_if_it_differs() {
         let stopping = Task { desired_state: TaskState::Shutdown.into(), ..task(1, 0, TaskState::Running) };
-        assert!(shown(&stopping, &[]).contains("\nstate       running for 0s; wanted: stop"));
+        assert!(shown(&stopping, &[]).contains("\nstate       running for 0s; desired: stop"));
         let lost = Task { node_down: true, ..task(1, 0, TaskState::Running) };
         let text = shown(&lost, &[]);
         assert!(

@@ -1,4 +1,4 @@
-//! What nodes and tasks use at the moment.
+//! Resource usage of nodes and tasks.
 
 use std::collections::BTreeMap;
 
@@ -9,82 +9,74 @@ use quorate_wire::common::{Resources, TaskProgress, TaskUsage};
 use serde::Serialize;
 
 use super::style::Tint;
-use super::table::{Cell, Column, Keep, Key, Layout, Side, column, draw};
+use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
 use super::words::{NONE, percent};
 
-/// From here on a node is nearly full.
+/// Usage percentage at which a value is highlighted.
 const NEARLY: u64 = 90;
 
-/// A node with what it has and what it uses.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct NodeRow {
-    /// Its usage.
     pub(crate) usage: NamedUsage,
-    /// What it has.
     pub(crate) capacity: Resources,
-    /// Living tasks on it.
+    /// Number of active tasks.
     pub(crate) tasks: u32,
 }
 
-/// A task with what it uses.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct TaskRow {
-    /// Its id.
     pub(crate) id: String,
     /// `job[slot]`; empty when the task is not known any more.
     pub(crate) name: String,
-    /// Its node.
     pub(crate) node: String,
-    /// Its usage; none while it starts.
+    /// `None` while the task is starting.
     pub(crate) usage: Option<TaskUsage>,
-    /// How far its start is.
+    /// Startup progress.
     pub(crate) progress: Option<TaskProgress>,
 }
 
-/// What a list of nodes shows.
 pub(crate) const NODES: &[Column<NodeRow>] = &[
-    column("name", "NODE", Side::Left, Keep::Always, |row, _| row.usage.node.as_str().into()),
-    column("cpu", "CPU (use/cap)", Side::Left, Keep::Always, |row, _| {
+    column("name", "NODE", Align::Left, Keep::Always, |row, _| row.usage.node.as_str().into()),
+    column("cpu", "CPU (use/cap)", Align::Left, Keep::Always, |row, _| {
         part(used(row).map(|(cpu, _)| cpu), row.capacity.cpu_millis, quantity::cpu)
     }),
-    column("memory", "MEM (use/cap)", Side::Left, Keep::Always, |row, _| {
+    column("memory", "MEM (use/cap)", Align::Left, Keep::Always, |row, _| {
         part(used(row).map(|(_, memory)| memory), row.capacity.memory_bytes, quantity::memory)
     }),
-    column("disk", "DISK (use/cap)", Side::Left, Keep::Until(1), |row, _| {
+    column("disk", "DISK (use/cap)", Align::Left, Keep::Until(1), |row, _| {
         let usage = row.usage.usage.as_ref();
         let room = usage.map_or(0, |usage| usage.disk_capacity_bytes);
         part(usage.map(|usage| usage.disk_bytes), room, quantity::memory)
     }),
-    column("tasks", "TASKS", Side::Right, Keep::Always, |row, _| Cell::number(row.tasks)),
-    column("starting", "STARTING", Side::Right, Keep::Until(2), |row, _| {
+    column("tasks", "TASKS", Align::Right, Keep::Always, |row, _| Cell::number(row.tasks)),
+    column("starting", "STARTING", Align::Right, Keep::Until(2), |row, _| {
         Cell::number(row.usage.progress.len() as u64)
     }),
 ];
 
-/// What a list of tasks shows.
 pub(crate) const TASKS: &[Column<TaskRow>] = &[
-    column("id", "ID", Side::Left, Keep::Always, |row, _| row.id.as_str().into()),
-    column("name", "TASK", Side::Left, Keep::Shorten(16), |row, _| {
+    column("id", "ID", Align::Left, Keep::Always, |row, _| row.id.as_str().into()),
+    column("name", "TASK", Align::Left, Keep::Shorten(16), |row, _| {
         if row.name.is_empty() { NONE.into() } else { row.name.as_str().into() }
     }),
-    column("node", "NODE", Side::Left, Keep::Always, |row, _| row.node.as_str().into()),
-    column("cpu", "CPU", Side::Right, Keep::Always, |row, _| {
+    column("node", "NODE", Align::Left, Keep::Always, |row, _| row.node.as_str().into()),
+    column("cpu", "CPU", Align::Right, Keep::Always, |row, _| {
         amount(row, |usage| usage.cpu_millis, quantity::cpu)
     }),
-    column("memory", "MEM", Side::Right, Keep::Always, |row, _| {
+    column("memory", "MEM", Align::Right, Keep::Always, |row, _| {
         amount(row, |usage| usage.memory_bytes, quantity::memory)
     }),
-    column("pids", "PIDS", Side::Right, Keep::Until(1), |row, _| {
+    column("pids", "PIDS", Align::Right, Keep::Until(1), |row, _| {
         amount(row, |usage| usage.pids, |pids| pids.to_string())
     }),
-    column("activity", "ACTIVITY", Side::Left, Keep::Shorten(20), |row, _| activity(row).into()),
+    column("activity", "ACTIVITY", Align::Left, Keep::Shorten(20), |row, _| activity(row).into()),
 ];
 
 fn used(row: &NodeRow) -> Option<(u64, u64)> {
     row.usage.usage.as_ref().map(|usage| (usage.cpu_millis, usage.memory_bytes))
 }
 
-/// A share of what there is; nothing while it was not measured.
+/// Formats usage against capacity, or a placeholder if there is no sample.
 fn part(used: Option<u64>, room: u64, print: fn(u64) -> String) -> Cell {
     let (Some(used), 1..) = (used, room) else { return Cell::from(NONE).by(Key::Number(0)) };
     let full = percent(used, room);
@@ -99,13 +91,12 @@ fn amount(row: &TaskRow, part: fn(&TaskUsage) -> u64, print: fn(u64) -> String) 
     }
 }
 
-/// What is being done for it, with how far that is.
 fn activity(row: &TaskRow) -> String {
-    row.progress.as_ref().map(how_far).unwrap_or_default()
+    row.progress.as_ref().map(describe_progress).unwrap_or_default()
 }
 
-/// What an agent does for a task that starts, with how far that is.
-pub(crate) fn how_far(progress: &TaskProgress) -> String {
+/// Describes the startup activity of a task.
+pub(crate) fn describe_progress(progress: &TaskProgress) -> String {
     let (done, all) = (quantity::memory(progress.done_bytes), quantity::memory(progress.total_bytes));
     match (progress.done_bytes, progress.total_bytes) {
         (0, 0) => progress.activity.clone(),
@@ -114,7 +105,7 @@ pub(crate) fn how_far(progress: &TaskProgress) -> String {
     }
 }
 
-/// The nodes of an answer, with what they have.
+/// Joins node usage with capacity.
 pub(crate) fn node_rows(nodes: Vec<NamedUsage>, known: &[Node]) -> Vec<NodeRow> {
     let row = |usage: NamedUsage| {
         let node = known.iter().find(|node| node.name == usage.node);
@@ -124,7 +115,7 @@ pub(crate) fn node_rows(nodes: Vec<NamedUsage>, known: &[Node]) -> Vec<NodeRow> 
     nodes.into_iter().map(row).collect()
 }
 
-/// The tasks of an answer, the busiest first.
+/// Builds task rows, busiest first.
 pub(crate) fn task_rows(nodes: &[NamedUsage], known: &[Task]) -> Vec<TaskRow> {
     let known: BTreeMap<&str, &Task> = known.iter().map(|task| (task.id.as_str(), task)).collect();
     let mut rows = Vec::new();
@@ -145,7 +136,7 @@ pub(crate) fn task_rows(nodes: &[NamedUsage], known: &[Task]) -> Vec<TaskRow> {
     rows
 }
 
-/// The same answer with only the tasks of `rows`, in their order; what each node uses stays as it is.
+/// Restricts a response to the tasks in `rows`, in that order. Node totals are unchanged.
 pub(crate) fn only(nodes: Vec<NamedUsage>, rows: &[TaskRow]) -> Vec<NamedUsage> {
     let places: BTreeMap<&str, usize> =
         rows.iter().enumerate().map(|(at, row)| (row.id.as_str(), at)).collect();
@@ -169,22 +160,14 @@ pub(crate) fn only(nodes: Vec<NamedUsage>, rows: &[TaskRow]) -> Vec<NamedUsage> 
     kept.into_iter().map(|(_, node)| node).collect()
 }
 
-/// The nodes, one a line.
-///
-/// # Errors
-/// The layout names a column that there is not.
 pub(crate) fn nodes(rows: &[NodeRow], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let text = draw(NODES, rows, layout, now)?;
     Ok(if rows.is_empty() { "no agent has a session with the leader".to_owned() } else { text })
 }
 
-/// The tasks, one a line.
-///
-/// # Errors
-/// The layout names a column that there is not.
 pub(crate) fn tasks(rows: &[TaskRow], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let text = draw(TASKS, rows, layout, now)?;
-    Ok(if rows.is_empty() { "nothing was measured yet: agents measure every 10 s".to_owned() } else { text })
+    Ok(if rows.is_empty() { "no usage data yet: agents sample every 10s".to_owned() } else { text })
 }
 
 #[cfg(test)]
@@ -193,7 +176,7 @@ mod tests {
     use quorate_wire::common::NodeUsage;
 
     #[test]
-    fn an_answer_can_be_cut_down_to_chosen_tasks() {
+    fn a_response_can_be_restricted_to_selected_tasks() {
         let usage = |task_id| TaskUsage { task_id, ..TaskUsage::default() };
         let node = |name: &str, ids: &[u64]| NamedUsage {
             node: name.to_owned(),

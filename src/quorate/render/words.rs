@@ -1,4 +1,4 @@
-//! Small texts: ages, shares, words of enumerations.
+//! Formatting helpers for durations, names and percentages.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use quorate_wire::common::moment;
 
 use super::table::{Cell, Key};
 
-/// What stands where there is nothing to say.
+/// Placeholder for a missing value.
 pub(crate) const NONE: &str = "–";
 
 /// How long ago, in the largest unit or two: `41s`, `12m`, `5h12m`, `3d4h`.
@@ -22,24 +22,24 @@ pub(crate) fn age(span: Duration) -> String {
     }
 }
 
-/// How long ago a moment was.
+/// Formats the age of a timestamp.
 pub(crate) fn since<T>(moment: Option<&T>, now: Timestamp, read: impl Fn(&T) -> Timestamp) -> String {
     moment.map_or_else(|| NONE.to_owned(), |moment| age(now.since(read(moment))))
 }
 
-/// How long ago a moment was, as a cell that is compared by the time itself.
+/// An age cell that sorts numerically.
 pub(crate) fn ago(then: Option<&pbjson_types::Timestamp>, now: Timestamp) -> Cell {
     let text = since(then, now, moment);
     Cell::from(text).by(Key::Number(then.map_or(u64::MAX, |then| now.since(moment(then)).as_secs())))
 }
 
-/// A span of the API; negative ones count as zero.
+/// Converts a protobuf duration, clamping negative values to zero.
 pub(crate) fn span(duration: &pbjson_types::Duration) -> Duration {
     let seconds = u64::try_from(duration.seconds).unwrap_or(0);
     Duration::new(seconds, u32::try_from(duration.nanos).unwrap_or(0).min(999_999_999))
 }
 
-/// A short span with a fitting unit: `2.1ms`, `38ms`, `1.2s`.
+/// Formats a short duration: `2.1ms`, `38ms`, `1.2s`.
 pub(crate) fn short(span: Duration) -> String {
     let millis = span.as_secs_f64() * 1e3;
     if millis < 10.0 {
@@ -61,7 +61,7 @@ pub(crate) fn job_name(namespace: &str, job: &str) -> String {
     if namespace == "default" || namespace.is_empty() { job.to_owned() } else { format!("{namespace}/{job}") }
 }
 
-/// What is not empty, else [`NONE`].
+/// Returns `text`, or [`NONE`] if it is empty.
 pub(crate) fn or_none(text: &str) -> String {
     if text.is_empty() { NONE.to_owned() } else { text.to_owned() }
 }
@@ -75,8 +75,7 @@ pub(crate) fn shortened(text: &str, width: usize) -> String {
     format!("{}…", kept.trim_end())
 }
 
-/// `parts` with `joint` between them, on several lines where one of `width` characters is too short; further lines are
-/// indented.
+/// Joins `parts`, wrapping at `width` and indenting continuation lines.
 pub(crate) fn flow<'a>(
     parts: impl IntoIterator<Item = &'a str>,
     joint: &str,
@@ -100,7 +99,7 @@ pub(crate) fn flow<'a>(
     out
 }
 
-/// Part of a whole in percent; nothing of nothing is nothing.
+/// A percentage, or 0 if `whole` is 0.
 pub(crate) fn percent(part: u64, whole: u64) -> u64 {
     if whole == 0 { 0 } else { u64::try_from(u128::from(part) * 100 / u128::from(whole)).unwrap_or(u64::MAX) }
 }
@@ -110,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_read_well() {
+    fn durations_are_formatted() {
         let table = [
             (0, "0s"),
             (59, "59s"),

@@ -1,0 +1,196 @@
+//! The contexts file: saved connection settings for named clusters.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use quorate_jobfile::document::did_you_mean;
+use quorate_model::Name;
+use quorate_pki::Security;
+use serde::{Deserialize, Serialize};
+
+use crate::failure::Failure;
+
+const MAX_BYTES: u64 = 1 << 20;
+
+/// Contents of `contexts.toml`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Contexts {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) current: Option<String>,
+    #[serde(default)]
+    pub(crate) contexts: BTreeMap<String, Saved>,
+}
+
+/// Connection settings for one cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Saved {
+    /// Managers, `host:port`.
+    #[serde(default)]
+    pub(crate) managers: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) namespace: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) security: Option<String>,
+}
+
+/// Path of the contexts file, or `None` if the user has no home directory.
+fn path() -> Option<PathBuf> {
+    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let dir = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
+    Some(dir.join("quorate").join("contexts.toml"))
+}
+
+impl Contexts {
+    /// Loads the contexts file. A missing file is treated as empty.
+    pub(crate) fn load() -> Result<Self, Failure> {
+        path().map_or_else(|| Ok(Self::default()), |path| Self::read(&path))
+    }
+
+    fn read(path: &Path) -> Result<Self, Failure> {
+        let broken = |why: String| {
+            Failure::new(5, format!("{}: {}", path.display(), why.trim_end()))
+                .hint("fix or delete the file; quorate context set NAME creates a new one")
+        };
+        let text = match fs::metadata(path) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
+            Ok(found) if found.len() > MAX_BYTES => return Err(broken("is larger than 1 MiB".to_owned())),
+            _ => fs::read_to_string(path).map_err(|error| broken(format!("cannot be read: {error}")))?,
+        };
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let contexts: Self = toml::from_str(&text).map_err(|error| broken(error.to_string()))?;
+        for (name, saved) in &contexts.contexts {
+            saved.check().map_err(|why| broken(format!("contexts.{name}.{why}")))?;
+        }
+        Ok(contexts)
+    }
+
+    pub(crate) fn save(&self) -> Result<(), Failure> {
+        let Some(path) = path() else {
+            return Err(Failure::new(1, "cannot locate the contexts file: set HOME or XDG_CONFIG_HOME"));
+        };
+        self.write(&path)
+            .map_err(|error| Failure::new(1, format!("{}: cannot be written: {error}", path.display())))
+    }
+
+    /// Replaces the file atomically.
+    fn write(&self, path: &Path) -> std::io::Result<()> {
+        let text = toml::to_string(self).map_err(std::io::Error::other)?;
+        if let Some(dir) = path.parent() {
+            fs::create_dir_all(dir)?;
+        }
+        let fresh = path.with_extension(format!("toml.{}", std::process::id()));
+        let mut file =
+            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
+        let written = file
+            .write_all(text.as_bytes())
+            .and_then(|()| file.sync_all())
+            .and_then(|()| fs::rename(&fresh, path));
+        written.inspect_err(|_| drop(fs::remove_file(&fresh)))
+    }
+
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.contexts.keys().map(String::as_str)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Result<&Saved, Failure> {
+        self.contexts.get(name).ok_or_else(|| {
+            let failure = Failure::new(6, format!("context {name:?} not found"));
+            match did_you_mean(name, self.names()) {
+                Some(word) => failure.hint(format!("did you mean {word}?")),
+                None => failure.hint("quorate context ls    list the saved contexts"),
+            }
+        })
+    }
+
+    /// Returns the requested context, or the current one.
+    pub(crate) fn choose(&self, asked: Option<&str>) -> Result<Saved, Failure> {
+        match asked.filter(|name| !name.is_empty()).or(self.current.as_deref()) {
+            Some(name) => self.get(name).cloned(),
+            None => Ok(Saved::default()),
+        }
+    }
+}
+
+impl Saved {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if let Some(namespace) = &self.namespace {
+            Name::parse("namespace", namespace).map_err(|invalid| invalid.to_string())?;
+        }
+        if let Some(security) = &self.security {
+            security.parse::<Security>().map_err(|error| format!("security: {error}"))?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Contexts, Failure> {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("contexts.toml");
+        fs::write(&path, text).unwrap();
+        Contexts::read(&path)
+    }
+
+    #[test]
+    fn the_file_round_trips_and_is_private() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("deep").join("contexts.toml");
+        assert_eq!(Contexts::read(&path).unwrap(), Contexts::default());
+        let saved = Saved { managers: vec!["a:1".into()], namespace: Some("shop".into()), security: None };
+        let contexts = Contexts {
+            current: Some("prod".into()),
+            contexts: [("prod".to_owned(), saved), ("dev".to_owned(), Saved::default())].into(),
+        };
+        contexts.write(&path).unwrap();
+        assert_eq!(Contexts::read(&path).unwrap(), contexts);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn an_explicit_context_overrides_the_current_one() {
+        let contexts =
+            read("current = \"a\"\n[contexts.a]\nmanagers = [\"a:1\"]\n[contexts.b]\nmanagers = [\"b:1\"]\n")
+                .unwrap();
+        let managers = |asked| contexts.choose(asked).map(|saved| saved.managers);
+        assert_eq!(managers(None).unwrap(), ["a:1"]);
+        assert_eq!(managers(Some("b")).unwrap(), ["b:1"]);
+        assert_eq!(managers(Some("")).unwrap(), ["a:1"]);
+        let unknown = managers(Some("bb")).unwrap_err();
+        assert_eq!(unknown.exit, 6);
+        assert_eq!(Contexts::default().choose(None).unwrap(), Saved::default());
+    }
+
+    #[test]
+    fn line_endings_and_a_byte_order_mark_make_no_difference() {
+        let text = "current = 'a'\n[contexts.a]\nmanagers = ['a:1']\n";
+        for variant in [text.replace('\n', "\r\n"), text.replace('\n', "\r"), format!("\u{feff}{text}")] {
+            assert_eq!(read(&variant).unwrap().choose(None).unwrap().managers, ["a:1"]);
+        }
+    }
+
+    #[test]
+    fn invalid_files_are_reported() {
+        for (text, words) in [
+            ("curent = \"a\"\n", "unknown field `curent`"),
+            ("[contexts.a]\nmanager = [\"a:1\"]\n", "unknown field `manager`"),
+            ("[contexts.a]\nmanagers = \"a:1\"\n", "invalid type"),
+            ("[contexts.a]\nnamespace = \"No Name\"\n", "contexts.a.namespace"),
+            ("[contexts.a]\nsecurity = \"tls\"\n", "contexts.a.security"),
+            ("[contexts.a\n", "TOML parse error"),
+        ] {
+            let failure = read(text).unwrap_err();
+            let shown = failure.to_text(crate::render::Style::plain());
+            assert!(failure.exit == 5 && shown.contains(words), "{text}: {shown}");
+        }
+    }
+}

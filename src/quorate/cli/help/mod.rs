@@ -1,0 +1,102 @@
+//! Help topics (`quorate help exit-codes`) and the layout of command help.
+
+use clap::Args as _;
+
+use super::global::Global;
+
+/// The last line of every subcommand's help.
+pub(crate) const FOOTER: &str = "For global options such as -m, -n and -o, see: quorate help global-options";
+
+/// The name of a topic and the function that renders it.
+type Topic = (&'static str, fn() -> String);
+
+const TOPICS: [Topic; 6] = [
+    ("global-options", global_options),
+    ("exit-codes", || include_str!("exit-codes.txt").to_owned()),
+    ("environment", || include_str!("environment.txt").to_owned()),
+    ("filters", || FILTERS.to_owned()),
+    ("output", || include_str!("output.txt").to_owned()),
+    ("spec", quorate_jobfile::help),
+];
+
+const FILTERS: &str = include_str!("filters.txt");
+
+/// The text of the topic, if the arguments are `help TOPIC`.
+pub(crate) fn topic(words: &[String]) -> Option<String> {
+    match words {
+        [help, topic] if help == "help" => {
+            TOPICS.iter().find(|(name, _)| name == topic).map(|(_, text)| text().trim_end().to_owned())
+        }
+        _ => None,
+    }
+}
+
+fn global_options() -> String {
+    Global::augment_args(clap::Command::new("quorate"))
+        .mut_args(|arg| if arg.get_action().takes_values() { arg.hide_env_values(true) } else { arg })
+        .disable_help_flag(true)
+        .max_term_width(120)
+        .help_template("These options can appear before or after any command.\n\n{all-args}")
+        .render_help()
+        .to_string()
+}
+
+/// Replaces the global options on every help page with a pointer to their topic.
+///
+/// Only for rendering help: hidden options would also disappear from shell completion.
+pub(crate) fn concise(root: clap::Command) -> clap::Command {
+    let topics = TOPICS.map(|(name, _)| name).join(" | ");
+    append(root, &format!("Help topics: quorate help {topics}"))
+        .mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg })
+}
+
+/// Appends `footer` to a command's help and [`FOOTER`] to that of its subcommands.
+fn append(command: clap::Command, footer: &str) -> clap::Command {
+    let text =
+        command.get_after_help().map_or_else(|| footer.to_owned(), |text| format!("{text}\n\n{footer}"));
+    command.after_help(text).mut_subcommands(|subcommand| append(subcommand, FOOTER))
+}
+
+/// The file name and troff source of each topic's man page.
+pub(crate) fn manual() -> impl Iterator<Item = (String, String)> {
+    TOPICS.iter().map(|(name, text)| {
+        let mut page = format!(
+            ".TH quorate-{name} 7\n.SH NAME\nquorate-{name} \\- quorate help {name}\n.SH DESCRIPTION\n.nf\n"
+        );
+        for line in text().trim_end().lines() {
+            // Keep troff from interpreting the line as a request.
+            page.push_str(&format!("\\&{}\n", line.replace('\\', "\\e").replace('-', "\\-")));
+        }
+        page.push_str(".fi\n");
+        (format!("quorate-{name}.7"), page)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::render::{job, node, task, usage};
+
+    #[test]
+    fn only_known_topics_are_found() {
+        let words = |line: &str| line.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        for (name, text) in TOPICS {
+            assert_eq!(topic(&words(&format!("help {name}"))), Some(text().trim_end().to_owned()));
+            assert!(text().lines().all(|line| line.chars().count() <= 125), "{name}");
+        }
+        for line in ["help", "help run", "exit-codes", "help exit-codes run"] {
+            assert_eq!(topic(&words(line)), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn every_column_is_documented() {
+        fn keys<T>(columns: &[crate::render::table::Column<T>]) -> String {
+            columns.iter().map(|column| column.key).collect::<Vec<_>>().join(" ")
+        }
+        let lists = [keys(job::COLUMNS), keys(task::COLUMNS), keys(node::COLUMNS)];
+        for list in lists.into_iter().chain([keys(usage::NODES), keys(usage::TASKS)]) {
+            assert!(FILTERS.lines().any(|line| line.ends_with(&format!("  {list}"))), "{list}");
+        }
+    }
+}

@@ -1,0 +1,361 @@
+//! Waits for a job to converge and reports progress.
+
+pub(crate) mod display;
+mod pulls;
+mod verdict;
+
+use std::time::Duration;
+
+use quorate_base::{Mono, Timestamp};
+use quorate_client::ClientError;
+use quorate_wire::api::{GetJobRequest, Job, ListTasksRequest, ObjectKind, Task, WatchRequest};
+use quorate_wire::common;
+use quorate_wire::status::Reason;
+
+use self::display::Display;
+use self::pulls::Pulls;
+use self::verdict::{Judge, STABLE, Verdict};
+use super::context::{Context, JobKey, stale};
+use super::watch::feed::{Feed, FeedEvent};
+use crate::failure::Failure;
+use crate::render::progress::Observation;
+use crate::render::task::{name, summary};
+
+/// Exit code of a command that was interrupted while it waited.
+pub(crate) const INTERRUPTED: u8 = 130;
+/// Exit code: accepted, but not all tasks can be placed.
+const UNPLACED: u8 = 3;
+/// Exit code: the job failed.
+const FAILED: u8 = 4;
+/// Exit code: timed out.
+const TIMED_OUT: u8 = 9;
+
+/// Minimum and maximum polling interval.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// Polling interval while a watch is active.
+const WATCHED_POLL_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval for re-evaluating the last observation, since some verdicts depend on time.
+const EVALUATE_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of tasks to fetch. The job's counts still cover all tasks.
+const MAX_TASKS: u32 = 1000;
+
+/// The condition to wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    /// The job matches its latest spec.
+    Settled,
+    /// The job has been purged.
+    Purged,
+}
+
+/// Parameters of a wait.
+pub(crate) struct Waiting<'a> {
+    pub(crate) key: &'a JobKey,
+    /// Revision of the write. Older reads are ignored.
+    pub(crate) revision: u64,
+    pub(crate) goal: Goal,
+    pub(crate) start: Mono,
+    pub(crate) deadline: Mono,
+}
+
+/// The result of one poll.
+enum Seen {
+    /// No manager responded, or it has not applied the write yet.
+    Nothing,
+    Gone,
+    Observation(Box<Observation>),
+}
+
+/// Runs `work` until Ctrl-C. A single listener covers all of it, so no signal is lost between await points.
+pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::select! {
+        done = work => done,
+        // Without a signal handler the default one still ends the process.
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::silent(INTERRUPTED)),
+    }
+}
+
+/// Waits for the goal and returns the final job, or `None` if it was purged. An error or Ctrl-C does not cancel
+/// the operation on the cluster.
+pub(crate) async fn wait(context: &Context, waiting: &Waiting<'_>) -> Result<Option<Job>, Failure> {
+    let mut display = Display::new(context);
+    let end = tokio::select! {
+        end = watch(context, waiting, &mut display) => end,
+        // Without a signal handler the default one still ends the process.
+        Ok(()) = tokio::signal::ctrl_c() => Err(interrupted(waiting)),
+    };
+    display.close();
+    end
+}
+
+/// Re-reads the job on every watch event until the goal is met. If the watch fails, polls with stale reads and
+/// backs off while nothing changes.
+async fn watch(
+    context: &Context,
+    waiting: &Waiting<'_>,
+    display: &mut Display,
+) -> Result<Option<Job>, Failure> {
+    let mut feed = Feed::new(&context.client, watch_request(waiting));
+    let (mut pause, mut last, mut judge) = (POLL_INTERVAL.0, None, Judge::new(waiting.goal));
+    let mut pulls = Pulls::new(context.clock.monotonic());
+    loop {
+        // Read first: the goal may already be met.
+        let seen = poll(context, waiting, &mut feed, display).await?;
+        let polled = context.clock.monotonic();
+        let complete = !matches!(seen, Seen::Nothing);
+        match seen {
+            Seen::Gone if waiting.goal == Goal::Purged => return Ok(None),
+            Seen::Gone => {
+                return Err(Failure::new(1, format!("job {} was removed while waiting", key(waiting))));
+            }
+            Seen::Nothing => {}
+            Seen::Observation(observed) => {
+                pause = if last.as_ref() == Some(&observed) {
+                    (pause * 3 / 2).min(POLL_INTERVAL.1)
+                } else {
+                    POLL_INTERVAL.0
+                };
+                last = Some(observed);
+            }
+        }
+        let mut again = false;
+        while !again {
+            let now = context.clock.monotonic();
+            let mut rest = waiting.deadline.since(now);
+            if let Some(observed) = &last {
+                if display.has_details() {
+                    pulls.ask(context, observed).await;
+                }
+                match show(context, waiting, display, &mut judge, (observed, &pulls))? {
+                    // Confirm success with a fresh read.
+                    Step::Done if now.since(polled) >= POLL_INTERVAL.0 => break,
+                    Step::Done => return Ok(last.map(|observed| observed.job)),
+                    Step::After(delay) => rest = rest.min(delay),
+                }
+            }
+            if now >= waiting.deadline {
+                return Err(timed_out(context, waiting, last.as_deref()));
+            }
+            let next = polled.saturating_add(if feed.is_active() && complete {
+                WATCHED_POLL_INTERVAL
+            } else {
+                pause
+            });
+            again = now >= next;
+            rest = rest.min(next.since(now)).max(Duration::from_millis(1));
+            tokio::select! {
+                heard = feed.next(), if !again => match heard {
+                    // Coalesce bursts of changes.
+                    FeedEvent::Change => {
+                        context.clock.sleep_until(polled.saturating_add(POLL_INTERVAL.0).min(waiting.deadline)).await;
+                        again = true;
+                    }
+                    FeedEvent::Leader(words) => display.note(context, &words),
+                    FeedEvent::Lost => {}
+                },
+                () = context.clock.sleep(rest), if !again => {}
+                else => {}
+            }
+        }
+    }
+}
+
+enum Step {
+    Done,
+    /// Evaluate again after this delay.
+    After(Duration),
+}
+
+/// Displays and evaluates an observation.
+fn show(
+    context: &Context,
+    waiting: &Waiting<'_>,
+    display: &mut Display,
+    judge: &mut Judge,
+    (observed, pulls): (&Observation, &Pulls),
+) -> Result<Step, Failure> {
+    let now = context.clock.monotonic();
+    let verdict = judge.judge(observed, now);
+    let verifying = matches!(verdict, Verdict::Verifying(_));
+    let delay = display
+        .show(context, &pulls.within(observed), verifying, now.since(waiting.start))
+        .min(EVALUATE_INTERVAL);
+    match verdict {
+        Verdict::Pending => Ok(Step::After(delay)),
+        Verdict::Verifying(left) => Ok(Step::After(delay.min(left))),
+        Verdict::Done => Ok(Step::Done),
+        Verdict::Failed => Err(failed(waiting, observed, context.now())),
+        Verdict::Stopped => Err(Failure::new(1, format!("job {} was stopped while waiting", key(waiting)))),
+        Verdict::GivenUp => Err(given_up(&key(waiting), observed, context.now())),
+        Verdict::Unplaced => Err(timed_out(context, waiting, Some(observed))),
+    }
+}
+
+/// The watch request for the job and its tasks.
+fn watch_request(waiting: &Waiting<'_>) -> WatchRequest {
+    WatchRequest {
+        kinds: vec![ObjectKind::Job.into(), ObjectKind::Task.into()],
+        namespace: waiting.key.namespace.clone(),
+        job: waiting.key.name.clone(),
+        ..WatchRequest::default()
+    }
+}
+
+async fn poll(
+    context: &Context,
+    waiting: &Waiting<'_>,
+    feed: &mut Feed,
+    display: &mut Display,
+) -> Result<Seen, Failure> {
+    let JobKey { namespace, name } = waiting.key;
+    // Stale reads keep working during elections; the revision shows whether they include the write.
+    let min = waiting.revision.max(feed.revision());
+    let read = stale().map(|read| common::ReadOptions { min_revision: feed.revision(), ..read });
+    let request = GetJobRequest { namespace: namespace.clone(), name: name.clone(), read: read.clone() };
+    let job = match context.client.get_job(request).await {
+        Ok(response) => response,
+        // A lagging manager also reports this, so confirm it.
+        Err(error) if has_reason(&error, Reason::JobNotFound) => return gone(context, waiting).await,
+        Err(ClientError::Deadline { .. } | ClientError::Unreachable { .. }) => return Ok(Seen::Nothing),
+        Err(error) => return Err(error.into()),
+    };
+    let meta = job.meta.unwrap_or_default();
+    if let Some(words) = feed.leads(&meta.leader) {
+        display.note(context, &words);
+    }
+    if meta.applied_revision < min {
+        return Ok(Seen::Nothing);
+    }
+    let request = ListTasksRequest {
+        namespace: namespace.clone(),
+        job: name.clone(),
+        include_ended: true,
+        page_size: MAX_TASKS,
+        read,
+        ..ListTasksRequest::default()
+    };
+    let tasks = match context.client.list_tasks(request).await {
+        Ok(response) => response.tasks,
+        Err(_) => return Ok(Seen::Nothing),
+    };
+    Ok(Seen::Observation(Box::new(Observation { job: job.job.unwrap_or_default(), tasks })))
+}
+
+/// Confirms with a linearizable read that the job does not exist.
+async fn gone(context: &Context, waiting: &Waiting<'_>) -> Result<Seen, Failure> {
+    let JobKey { namespace, name } = waiting.key;
+    let request = GetJobRequest { namespace: namespace.clone(), name: name.clone(), read: None };
+    match context.client.get_job(request).await {
+        Err(error) if has_reason(&error, Reason::JobNotFound) => Ok(Seen::Gone),
+        _ => Ok(Seen::Nothing),
+    }
+}
+
+pub(crate) fn has_reason(error: &ClientError, reason: Reason) -> bool {
+    matches!(error, ClientError::Api { error, .. } if error.reason == reason)
+}
+
+fn failed(waiting: &Waiting<'_>, observed: &Observation, now: Timestamp) -> Failure {
+    let key = key(waiting);
+    let mut failure = Failure::new(FAILED, format!("job {key} failed"));
+    if let Some(last) = observed.last_failure() {
+        failure =
+            failure.detail(format!("last failure: {} {}", name(last), summary(last, now))).hint(logs(last));
+    }
+    failure.hint(format!("quorate ps {key} -a    show how each task ended"))
+}
+
+fn logs(task: &Task) -> String {
+    format!("quorate logs {}    show its output", task.id)
+}
+
+/// The error for replicas that have exhausted their retries.
+pub(crate) fn given_up(key: &str, observed: &Observation, now: Timestamp) -> Failure {
+    let count = observed.job.counts.map_or(0, |counts| counts.given_up);
+    let (replicas, them) =
+        if count == 1 { ("1 replica", "it") } else { (&*format!("{count} replicas"), "them") };
+    let message = format!("job {key}: {replicas} failed too often and will not be retried");
+    let mut failure = Failure::new(FAILED, message);
+    let missing = observed.missing();
+    for task in missing.iter().take(3) {
+        failure = failure.detail(format!("{} gave up: {}", name(task), summary(task, now)));
+    }
+    if missing.len() > 3 {
+        failure = failure.detail(format!("and {} more", missing.len() - 3));
+    }
+    failure
+        .hint(format!("fix the job file and run it again: changing the spec retries {them}"))
+        .hint(format!("quorate stop {key}, then quorate run FILE    retry {them} without changes"))
+}
+
+fn key(waiting: &Waiting<'_>) -> String {
+    format!("{}/{}", waiting.key.namespace, waiting.key.name)
+}
+
+fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&Observation>) -> Failure {
+    let (key, now) = (key(waiting), context.now());
+    let Some(observed) = last else {
+        return Failure::new(TIMED_OUT, format!("job {key}: accepted, but no manager reported its progress"))
+            .hint("quorate cluster status    check which managers are reachable");
+    };
+    let unplaced = observed.unplaced();
+    let mut failure = if waiting.goal == Goal::Purged {
+        Failure::new(TIMED_OUT, format!("job {key} has not been purged yet; the operation continues"))
+    } else if observed.job.converged && unplaced.is_empty() {
+        let window = STABLE.as_secs();
+        let message = format!(
+            "job {key} is running, but its tasks have not stayed up for {window}s yet; the operation continues"
+        );
+        Failure::new(TIMED_OUT, message)
+    } else if observed.keeps_failing() {
+        // Scripts need to distinguish a bad release from a slow cluster.
+        Failure::new(
+            FAILED,
+            format!("job {key} has not converged yet: its tasks keep failing; the operation continues"),
+        )
+    } else if unplaced.is_empty() {
+        Failure::new(TIMED_OUT, format!("job {key} has not converged yet; the operation continues"))
+    } else {
+        let more = observed.job.counts.map_or(0, |counts| counts.pending);
+        Failure::new(UNPLACED, format!("job {key}: accepted, but {more} of its tasks cannot be placed"))
+    };
+    for task in observed.unsettled().into_iter().take(3) {
+        failure = failure.detail(format!("{} {}", name(task), summary(task, now)));
+    }
+    if let Some(failed) = observed.last_failure() {
+        let last = format!("last failure: {} {}", name(failed), summary(failed, now));
+        failure = failure.detail(last).hint(logs(failed));
+    }
+    failure = failure.hint(format!("quorate ps {key} -a    list all tasks"));
+    if unplaced.is_empty() { failure } else { failure.hint("quorate node ls    check available capacity") }
+}
+
+fn interrupted(waiting: &Waiting<'_>) -> Failure {
+    let key = key(waiting);
+    let gone = if waiting.goal == Goal::Purged { " --gone" } else { "" };
+    Failure::new(INTERRUPTED, format!("stopped waiting; the operation on job {key} continues"))
+        .hint(format!("quorate job wait {key}{gone}    resume waiting"))
+        .hint(format!("quorate ps {key}    check progress"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_interrupt_between_await_points_is_not_lost() {
+        let work = async {
+            // Let the signal handler be installed.
+            tokio::task::yield_now().await;
+            let me = std::process::id().to_string();
+            assert!(Command::new("kill").args(["-INT", &me]).status().unwrap().success());
+            loop {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        let ended: Result<(), Failure> = interruptible(work).await;
+        assert_eq!(ended.unwrap_err().exit, INTERRUPTED);
+    }
+}

@@ -1,0 +1,79 @@
+//! `agent fleet`: simulated agents for load testing.
+
+use clap::Args;
+use quorate_agent::fleet::{FakeFleet, FleetConfig};
+use quorate_base::Clock;
+use quorate_model::{Invalid, Resources, quantity};
+use quorate_pki::Security;
+use quorate_telemetry::logging::{Format, Identity, LogConfig};
+
+use crate::config::flags::LogArgs;
+use crate::daemon::{Signals, group, init_logging, runtime};
+use crate::failure::Failure;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Simulate 100 nodes
+  quorate agent fleet --count 100";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct FleetArgs {
+    /// Number of agents
+    #[arg(long, default_value_t = 10)]
+    pub(crate) count: u32,
+    /// Prefix of the node names
+    #[arg(long, default_value = "sim-")]
+    pub(crate) prefix: String,
+    /// Addresses on which managers listen for agents
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', default_value = "127.0.0.1:7421")]
+    pub(crate) managers: Vec<String>,
+    /// CPU capacity of each node
+    #[arg(long, default_value = "16")]
+    pub(crate) cpu: String,
+    /// Memory capacity of each node
+    #[arg(long, default_value = "64GiB")]
+    pub(crate) memory: String,
+    #[command(flatten)]
+    pub(crate) log: LogArgs,
+}
+
+/// Runs the agents until a signal. Their tasks are simulated and end with them.
+pub(crate) fn run(args: &FleetArgs, security: Option<Security>) -> Result<(), Failure> {
+    let filter = args.log.level.clone().unwrap_or_else(|| "warn".to_owned());
+    let format = match &args.log.format {
+        Some(text) => text.parse::<Format>().map_err(|error| Failure::new(5, error.to_string()))?,
+        None => Format::Auto,
+    };
+    let config = config(args, security.unwrap_or_default())?;
+    init_logging(LogConfig { filter, format, identity: Identity::Anonymous }, &config.security)?;
+    runtime()?.block_on(serve(&config))
+}
+
+fn config(args: &FleetArgs, security: Security) -> Result<FleetConfig, Failure> {
+    let invalid = |error: Invalid| Failure::new(5, error.to_string());
+    Ok(FleetConfig {
+        count: args.count,
+        prefix: args.prefix.clone(),
+        managers: args.managers.clone(),
+        security,
+        capacity: Resources {
+            cpu_millis: quantity::parse_cpu("--cpu", &args.cpu).map_err(invalid)?,
+            memory_bytes: quantity::parse_memory("--memory", &args.memory).map_err(invalid)?,
+        },
+        labels: [("fleet".to_owned(), args.prefix.trim_end_matches('-').to_owned())].into(),
+    })
+}
+
+async fn serve(config: &FleetConfig) -> Result<(), Failure> {
+    let mut signals = Signals::new()?;
+    let tasks = group("fleet");
+    let started = FakeFleet::start(config, &Clock::system(), &tasks).await;
+    let fleet = started.map_err(|error| Failure::new(1, error.to_string()))?;
+    tokio::select! {
+        signal = signals.next() => tracing::info!(signal, "shutting down"),
+        failure = tasks.failed() => return Err(Failure::new(1, format!("the fleet stopped: {failure}"))),
+    }
+    signals.unless_interrupted(fleet.shutdown()).await;
+    Ok(())
+}

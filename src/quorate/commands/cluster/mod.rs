@@ -1,0 +1,72 @@
+//! `cluster`
+
+mod members;
+pub(super) mod recover;
+mod status;
+
+use clap::Subcommand;
+use quorate_wire::api::ManagerRole;
+
+use self::members::{AddArgs, MembersArgs, ReplaceArgs, TransferArgs};
+use self::recover::RecoverArgs;
+use crate::cli::global::Global;
+use crate::cli::with_client;
+use crate::failure::Failure;
+
+/// Exit code: manager states have diverged.
+pub(super) const DIFFERENT: u8 = 1;
+
+/// Exit code: no leader is available.
+pub(super) const NO_LEADER: u8 = 9;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Show the health of every manager; works without a leader
+    #[command(after_help = status::EXAMPLES)]
+    Status,
+    /// List the managers with their roles and addresses; works without a leader
+    #[command(alias = "ls", alias = "list", after_help = members::LIST_EXAMPLES)]
+    Members,
+    /// Add managers to the cluster
+    Add(AddArgs),
+    /// Promote learners to voters
+    #[command(after_help = members::PROMOTE_EXAMPLES)]
+    Promote(MembersArgs),
+    /// Demote voters to non-voting learners
+    #[command(after_help = members::DEMOTE_EXAMPLES)]
+    Demote(MembersArgs),
+    /// Remove managers from the cluster
+    #[command(alias = "rm", after_help = members::REMOVE_EXAMPLES)]
+    Remove(MembersArgs),
+    /// Replace a manager in a single membership change
+    Replace(ReplaceArgs),
+    /// Transfer leadership to another manager
+    #[command(after_help = members::TRANSFER_EXAMPLES)]
+    TransferLeader(TransferArgs),
+    /// Recover from a permanent loss of quorum (offline)
+    Recover(RecoverArgs),
+}
+
+pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Failure> {
+    match command {
+        ClusterCommand::Status => with_client(global, (), async |context, ()| status::run(context).await),
+        ClusterCommand::Members => with_client(global, (), async |context, ()| members::list(context).await),
+        ClusterCommand::Add(args) => with_client(global, args, members::add),
+        ClusterCommand::Promote(args) => with_client(global, args, async |context, args| {
+            members::set_role(context, ManagerRole::Voter, args).await
+        }),
+        ClusterCommand::Demote(args) => with_client(global, args, async |context, args| {
+            members::set_role(context, ManagerRole::Learner, args).await
+        }),
+        ClusterCommand::Remove(args) => with_client(global, args, members::remove),
+        ClusterCommand::Replace(args) => with_client(global, args, members::replace),
+        ClusterCommand::TransferLeader(args) => with_client(global, args, members::transfer),
+        ClusterCommand::Recover(args) => crate::cli::runtime()?.block_on(recover::run(&global, &args)),
+    }
+}
+
+pub(super) fn no_manager() -> Failure {
+    Failure::new(NO_LEADER, "no manager is reachable")
+        .hint("start the managers, or pass their addresses with --manager HOST:PORT,…")
+        .hint(crate::failure::DEV_HINT)
+}

@@ -1,0 +1,44 @@
+//! `cluster status`
+
+use super::{DIFFERENT, NO_LEADER, no_manager};
+use crate::cli::context::Context;
+use crate::cli::list::ListArgs;
+use crate::failure::Failure;
+use crate::render::cluster::{Health, View};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  # Check health; exits with 9 without a leader, or 12 if one more failure would lose quorum
+  quorate cluster status";
+
+/// Exit code: the cluster is available but cannot tolerate another failure.
+const FRAGILE: u8 = 12;
+
+pub(super) async fn run(context: &Context) -> Result<(), Failure> {
+    let responses = context.client.cluster_status_each().await;
+    let view = View::new(&responses);
+    let layout = context.printer.layout(&ListArgs::default());
+    let document = view.to_json();
+    let managers = document["managers"].as_array().cloned().unwrap_or_default();
+    let name = |manager: &serde_json::Value| manager["endpoint"].as_str().unwrap_or_default().to_owned();
+    context.printer.list(&document, &managers, name, || view.to_text(&layout))?;
+    match view.health() {
+        Health::Good => Ok(()),
+        Health::Fragile => Err(Failure::new(FRAGILE, "one more manager failure will stop all writes")
+            .hint("start the unreachable managers")),
+        Health::Diverged => Err(Failure::new(DIFFERENT, "manager states have diverged")
+            .hint("quorate raft verify    find the manager that differs")),
+        Health::NotFormed => Err(Failure::new(NO_LEADER, "the cluster is not formed yet")
+            .hint("start the remaining managers; each manager logs the peers it is waiting for")),
+        Health::NoQuorum => Err(Failure::new(NO_LEADER, format!("no quorum: {}", view.quorum_words()))
+            .hint("start the unreachable managers; running tasks are not affected")),
+        Health::Silent => Err(no_manager()),
+        Health::NoLeader if responses.iter().all(|one| one.answer.is_ok()) => {
+            Err(Failure::new(NO_LEADER, "the cluster has no leader").hint(
+                "an election may be in progress: retry in a few seconds; running tasks are not affected",
+            ))
+        }
+        Health::NoLeader => Err(Failure::new(NO_LEADER, "the cluster has no leader")
+            .hint("start the unreachable managers; running tasks are not affected")),
+    }
+}

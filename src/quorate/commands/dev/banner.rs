@@ -1,0 +1,75 @@
+//! The messages that `dev` prints when it is ready and when it exits.
+
+use std::path::Path;
+
+use super::DevArgs;
+use super::cluster::{DEFAULT_API, DevCluster};
+use crate::cli::print::quoted;
+
+/// Describes the cluster and suggests first commands.
+///
+/// The commands always pass `-m`, so that a saved context cannot send them to another cluster.
+pub(super) fn ready(cluster: &DevCluster, args: &DevArgs) -> String {
+    let (api, admin) = (cluster.manager.addresses().api, cluster.manager.addresses().admin);
+    let (quorate, dir) = (program(), cluster.dir.display());
+    let moved = match args.listen {
+        None if api != DEFAULT_API => format!(" ({DEFAULT_API} is in use)"),
+        _ => String::new(),
+    };
+    let (runtimes, containers) = match &cluster.docker {
+        Ok(version) => (
+            format!("process, docker {version}"),
+            "For a container job, replace --runtime process with --image IMAGE.\n",
+        ),
+        Err(reason) => (format!("process only\n  Docker    {reason}"), ""),
+    };
+    let (lifetime, on_exit) = match args.data_dir {
+        Some(_) => ("persistent", "Tasks keep running and the state is kept."),
+        None => ("temporary", "This stops all tasks and deletes the state."),
+    };
+    format!(
+        "\
+Quorate development cluster is ready.
+
+  API       {api}{moved}
+  Metrics   http://{admin}/metrics
+  Data      {dir} ({lifetime})
+  Runtimes  {runtimes}
+
+Try this in another terminal:
+
+  {quorate} job init --name hello --runtime process
+  {quorate} -m {api} run hello.yaml
+  {quorate} -m {api} ps
+  {quorate} -m {api} logs hello
+  {quorate} -m {api} stop hello
+
+{containers}The API has no authentication: any user of this machine can run commands as you.
+Press Ctrl-C to exit. {on_exit}"
+    )
+}
+
+/// Describes what a persistent cluster leaves behind.
+pub(super) fn stopped(dir: &Path, running_tasks: usize) -> String {
+    let resume = match running_tasks {
+        0 => "To resume".to_owned(),
+        1 => "1 task is still running. To adopt it".to_owned(),
+        count => format!("{count} tasks are still running. To adopt them"),
+    };
+    format!(
+        "Stopped. The state is kept. {resume}, run:\n\n  {} dev --data-dir {}",
+        program(),
+        quoted(&dir.to_string_lossy())
+    )
+}
+
+/// `quorate` if `PATH` resolves that name to this executable, otherwise the full path.
+fn program() -> String {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let mut candidates =
+        std::env::split_paths(&path).filter_map(|dir| dir.join("quorate").canonicalize().ok());
+    match (std::env::current_exe(), candidates.find(|candidate| candidate.is_file())) {
+        (Ok(this), found) if found.as_ref() != Some(&this) => quoted(&this.to_string_lossy()),
+        _ => "quorate".to_owned(),
+    }
+}

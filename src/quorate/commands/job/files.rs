@@ -1,0 +1,76 @@
+//! Job file arguments shared by `run`, `plan` and `validate`.
+
+use clap::{Args, ValueEnum as _, ValueHint};
+use quorate_client::ClientError;
+use quorate_jobfile::document::Format;
+use quorate_jobfile::{JobFiles, LoadOptions, Loaded, Variables};
+use quorate_model::Name;
+
+use super::warn;
+use crate::cli::global::Global;
+use crate::failure::Failure;
+
+#[derive(Debug, Args)]
+pub(crate) struct JobFileArgs {
+    /// Job files, directories of job files, or - for standard input
+    #[arg(required_unless_present = "more", value_name = "FILE", value_hint = ValueHint::AnyPath)]
+    pub(crate) files: Vec<String>,
+    /// Same as the FILE argument
+    #[arg(short = 'f', long = "file", value_name = "FILE", id = "more")]
+    pub(crate) more: Vec<String>,
+    /// File format [default: from the file extension]
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Set a job file variable; repeatable, overrides --var-file
+    #[arg(long = "var", value_name = "NAME=VALUE")]
+    vars: Vec<String>,
+    /// Read variables from a dotenv, YAML, TOML or JSON file; repeatable, overrides --env
+    #[arg(long = "var-file", value_name = "FILE", value_hint = ValueHint::FilePath)]
+    var_files: Vec<String>,
+    /// Read variables from the environment
+    #[arg(long)]
+    env: bool,
+}
+
+impl JobFileArgs {
+    /// Loads and validates the jobs, and prints any warnings.
+    pub(super) fn load(&self, global: &Global, namespace: Option<Name>) -> Result<JobFiles, Failure> {
+        let variables = Variables::from_flags(&self.vars, &self.var_files, self.env)?;
+        let loaded =
+            quorate_jobfile::load(&self.paths(), &LoadOptions { format: self.format, namespace, variables })?;
+        for warning in &loaded.warnings {
+            warn(global, &warning.to_string());
+        }
+        Ok(loaded)
+    }
+
+    /// The arguments that make another command load the same jobs.
+    pub(super) fn to_arguments(&self) -> Vec<String> {
+        let mut arguments = self.paths();
+        let format = self.format.and_then(|format| format.to_possible_value());
+        arguments.extend(format.map(|format| format!("--format={}", format.get_name())));
+        for (flag, values) in [("--var", &self.vars), ("--var-file", &self.var_files)] {
+            arguments.extend(values.iter().flat_map(|value| [flag.to_owned(), value.clone()]));
+        }
+        arguments.extend(self.env.then(|| "--env".to_owned()));
+        arguments
+    }
+
+    fn paths(&self) -> Vec<String> {
+        self.files.iter().chain(&self.more).cloned().collect()
+    }
+}
+
+/// Maps a manager's validation errors to locations in the job file.
+pub(super) fn refused(job: &Loaded, error: ClientError) -> Failure {
+    let mut violations = error.api().map(|api| api.violations.0.clone()).unwrap_or_default();
+    // The etag comes from a flag, not from the file.
+    if let Some(at) = violations.iter().position(|one| one.path == "etag") {
+        let message = format!("--etag: {}", violations.swap_remove(at).reason);
+        if violations.is_empty() {
+            return Failure::new(5, message).hint("quorate status JOB    show the job's current etag");
+        }
+    }
+    let problems = violations.iter().map(|one| job.problem(&one.path, &one.reason)).collect();
+    Failure::from(error).with_problems(problems)
+}

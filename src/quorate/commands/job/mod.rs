@@ -1,0 +1,91 @@
+//! `job`
+
+mod files;
+mod init;
+pub(super) mod inspect;
+pub(super) mod ls;
+pub(super) mod plan;
+pub(super) mod run;
+pub(super) mod scale;
+mod schema;
+pub(super) mod stop;
+mod validate;
+mod wait;
+mod write;
+
+use clap::Subcommand;
+use quorate_wire::api::GetJobRequest;
+
+use crate::cli::context::{Context, JobKey};
+use crate::cli::global::Global;
+use crate::cli::list::ListArgs;
+use crate::cli::print::say;
+use crate::cli::with_client;
+use crate::failure::Failure;
+use crate::render::style::Tint;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum JobCommand {
+    /// Create a starter job file
+    Init(init::InitArgs),
+    /// Check job files without contacting a cluster
+    Validate(validate::ValidateArgs),
+    /// Print the JSON Schema for job files
+    #[command(after_help = schema::EXAMPLES)]
+    Schema,
+    /// List jobs
+    #[command(alias = "list", after_help = ls::EXAMPLES)]
+    Ls(ListArgs),
+    /// Print a job's full spec and status as JSON
+    #[command(alias = "get", after_help = inspect::INSPECT_EXAMPLES)]
+    Inspect(inspect::JobArgs),
+    /// Show a job and its tasks
+    #[command(after_help = inspect::STATUS_EXAMPLES)]
+    Status(inspect::JobArgs),
+    /// Submit job files and wait for the jobs to converge
+    Run(run::RunArgs),
+    /// Preview the changes and task placement for job files
+    Plan(plan::PlanArgs),
+    /// Wait for jobs to converge or to be purged
+    Wait(wait::WaitArgs),
+    /// Stop jobs
+    Stop(stop::StopArgs),
+    /// Stop and delete jobs (same as stop --purge)
+    #[command(alias = "delete", after_help = stop::RM_EXAMPLES)]
+    Rm(stop::RmArgs),
+    /// Set the replica count of services
+    Scale(scale::ScaleArgs),
+}
+
+pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failure> {
+    match command {
+        JobCommand::Init(args) => init::run(&global, args),
+        JobCommand::Validate(args) => validate::run(&global, &args),
+        JobCommand::Schema => schema::run(&global),
+        JobCommand::Ls(args) => with_client(global, args, ls::run),
+        JobCommand::Inspect(args) => with_client(global, args.job, inspect::inspect),
+        JobCommand::Status(args) => with_client(global, args.job, inspect::status),
+        JobCommand::Run(args) => with_client(global, args, run::run),
+        JobCommand::Plan(args) => with_client(global, args, plan::run),
+        JobCommand::Wait(args) => with_client(global, args, wait::run),
+        JobCommand::Stop(args) => with_client(global, args, stop::run),
+        JobCommand::Rm(args) => with_client(global, args.into(), stop::run),
+        JobCommand::Scale(args) => with_client(global, args, scale::run),
+    }
+}
+
+/// `namespace/name`
+pub(super) fn full_name(key: &JobKey) -> String {
+    format!("{}/{}", key.namespace, key.name)
+}
+
+fn get_request(context: &Context, key: JobKey) -> GetJobRequest {
+    GetJobRequest { namespace: key.namespace, name: key.name, read: context.read() }
+}
+
+/// Prints a warning unless the output is quiet or structured.
+fn warn(global: &Global, warning: &str) {
+    if !global.quiet && !global.output().is_document() {
+        say(&format!("{} {warning}", global.style().tint(Tint::Warn, "warning:")));
+    }
+}

@@ -1,0 +1,140 @@
+//! The command tree. Each module holds the arguments, examples and implementation of its command.
+
+mod agent;
+mod cluster;
+mod completion;
+mod context;
+mod debug;
+mod dev;
+mod events;
+mod job;
+mod man;
+mod manager;
+mod node;
+pub(crate) mod parse;
+mod raft;
+mod snapshot;
+mod status;
+mod task;
+#[cfg(test)]
+pub(crate) mod tests;
+mod top;
+mod version;
+
+use clap::{Parser, Subcommand};
+
+use self::job::JobCommand;
+use self::task::TaskCommand;
+use crate::cli::global::Global;
+use crate::cli::with_client;
+use crate::failure::Failure;
+
+const EXAMPLES: &str = "\
+Examples:
+  # Start a local single-node cluster
+  quorate dev
+  # In another terminal, create a job file and run it
+  quorate job init
+  quorate run example.yaml";
+
+/// A highly available control plane for containers.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version, after_help = EXAMPLES, arg_required_else_help = true, max_term_width = 120)]
+pub(crate) struct Cli {
+    #[command(flatten)]
+    pub(crate) global: Global,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Start a single-node cluster for local development
+    Dev(dev::DevArgs),
+    /// Submit job files and wait for the jobs to converge
+    Run(job::run::RunArgs),
+    /// Preview the changes and task placement for job files
+    Plan(job::plan::PlanArgs),
+    /// Show the status of a job or of the cluster
+    Status(status::StatusArgs),
+    /// List tasks
+    Ps(task::ls::PsArgs),
+    /// Show the logs of a job or task
+    Logs(task::logs::LogsArgs),
+    /// Run a command in a task's container
+    Exec(task::exec::ExecArgs),
+    /// Show the resource usage of nodes or tasks
+    Top(top::TopArgs),
+    /// Stop jobs
+    Stop(job::stop::StopArgs),
+    /// Set the replica count of services
+    Scale(job::scale::ScaleArgs),
+    /// Manage jobs and job files
+    #[command(subcommand)]
+    Job(JobCommand),
+    /// Manage tasks
+    #[command(subcommand)]
+    Task(TaskCommand),
+    /// List and inspect nodes
+    #[command(subcommand)]
+    Node(node::NodeCommand),
+    /// Show changes to jobs, tasks, nodes and managers
+    Events(events::EventsArgs),
+    /// Check cluster health and manage membership
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
+    /// Back up and restore cluster state
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
+    /// Inspect Raft consensus
+    #[command(subcommand)]
+    Raft(raft::RaftCommand),
+    /// Collect diagnostics and change log levels
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
+    /// Run a manager
+    #[command(subcommand)]
+    Manager(manager::ManagerCommand),
+    /// Run an agent
+    #[command(subcommand)]
+    Agent(agent::AgentCommand),
+    /// Print the version
+    #[command(after_help = version::EXAMPLES)]
+    Version,
+    /// Manage saved cluster connections
+    #[command(subcommand)]
+    Context(context::ContextCommand),
+    /// Print a shell completion script
+    Completion(completion::CompletionArgs),
+    /// Generate man pages
+    Man(man::ManArgs),
+}
+
+pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Dev(args) => dev::run(&args),
+        Command::Run(args) => job::dispatch(global, JobCommand::Run(args)),
+        Command::Plan(args) => job::dispatch(global, JobCommand::Plan(args)),
+        Command::Status(args) => with_client(global, args, status::run),
+        Command::Ps(args) => task::dispatch(global, TaskCommand::Ls(args)),
+        Command::Logs(args) => task::dispatch(global, TaskCommand::Logs(args)),
+        Command::Exec(args) => task::dispatch(global, TaskCommand::Exec(args)),
+        Command::Top(args) => with_client(global, args, top::run),
+        Command::Stop(args) => job::dispatch(global, JobCommand::Stop(args)),
+        Command::Scale(args) => job::dispatch(global, JobCommand::Scale(args)),
+        Command::Job(command) => job::dispatch(global, command),
+        Command::Task(command) => task::dispatch(global, command),
+        Command::Node(command) => with_client(global, command, node::run),
+        Command::Events(args) => with_client(global, args, events::run),
+        Command::Cluster(command) => cluster::dispatch(global, command),
+        Command::Snapshot(command) => snapshot::dispatch(global, command),
+        Command::Raft(command) => with_client(global, command, raft::run),
+        Command::Debug(command) => with_client(global, command, debug::run),
+        Command::Manager(manager::ManagerCommand::Run(args)) => manager::run(&args, global.security),
+        Command::Agent(command) => agent::dispatch(global, command),
+        Command::Version => version::run(&global),
+        Command::Context(command) => context::run(&global, command),
+        Command::Completion(args) => completion::run(args.shell),
+        Command::Man(args) => man::run(&args.dir),
+    }
+}

@@ -1,0 +1,207 @@
+//! `snapshot`: backups of the whole cluster.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand, ValueHint};
+use quorate_base::{Clock, ClusterId, Rng, Timestamp};
+use quorate_raft::{Backup, RestoreTarget};
+use quorate_wire::api::SaveSnapshotRequest;
+
+use super::cluster::recover;
+use crate::cli::context::Context;
+use crate::cli::global::Global;
+use crate::cli::output::Output;
+use crate::cli::print::{Printer, print};
+use crate::cli::with_client;
+use crate::config;
+use crate::config::flags::ManagerRunArgs;
+use crate::failure::Failure;
+use crate::render::backup::Contents;
+use crate::render::recovery::{founded, founded_json};
+
+const SAVE_EXAMPLES: &str = "\
+Examples:
+  # Back up the cluster
+  quorate snapshot save monday.backup";
+
+const INSPECT_EXAMPLES: &str = "\
+Examples:
+  # Verify a backup
+  quorate snapshot inspect monday.backup";
+
+const EXAMPLES: &str = "\
+The data directory must be empty. Use the same configuration and flags as for manager run. Jobs, tasks and
+nodes keep their IDs, and running tasks keep running. Start the other managers with empty data directories.
+
+Examples:
+  # Restore using a manager's configuration file
+  quorate snapshot restore monday.backup -c /etc/quorate/manager.toml
+  # Restore a single-manager cluster
+  quorate snapshot restore monday.backup --name m1 --data-dir /var/lib/quorate";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Save and verify a backup of the cluster state
+    #[command(after_help = SAVE_EXAMPLES)]
+    Save {
+        /// Output file; an existing backup of the same cluster is replaced atomically [default:
+        /// quorate-TIME.backup]
+        #[arg(value_hint = ValueHint::FilePath)]
+        file: Option<PathBuf>,
+    },
+    /// Verify a backup and show its contents (offline)
+    #[command(after_help = INSPECT_EXAMPLES)]
+    Inspect {
+        /// Backup file, or a snapshot from a manager's data directory
+        #[arg(value_hint = ValueHint::FilePath)]
+        file: PathBuf,
+    },
+    /// Create a manager's data directory from a backup (offline)
+    Restore(Box<RestoreArgs>),
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RestoreArgs {
+    /// Backup file, or a snapshot from a manager's data directory
+    #[arg(value_hint = ValueHint::FilePath)]
+    file: PathBuf,
+    /// Restore even if managers of this cluster are running; they shut down and their state is discarded
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    manager: ManagerRunArgs,
+}
+
+/// Deletes a partial file on drop.
+struct Unfinished<'a>(&'a Path);
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        // The file no longer exists after a successful rename.
+        let _ = fs::remove_file(self.0);
+    }
+}
+
+pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(), Failure> {
+    let path = file.unwrap_or_else(|| default_path(context.now()));
+    let failed = |error: io::Error| {
+        Failure::new(1, format!("{}: cannot be written: {error}", path.display()))
+            .hint("choose another file: quorate snapshot save FILE")
+    };
+    let mut name = path.clone().into_os_string();
+    name.push(".part");
+    let part = PathBuf::from(name);
+    let mut saving = context.client.save_snapshot(SaveSnapshotRequest { read: context.read() }).await?;
+    // Job specs may contain secrets.
+    let open = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
+    let mut out = open.map_err(failed)?;
+    let _unfinished = Unfinished(&part);
+    while let Some(bytes) = saving.next().await? {
+        out.write_all(&bytes).map_err(failed)?;
+    }
+    out.sync_all().map_err(failed)?;
+    let backup = read(&part)?;
+    if let Some(other) = other_cluster(&path, &backup) {
+        let text =
+            format!("{} is a backup of another cluster, {other}: refusing to overwrite it", path.display());
+        return Err(Failure::new(recover::CONFLICT, text)
+            .hint("check that --manager or the context points to the right cluster: quorate cluster status")
+            .hint("or choose another file: quorate snapshot save FILE"));
+    }
+    fs::rename(&part, &path).and_then(|()| File::open(dir(&path))?.sync_all()).map_err(failed)?;
+    show(&context.printer, &context.global, &backup, &path)
+}
+
+/// The cluster ID of the backup at `path`, if it differs from that of `new`. Guards against overwriting a backup
+/// after connecting to the wrong cluster.
+fn other_cluster(path: &Path, new: &Backup) -> Option<ClusterId> {
+    let old = Backup::read(path).ok()?.state().cluster();
+    old.filter(|_| old != new.state().cluster())
+}
+
+/// A timestamped name in the current directory.
+fn default_path(now: Timestamp) -> PathBuf {
+    let time: String = now.to_string().chars().filter(|c| *c != ':').collect();
+    PathBuf::from(format!("quorate-{time}.backup"))
+}
+
+fn dir(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn read(path: &Path) -> Result<Backup, Failure> {
+    Backup::read(path).map_err(|error| recover::refused(error.into()))
+}
+
+pub(super) fn inspect(global: &Global, path: &Path) -> Result<(), Failure> {
+    show(&Printer::new(global), global, &read(path)?, path)
+}
+
+fn show(printer: &Printer, global: &Global, backup: &Backup, path: &Path) -> Result<(), Failure> {
+    let bytes = fs::metadata(path).map_or(0, |meta| meta.len());
+    let contents = Contents::of(backup, path, bytes);
+    match global.output() {
+        Output::Name => print(&contents.file),
+        output if output.is_document() => printer.document(&contents),
+        _ => print(&format!("{}\n{}", contents.to_text(), contents.file)),
+    }
+}
+
+/// Restoring starts a new epoch, which excludes the managers that are running.
+fn still_there(running: &[&str]) -> Failure {
+    let (names, verb) = (running.join(", "), if running.len() == 1 { "is running" } else { "are running" });
+    Failure::new(recover::CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
+        .hint("to replace a manager, start it with an empty data directory: it joins the others")
+        .hint(
+            "to roll back to the backup, stop the other managers first; --force shuts them down and discards their state",
+        )
+}
+
+pub(super) async fn restore(global: &Global, args: &RestoreArgs) -> Result<(), Failure> {
+    let config = config::manager::load(&args.manager, config::environment(), global.security.clone())?.config;
+    let backup = read(&args.file)?;
+    // Check the managers in the backup as well as the configured ones.
+    let listed = config.managers.iter().map(|(name, addr)| (addr.as_str(), name.as_str()));
+    let joined = config.join.iter().map(|addr| (addr.as_str(), addr.as_str()));
+    let known = backup.managers().map(|(name, addr)| (addr, name));
+    let all: BTreeMap<&str, &str> = joined.chain(known).chain(listed).collect();
+    let all = all.into_iter().map(|(addr, name)| (name, addr));
+    let running = match backup.still_running(all, &config.security).await {
+        Err(_) if args.force => Vec::new(),
+        running => running.map_err(|why| recover::cannot_check_peers(&why))?,
+    };
+    if !running.is_empty() && !args.force {
+        return Err(still_there(&running));
+    }
+    let founder = RestoreTarget {
+        path: config.data_dir,
+        name: config.name.to_string(),
+        advertised: quorate_raft::Advertised {
+            api_addr: config.api.advertised(config.api.listen),
+            agent_addr: config.agents.advertised(config.agents.listen),
+            version: config.version,
+        },
+        addr: config.raft.advertised(config.raft.listen),
+        managers: config.managers.into_iter().map(|(name, addr)| (name.to_string(), addr)).collect(),
+    };
+    let new = quorate_raft::restore(backup, founder, Clock::system().now(), &mut Rng::from_entropy()).await;
+    let new = new.map_err(recover::refused)?;
+    match global.output() {
+        Output::Name => print(&new.manager),
+        output if output.is_document() => Printer::new(global).document(&founded_json(&new)),
+        _ => print(&founded(&new)),
+    }
+}
+
+pub(super) fn dispatch(global: Global, command: SnapshotCommand) -> Result<(), Failure> {
+    match command {
+        SnapshotCommand::Save { file } => with_client(global, file, save),
+        SnapshotCommand::Inspect { file } => inspect(&global, &file),
+        SnapshotCommand::Restore(args) => crate::cli::runtime()?.block_on(restore(&global, &args)),
+    }
+}

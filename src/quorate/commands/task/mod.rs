@@ -1,0 +1,48 @@
+//! `task`
+
+mod control;
+pub(super) mod exec;
+mod inspect;
+pub(super) mod logs;
+pub(super) mod ls;
+
+use clap::Subcommand;
+
+use crate::cli::global::Global;
+use crate::cli::with_client;
+use crate::failure::Failure;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TaskCommand {
+    /// List tasks
+    #[command(alias = "list")]
+    Ls(ls::PsArgs),
+    /// Show a task's state, events and predecessors
+    #[command(alias = "get")]
+    Inspect(inspect::InspectArgs),
+    /// Show the logs of a job or task
+    Logs(logs::LogsArgs),
+    /// Run a command in a task's container
+    Exec(exec::ExecArgs),
+    /// Stop tasks and let their jobs replace them
+    #[command(after_help = control::STOP_EXAMPLES)]
+    Stop(control::TaskWriteArgs),
+    /// Restart tasks on their current nodes
+    #[command(after_help = control::RESTART_EXAMPLES)]
+    Restart(control::TaskWriteArgs),
+    /// Send a signal to a task's main process
+    #[command(after_help = control::SIGNAL_EXAMPLES)]
+    Signal(control::SignalArgs),
+}
+
+pub(super) fn dispatch(global: Global, command: TaskCommand) -> Result<(), Failure> {
+    match command {
+        TaskCommand::Ls(args) => with_client(global, args, ls::run),
+        TaskCommand::Inspect(args) => with_client(global, args, inspect::run),
+        TaskCommand::Logs(args) => with_client(global, args, logs::run),
+        TaskCommand::Exec(args) => with_client(global, args, exec::run),
+        TaskCommand::Stop(args) => with_client(global, args, control::stop),
+        TaskCommand::Restart(args) => with_client(global, args, control::restart),
+        TaskCommand::Signal(args) => with_client(global, args, control::signal),
+    }
+}

@@ -1,0 +1,175 @@
+//! Argument parsing, help pages and their examples.
+
+use std::time::Duration;
+
+use clap::{CommandFactory as _, Parser as _};
+
+use super::agent::AgentCommand;
+use super::job::JobCommand;
+use super::manager::ManagerCommand;
+use super::node::NodeCommand;
+use super::parse::usage;
+use super::{Cli, Command};
+use crate::cli::global::Consistency;
+use crate::cli::help;
+use crate::cli::output::Output;
+use crate::config::flags::{AgentRunArgs, ManagerRunArgs};
+
+fn parse(line: &str) -> Cli {
+    Cli::try_parse_from(line.split_whitespace()).unwrap()
+}
+
+/// The arguments of `manager run`.
+pub(crate) fn manager_run(flags: &str) -> ManagerRunArgs {
+    match parse(&format!("quorate manager run {flags}")).command {
+        Command::Manager(ManagerCommand::Run(args)) => *args,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// The arguments of `agent run`.
+pub(crate) fn agent_run(flags: &str) -> AgentRunArgs {
+    match parse(&format!("quorate agent run {flags}")).command {
+        Command::Agent(AgentCommand::Run(args)) => *args,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn the_definition_is_consistent() {
+    Cli::command().debug_assert();
+}
+
+#[test]
+fn global_flags_work_before_and_after_the_command() {
+    for line in [
+        "quorate -m a:1,b:2 -n shop -o json --timeout 30s ps web -a",
+        "quorate ps web -a -m a:1 -m b:2 -n shop -o json --timeout 30s",
+    ] {
+        let cli = parse(line);
+        assert_eq!(cli.global.managers, ["a:1", "b:2"]);
+        assert_eq!((cli.global.namespace.as_deref(), cli.global.output()), (Some("shop"), Output::Json));
+        assert_eq!(cli.global.timeout, Some(Duration::from_secs(30)));
+        let Command::Ps(args) = cli.command else { panic!("{line}") };
+        assert!(args.all && args.job.as_deref() == Some("web"));
+    }
+}
+
+#[test]
+fn global_flags_have_defaults() {
+    let global = parse("quorate version").global;
+    assert!(global.managers.is_empty() && global.output() == Output::Table);
+    assert_eq!((global.timeout, global.consistency), (None, Consistency::Linearizable));
+    assert_eq!(global.security, None);
+}
+
+#[test]
+fn aliases_select_the_same_command() {
+    for line in ["quorate job ls", "quorate job list"] {
+        assert!(matches!(parse(line).command, Command::Job(JobCommand::Ls(_))), "{line}");
+    }
+    for line in ["quorate node inspect n1", "quorate node get n1"] {
+        assert!(matches!(parse(line).command, Command::Node(NodeCommand::Inspect { .. })), "{line}");
+    }
+    let Command::Run(args) = parse("quorate run a.yaml -f b.yaml -d").command else { panic!() };
+    assert_eq!(
+        (args.input.files, args.input.more, args.write.detach),
+        (vec!["a.yaml".into()], vec!["b.yaml".into()], true)
+    );
+}
+
+#[test]
+fn an_unknown_flag_is_not_advised_to_be_a_value() {
+    let told = |line: &str| {
+        let error = Cli::try_parse_from(line.split_whitespace()).unwrap_err();
+        usage(error).to_string()
+    };
+    let shown = told("quorate ps --bogus");
+    assert!(shown.contains("unexpected argument '--bogus'") && !shown.contains("-- --bogus"), "{shown}");
+    assert!(told("quorate ps --column a").contains("'--columns'"));
+    assert!(told("quorate exec web[0] ls").contains("<TASK> -- <COMMAND>"));
+}
+
+#[test]
+fn nonsense_is_a_usage_error() {
+    for line in [
+        "quorate",
+        "quorate run",
+        "quorate stop",
+        "quorate scale",
+        "quorate ps --timeout 5",
+        "quorate ps --timeout 0s",
+        "quorate ps -o xml",
+        "quorate ps --filter status",
+        "quorate ps --progress loud",
+        "quorate ps --security tls",
+        "quorate launch",
+    ] {
+        let error = Cli::try_parse_from(line.split_whitespace()).unwrap_err();
+        assert_eq!(error.exit_code(), 2, "{line}");
+    }
+}
+
+/// Every subcommand below `command`, with its full name.
+fn descendants(command: &clap::Command, path: &str) -> Vec<(String, clap::Command)> {
+    let mut all = Vec::new();
+    for subcommand in command.get_subcommands() {
+        let path = format!("{path} {}", subcommand.get_name());
+        all.extend(descendants(subcommand, &path));
+        all.push((path, subcommand.clone()));
+    }
+    all
+}
+
+/// The arguments of each example, without the surrounding pipes and redirections.
+fn examples(command: &clap::Command) -> Vec<Vec<String>> {
+    let text = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let lines = text.lines().skip_while(|line| *line != "Examples:").skip(1);
+    let commands = lines.map(|line| shlex::split(line).unwrap()).filter(|words| !words.is_empty());
+    commands
+        .map(|words| {
+            words
+                .into_iter()
+                .skip_while(|word| word != "quorate")
+                .take_while(|word| !["|", ">", ">>"].contains(&word.as_str()))
+                .collect()
+        })
+        .collect()
+}
+
+#[test]
+fn every_leaf_command_has_an_example_and_all_examples_parse() {
+    let root = Cli::command();
+    for (path, command) in descendants(&root, "quorate").into_iter().chain([("quorate".into(), root.clone())])
+    {
+        let mut demonstrated = false;
+        for words in examples(&command) {
+            let parsed = root.clone().try_get_matches_from(&words);
+            let matches = parsed.unwrap_or_else(|error| panic!("{path}: {words:?}: {error}"));
+            let invoked = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand())
+                .fold(&root, |parent, (name, _)| parent.find_subcommand(name).unwrap());
+            // A shortcut such as `ps` shares its examples with the long form.
+            demonstrated |= invoked.get_after_help() == command.get_after_help();
+        }
+        assert!(demonstrated || command.has_subcommands(), "{path} has no example of itself");
+    }
+}
+
+#[test]
+fn subcommand_help_shows_its_own_options_and_points_to_the_global_ones() {
+    let root = help::concise(Cli::command());
+    for (path, command) in descendants(&root, "quorate") {
+        for flag in ["-h", "--help"] {
+            let text =
+                root.clone().try_get_matches_from(path.split(' ').chain([flag])).unwrap_err().to_string();
+            assert!(text.contains("global-options") && !text.contains("--max-staleness"), "{text}");
+            for long in command.get_arguments().filter_map(clap::Arg::get_long) {
+                assert!(text.contains(&format!("--{long}")), "{path} lacks --{long}");
+            }
+        }
+    }
+    let topic = help::topic(&["help".into(), "global-options".into()]).unwrap();
+    for long in root.get_arguments().filter_map(clap::Arg::get_long) {
+        assert!(topic.contains(&format!("--{long}")), "the topic lacks --{long}");
+    }
+}

@@ -1,0 +1,112 @@
+//! Every configuration key has the same effect from the environment as from a file.
+
+use std::collections::BTreeSet;
+
+use super::layers::Schema;
+use super::{agent, manager};
+use crate::commands::tests::{agent_run, manager_run};
+
+/// Loads configuration files and variables, and formats the result for comparison.
+type Load = fn(Vec<String>, Vec<(String, String)>) -> String;
+
+/// `samples` has one TOML line per key, each with a value that differs from `base` and from the default.
+fn check_every_key(schema: Schema, base: &str, samples: &str, load: Load) {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str, text: &str| {
+        let path = dir.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    };
+    let base = file("base.toml", base);
+    let defaults = load(vec![base.clone()], Vec::new());
+    let mut untested: BTreeSet<&str> = schema.keys.iter().chain(schema.tables).copied().collect();
+    for key in &untested {
+        assert!(
+            include_str!("../../../docs/configuration.md").contains(&format!("| `{key}` |")),
+            "{key} is undocumented"
+        );
+    }
+    for line in samples.trim().lines().chain(COMMON) {
+        let (key, value) = line.trim().split_once(" = ").unwrap();
+        untested.remove(key);
+        let expected = load(vec![base.clone(), file("key.toml", line)], Vec::new());
+        assert_ne!(expected, defaults, "{key} has no effect");
+        let plain = value.replace(['"', '[', ']', '{', '}', ' '], "");
+        for text in [plain].into_iter().chain(value.starts_with('[').then(|| value.to_owned())) {
+            assert_eq!(load(vec![base.clone()], vec![(schema.variable(key), text)]), expected, "{key}");
+        }
+    }
+    assert!(untested.is_empty(), "add a sample for {untested:?}");
+}
+
+const COMMON: [&str; 6] = [
+    r#"node.name = "other""#,
+    r#"node.data_dir = "elsewhere""#,
+    r#"admin.listen = "127.0.0.1:8480""#,
+    r#"log.level = "warn,quorate_raft=debug""#,
+    r#"log.format = "json""#,
+    r#"tls.mode = "plaintext-anywhere""#,
+];
+
+#[test]
+fn every_manager_key_works_from_the_environment() {
+    let samples = r#"
+        api.listen = "127.0.0.1:8420"
+        api.advertise = "m1:8420"
+        api.drain_delay = "9s"
+        agents.listen = "127.0.0.1:8421"
+        agents.advertise = "m1:8421"
+        cluster.join = ["m2:7422", "m3:7422"]
+        cluster.managers = {m1 = "127.0.0.1:7422", m2 = "m2:7422"}
+        raft.listen = "127.0.0.1:8422"
+        raft.advertise = "m1:8422"
+        raft.profile = "wan"
+        raft.heartbeat = "20ms"
+        raft.election_timeout = ["1s", "2s"]
+        raft.snapshot_every = 1_000
+        scheduler.strategy = "binpack"
+        nodes.lease = "9s"
+        nodes.orphan_after = "2h"
+        tasks.history = 0"#;
+    check_every_key(manager::SCHEMA, "node = {name = 'm1', data_dir = 'd'}", samples, |files, variables| {
+        let mut args = manager_run("");
+        args.config = files;
+        format!("{:?}", manager::load(&args, variables, None).unwrap())
+    });
+}
+
+#[test]
+fn every_agent_key_works_from_the_environment() {
+    let samples = r#"
+        node.labels = {zone = "a", rack = 7}
+        node.labels.disk = "ssd"
+        node.reserved.cpu = 0.5
+        node.reserved.memory = "128MiB"
+        node.capacity.cpu = 8
+        node.capacity.memory = "8GiB"
+        node.max_tasks = 10
+        node.max_tasks = 2_000
+        managers = ["m1:7421", "m2:7421"]
+        runtimes = ["process"]
+        docker.socket = "engine.sock"
+        docker.auth_file = "auth.json"
+        orphan_grace = "5s"
+        pressure.disk_used_percent = 80
+        pressure.disk_free = "1GiB"
+        pressure.memory_available_percent = 9
+        logs.max_size = "1MiB"
+        logs.max_files = 7"#;
+    let base = "node = {name = 'n1', data_dir = 'd', capacity = {cpu = 2, memory = '1GiB'}}";
+    check_every_key(agent::SCHEMA, base, samples, |files, variables| {
+        let mut args = agent_run("");
+        args.config = files;
+        let shim = crate::daemon::shim_command().unwrap();
+        format!("{:?}", agent::load(&args, variables, None, shim).unwrap())
+    });
+}
+
+#[test]
+fn ipv6_brackets_are_not_list_brackets() {
+    let args = manager_run("--name m1 --data-dir d --join [::1]:1,[::1]:2");
+    assert_eq!(manager::load(&args, [], None).unwrap().config.join, ["[::1]:1", "[::1]:2"]);
+}

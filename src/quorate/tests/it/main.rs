@@ -1,0 +1,17 @@
+//! Integration tests that run the `quorate` executable.
+
+#![cfg(test)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod cli;
+mod completion;
+mod dev;
+mod job_files;
+mod recovery;
+mod released;
+mod screens;
+mod support;
+mod terminal;
+#[cfg(feature = "otel")]
+mod trace;
+mod waiting;

@@ -1,5 +1,4 @@
-//! Plain HTTP for probes, metrics and what helps to find out what is wrong: `/livez /readyz /leader /follower /metrics
-//! /config /images /log-level /logs`.
+//! The admin HTTP server: `/livez /readyz /leader /follower /metrics /config /snapshots /log-level /logs`.
 
 mod gauges;
 mod settings;
@@ -13,7 +12,7 @@ use axum::{
 };
 use quorate_base::tasks::TaskGroup;
 use quorate_model::Revision;
-use quorate_storage::{DamagedImage, ImageHeader, ImageStore};
+use quorate_storage::{DamagedSnapshot, SnapshotHeader, SnapshotStore};
 use quorate_telemetry::{admin, logging::LogHandle, metrics, process::Process, recorder};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -28,43 +27,43 @@ struct Admin {
     group: TaskGroup,
 }
 
-/// What is shown besides what the core knows.
-pub struct Shown {
-    /// The numbers.
+/// Data sources for the admin routes, in addition to [`Core`].
+pub struct Sources {
+    /// The metrics recorder.
     pub metrics: recorder::Handle,
     /// The process and its threads.
     pub process: Process,
-    /// The images of the state.
-    pub images: ImageStore,
+    /// The snapshot store.
+    pub snapshots: SnapshotStore,
     /// The watches.
     pub(crate) hub: Hub,
-    /// Changes what is logged, and has the newest lines; `None` = no routes for that.
+    /// The log filter and recent lines. `None` disables the log routes.
     pub log: Option<LogHandle>,
     /// The settings in effect.
     pub settings: Value,
 }
 
 /// The routes.
-pub fn routes(core: Core, shown: Shown, group: TaskGroup) -> Router {
-    let Shown { metrics, process, images, hub, log, settings } = shown;
-    let (measured, stored) = (core.clone(), images.clone());
+pub fn routes(core: Core, sources: Sources, group: TaskGroup) -> Router {
+    let Sources { metrics, process, snapshots, hub, log, settings } = sources;
+    let (measured, stored) = (core.clone(), snapshots.clone());
     let measure = move || {
         metrics::api_watch_lag_revisions(hub.lag());
-        if gauges::set(&measured, &images) { &[] } else { metrics::OF_THE_LEADER }
+        if gauges::set(&measured, &snapshots) { &[] } else { metrics::LEADER_ONLY }
     };
     let common = admin::routes(metrics, process, log, &group, measure);
     Router::new()
-        .route("/livez", admin::asked(livez))
-        .route("/readyz", admin::asked(readyz))
-        .route("/leader", admin::asked(leader))
-        .route("/follower", admin::asked(follower))
+        .route("/livez", admin::probe_route(livez))
+        .route("/readyz", admin::probe_route(readyz))
+        .route("/leader", admin::probe_route(leader))
+        .route("/follower", admin::probe_route(follower))
         .with_state(Admin { core, group })
         .route("/images", get(move || headers(stored)))
         .merge(admin::settings(settings))
         .merge(common)
 }
 
-/// The detail that a probe may ask for.
+/// The body of a JSON probe response.
 #[derive(Serialize)]
 struct Detail<'a> {
     ok: bool,
@@ -82,7 +81,7 @@ impl Admin {
         Readiness::of(&self.core.node, &now, stopping)
     }
 
-    fn answer(&self, headers: &HeaderMap, ok: bool, reason: &str) -> Response {
+    fn respond(&self, headers: &HeaderMap, ok: bool, reason: &str) -> Response {
         admin::probe(headers, ok, reason, || {
             let meta = self.core.meta(&self.core.node.view());
             let (manager, leader) = (meta.manager, meta.leader);
@@ -93,14 +92,14 @@ impl Admin {
 }
 
 async fn livez(Shared(admin): Shared<Admin>, headers: HeaderMap) -> Response {
-    admin.answer(&headers, true, "alive")
+    admin.respond(&headers, true, "alive")
 }
 
-/// How a manager may be ready.
+/// Query parameters of `/readyz`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Ready {
-    /// Most entries that it may lack of what a quorum has.
+    /// Maximum number of committed entries that may still be unapplied.
     max_lag: Option<u64>,
 }
 
@@ -117,36 +116,36 @@ async fn readyz(
     let revision = |known: Option<Revision>| known.map_or(0, |revision| revision.0);
     let lag = revision(status.quorum_committed).saturating_sub(revision(status.applied));
     if readiness.ready() && lag > max_lag {
-        return admin.answer(&headers, false, &format!("{lag} entries behind"));
+        return admin.respond(&headers, false, &format!("{lag} entries behind"));
     }
-    admin.answer(&headers, readiness.ready(), readiness.why_not())
+    admin.respond(&headers, readiness.ready(), readiness.why_not())
 }
 
-/// The headers of the stored images, the newest first.
-async fn headers(images: ImageStore) -> Response {
-    let read = tokio::task::spawn_blocking(move || images.headers());
-    let told = match read.await {
+/// Lists the headers of the stored snapshots, newest first.
+async fn headers(snapshots: SnapshotStore) -> Response {
+    let read = tokio::task::spawn_blocking(move || snapshots.headers());
+    let stored = match read.await {
         Ok(Ok(headers)) => headers,
         Ok(Err(error)) => return (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
         Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     };
-    let one = |header: &Result<ImageHeader, DamagedImage>| match header {
-        Ok(ImageHeader { id, file_bytes, state_bytes }) => json!({
+    let one = |header: &Result<SnapshotHeader, DamagedSnapshot>| match header {
+        Ok(SnapshotHeader { id, file_bytes, state_bytes }) => json!({
             "revision": id.index, "term": id.term, "fileBytes": file_bytes, "stateBytes": state_bytes,
         }),
         Err(damaged) => json!({ "path": damaged.path, "damage": damaged.reason }),
     };
-    let text = format!("{:#}\n", Value::Array(told.iter().map(one).collect()));
+    let text = format!("{:#}\n", Value::Array(stored.iter().map(one).collect()));
     ([(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
 async fn leader(Shared(admin): Shared<Admin>, headers: HeaderMap) -> Response {
     let leads = admin.readiness().is_leader;
-    admin.answer(&headers, leads, if leads { "leader" } else { "not the leader" })
+    admin.respond(&headers, leads, if leads { "leader" } else { "not the leader" })
 }
 
 async fn follower(Shared(admin): Shared<Admin>, headers: HeaderMap) -> Response {
     let readiness = admin.readiness();
     let follows = readiness.ready() && !readiness.is_leader;
-    admin.answer(&headers, follows, if follows { "follower" } else { "not a follower" })
+    admin.respond(&headers, follows, if follows { "follower" } else { "not a follower" })
 }

@@ -1,4 +1,4 @@
-//! What a manager needs to know to start.
+//! Manager configuration.
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
@@ -7,77 +7,77 @@ use quorate_pki::Security;
 use quorate_raft::RaftConfig;
 use quorate_telemetry::logging::LogHandle;
 
-/// Where a server listens, and what others are told to dial.
+/// A server's listen and advertise addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
-    /// Bound here; port 0 = any free one.
+    /// The address to bind. Port 0 selects a free port.
     pub listen: SocketAddr,
-    /// Told to others, `host:port`; `None` = the bound address.
+    /// The `host:port` that others connect to. Defaults to the bound address.
     pub advertise: Option<String>,
 }
 
 impl Address {
-    /// Listens and is dialled at the same address.
+    /// Listens on and advertises the same address.
     #[must_use]
     pub fn at(listen: SocketAddr) -> Self {
         Self { listen, advertise: None }
     }
 
-    /// What others dial when `bound` is the address that was really bound.
+    /// The address to advertise, given the one that was actually bound.
     #[must_use]
-    pub fn told(&self, bound: SocketAddr) -> String {
+    pub fn advertised(&self, bound: SocketAddr) -> String {
         self.advertise.clone().unwrap_or_else(|| bound.to_string())
     }
 }
 
-/// How long a manager serves on before it stops in order, unless configured otherwise.
+/// Default drain delay before a graceful shutdown.
 pub const DRAIN: Duration = Duration::from_secs(5);
 
-/// How often agents get their complete sets, unless configured otherwise.
+/// Default interval between full assignment syncs.
 pub const RESYNC: Duration = Duration::from_secs(300);
 
-/// How often the managers compare their states, unless configured otherwise.
+/// Default interval between state consistency checks.
 pub const COMPARE: Duration = Duration::from_secs(600);
 
-/// How much of a manager its watches may take.
+/// Resource limits for watches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WatchLimits {
     /// Watches that may be open at once.
     pub open: usize,
-    /// Revisions with changes that are kept to be read.
+    /// Maximum number of retained revisions with changes.
     pub revisions: usize,
-    /// Bytes of them, roughly.
+    /// Approximate maximum size of the retained changes.
     pub bytes: usize,
-    /// How long a watcher may read nothing while something waits.
-    pub patience: Duration,
-    /// How long a snapshot may take to be read: it holds on to a state of the past.
+    /// How long a client may leave pending messages unread.
+    pub stall_timeout: Duration,
+    /// Time limit for reading the initial snapshot, which pins an old view in memory.
     pub snapshot: Duration,
-    /// At least as often says a watch how far it is.
+    /// Maximum interval between bookmarks.
     pub bookmark: Duration,
 }
 
 impl WatchLimits {
-    /// Those of every manager that is not under test.
-    pub const USUAL: Self = Self {
+    /// The production limits.
+    pub const DEFAULT: Self = Self {
         open: 10_000,
         revisions: 100_000,
         bytes: 64 << 20,
-        patience: Duration::from_secs(10),
+        stall_timeout: Duration::from_secs(10),
         snapshot: Duration::from_secs(120),
         bookmark: Duration::from_secs(5),
     };
 }
 
-/// Everything that a manager is told by its operator.
+/// A manager's configuration.
 #[derive(Debug, Clone)]
 pub struct ManagerConfig {
     /// Its name, unique among the managers.
     pub name: Name,
-    /// Where it keeps log, vote and images.
+    /// The directory for the log, vote and snapshots.
     pub data_dir: PathBuf,
     /// For clients.
     pub api: Address,
-    /// How long it serves on, but not ready, before it stops in order: balancers need a moment to notice.
+    /// How long to keep serving after readiness turns false, so that load balancers can react.
     pub drain: Duration,
     /// For agents.
     pub agents: Address,
@@ -85,31 +85,31 @@ pub struct ManagerConfig {
     pub raft: Address,
     /// Plain HTTP for health checks and metrics.
     pub admin: Address,
-    /// The managers that form a new cluster, by name, with their peer addresses; holds this one too.
+    /// Names and peer addresses of the managers that bootstrap a new cluster, including this one.
     pub managers: BTreeMap<Name, String>,
-    /// Peer addresses of managers whose cluster it joins, once it is added there; it forms none then.
+    /// Peer addresses of an existing cluster to join instead of bootstrapping.
     pub join: Vec<String>,
     /// Consensus timers and sizes.
     pub consensus: RaftConfig,
-    /// How it listens and dials.
+    /// The transport security mode.
     pub security: Security,
     /// Settings that a new cluster starts with; an existing one keeps its own.
     pub settings: Settings,
-    /// How often an agent gets its complete set within a session, at the latest.
+    /// Maximum interval between full assignment syncs within an agent session.
     pub resync: Duration,
     /// How often the managers compare their states, while this one leads.
     pub compare: Duration,
-    /// How much its watches may take.
+    /// Resource limits for watches.
     pub watches: WatchLimits,
     /// Version of this binary.
     pub version: String,
-    /// Shows and changes what the process logs; `None` = not over the admin port.
+    /// Exposes the log filter and recent lines on the admin port, if set.
     pub log: Option<LogHandle>,
 }
 
 impl ManagerConfig {
-    /// A manager on free ports of this machine, for tests and tools in the same process. It stops at once, and says what
-    /// managers it is one of when their ports are known.
+    /// A configuration for in-process use, with free loopback ports and no drain delay. Fill in `managers` once the
+    /// ports are known.
     #[must_use]
     pub fn on_loopback(name: Name, data_dir: PathBuf) -> Self {
         let any = || Address::at(SocketAddr::from(([127, 0, 0, 1], 0)));
@@ -128,7 +128,7 @@ impl ManagerConfig {
             settings: Settings::default(),
             resync: RESYNC,
             compare: COMPARE,
-            watches: WatchLimits::USUAL,
+            watches: WatchLimits::DEFAULT,
             version: "test".to_owned(),
             log: None,
         }

@@ -1,8 +1,8 @@
-//! What all parts of a manager share.
+//! State shared by all parts of a manager, and the read path.
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_base::{Bug, time::Clock};
+use quorate_base::time::Clock;
 use quorate_model::{Epoch, Invalid, Name, Revision, Term};
 use quorate_pki::Security;
 use quorate_raft::{Node, ReadError};
@@ -24,7 +24,7 @@ use crate::{
 const READ_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a bounded read waits for its bounds.
 const BOUND_DEADLINE: Duration = Duration::from_secs(2);
-/// When to try again while an election runs.
+/// Retry delay suggested during an election.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Shared by services and duties; cheap to clone.
@@ -36,15 +36,15 @@ pub struct Core {
     pub node: Node,
     /// The write path.
     pub proposer: Proposer,
-    /// How it dials others.
+    /// The transport security mode.
     pub security: Security,
     /// The clock.
     pub clock: Clock,
-    /// Cancelled once this manager wants no new callers.
+    /// Cancelled when this manager starts draining.
     pub leaving: CancellationToken,
 }
 
-/// Orders the words of leaders towards agents.
+/// A fencing token that lets agents reject messages from a deposed leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fence {
     /// The cluster's epoch.
@@ -54,7 +54,7 @@ pub struct Fence {
 }
 
 impl Core {
-    /// The state as fresh as the caller wishes.
+    /// Returns a view at the requested consistency level.
     ///
     /// # Errors
     /// [`Reason::NoLeader`] or [`Reason::ReadTimeout`] when no quorum confirms the leader, [`Reason::StaleRead`] when
@@ -62,12 +62,12 @@ impl Core {
     /// reached, and [`Reason::ArgumentInvalid`].
     pub async fn view(&self, options: Option<&common::ReadOptions>) -> Result<State, ApiError> {
         let Some(options) = options else { return self.newest(Revision(0)).await };
-        let least = self.least_revision(options)?;
+        let min_revision = self.required_revision(options)?;
         let staleness = staleness(options)?;
-        let bounded = least > Revision(0) || staleness.is_some();
+        let bounded = min_revision > Revision(0) || staleness.is_some();
         match common::Consistency::try_from(options.consistency) {
             Ok(common::Consistency::Unspecified | common::Consistency::Linearizable) => {
-                self.newest(least).await
+                self.newest(min_revision).await
             }
             Ok(common::Consistency::Bounded) if !bounded => Err(argument(
                 "read.consistency",
@@ -78,19 +78,19 @@ impl Core {
                 Ok(self.node.view())
             }
             Ok(common::Consistency::Stale | common::Consistency::Bounded) => {
-                let read = self.within(least, staleness).await;
+                let read = self.within(min_revision, staleness).await;
                 metrics::reads("bounded", if read.is_ok() { "ok" } else { "failed" }, 1);
                 read
             }
             Err(_) => Err(argument(
                 "read.consistency",
-                &format!("{} is unknown: use linearizable, bounded or stale", options.consistency),
+                &format!("unknown value {}: use linearizable, bounded or stale", options.consistency),
             )),
         }
     }
 
-    /// The state with every write that was acknowledged before.
-    async fn newest(&self, least: Revision) -> Result<State, ApiError> {
+    /// A linearizable view: it includes every acknowledged write.
+    async fn newest(&self, min_revision: Revision) -> Result<State, ApiError> {
         let started = self.clock.monotonic();
         let read = self.linearize().await;
         metrics::raft_read_index_duration(self.clock.monotonic().since(started));
@@ -98,45 +98,49 @@ impl Core {
         read?;
         let view = self.node.view();
         let applied = view.applied().index;
-        if least <= applied {
+        if min_revision <= applied {
             return Ok(view);
         }
-        Err(self.in_future(least, applied))
+        Err(self.in_future(min_revision, applied))
     }
 
-    /// The state once it is within the bounds.
-    async fn within(&self, least: Revision, staleness: Option<Duration>) -> Result<State, ApiError> {
-        if let Some(most) = staleness {
-            let read = self.node.read_within(most);
+    /// Waits for a view that satisfies both bounds.
+    async fn within(&self, min_revision: Revision, staleness: Option<Duration>) -> Result<State, ApiError> {
+        if let Some(limit) = staleness {
+            let read = self.node.read_within(limit);
             let Ok(Ok(_)) = tokio::time::timeout(self.at_most(BOUND_DEADLINE), read).await else {
-                return Err(self.stale("no quorum has confirmed its state within max_staleness", least));
+                return Err(
+                    self.stale("no quorum has confirmed its state within max_staleness", min_revision)
+                );
             };
         }
         let arrival = async {
             tokio::select! {
                 biased;
-                applied = self.node.wait_applied(least) => match applied {
+                applied = self.node.wait_applied(min_revision) => match applied {
                     Ok(()) => Ok(self.node.view()),
                     Err(error) => Err(ApiError::new(Reason::ShuttingDown, error.to_string())),
                 },
-                newest = self.before(least) => Err(self.in_future(least, newest)),
+                newest = self.before(min_revision) => Err(self.in_future(min_revision, newest)),
             }
         };
         let arrived = tokio::time::timeout(self.at_most(BOUND_DEADLINE), arrival).await;
-        arrived.unwrap_or_else(|_| Err(self.stale("the revision did not arrive here in time", least)))
+        arrived.unwrap_or_else(|_| {
+            Err(self.stale("the requested revision was not applied in time", min_revision))
+        })
     }
 
-    /// Resolves if the cluster has not reached `least` yet, with what it has reached.
-    async fn before(&self, least: Revision) -> Revision {
+    /// Resolves with the latest revision if the cluster has not reached `min_revision`. Otherwise stays pending.
+    async fn before(&self, min_revision: Revision) -> Revision {
         match self.node.read_index().await {
-            Ok(newest) if newest < least => newest,
-            // It is on its way here, or nobody can tell.
+            Ok(newest) if newest < min_revision => newest,
+            // The revision exists and will be replicated here, or there is no quorum to ask.
             _ => std::future::pending().await,
         }
     }
 
     fn in_future(&self, wanted: Revision, newest: Revision) -> ApiError {
-        let text = format!("the read asks for revision {wanted}, but the newest is {newest}");
+        let text = format!("revision {wanted} is in the future: the latest revision is {newest}");
         ApiError::new(Reason::RevisionInFuture, text)
             .with("revision", wanted)
             .with("applied", newest)
@@ -146,7 +150,7 @@ impl Core {
     fn stale(&self, why: &str, wanted: Revision) -> ApiError {
         let heard =
             self.last_contact().map_or_else(|| "never".to_owned(), quorate_base::time::format_duration);
-        ApiError::new(Reason::StaleRead, format!("this manager is not fresh enough: {why}"))
+        ApiError::new(Reason::StaleRead, format!("this manager's state is too stale: {why}"))
             .with("applied", self.node.view().applied().index)
             .with("wanted", wanted)
             .with("last_contact", heard)
@@ -154,30 +158,30 @@ impl Core {
             .after(RETRY_AFTER)
     }
 
-    /// The revision that the answer must reflect.
-    fn least_revision(&self, options: &common::ReadOptions) -> Result<Revision, ApiError> {
-        let least = Revision(options.min_revision);
+    /// The minimum revision that the response must reflect.
+    fn required_revision(&self, options: &common::ReadOptions) -> Result<Revision, ApiError> {
+        let min_revision = Revision(options.min_revision);
         if options.session_token.is_empty() {
-            return Ok(least);
+            return Ok(min_revision);
         }
-        // A manager that joins anew cannot tell yet whose token it is.
+        // A rejoining manager cannot validate the token until it knows its cluster ID.
         let cluster = self.node.view().cluster();
         let cluster = cluster
-            .ok_or_else(|| self.stale("it has not caught up with its cluster yet", least))?
+            .ok_or_else(|| self.stale("it has not caught up with its cluster yet", min_revision))?
             .to_string();
         let seen = parse_session_token(&cluster, &options.session_token)?;
-        Ok(if Bug::TokenIgnored.is_planted() { least } else { least.max(seen) })
+        Ok(min_revision.max(seen))
     }
 
-    /// What is left for a wait of the running call.
-    pub(crate) fn at_most(&self, most: Duration) -> Duration {
-        deadline::at_most(&self.clock, most)
+    /// Caps a timeout at the time remaining for the current request.
+    pub(crate) fn at_most(&self, limit: Duration) -> Duration {
+        deadline::at_most(&self.clock, limit)
     }
 
     async fn linearize(&self) -> Result<(), ApiError> {
         let wait = self.at_most(READ_DEADLINE);
         let read = tokio::time::timeout(wait, self.node.read_index()).await;
-        // A leader that lost its followers learns of it while the read waits for them.
+        // The leader may have stepped down while the read waited for a quorum.
         let is_led = self.node.leadership().borrow().leader.is_some();
         match read {
             Ok(Ok(_)) => Ok(()),
@@ -205,13 +209,13 @@ impl Core {
     pub fn no_leader(&self) -> ApiError {
         ApiError::new(
             Reason::NoLeader,
-            "no leader is known: an election runs, or a majority of the managers is unreachable",
+            "no leader is known: an election is in progress, or a majority of the managers is unreachable",
         )
         .after(RETRY_AFTER)
         .with("manager", self.name.as_str())
     }
 
-    /// The error of a write that this manager could not finish.
+    /// Converts a write failure into an API error.
     #[must_use]
     pub fn write_failed(&self, error: WriteError) -> ApiError {
         let error = match error {
@@ -229,11 +233,11 @@ impl Core {
             }
             WriteError::Unknown => ApiError::new(
                 Reason::CommitTimeout,
-                "the outcome is unknown: the write may or may not have been done; \
-                 try again with the same request id to find out",
+                "the outcome is unknown: the write may or may not have been committed; retry with the same \
+                 request ID to find out",
             ),
             WriteError::Overloaded => {
-                ApiError::new(Reason::Overloaded, "too many writes wait on this manager").after(RETRY_AFTER)
+                ApiError::new(Reason::Overloaded, "this manager's write queue is full").after(RETRY_AFTER)
             }
             error @ WriteError::TooLarge { .. } => ApiError::new(Reason::SpecTooLarge, error.to_string()),
             WriteError::Stopped => ApiError::new(Reason::ShuttingDown, "this manager is stopping"),
@@ -247,7 +251,7 @@ impl Core {
         self.node.view().manager_named(name).map(|m| m.api_addr.clone()).unwrap_or_default()
     }
 
-    /// Who answers, and how fresh `state` is.
+    /// Response metadata: this manager's identity and the freshness of `state`.
     #[must_use]
     pub fn meta(&self, state: &State) -> common::ResponseMeta {
         let now = self.node.leadership().borrow().clone();
@@ -270,8 +274,8 @@ impl Core {
         }
     }
 
-    /// Time since a leader was heard: zero on the leader, `None` = never. On one that leads no more because it lost its
-    /// quorum, the time since it had one.
+    /// Time since the last contact with a leader, if any. Zero on the leader. On a leader that lost its quorum, the
+    /// time since it last had one.
     #[must_use]
     pub fn last_contact(&self) -> Option<Duration> {
         if self.node.leadership().borrow().me {
@@ -281,12 +285,12 @@ impl Core {
     }
 }
 
-/// Within which time the leader must have been heard.
+/// Parses `max_staleness`.
 fn staleness(options: &common::ReadOptions) -> Result<Option<Duration>, ApiError> {
-    let Some(most) = &options.max_staleness else { return Ok(None) };
-    match (u64::try_from(most.seconds), u32::try_from(most.nanos)) {
+    let Some(limit) = &options.max_staleness else { return Ok(None) };
+    match (u64::try_from(limit.seconds), u32::try_from(limit.nanos)) {
         (Ok(seconds), Ok(nanos)) if nanos < 1_000_000_000 => Ok(Some(Duration::new(seconds, nanos))),
-        _ => Err(argument("read.max_staleness", "is no span of time: zero or more, in seconds")),
+        _ => Err(argument("read.max_staleness", "must be a non-negative duration")),
     }
 }
 
@@ -294,13 +298,13 @@ fn argument(path: &str, why: &str) -> ApiError {
     ApiError::invalid(Reason::ArgumentInvalid, "the request", Invalid::new(path, why).into())
 }
 
-/// What a leader's services need of its term; there is one only while duties run.
+/// Per-term leader context. Exists only while the leader's duties are running.
 #[derive(Clone)]
 pub struct Leading {
-    /// The fence of everything it says to agents.
+    /// The fencing token for messages to agents.
     pub fence: Fence,
-    /// Its tasks: gone when the term is over.
+    /// Tasks that stop when the term ends.
     pub group: quorate_base::tasks::TaskGroup,
-    /// Which agents were heard when.
+    /// Agent heartbeat tracking.
     pub liveness: Arc<crate::duties::liveness::Liveness>,
 }

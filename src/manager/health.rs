@@ -1,4 +1,4 @@
-//! Whether this manager can serve: one truth for gRPC health and for HTTP.
+//! Readiness, shared by gRPC health checks and HTTP probes.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use tonic_health::{ServingStatus, server::HealthReporter};
 
 use crate::core::Core;
 
-/// Health names besides the empty one.
+/// Health service name that is serving when this manager can serve stale reads.
 pub const READ: &str = "quorate.read";
-/// Serving on the leader alone.
+/// Health service name that is serving only on the leader.
 pub const LEADER: &str = "quorate.leader";
 
 /// What a manager is able to do now.
@@ -28,7 +28,7 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// Reads it off consensus.
+    /// Derives readiness from the Raft node.
     #[must_use]
     pub fn of(node: &Node, now: &Leadership, stopping: bool) -> Self {
         Self {
@@ -45,7 +45,7 @@ impl Readiness {
         self.joined && self.has_leader && !self.stopping
     }
 
-    /// Why it cannot, in a few words.
+    /// A short reason for probe responses.
     #[must_use]
     pub fn why_not(self) -> &'static str {
         match self {
@@ -57,14 +57,14 @@ impl Readiness {
     }
 }
 
-/// Sets every name, also those of the services, which follow the empty one, to "not serving": before the port is bound.
+/// Marks every health service as not serving. Call this before the server starts.
 pub async fn not_serving(reporter: &HealthReporter) {
     for name in ["", READ, LEADER].into_iter().chain(services()) {
         reporter.set_service_status(name, ServingStatus::NotServing).await;
     }
 }
 
-/// Keeps the reporter true.
+/// Spawns a task that keeps the reporter up to date.
 pub fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
     let node = core.node.clone();
     let (leaving, stop) = (core.leaving.clone(), group.clone());
@@ -80,7 +80,7 @@ pub fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
             if stopping {
                 return Ok::<(), std::convert::Infallible>(());
             }
-            // Only until it has joined does a new revision matter.
+            // New revisions affect readiness only until the manager has joined.
             let joining = async {
                 if readiness.joined {
                     std::future::pending::<()>().await;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! client ──▶ api ──▶ routing ──▶ proposer ──▶ raft ──▶ state ──▶ events
-//!              │        └─ a follower passes a write on to the leader, once
+//!              │        └─ a follower forwards a write to the leader, once
 //!              └─ reads: every manager, from its own view
 //! leader:   duties ─ controller (reconcilers) ─ members ─ liveness
 //! agents ──▶ dispatcher ─ one session per node: complete set, increments, statuses
@@ -19,7 +19,7 @@ pub mod health;
 mod http;
 mod hub;
 pub mod manager;
-mod measures;
+mod observer;
 pub mod proposer;
 pub mod routing;
 mod rpc;

@@ -1,4 +1,4 @@
-//! Puts a manager together: bind first, build, spawn last.
+//! Manager startup and shutdown. Startup binds the ports, builds the services, then spawns tasks.
 
 use std::{
     io,
@@ -13,7 +13,7 @@ use quorate_base::{
     time::{Clock, format_duration},
 };
 use quorate_pki::{ListenError, Listener, Profile};
-use quorate_raft::{FatalError, Node, Setup, StartError as ConsensusError, Told};
+use quorate_raft::{Advertised, FatalError, Node, Setup, StartError as ConsensusError};
 use quorate_storage::{LogOptions, OpenError, Opened, Storage};
 use quorate_telemetry::{metrics, process::Process, recorder};
 use quorate_wire::{
@@ -26,7 +26,7 @@ use quorate_wire::{
 };
 use tokio::{runtime::Handle, sync::watch};
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
+use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 use tracing::{error, info, warn};
 
 use crate::{
@@ -38,32 +38,32 @@ use crate::{
     duties::Duties,
     health, http,
     hub::Hub,
-    measures,
+    observer,
     proposer::Proposer,
     routing::Router,
     rpc,
 };
 
-/// Largest message of a client: a specification and room around it.
+/// Maximum size of an API request message.
 pub(crate) const MAX_API_MESSAGE: usize = 4 << 20;
-/// Largest message of an agent.
+/// Maximum size of a message from an agent.
 const MAX_AGENT_MESSAGE: usize = 16 << 20;
-/// Threads of consensus. With a second one most steps of an entry are done on another thread than the one before, and a write
-/// costs a tenth more. Heartbeats do not wait long: an entry touches a thousand tasks at the most.
+/// A second consensus thread makes writes about 10% more expensive, because entries hop between threads. One is
+/// enough for timely heartbeats: an entry touches about a thousand tasks at most.
 const CONSENSUS_THREADS: usize = 1;
-/// How long an orderly stop may take.
+/// Time limit for a graceful shutdown.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long calls under way may take to end once a manager stops. Its agents, and leadership, are elsewhere by then.
-const LAST_CALLS: Duration = Duration::from_secs(2);
+/// Grace period for in-flight requests at shutdown, after leadership has been transferred.
+const REQUEST_GRACE: Duration = Duration::from_secs(2);
 
-/// How long the cause of a task's failure may take to be known.
+/// How long to wait for the root cause after a task fails.
 const CAUSE_DEADLINE: Duration = Duration::from_millis(500);
 
-/// Why a manager does not start.
+/// A startup failure.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A port cannot be had.
+    /// A port cannot be bound.
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// Its data directory cannot be used.
@@ -71,23 +71,23 @@ pub enum StartError {
     Store(#[from] OpenError),
     /// The cluster's only manager has lost its data.
     #[error(
-        "the data of this cluster's only manager is damaged, and no other manager has a copy: what was found is kept in \
-         {}; empty the data directory {} and restore a backup (quorate snapshot restore), or begin a new cluster. If it has \
-         other managers by now, name one with --join",
+        "the data of this cluster's only manager is damaged and there is no other copy; the damaged files \
+         are in {}. Empty the data directory {} and restore a backup (quorate snapshot restore) or create a \
+         new cluster. If the cluster has gained other managers, pass one with --join",
         .path.join("quarantine").display(), .path.display()
     )]
     OnlyCopyLost {
         /// Its data directory.
         path: PathBuf,
     },
-    /// Consensus does not start.
+    /// The Raft node failed to start.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
     /// Metrics cannot be exported.
     #[error(transparent)]
     Metrics(#[from] recorder::InstallError),
-    /// The description of the API cannot be served.
-    #[error("the reflection service does not start: {0}")]
+    /// The gRPC reflection service failed to start.
+    #[error("cannot start the reflection service: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
@@ -95,7 +95,7 @@ pub enum StartError {
 pub struct Manager {
     core: Core,
     group: TaskGroup,
-    /// What clients have under way.
+    /// In-flight API requests.
     calls: TaskGroup,
     consensus: TaskGroup,
     lane: Lane,
@@ -104,7 +104,7 @@ pub struct Manager {
     drain: Duration,
 }
 
-/// Where it really listens.
+/// The addresses that were actually bound.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Addresses {
     /// For clients.
@@ -126,10 +126,10 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Opens all four.
+    /// Binds all four ports.
     ///
     /// # Errors
-    /// [`ListenError`] of the first that cannot be had.
+    /// [`ListenError`] for the first port that cannot be bound.
     pub async fn bind(config: &ManagerConfig) -> Result<Self, ListenError> {
         let security = &config.security;
         Ok(Self {
@@ -140,7 +140,7 @@ impl Listeners {
         })
     }
 
-    /// Where they are: the real ports if port 0 was asked for.
+    /// The bound addresses, with port 0 resolved.
     #[must_use]
     pub fn addresses(&self) -> Addresses {
         Addresses {
@@ -156,13 +156,13 @@ impl Manager {
     /// Binds every port, opens the store, starts to serve. The cluster forms, or is joined, afterwards.
     ///
     /// # Errors
-    /// [`StartError`]: the first thing that is wrong; nothing keeps running.
+    /// [`StartError`] for the first failure. No tasks are left running.
     pub async fn start(config: ManagerConfig, clock: Clock, group: TaskGroup) -> Result<Self, StartError> {
         let listeners = Listeners::bind(&config).await?;
         Self::start_on(config, listeners, clock, group).await
     }
 
-    /// The same on ports that are open already.
+    /// Like [`Manager::start`], with ports that are already bound.
     ///
     /// # Errors
     /// As [`Manager::start`].
@@ -173,18 +173,18 @@ impl Manager {
         group: TaskGroup,
     ) -> Result<Self, StartError> {
         let metrics = recorder::install()?;
-        metrics::runs(&config.version, option_env!("QUORATE_COMMIT"));
+        metrics::record_build_info(&config.version, option_env!("QUORATE_COMMIT"));
         let addresses = listeners.addresses();
         let mut rng = Rng::from_entropy();
         let opened = open_store(&config, rng.fork("raft id")).await?;
-        let images = opened.storage.images.clone();
-        images.tell(measures::image);
+        let snapshots = opened.storage.snapshots.clone();
+        snapshots.set_observer(observer::snapshot);
         let setup = Setup {
             opened,
-            addr: config.raft.told(addresses.raft),
-            told: Told {
-                api_addr: config.api.told(addresses.api),
-                agent_addr: config.agents.told(addresses.agents),
+            addr: config.raft.advertised(addresses.raft),
+            advertised: Advertised {
+                api_addr: config.api.advertised(addresses.api),
+                agent_addr: config.agents.advertised(addresses.agents),
                 version: config.version.clone(),
             },
             managers: config.managers.iter().map(|(name, addr)| (name.to_string(), addr.clone())).collect(),
@@ -193,16 +193,16 @@ impl Manager {
             security: config.security.clone(),
             rng,
         };
-        // Its tasks outlive the rest: what stops still needs it.
+        // A separate group, because other tasks still need consensus while they shut down.
         let consensus = TaskGroup::new("consensus", quorate_telemetry::logging::log_task_failure);
         let threads = |e: io::Error| ConsensusError::Core { reason: e.to_string() };
         let lane = Lane::start("consensus", CONSENSUS_THREADS).map_err(threads)?;
         let tasks = consensus.clone();
-        // What is read back from the log is watched, too: who watched another manager can go on here.
+        // The hub also sees entries replayed at startup, so that watches from other managers can resume here.
         let (main, watches, watching) = (Handle::current(), config.watches, group.clone());
-        let watch = move |beginning| {
+        let watch = move |baseline| {
             let _main = main.enter();
-            Hub::start(beginning, &watches, &watching)
+            Hub::start(baseline, &watches, &watching)
         };
         let starting = lane.run(async move { Node::start_watched(setup, &tasks, watch).await });
         let (node, hub) = starting.await.map_err(threads)??;
@@ -221,11 +221,11 @@ impl Manager {
         let runtimes = runtimes.into_iter().filter_map(|(name, metrics)| Some((name, metrics?)));
         let process = Process::new(runtimes.collect());
         let settings = admin::settings(&config);
-        let shown = admin::Shown { metrics, process, images, hub, log: config.log.clone(), settings };
+        let sources = admin::Sources { metrics, process, snapshots, hub, log: config.log.clone(), settings };
         let calls = group.child("calls");
-        serve(&config, &core, &dispatcher, listeners, shown, &lane, (&group, &calls)).await?;
-        let told = (config.settings.clone(), config.compare);
-        Duties::start(core.clone(), dispatcher, told, leading, &group);
+        serve(&config, &core, &dispatcher, listeners, sources, &lane, (&group, &calls)).await?;
+        let duty_config = (config.settings.clone(), config.compare);
+        Duties::start(core.clone(), dispatcher, duty_config, leading, &group);
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,
               admin = %addresses.admin, "manager started");
         let (data_dir, drain) = (config.data_dir, config.drain);
@@ -244,41 +244,40 @@ impl Manager {
         &self.core.node
     }
 
-    /// Waits until the manager cannot go on: its store failed or a vital task ended. The process must exit then.
+    /// Waits for a storage fault or the failure of a critical task. The process must then exit.
     pub async fn failed(&self) -> String {
         let node = &self.core.node;
         let task = tokio::select! {
             biased;
-            fatal = node.fatal() => return last_words(&fatal, &self.data_dir),
+            fatal = node.fatal() => return fatal_message(&fatal, &self.data_dir),
             failure = self.consensus.failed() => failure,
             failure = self.group.failed() => failure,
             failure = self.calls.failed() => failure,
         };
-        // A task of consensus ends because of something: that is what to tell, if it is known at once.
+        // Report the fatal error behind the task's failure if it arrives promptly.
         match tokio::time::timeout(CAUSE_DEADLINE, node.fatal()).await {
-            Ok(fatal) => last_words(&fatal, &self.data_dir),
+            Ok(fatal) => fatal_message(&fatal, &self.data_dir),
             Err(_) => task.to_string(),
         }
     }
 
-    /// Says that it is not ready any more, hands its leadership over, and serves on as long as it is configured to, so
-    /// that balancers send their callers elsewhere before it stops. In that order: whoever asks for the leader alone has
-    /// one all the while.
+    /// Fails readiness checks, transfers leadership, then keeps serving for the drain delay while load balancers
+    /// react. Transferring first means that balancers that route only to the leader always have a target.
     pub async fn drain(&self) {
         self.core.leaving.cancel();
         self.core.node.hand_over().await;
-        info!(manager = %self.core.name, during = %format_duration(self.drain), "not ready any more");
+        info!(manager = %self.core.name, during = %format_duration(self.drain), "draining before shutdown");
         self.core.clock.sleep(self.drain).await;
     }
 
-    /// Stops in order: not ready, leadership, calls under way, duties, servers, consensus.
+    /// Shuts down gracefully, in this order: readiness, leadership, in-flight requests, duties, servers, consensus.
     pub async fn shutdown(self) -> ShutdownReport {
         self.core.leaving.cancel();
         info!(manager = %self.core.name, "stopping");
-        // While the servers still run: the next leader needs this one's answers.
+        // Transfer while the servers are running: the next leader needs this manager's responses.
         self.core.node.hand_over().await;
-        // Nothing that they need has ended yet: each gets its answer, and none is taken any more.
-        let last = self.calls.shutdown(LAST_CALLS).await;
+        // Stop accepting requests, and finish those in flight while their dependencies still run.
+        let last = self.calls.shutdown(REQUEST_GRACE).await;
         let mut report = self.group.shutdown(STOP_DEADLINE).await;
         report.aborted.extend(last.aborted);
         self.core.node.shutdown().await;
@@ -288,19 +287,19 @@ impl Manager {
     }
 }
 
-/// Why a manager stops, and what to do where that is known.
-fn last_words(fatal: &FatalError, data_dir: &Path) -> String {
+/// Describes a fatal error, with a remedy if one is known.
+fn fatal_message(fatal: &FatalError, data_dir: &Path) -> String {
     match fatal {
         FatalError::Storage(error) if error.is_disk_full() => format!(
-            "the file system of {} is full: free some space and start this manager again; nothing that it \
-             acknowledged is lost ({error})",
+            "the file system of {} is full: free some space and start this manager again; no acknowledged \
+             write is lost ({error})",
             data_dir.display()
         ),
         other => other.to_string(),
     }
 }
 
-/// Opens the data directory off the async workers and tells what it found.
+/// Opens the data directory on a blocking thread and logs any damage.
 async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, StartError> {
     let (path, name) = (config.data_dir.clone(), config.name.to_string());
     let options =
@@ -309,16 +308,16 @@ async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, Star
     let opened = opened.await.map_err(|e| ConsensusError::Core { reason: e.to_string() })??;
     if let Some(quarantined) = &opened.quarantined {
         warn!(moved_to = %quarantined.path.display(), reason = quarantined.reason,
-              "the store was damaged and moved aside; this manager joins anew under another Raft id");
+              "quarantined a damaged store; this manager will rejoin with a new Raft ID");
     }
     let header = opened.storage.header.get();
     let formed = header.cluster.is_some() && header.epoch > 0;
-    let empty = opened.recovered.end == 0 && opened.storage.images.newest().is_none();
+    let empty = opened.recovered.end == 0 && opened.storage.snapshots.newest().is_none();
     if config.join.is_empty() && config.managers.len() == 1 && formed && empty {
         return Err(StartError::OnlyCopyLost { path: config.data_dir.clone() });
     }
-    for image in &opened.damaged_images {
-        warn!(?image, "a damaged image was skipped");
+    for snapshot in &opened.damaged_snapshots {
+        warn!(?snapshot, "skipped a damaged snapshot");
     }
     Ok(opened)
 }
@@ -329,11 +328,11 @@ async fn serve(
     core: &Core,
     dispatcher: &Dispatcher,
     listeners: Listeners,
-    shown: admin::Shown,
+    sources: admin::Sources,
     lane: &Lane,
     (group, calls): (&TaskGroup, &TaskGroup),
 ) -> Result<(), StartError> {
-    let hub = shown.hub.clone();
+    let hub = sources.hub.clone();
     let (reporter, health_service) = tonic_health::server::health_reporter();
     health::not_serving(&reporter).await;
     let router = Router::new(core.clone());
@@ -345,36 +344,37 @@ async fn serve(
     let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), calls.clone());
     let tasks = TaskApi::new(core.clone(), router.clone(), relays.clone());
     let cluster =
-        ClusterApi::new(core.clone(), router.clone(), config.admin.told(listeners.admin.local_addr()));
+        ClusterApi::new(core.clone(), router.clone(), config.admin.advertised(listeners.admin.local_addr()));
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
-    let api = Routes::new(
-        JobServiceServer::new(JobApi::new(core.clone(), router.clone(), relays))
-            .max_decoding_message_size(MAX_API_MESSAGE),
-    )
-    .add_service(TaskServiceServer::new(tasks))
-    .add_service(NodeServiceServer::new(NodeApi::new(core.clone(), router.clone(), dispatcher.clone())))
-    .add_service(ClusterServiceServer::new(cluster))
-    .add_service(SnapshotServiceServer::new(SnapshotApi::new(core.clone(), calls.clone())))
-    .add_service(RaftServiceServer::new(raft))
-    .add_service(WatchServer::new(WatchApi::new(core.clone(), hub, config.watches, calls.clone())))
-    .add_service(health_service)
-    .add_service(describe().build_v1()?)
-    .add_service(describe().build_v1alpha()?);
+    let jobs = JobServiceServer::new(JobApi::new(core.clone(), router.clone(), relays));
+    let nodes = NodeApi::new(core.clone(), router, dispatcher.clone());
+    let snapshots = SnapshotApi::new(core.clone(), calls.clone());
+    // Some clients compress requests by default. tonic applies the size limit to the decompressed message too.
+    let api = Routes::new(jobs.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
+        .add_service(TaskServiceServer::new(tasks).accept_compressed(Gzip))
+        .add_service(NodeServiceServer::new(nodes).accept_compressed(Gzip))
+        .add_service(ClusterServiceServer::new(cluster).accept_compressed(Gzip))
+        .add_service(SnapshotServiceServer::new(snapshots).accept_compressed(Gzip))
+        .add_service(RaftServiceServer::new(raft).accept_compressed(Gzip))
+        .add_service(health_service.accept_compressed(Gzip))
+        .add_service(describe().build_v1()?.accept_compressed(Gzip))
+        .add_service(describe().build_v1alpha()?.accept_compressed(Gzip))
+        .add_service(WatchServer::new(WatchApi::new(core.clone(), hub, config.watches, calls.clone())));
     let agents =
         Routes::new(AgentServiceServer::new(dispatcher.clone()).max_decoding_message_size(MAX_AGENT_MESSAGE));
     let peers = Routes::new(core.node.service());
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
-    measures::start(core.node.clone(), group);
-    let api = http::ways_in(measured(api));
+    observer::start(core.node.clone(), group);
+    let api = http::routes_for(measured(api));
     spawn_api(config, api, listeners.api, calls);
     spawn_grpc(config, Profile::Agent, "agent server", measured(agents), listeners.agents, group);
-    // With consensus: what the other managers ask must not wait for what clients and agents ask.
+    // Serve peers on the consensus runtime, so that Raft traffic never queues behind clients and agents.
     lane.within(|| {
         let listener = listeners.raft.moved_here()?;
         spawn_grpc(config, Profile::Peer, "peer server", measured(peers), listener, group);
         Ok::<_, ListenError>(())
     })?;
-    let http = admin::routes(core.clone(), shown, group.clone());
+    let http = admin::routes(core.clone(), sources, group.clone());
     group.spawn(TaskKind::critical("admin server"), async move {
         axum::serve(listeners.admin.into_tcp(), http).await
     });
@@ -382,12 +382,12 @@ async fn serve(
     Ok(())
 }
 
-/// Serves clients until `calls` is cancelled. They are told to go elsewhere then, and hear what they still wait for.
+/// Serves the API until `calls` is cancelled, then sends GOAWAY and finishes in-flight requests.
 fn spawn_api(config: &ManagerConfig, routes: Routes, listener: Listener, calls: &TaskGroup) {
     let (mut server, over) = (config.security.server(Profile::Api), calls.clone());
     calls.spawn(TaskKind::critical("api server").drains(), async move {
         let over = async move { over.cancelled().await };
-        told(
+        log_exit(
             "api server",
             server.add_routes(routes).serve_with_incoming_shutdown(listener.incoming(), over).await,
         )
@@ -404,13 +404,13 @@ fn spawn_grpc(
 ) {
     let mut server = config.security.server(profile);
     group.spawn(TaskKind::critical(name), async move {
-        told(name, server.add_routes(routes).serve_with_incoming(listener.incoming()).await)
+        log_exit(name, server.add_routes(routes).serve_with_incoming(listener.incoming()).await)
     });
 }
 
 /// Logs why a server ended.
-fn told<E: std::fmt::Display>(server: &'static str, served: Result<(), E>) -> Result<(), E> {
-    served.inspect_err(|error| error!(%error, server, "a server ended"))
+fn log_exit<E: std::fmt::Display>(server: &'static str, served: Result<(), E>) -> Result<(), E> {
+    served.inspect_err(|error| error!(%error, server, "server failed"))
 }
 
 #[cfg(test)]
@@ -428,13 +428,13 @@ mod tests {
         let later = |cause| StorageError::Failed { cause: Arc::new(cause) };
         for kind in [io::ErrorKind::StorageFull, io::ErrorKind::QuotaExceeded] {
             for error in [failed(kind), later(failed(kind))] {
-                let words = last_words(&FatalError::Storage(error.clone()), dir);
+                let message = fatal_message(&FatalError::Storage(error.clone()), dir);
                 let advice =
                     "the file system of /data/m1 is full: free some space and start this manager again";
-                assert!(words.starts_with(advice) && words.ends_with(&format!("({error})")), "{words}");
+                assert!(message.starts_with(advice) && message.ends_with(&format!("({error})")), "{message}");
             }
         }
         let other = FatalError::Storage(failed(io::ErrorKind::PermissionDenied));
-        assert_eq!(last_words(&other, dir), other.to_string());
+        assert_eq!(fatal_message(&other, dir), other.to_string());
     }
 }

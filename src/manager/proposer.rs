@@ -1,9 +1,7 @@
-//! The only writer: packs what waits into shared log entries.
+//! The only writer to Raft. Batches queued commands into log entries.
 //!
-//! One entry carries many commands, each with its own answer, so a busy
-//! manager pays one replication round for hundreds of writes. The queue is
-//! bounded: when it is full a user is told at once, and what managers and
-//! agents write waits before it.
+//! Each command in an entry has its own result, so hundreds of writes can share one replication round. The queue is
+//! bounded: user writes fail immediately when it is full, while controller and agent writes wait for permits.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -26,37 +24,36 @@ use quorate_telemetry::{
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tracing::{Instrument as _, debug};
 
-/// Commands that may wait.
+/// Queue capacity in commands.
 const QUEUE: usize = 8192;
-/// Tasks that commands of managers and agents may touch at once. What is under way is then written in a second or two,
-/// well before anybody gives up on it.
+/// Permits for controller and agent writes, one per affected task. This much commits in a second or two, well
+/// before callers time out.
 const FENCED: u32 = 32_768;
-/// What each of them counts at least: half of the queue is for users, however many tasks start.
-const LEAST_FENCED: u32 = FENCED / (QUEUE as u32 / 2);
+/// Minimum permits per command, which leaves half of the queue for users.
+const MIN_FENCED: u32 = FENCED / (QUEUE as u32 / 2);
 /// Commands in one entry.
 const BATCH: usize = 512;
 /// Bytes in one entry, well below what peers accept in one message.
 const BATCH_BYTES: usize = 1 << 20;
-/// Tasks that the commands of one entry touch, unless a single command touches more: an entry is applied at one go, and
-/// nobody reads the state meanwhile.
+/// Maximum tasks affected by an entry, unless a single command exceeds it. Applying an entry blocks readers.
 const BATCH_TASKS: usize = 1024;
-/// Commands that may be held back for later entries.
-const HELD: usize = BATCH;
-/// Entries under way at once. What comes meanwhile shares the next one: an entry costs each manager more than a command.
+/// Maximum commands deferred to later entries.
+const MAX_DEFERRED: usize = BATCH;
+/// Maximum entries in flight. Later commands share the next entry, because per-entry costs dominate.
 const IN_FLIGHT: usize = 4;
-/// How long a caller waits for its command before it is told that the outcome is unknown.
+/// How long to wait for a commit before reporting an unknown outcome.
 const DEADLINE: Duration = Duration::from_secs(10);
 
 /// A committed and applied command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Revision of the write; of the first try when this was a retry.
+    /// The revision of the write, or of the original attempt if this was a retry.
     pub revision: Revision,
-    /// What it gave.
+    /// The command's result.
     pub receipt: Receipt,
 }
 
-/// Why a write has no receipt.
+/// A failed write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The state machine refused it; nothing was changed.
@@ -65,19 +62,19 @@ pub enum WriteError {
     /// This manager is not the leader; nothing was done.
     #[error("this manager is not the leader")]
     NotLeader,
-    /// It may or may not have been done.
+    /// The write may or may not have been committed.
     #[error("the outcome of the write is unknown")]
     Unknown,
     /// One log entry cannot hold it; nothing was done.
-    #[error("the write has {bytes} bytes, but one log entry holds {limit}")]
+    #[error("the write is {bytes} bytes; the limit for a log entry is {limit}")]
     TooLarge {
         /// Its size.
         bytes: usize,
         /// The limit.
         limit: usize,
     },
-    /// Too many writes of users wait; nothing was done.
-    #[error("too many writes wait on this manager")]
+    /// The queue is full; nothing was done.
+    #[error("this manager's write queue is full")]
     Overloaded,
     /// This manager is stopping; nothing was done.
     #[error("this manager is stopping")]
@@ -85,9 +82,9 @@ pub enum WriteError {
 }
 
 impl WriteError {
-    /// One fixed word per kind, for metrics.
+    /// The metric label.
     #[must_use]
-    pub fn word(&self) -> &'static str {
+    pub fn label(&self) -> &'static str {
         match self {
             Self::Rejected(_) => "rejected",
             Self::NotLeader => "not_leader",
@@ -99,26 +96,26 @@ impl WriteError {
     }
 }
 
-struct Ask {
+struct Proposal {
     envelope: Envelope,
     size: Size,
-    answer: Answer,
+    responder: Responder,
 }
 
-/// Where the answer to a command goes; the command is pending as long as this lives.
-struct Answer {
+/// Delivers a command's result. The command counts as pending until this is dropped.
+struct Responder {
     to: oneshot::Sender<Result<Committed, WriteError>>,
     _pending: Pending,
 }
 
-impl Answer {
-    fn give(self, result: Result<Committed, WriteError>) {
-        // A caller that gave up has no ear; the write is done all the same.
+impl Responder {
+    fn respond(self, result: Result<Committed, WriteError>) {
+        // The caller may have timed out, which does not affect the write.
         let _gone = self.to.send(result);
     }
 }
 
-/// One command that waits to be proposed or committed.
+/// A guard that counts one pending command.
 struct Pending(Arc<AtomicUsize>);
 
 impl Pending {
@@ -134,24 +131,24 @@ impl Drop for Pending {
     }
 }
 
-/// Cheap handle of the write path.
+/// A cheaply cloneable handle to the write path.
 #[derive(Clone)]
 pub struct Proposer {
     node: Node,
-    queue: mpsc::Sender<Ask>,
-    /// Places for what managers and agents write.
+    queue: mpsc::Sender<Proposal>,
+    /// Permits for controller and agent writes.
     fenced: Arc<Semaphore>,
     clock: Clock,
     pending: Arc<AtomicUsize>,
 }
 
 impl Proposer {
-    /// Starts the packing task in `group`.
+    /// Spawns the batching task in `group`.
     pub fn start(node: Node, clock: Clock, group: &TaskGroup) -> Self {
-        let (queue, asks) = mpsc::channel(QUEUE);
+        let (queue, proposals) = mpsc::channel(QUEUE);
         group.spawn(
             quorate_base::tasks::TaskKind::critical("proposer"),
-            pack(node.clone(), clock.clone(), asks),
+            run_batcher(node.clone(), clock.clone(), proposals),
         );
         Self {
             node,
@@ -180,13 +177,13 @@ impl Proposer {
         bytes: usize,
     ) -> Result<Committed, WriteError> {
         let request_id = request.as_ref().map(|request| tracing::field::display(request.id.clone()));
-        // At every level: the lines within keep their request id.
+        // An error-level span keeps the request ID on log lines at every filter level.
         let span = tracing::error_span!("write", request_id);
-        let told = async {
+        let submission = async {
             let from = trace::current();
             let part = Span::begin("raft.propose", from, self.clock.now());
             let started = self.clock.monotonic();
-            // The command carries it: what follows from the write on any machine is below this part.
+            // The command carries this context, so its effects on any machine become child spans.
             let context = part.as_ref().map(Span::context).or(from);
             let written = self.send(actor, request, None, context, (command, bytes)).await;
             if let Some(part) = part {
@@ -199,11 +196,11 @@ impl Proposer {
             }
             written
         };
-        told.instrument(span).await
+        submission.instrument(span).await
     }
 
-    /// Writes what a controller planned or an agent reported in `term`; refused in any other term. It waits as long as
-    /// too many of these are under way.
+    /// Writes a controller's or agent's command, which is rejected unless it commits in `term`. Waits for permits
+    /// if too many are in flight.
     ///
     /// # Errors
     /// [`WriteError`]
@@ -214,8 +211,8 @@ impl Proposer {
         command: Command,
     ) -> Result<Committed, WriteError> {
         let bytes = rough_size(&command);
-        let places = u32::try_from(tasks(&command)).unwrap_or(FENCED).clamp(LEAST_FENCED, FENCED);
-        let _places = self.fenced.acquire_many(places).await.map_err(|_closed| WriteError::Stopped)?;
+        let permits = u32::try_from(tasks(&command)).unwrap_or(FENCED).clamp(MIN_FENCED, FENCED);
+        let _permits = self.fenced.acquire_many(permits).await.map_err(|_closed| WriteError::Stopped)?;
         self.send(actor, None, Some(term), None, (command, bytes)).await
     }
 
@@ -227,19 +224,19 @@ impl Proposer {
         trace: Option<TraceContext>,
         (command, bytes): (Command, usize),
     ) -> Result<Committed, WriteError> {
-        // A manager that does not follow the cluster's version yet would stop at the entry.
-        self.node.view().allows(command.kind())?;
+        // A manager that does not support the command would halt or diverge when applying it.
+        self.node.view().allows(&command)?;
         let envelope = Envelope { proposed_at: self.clock.now(), fence, actor, request, trace, command };
         let size = Size { bytes, tasks: tasks(&envelope.command) };
-        let (to, answered) = oneshot::channel();
-        let answer = Answer { to, _pending: Pending::of(&self.pending) };
-        self.queue.try_send(Ask { envelope, size, answer }).map_err(|e| match e {
+        let (to, receiver) = oneshot::channel();
+        let responder = Responder { to, _pending: Pending::of(&self.pending) };
+        self.queue.try_send(Proposal { envelope, size, responder }).map_err(|e| match e {
             mpsc::error::TrySendError::Full(_) => WriteError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => WriteError::Stopped,
         })?;
-        match tokio::time::timeout(crate::deadline::at_most(&self.clock, DEADLINE), answered).await {
+        match tokio::time::timeout(crate::deadline::at_most(&self.clock, DEADLINE), receiver).await {
             Ok(Ok(result)) => result,
-            // The task ended with the command in its hands, or time is up: it may have been done.
+            // The proposer stopped or the wait timed out. The command may still commit.
             Ok(Err(_)) | Err(_) => Err(WriteError::Unknown),
         }
     }
@@ -247,22 +244,22 @@ impl Proposer {
 
 #[cfg(test)]
 impl Proposer {
-    /// A proposer in front of this one that answers the first command of each kind with `error` itself.
+    /// Wraps this proposer so that the first command of each kind fails with `error`.
     pub(crate) fn failing_once(&self, error: WriteError, group: &TaskGroup) -> Self {
-        let (queue, mut asks) = mpsc::channel::<Ask>(QUEUE);
+        let (queue, mut proposals) = mpsc::channel::<Proposal>(QUEUE);
         let rest = self.queue.clone();
-        let answer = async move {
+        let responder = async move {
             let mut failed = BTreeSet::new();
-            while let Some(ask) = asks.recv().await {
-                if failed.insert(ask.envelope.command.kind().number()) {
-                    ask.answer.give(Err(error.clone()));
+            while let Some(proposal) = proposals.recv().await {
+                if failed.insert(proposal.envelope.command.kind().number()) {
+                    proposal.responder.respond(Err(error.clone()));
                 } else {
-                    rest.send(ask).await.map_err(|_| WriteError::Stopped)?;
+                    rest.send(proposal).await.map_err(|_| WriteError::Stopped)?;
                 }
             }
             Ok::<(), WriteError>(())
         };
-        group.spawn(quorate_base::tasks::TaskKind::critical("failing proposer"), answer);
+        group.spawn(quorate_base::tasks::TaskKind::critical("failing proposer"), responder);
         Self { queue, ..self.clone() }
     }
 }
@@ -299,8 +296,8 @@ fn tasks(command: &Command) -> usize {
     }
 }
 
-/// What a user's command edits. An entry holds one edit of each: its revision is the mark by which the next write says
-/// what its caller has seen.
+/// The object that a user command edits. An entry holds at most one edit per object, because its revision becomes
+/// the etag.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Edited {
     Job(Name, Name),
@@ -354,61 +351,62 @@ fn rough_size(command: &Command) -> usize {
     }
 }
 
-async fn pack(
+async fn run_batcher(
     node: Node,
     clock: Clock,
-    mut asks: mpsc::Receiver<Ask>,
+    mut proposals: mpsc::Receiver<Proposal>,
 ) -> Result<(), std::convert::Infallible> {
     let mut in_flight = FuturesUnordered::new();
-    let mut held = VecDeque::new();
+    let mut deferred = VecDeque::new();
     loop {
         let free = in_flight.len() < IN_FLIGHT;
-        // What was held back goes first, and stays held while there is no room.
-        if !free || held.is_empty() {
+        // Deferred commands go first, once another entry may be proposed.
+        if !free || deferred.is_empty() {
             tokio::select! {
                 biased;
                 Some(()) = in_flight.next(), if !in_flight.is_empty() => continue,
-                ask = asks.recv(), if free => match ask {
-                    Some(ask) => held.push_back(ask),
+                proposal = proposals.recv(), if free => match proposal {
+                    Some(proposal) => deferred.push_back(proposal),
                     None => break,
                 },
             }
         }
-        let batch = batch(&mut held, || asks.try_recv().ok());
+        let batch = batch(&mut deferred, || proposals.try_recv().ok());
         in_flight.push(commit(node.clone(), clock.clone(), batch));
     }
     while in_flight.next().await.is_some() {}
     Ok(())
 }
 
-/// The commands of the next entry: those that were held back, then more. What has to wait for a later entry is held, in
-/// its order.
-fn batch(held: &mut VecDeque<Ask>, mut more: impl FnMut() -> Option<Ask>) -> Vec<Ask> {
-    let mut waiting = std::mem::take(held);
+/// Builds the next batch from deferred commands, then new ones. Defers those that do not fit, preserving their
+/// order.
+fn batch(deferred: &mut VecDeque<Proposal>, mut more: impl FnMut() -> Option<Proposal>) -> Vec<Proposal> {
+    let mut waiting = std::mem::take(deferred);
     let (mut batch, mut edited) = (Vec::new(), BTreeSet::new());
     let mut size = Size { bytes: 0, tasks: 0 };
-    while batch.len() < BATCH && held.len() < HELD {
-        let Some(ask) = waiting.pop_front().or_else(&mut more) else { break };
-        if Edited::by(&ask.envelope.command).is_some_and(|one| !edited.insert(one)) {
-            held.push_back(ask);
+    while batch.len() < BATCH && deferred.len() < MAX_DEFERRED {
+        let Some(proposal) = waiting.pop_front().or_else(&mut more) else { break };
+        if Edited::by(&proposal.envelope.command).is_some_and(|one| !edited.insert(one)) {
+            deferred.push_back(proposal);
             continue;
         }
-        size = size.and(ask.size);
+        size = size.and(proposal.size);
         if size.is_too_much() && !batch.is_empty() {
-            held.push_back(ask);
+            deferred.push_back(proposal);
             break;
         }
-        batch.push(ask);
+        batch.push(proposal);
     }
-    held.append(&mut waiting);
+    deferred.append(&mut waiting);
     batch
 }
 
-/// Proposes one entry and hands out the answers.
-async fn commit(node: Node, clock: Clock, batch: Vec<Ask>) {
-    let (envelopes, answers): (Vec<_>, Vec<_>) = batch.into_iter().map(|a| (a.envelope, a.answer)).unzip();
+/// Proposes one entry and delivers the results.
+async fn commit(node: Node, clock: Clock, batch: Vec<Proposal>) {
+    let (envelopes, responders): (Vec<_>, Vec<_>) =
+        batch.into_iter().map(|a| (a.envelope, a.responder)).unzip();
     let started = clock.monotonic();
-    let count = answers.len() as u64;
+    let count = responders.len() as u64;
     let before = node.view().applied().index;
     let now = clock.now();
     let traced: Vec<Span> =
@@ -423,13 +421,13 @@ async fn commit(node: Node, clock: Clock, batch: Vec<Ask>) {
         Ok(results) => {
             metrics::raft_commit_duration(took);
             metrics::raft_proposals_committed(count);
-            // Older than the entry: the answer is that of an earlier call.
+            // A revision older than this entry means that the request was deduplicated.
             let replays = results.iter().filter(|(revision, _)| *revision <= before).count();
             if replays > 0 {
                 metrics::api_idempotent_replays(replays as u64);
             }
-            for (answer, reply) in answers.into_iter().zip(results) {
-                answer.give(committed(reply));
+            for (responder, reply) in responders.into_iter().zip(results) {
+                responder.respond(committed(reply));
             }
         }
         Err(error) => {
@@ -438,9 +436,9 @@ async fn commit(node: Node, clock: Clock, batch: Vec<Ask>) {
                 ProposeError::TooLarge { bytes, limit } => WriteError::TooLarge { bytes, limit },
                 ProposeError::Unknown | ProposeError::Stopped => WriteError::Unknown,
             };
-            metrics::raft_proposals_failed(error.word(), count);
-            for answer in answers {
-                answer.give(Err(error.clone()));
+            metrics::raft_proposals_failed(error.label(), count);
+            for responder in responders {
+                responder.respond(Err(error.clone()));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Writes reach the leader from any manager: a follower passes a call on once.
+//! Request routing. Followers forward writes to the leader, for at most one hop.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,6 @@ use std::{
 
 use futures::FutureExt as _;
 use quorate_base::{
-    Bug,
     sync::lock,
     time::{Mono, format_duration},
 };
@@ -24,22 +23,22 @@ use tonic::{Code, Request, Response, Status, metadata::AsciiMetadataValue, trans
 
 use crate::{
     api::{
-        ForTheLeader,
+        LeaderRequest,
         pages::{Pages, expired},
     },
     core::Core,
 };
 
-/// Marks a call that a follower passed on; a second hop is refused.
+/// Header that marks a forwarded request, which is never forwarded again.
 pub const FORWARDED_BY: &str = "quorate-forwarded-by";
-/// How long a call may wait here for a leader, and how long it is tried while nothing was done for certain.
-const PATIENCE: Duration = Duration::from_millis(1500);
-/// The most that a passed-on call may take.
+/// Time limit for finding a leader and for safe retries.
+const RETRY_WINDOW: Duration = Duration::from_millis(1500);
+/// Time limit for a forwarded request.
 const FORWARD_DEADLINE: Duration = Duration::from_secs(10);
-/// Dialling the leader's API.
+/// Time limit for connecting to another manager's API.
 const CONNECT_DEADLINE: Duration = Duration::from_millis(500);
 
-/// Sends writes to where they can be done.
+/// Routes requests to the manager that can serve them.
 #[derive(Clone)]
 pub struct Router {
     core: Core,
@@ -47,26 +46,26 @@ pub struct Router {
     pages: Pages,
 }
 
-/// Another manager that a call is passed on to.
+/// A manager to forward a request to.
 pub(crate) struct Peer {
     name: String,
     address: String,
 }
 
-/// The leader, as a manager that passes a stream on sees it.
-pub(crate) struct Lead {
+/// A dedicated connection for forwarding a stream to the leader.
+pub(crate) struct LeaderConnection {
     /// Its name.
     pub(crate) name: String,
     /// A connection to it.
     pub(crate) channel: Channel,
-    /// Who leads.
+    /// Leadership changes.
     pub(crate) leadership: watch::Receiver<Leadership>,
 }
 
 /// Where a write can be done.
 enum Route {
-    Here,
-    There { name: String, address: String },
+    Local,
+    Remote { name: String, address: String },
 }
 
 impl Router {
@@ -77,16 +76,16 @@ impl Router {
         Self { core, channels: Arc::default(), pages }
     }
 
-    /// The lists that are being read.
+    /// The views of paginated listings in progress.
     pub(crate) fn pages(&self) -> &Pages {
         &self.pages
     }
 
-    /// The manager that keeps the list of a page; `None` = this one.
+    /// The manager that holds the page's view, or `None` if it is this one.
     ///
     /// # Errors
-    /// [`Reason::PageTokenExpired`] when that manager is unknown, or the call was passed on once already.
-    pub(crate) fn keeper<Q>(&self, request: &Request<Q>, page: &Page) -> Result<Option<Peer>, ApiError> {
+    /// [`Reason::PageTokenExpired`] if that manager is unknown or the request was already forwarded.
+    pub(crate) fn page_owner<Q>(&self, request: &Request<Q>, page: &Page) -> Result<Option<Peer>, ApiError> {
         let Some(after) = page.after.as_ref().filter(|after| after.manager != self.core.name.as_str()) else {
             return Ok(None);
         };
@@ -97,14 +96,14 @@ impl Router {
         Ok(Some(Peer { name, address }))
     }
 
-    /// Asks the keeper of a list for its next page.
+    /// Requests a page from the manager that holds its view.
     ///
     /// # Errors
-    /// Those of the read, [`Reason::ReadTimeout`] when the caller's own time is up before there is an answer, and
-    /// [`Reason::PageTokenExpired`] when the keeper does not answer.
-    pub(crate) async fn ask<Q, A, F, FF>(
+    /// Any read error, [`Reason::ReadTimeout`] if the caller's deadline expires first, or
+    /// [`Reason::PageTokenExpired`] if that manager does not respond.
+    pub(crate) async fn forward_page<Q, A, F, FF>(
         &self,
-        keeper: &Peer,
+        owner: &Peer,
         body: Q,
         forward: F,
     ) -> Result<Response<A>, Status>
@@ -112,34 +111,33 @@ impl Router {
         F: FnOnce(Channel, Request<Q>) -> FF,
         FF: Future<Output = Result<Response<A>, Status>>,
     {
-        let channel = self.channel(&keeper.address).await.map_err(|_| expired(&keeper.name))?;
-        let mut request = self.mark(body);
+        let channel = self.channel(&owner.address).await.map_err(|_| expired(&owner.name))?;
+        let mut request = self.forwarded(body);
         let wait = self.core.at_most(FORWARD_DEADLINE);
         request.set_timeout(wait);
-        let answer = tokio::time::timeout(wait, forward(channel, request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
-        answer.map_err(|status| match status.code() {
+        let response = tokio::time::timeout(wait, forward(channel, request)).await;
+        let response = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
+        response.map_err(|status| match status.code() {
             _ if ApiError::is_ours(&status) => status,
-            // That the caller waits no longer says nothing of the keeper.
+            // A short client deadline does not mean that the other manager is down.
             Code::DeadlineExceeded | Code::Cancelled if wait < FORWARD_DEADLINE => {
-                let (name, wait) = (&keeper.name, format_duration(wait));
-                let text =
-                    format!("manager {name} keeps the list and did not answer within {wait}: ask it again");
+                let (name, wait) = (&owner.name, format_duration(wait));
+                let text = format!("manager {name}, which holds this listing, did not respond within {wait}");
                 ApiError::new(Reason::ReadTimeout, text).into()
             }
             _ => {
-                lock(&self.channels).remove(&keeper.address);
-                expired(&keeper.name).into()
+                lock(&self.channels).remove(&owner.address);
+                expired(&owner.name).into()
             }
         })
     }
 
     /// Runs a write here when this manager leads, else at the leader.
     ///
-    /// Tries again, for a short while, as long as it is certain that nothing was done, or that it cannot be done twice.
+    /// Retries briefly if the write certainly had no effect or is idempotent.
     ///
     /// # Errors
-    /// Those of the write, and [`Reason::NoLeader`].
+    /// Any write error, or [`Reason::NoLeader`].
     pub(crate) async fn write<Q, A, L, LF, F, FF>(
         &self,
         request: Request<Q>,
@@ -147,7 +145,7 @@ impl Router {
         forward: F,
     ) -> Result<Response<A>, Status>
     where
-        Q: ForTheLeader,
+        Q: LeaderRequest,
         L: Fn(Q) -> LF,
         LF: Future<Output = Result<A, ApiError>>,
         F: Fn(Channel, Request<Q>) -> FF,
@@ -155,20 +153,20 @@ impl Router {
     {
         let forwarded = request.metadata().contains_key(FORWARDED_BY);
         let body = request.into_inner();
-        let give_up = self.core.clock.monotonic().saturating_add(self.core.at_most(PATIENCE));
+        let give_up = self.core.clock.monotonic().saturating_add(self.core.at_most(RETRY_WINDOW));
         let mut leadership = self.core.node.leadership();
-        // A try whose outcome nobody knows: that a later one did nothing says nothing of it.
+        // An unknown outcome must still be reported when later attempts have no effect.
         let mut unknown = None;
         loop {
             let mut again = true;
             let result = match self.route(&mut leadership, give_up).await {
-                Ok(Route::Here) => local(body.clone()).await.map(Response::new).map_err(Status::from),
-                Ok(Route::There { name, .. }) if forwarded => {
+                Ok(Route::Local) => local(body.clone()).await.map(Response::new).map_err(Status::from),
+                Ok(Route::Remote { name, .. }) if forwarded => {
                     again = false;
                     Err(self.second_hop(&name).into())
                 }
-                Ok(Route::There { name, address }) => {
-                    self.pass_on(&name, &address, body.clone(), &forward).await
+                Ok(Route::Remote { name, address }) => {
+                    self.forward_to_leader(&name, &address, body.clone(), &forward).await
                 }
                 Err(no_leader) => Err(no_leader),
             };
@@ -176,42 +174,38 @@ impl Router {
                 Ok(done) => return Ok(done),
                 Err(status) => status,
             };
-            let lost = body.may_be_sent_again() && outcome_unknown(&status);
+            let lost = body.is_idempotent() && outcome_unknown(&status);
             if again && self.core.clock.monotonic() < give_up && (nothing_done(&status) || lost) {
                 unknown = unknown.or(lost.then_some(status));
                 self.wait_for_change(&mut leadership, give_up).await;
                 continue;
             }
-            let told = if is_verdict(&status) || Bug::OutcomeForgotten.is_planted() {
-                status
-            } else {
-                unknown.unwrap_or(status)
-            };
-            return Err(named(told, body.request_id()));
+            let reported = if is_definitive(&status) { status } else { unknown.unwrap_or(status) };
+            return Err(with_request_id(reported, body.request_id()));
         }
     }
 
-    /// The way to the leader for a stream; `None` when this manager leads. Each has a connection of its own: the window of
-    /// a shared one would fill up with what slow readers leave, and writes would wait behind it.
+    /// Connects to the leader for a stream, or returns `None` on the leader. Streams get their own connections,
+    /// because slow readers would fill a shared flow-control window and block writes.
     ///
     /// # Errors
-    /// [`Reason::NoLeader`], and [`Reason::NotLeader`] when the call was passed on once already.
-    pub(crate) async fn leader<Q>(&self, request: &Request<Q>) -> Result<Option<Lead>, Status> {
+    /// [`Reason::NoLeader`], or [`Reason::NotLeader`] if the request was already forwarded.
+    pub(crate) async fn leader<Q>(&self, request: &Request<Q>) -> Result<Option<LeaderConnection>, Status> {
         let forwarded = request.metadata().contains_key(FORWARDED_BY);
-        let give_up = self.core.clock.monotonic().saturating_add(self.core.at_most(PATIENCE));
+        let give_up = self.core.clock.monotonic().saturating_add(self.core.at_most(RETRY_WINDOW));
         match self.route(&mut self.core.node.leadership(), give_up).await? {
-            Route::Here => Ok(None),
-            Route::There { name, .. } if forwarded => Err(self.second_hop(&name).into()),
-            Route::There { name, address } => {
+            Route::Local => Ok(None),
+            Route::Remote { name, .. } if forwarded => Err(self.second_hop(&name).into()),
+            Route::Remote { name, address } => {
                 let channel = self.connect(&address).await;
                 let channel = channel.map_err(|why| self.unreachable(&name, &address, &why))?;
-                Ok(Some(Lead { name, channel, leadership: self.core.node.leadership() }))
+                Ok(Some(LeaderConnection { name, channel, leadership: self.core.node.leadership() }))
             }
         }
     }
 
-    /// The body as a call that this manager passes on, as a part of the same trace.
-    pub(crate) fn mark<Q>(&self, body: Q) -> Request<Q> {
+    /// Builds a forwarded request that continues the current trace.
+    pub(crate) fn forwarded<Q>(&self, body: Q) -> Request<Q> {
         let mut request = Request::new(body);
         if let Ok(me) = AsciiMetadataValue::try_from(self.core.name.as_str()) {
             request.metadata_mut().insert(FORWARDED_BY, me);
@@ -236,18 +230,18 @@ impl Router {
             return Err(self.core.no_leader().into());
         };
         if now.me {
-            return Ok(Route::Here);
+            return Ok(Route::Local);
         }
         let name = now.leader.map(|l| l.name).unwrap_or_default();
         let address = self.core.api_address(&name);
         if address.is_empty() {
             return Err(self.core.no_leader().into());
         }
-        Ok(Route::There { name, address })
+        Ok(Route::Remote { name, address })
     }
 
-    /// Lets the next change of leadership come, a short while at the most. One that came since the last try was routed is
-    /// the one that is waited for.
+    /// Waits briefly for a leadership change. Returns immediately if there was one since the last attempt was
+    /// routed.
     async fn wait_for_change(&self, leadership: &mut watch::Receiver<Leadership>, give_up: Mono) {
         let pause = give_up.since(self.core.clock.monotonic()).min(Duration::from_millis(20));
         let _quiet = tokio::time::timeout(pause, leadership.changed()).await;
@@ -256,7 +250,7 @@ impl Router {
     fn second_hop(&self, leader: &str) -> ApiError {
         ApiError::new(
             Reason::NotLeader,
-            "the call was passed on once already and this manager does not lead any more",
+            "the request was forwarded to this manager, which is no longer the leader",
         )
         .with("manager", self.core.name.as_str())
         .with("leader", leader)
@@ -264,7 +258,7 @@ impl Router {
         .after(crate::core::RETRY_AFTER)
     }
 
-    async fn pass_on<Q: ForTheLeader, A, F, FF>(
+    async fn forward_to_leader<Q: LeaderRequest, A, F, FF>(
         &self,
         name: &str,
         address: &str,
@@ -280,11 +274,11 @@ impl Router {
             self.unreachable(name, address, &why)
         })?;
         let may_depose = body.may_depose();
-        let mut request = self.mark(body);
+        let mut request = self.forwarded(body);
         let wait = self.core.at_most(FORWARD_DEADLINE);
         request.set_timeout(wait);
         let call = tokio::time::timeout(wait, forward(channel, request))
-            .map(|answer| answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time"))));
+            .map(|response| response.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out"))));
         let result = match may_depose {
             true => call.await,
             false => while_it_leads(name, self.core.node.leadership(), call).await,
@@ -298,10 +292,10 @@ impl Router {
             if never_connected(&status) {
                 return self.unreachable(name, address, "the connection was refused");
             }
-            // The connection broke under the call: the leader may have done it.
+            // The connection broke mid-request, so the leader may have committed the write.
             let text = format!(
-                "the connection to the leader {name} broke: the write may or may not have been done; \
-                 try again with the same request id to find out"
+                "lost the connection to leader {name}: the write may or may not have been committed; retry \
+                 with the same request ID to find out"
             );
             ApiError::new(Reason::CommitTimeout, text).with("manager", self.core.name.as_str()).into()
         })
@@ -314,14 +308,14 @@ impl Router {
             .into()
     }
 
-    /// A connected channel: dialling apart from calling keeps "not reached" apart from "outcome unknown".
+    /// Returns a connected channel. Connecting first distinguishes "unreachable" from "outcome unknown".
     async fn channel(&self, address: &str) -> Result<Channel, String> {
         if let Some(channel) = lock(&self.channels).get(address) {
             return Ok(channel.clone());
         }
         let channel = self.connect(address).await?;
         let mut channels = lock(&self.channels);
-        // Managers are few; whatever is beyond them is an old address.
+        // A cluster has few managers, so most of these addresses are obsolete.
         if channels.len() >= 16 {
             channels.clear();
         }
@@ -333,13 +327,13 @@ impl Router {
         let endpoint = self.core.security.endpoint(Profile::Api, address).map_err(|e| e.to_string())?;
         match tokio::time::timeout(CONNECT_DEADLINE, quorate_pki::connect(&endpoint)).await {
             Ok(connected) => connected.map_err(|error| error.to_string()),
-            Err(_) => Err("no answer".to_owned()),
+            Err(_) => Err("connection timed out".to_owned()),
         }
     }
 }
 
-impl Lead {
-    /// What comes of `call`, or an error when that manager was deposed meanwhile.
+impl LeaderConnection {
+    /// Awaits `call`, failing if that manager stops being the known leader.
     pub(crate) async fn while_it_leads<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
@@ -347,7 +341,8 @@ impl Lead {
         while_it_leads(&self.name, self.leadership.clone(), call).await
     }
 
-    /// The same, but only another leader ends it: a follower may lose sight of a leader that goes on.
+    /// Awaits `call`, failing only if another leader is elected. A follower may briefly lose contact with a healthy
+    /// leader.
     pub(crate) async fn until_another_leads<T>(
         &self,
         call: impl Future<Output = Result<T, Status>>,
@@ -357,7 +352,7 @@ impl Lead {
     }
 }
 
-/// The answer to a call at the leader `name`, or that it was deposed: a frozen one would keep the call until its deadline.
+/// Awaits `call`, failing once `name` is deposed. A frozen leader would otherwise block it until the deadline.
 fn while_it_leads<T>(
     name: &str,
     leadership: watch::Receiver<Leadership>,
@@ -366,7 +361,7 @@ fn while_it_leads<T>(
     unless(leadership, move |l| l.leader.as_ref().is_none_or(|l| l.name != name), call)
 }
 
-/// The answer to a call, or an error as soon as the leadership is such that none is waited for.
+/// Awaits `call`, failing as soon as `deposed` returns true.
 async fn unless<T>(
     mut leadership: watch::Receiver<Leadership>,
     deposed: impl FnMut(&Leadership) -> bool,
@@ -374,13 +369,13 @@ async fn unless<T>(
 ) -> Result<T, Status> {
     tokio::select! {
         biased;
-        answer = call => answer,
-        _ = leadership.wait_for(deposed) => Err(Status::unavailable("it does not lead any more")),
+        response = call => response,
+        _ = leadership.wait_for(deposed) => Err(Status::unavailable("leadership changed")),
     }
 }
 
-/// The same error; one of an unknown outcome says by which id the write can be repeated.
-fn named(status: Status, request_id: &str) -> Status {
+/// Adds the request ID to an error whose outcome is unknown.
+fn with_request_id(status: Status, request_id: &str) -> Status {
     if request_id.is_empty() || status.code() != Code::DeadlineExceeded {
         return status;
     }
@@ -390,22 +385,19 @@ fn named(status: Status, request_id: &str) -> Status {
     }
 }
 
-/// Whether an error is the log's own answer, which counts for all tries under one request id.
-fn is_verdict(status: &Status) -> bool {
+/// Whether the error is a definitive result for every attempt with this request ID.
+fn is_definitive(status: &Status) -> bool {
     let retry = || ApiError::from_status(status).reason.retry();
     ApiError::is_ours(status) && matches!(retry(), Retry::Never | Retry::CallerReReads)
 }
 
-/// Whether an error is certain to mean that nothing was done and that another try may succeed.
+/// Whether the write certainly had no effect and a retry may succeed.
 fn nothing_done(status: &Status) -> bool {
-    if Bug::SentTwice.is_planted() {
-        return matches!(status.code(), Code::DeadlineExceeded | Code::Unavailable);
-    }
     ApiError::is_ours(status)
         && matches!(ApiError::from_status(status).reason, Reason::NoLeader | Reason::NotLeader)
 }
 
-/// Whether nobody knows what became of a write, as when its leader stopped under it.
+/// Whether the write may or may not have been committed.
 fn outcome_unknown(status: &Status) -> bool {
     ApiError::is_ours(status) && ApiError::from_status(status).reason == Reason::CommitTimeout
 }

@@ -1,4 +1,4 @@
-//! What every gRPC call took and how it ended, the trace that its log lines belong to, and its caller's deadline.
+//! gRPC middleware for metrics, tracing, deadlines and error details.
 
 mod failures;
 
@@ -32,7 +32,7 @@ use tracing::Instrument as _;
 use self::failures::Failures;
 use crate::deadline;
 
-/// The calls of agents, of managers, and of what comes with gRPC.
+/// Methods outside the public API: agent, peer, health and reflection.
 const OTHERS: [&str; 19] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
@@ -55,7 +55,7 @@ const OTHERS: [&str; 19] = [
     "/quorate.raft.v1.RaftService/Vote",
 ];
 
-/// Who serves, and by which clock.
+/// The middleware's state.
 #[derive(Clone)]
 struct Server {
     manager: Name,
@@ -63,7 +63,7 @@ struct Server {
     failures: Failures,
 }
 
-/// The same services of `manager`, each call measured from its headers to the end of its answer.
+/// Wraps `routes` in the middleware. A call is timed from its request headers to the end of its response.
 pub(crate) fn measured(routes: Routes, manager: Name, clock: Clock) -> Routes {
     let server = Server { manager, clock, failures: Failures::default() };
     routes.into_axum_router().layer(from_fn_with_state(server, serve)).into()
@@ -83,36 +83,40 @@ async fn serve(State(server): State<Server>, request: Request, next: Next) -> Re
         None => tracing::Span::none(),
     };
     let deadline = deadline::of(request.headers(), &call.clock);
-    let served = trace::within(inner, deadline::kept(deadline, next.run(request).instrument(log)));
+    let served = trace::within(inner, deadline::scope(deadline, next.run(request).instrument(log)));
     let (mut parts, body) = served.await.into_parts();
-    catalogue(&mut parts.headers, uri.path());
-    // An answer without messages says in its headers how the call ended.
+    add_error_reason(&mut parts.headers, uri.path());
+    // A trailers-only response has its status in the headers.
     call.ends(&parts.headers);
-    Response::from_parts(parts, Body::new(Answer { body, call }))
+    Response::from_parts(parts, Body::new(MeasuredBody { body, call }))
 }
 
-/// What tonic itself refuses gets a reason like everything else: a message that is none or too large, a call that there is
-/// not.
-fn catalogue(headers: &mut HeaderMap, path: &str) {
-    // Before the details are read: refusals are many, and mostly ours.
-    if !matches!(code(headers), Some(Code::Internal | Code::OutOfRange | Code::Unimplemented)) {
+/// Adds a catalogue reason to tonic's own errors: malformed or oversized messages, unsupported compression and
+/// unknown methods.
+fn add_error_reason(headers: &mut HeaderMap, path: &str) {
+    // Most errors are ours and already have details, so avoid decoding them.
+    if code(headers).is_none_or(|code| code == Code::Ok) || headers.contains_key("grpc-status-details-bin") {
         return;
     }
-    let status = Status::from_header_map(headers).filter(|status| !ApiError::is_ours(status));
-    let Some(status) = status else { return };
+    let Some(status) = Status::from_header_map(headers) else { return };
     let error = match (status.code(), status.message()) {
-        (Code::Internal, why) if why.contains("decode") => {
-            ApiError::new(Reason::ArgumentInvalid, format!("the message cannot be read: {why}"))
+        (Code::Internal | Code::ResourceExhausted, why)
+            if why.contains("decode") || why.contains("compress") =>
+        {
+            ApiError::new(Reason::ArgumentInvalid, format!("invalid request message: {why}"))
         }
         (Code::OutOfRange, why) if why.contains("too large") => ApiError::new(Reason::ArgumentInvalid, why),
-        (Code::Unimplemented, "") => ApiError::new(Reason::Unsupported, format!("there is no call {path}")),
+        (Code::Unimplemented, "") => ApiError::new(Reason::Unsupported, format!("unknown method {path}")),
+        (Code::Unimplemented, why) if why.contains("compressed") => {
+            ApiError::new(Reason::Unsupported, format!("{why}: use gzip or identity"))
+        }
         _ => return,
     };
-    // It fails on details that are no text: ours are.
+    // This fails only for invalid header values, and ours are valid.
     let _written = Status::from(error).add_header(headers);
 }
 
-/// A call under way; recorded when it is over.
+/// A call in progress, recorded on drop.
 struct Call {
     method: &'static str,
     started: Mono,
@@ -124,7 +128,7 @@ struct Call {
 }
 
 impl Call {
-    /// Notes how it ended, if these headers say so.
+    /// Records the status if these headers contain one.
     fn ends(&mut self, headers: &HeaderMap) {
         let Some(code) = code(headers) else { return };
         self.code = Some(code);
@@ -136,23 +140,25 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        // Neither end nor error: the client went away.
+        // Without a status, the client disconnected.
         let code = self.code.unwrap_or(Code::Cancelled);
         let took = self.clock.monotonic().since(self.started);
-        metrics::rpc_server_call_duration(self.method, word(code), took);
+        metrics::rpc_server_call_duration(self.method, code_name(code), took);
         if let Some(span) = self.span.take() {
             let error = (code != Code::Ok).then(|| code.description().to_owned());
-            span.with("rpc.system", "grpc").with("rpc.response.status_code", word(code)).end(took, error);
+            span.with("rpc.system", "grpc")
+                .with("rpc.response.status_code", code_name(code))
+                .end(took, error);
         }
     }
 }
 
-struct Answer {
+struct MeasuredBody {
     body: Body,
     call: Call,
 }
 
-impl HttpBody for Answer {
+impl HttpBody for MeasuredBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -184,7 +190,7 @@ impl HttpBody for Answer {
     }
 }
 
-/// `SERVICE/METHOD` of a call that there is: what clients make up must not become a label.
+/// The `SERVICE/METHOD` metric label. Unknown paths share one label to bound cardinality.
 fn method(path: &str) -> &'static str {
     let known = json::method(path).map(|method| method.path);
     let known = known.or_else(|| OTHERS.into_iter().find(|other| *other == path));
@@ -199,8 +205,8 @@ fn code(headers: &HeaderMap) -> Option<Code> {
     Some(Code::from_bytes(headers.get("grpc-status")?.as_bytes()))
 }
 
-/// As gRPC spells it.
-fn word(code: Code) -> &'static str {
+/// The code's canonical gRPC name.
+fn code_name(code: Code) -> &'static str {
     match code {
         Code::Ok => "OK",
         Code::Cancelled => "CANCELLED",
@@ -222,7 +228,7 @@ fn word(code: Code) -> &'static str {
     }
 }
 
-/// Where in a trace the caller is.
+/// The caller's trace context.
 fn context(headers: &HeaderMap) -> Option<TraceContext> {
     TraceContext::parse(headers.get(TRACEPARENT)?.to_str().ok()?)
 }

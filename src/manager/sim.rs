@@ -3,7 +3,7 @@
 use futures::Stream;
 use quorate_base::{Clock, tasks::TaskGroup};
 use quorate_model::{Name, Settings};
-use quorate_raft::{Beginning, Node, Setup, StartError};
+use quorate_raft::{Baseline, Node, Setup, StartError};
 use quorate_wire::api::{WatchRequest, WatchResponse, job_service_server::JobServiceServer};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -21,30 +21,31 @@ use crate::{
     rpc,
 };
 
-/// A running manager, which is called in place. A cheap handle.
+/// A cheaply cloneable handle to a manager that is called in process.
 #[derive(Clone)]
 pub struct Replica {
-    /// Its parts.
+    /// The shared state.
     pub core: Core,
-    /// Its jobs.
+    /// The job service.
     pub jobs: JobApi,
     watches: WatchApi,
 }
 
 impl Replica {
-    /// Starts consensus and what stands on it, duties included. Also gives what is told of the state from its beginning on.
+    /// Starts the Raft node, services and duties. Also returns the initial state and a subscription to all later
+    /// updates.
     ///
     /// # Errors
     /// As [`Node::start`].
-    pub async fn start(name: Name, setup: Setup, group: &TaskGroup) -> Result<(Self, Beginning), StartError> {
+    pub async fn start(name: Name, setup: Setup, group: &TaskGroup) -> Result<(Self, Baseline), StartError> {
         let (clock, security, watching) = (Clock::system(), setup.security.clone(), group.clone());
-        let watch = move |beginning: Beginning| {
-            let Beginning { state, updates, applied } = &beginning;
+        let watch = move |baseline: Baseline| {
+            let Baseline { state, updates, applied } = &baseline;
             let same =
-                Beginning { state: state.clone(), updates: updates.resubscribe(), applied: applied.clone() };
-            (Hub::start(same, &WatchLimits::USUAL, &watching), beginning)
+                Baseline { state: state.clone(), updates: updates.resubscribe(), applied: applied.clone() };
+            (Hub::start(same, &WatchLimits::DEFAULT, &watching), baseline)
         };
-        let (node, (hub, beginning)) = Node::start_watched(setup, group, watch).await?;
+        let (node, (hub, baseline)) = Node::start_watched(setup, group, watch).await?;
         let proposer = Proposer::start(node.clone(), clock.clone(), group);
         let core = Core { name, node, proposer, security, clock, leaving: CancellationToken::new() };
         let (leading, duties_on) = watch::channel(None);
@@ -52,12 +53,12 @@ impl Replica {
         let router = Router::new(core.clone());
         let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), group.clone());
         let jobs = JobApi::new(core.clone(), router, relays);
-        let watches = WatchApi::new(core.clone(), hub, WatchLimits::USUAL, group.clone());
+        let watches = WatchApi::new(core.clone(), hub, WatchLimits::DEFAULT, group.clone());
         Duties::start(core.clone(), dispatcher, (Settings::default(), COMPARE), leading, group);
-        Ok((Self { core, jobs, watches }, beginning))
+        Ok((Self { core, jobs, watches }, baseline))
     }
 
-    /// Changes as its clients are told them.
+    /// Opens a watch as a client would.
     ///
     /// # Errors
     /// As `WatchService`.
@@ -65,10 +66,10 @@ impl Replica {
         &self,
         request: &WatchRequest,
     ) -> Result<impl Stream<Item = Result<WatchResponse, Status>>, Status> {
-        Ok(self.watches.told(request).await?)
+        Ok(self.watches.watch_decoded(request).await?)
     }
 
-    /// What other managers pass on to it.
+    /// The services that other managers forward to.
     #[must_use]
     pub fn service(&self) -> Routes {
         let routes = Routes::new(JobServiceServer::new(self.jobs.clone()));

@@ -1,4 +1,4 @@
-//! The gauges that are read off consensus and the state; only when asked for, so nobody pays between scrapes.
+//! Gauges derived from Raft and the state at scrape time.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,13 +6,13 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Filter, JobKind, NodeStatus, Resources, Task, TaskState};
 use quorate_raft::MemberStatus;
 use quorate_state::State;
-use quorate_storage::ImageStore;
+use quorate_storage::SnapshotStore;
 use quorate_telemetry::metrics;
 
 use crate::core::Core;
 
 /// Why a task may wait for a node.
-const WAITS: [&str; 11] = [
+const PENDING_REASONS: [&str; 13] = [
     "unseen",
     "back_off",
     "no_node",
@@ -24,13 +24,16 @@ const WAITS: [&str; 11] = [
     "port",
     "max_per_node",
     "pressure",
+    "tasks",
+    "capability",
 ];
 
-/// A manager that has not answered the leader for longer counts as failed.
-const ANSWERS: Duration = Duration::from_secs(3);
+/// A manager that has not responded to the leader for this long counts as failed.
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Sets them. Returns whether this manager leads: only then are those of the replicated state set.
-pub(super) fn set(core: &Core, images: &ImageStore) -> bool {
+/// Updates the gauges and returns whether this manager is the leader. Only the leader exports those of the
+/// replicated state.
+pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
     let now = core.node.leadership().borrow().clone();
     metrics::raft_has_leader(now.me || now.leader.is_some());
     metrics::raft_is_leader(now.me);
@@ -42,7 +45,7 @@ pub(super) fn set(core: &Core, images: &ImageStore) -> bool {
     let log = core.node.log_stats();
     metrics::store_size("log", log.disk_bytes);
     metrics::store_write_bytes(log.bytes);
-    metrics::store_size("snapshot", images.newest().map_or(0, |image| image.file_len()));
+    metrics::store_size("snapshot", snapshots.newest().map_or(0, |snapshot| snapshot.file_len()));
     let status = core.node.status();
     let calls = core.node.peer_calls();
     let known = |member: &MemberStatus| calls.get(&member.id).copied();
@@ -55,7 +58,7 @@ pub(super) fn set(core: &Core, images: &ImageStore) -> bool {
     for (name, offset) in core.node.clock_offsets() {
         metrics::raft_clock_offset(&name, offset.seconds());
     }
-    if let Some(strain) = core.node.strain() {
+    if let Some(strain) = core.node.timer_usage() {
         metrics::raft_timer_strain("heartbeat", strain.heartbeat);
         metrics::raft_timer_strain("election_timeout", strain.election);
     }
@@ -72,7 +75,7 @@ pub(super) fn set(core: &Core, images: &ImageStore) -> bool {
             metrics::raft_replication_lag(&member.name, last.saturating_sub(matched));
         }
         let answers = |member: &&MemberStatus| {
-            member.id == status.id || member.last_answer.is_some_and(|ago| ago <= ANSWERS)
+            member.id == status.id || member.last_answer.is_some_and(|ago| ago <= PEER_TIMEOUT)
         };
         let voters = || status.members.iter().filter(|member| member.voter);
         let quorum = voters().count() / 2 + 1;
@@ -112,22 +115,22 @@ fn count(view: &State) {
             metrics::jobs(kind, status, count);
         }
     }
-    let mut waiting: BTreeMap<&str, usize> = WAITS.into_iter().map(|reason| (reason, 0)).collect();
+    let mut waiting: BTreeMap<&str, usize> = PENDING_REASONS.into_iter().map(|reason| (reason, 0)).collect();
     for task in view.unplaced() {
-        *waiting.entry(waits_for(task, view.now())).or_default() += 1;
+        *waiting.entry(pending_reason(task, view.now())).or_default() += 1;
     }
     for (reason, count) in waiting {
         metrics::scheduler_pending_tasks(reason, count);
     }
 }
 
-/// The reason that keeps most nodes from taking a task.
-fn waits_for(task: &Task, now: Timestamp) -> &'static str {
+/// The filter that rejects the most nodes for this task.
+fn pending_reason(task: &Task, now: Timestamp) -> &'static str {
     if task.not_before > now {
         return "back_off";
     }
     let Some(why) = &task.explanation else { return "unseen" };
-    // Of equals the first: a node counts for the first filter that it fails.
+    // Ties go to the earliest filter, because a node is counted under the first one that it fails.
     let most = why.reasons.iter().rev().max_by_key(|reason| reason.nodes);
     match most.map(|reason| reason.filter) {
         None => "no_node",
@@ -140,5 +143,6 @@ fn waits_for(task: &Task, now: Timestamp) -> &'static str {
         Some(Filter::MaxPerNode) => "max_per_node",
         Some(Filter::Pressure) => "pressure",
         Some(Filter::Tasks) => "tasks",
+        Some(Filter::Capability) => "capability",
     }
 }

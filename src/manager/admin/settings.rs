@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use crate::config::{Address, ManagerConfig};
 
-/// All settings. Each field is named here, so that nobody adds one without a thought about whether it is a secret: what is
-/// one is told as given or not.
+/// Renders all settings. The destructuring is exhaustive, so each new field forces a decision: a secret must be
+/// shown only as set or unset.
 pub(crate) fn of(config: &ManagerConfig) -> Value {
     let ManagerConfig {
         name,
@@ -41,7 +41,7 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
             "join": join,
         },
         "tls": { "mode": security.to_string() },
-        // Those of a new cluster; an existing one keeps its own.
+        // These apply only to a new cluster.
         "scheduler": { "strategy": settings.strategy.as_str() },
         "nodes": {
             "lease": format_duration(settings.node_lease),

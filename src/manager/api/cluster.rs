@@ -1,10 +1,10 @@
-//! `ClusterService`: what it tells works without a leader; what it changes is in [`members`](super::members).
+//! `ClusterService`. Status works without a leader. Membership changes are in [`members`](super::members).
 
 use std::sync::{Arc, Mutex};
 
 use quorate_model::{NodeStatus, Revision};
 use quorate_raft::{RaftStatus, Role};
-use quorate_state::{Request as Mark, State};
+use quorate_state::{Request as IdempotencyKey, State};
 use quorate_wire::{
     api::{
         self as pb, cluster_service_client::ClusterServiceClient, cluster_service_server::ClusterService,
@@ -16,14 +16,14 @@ use tonic::{Request, Response, Status};
 
 use crate::{core::Core, routing::Router};
 
-/// Answers for the control plane.
+/// Implements `ClusterService`.
 #[derive(Clone)]
 pub struct ClusterApi {
     pub(super) core: Core,
     router: Router,
     admin: String,
-    /// The last transfer of leadership to nobody in particular that was noted as done, and failed.
-    pub(super) failed_transfer: Arc<Mutex<Option<Mark>>>,
+    /// The last untargeted leadership transfer that was recorded as done but then failed.
+    pub(super) failed_transfer: Arc<Mutex<Option<IdempotencyKey>>>,
 }
 
 impl ClusterApi {
@@ -33,7 +33,7 @@ impl ClusterApi {
         Self { core, router, admin, failed_transfer: Arc::default() }
     }
 
-    /// The members of Raft, with what the state knows of them.
+    /// The Raft members, merged with their records in the state.
     pub(super) fn managers(&self, view: &State, status: &RaftStatus) -> Vec<pb::Manager> {
         let leader = self.core.node.leadership().borrow().leader.as_ref().map(|l| l.id);
         let name_of =
@@ -70,7 +70,7 @@ impl ClusterApi {
     }
 }
 
-pub(super) fn figures(core: &Core, status: &RaftStatus) -> pb::RaftStatus {
+pub(super) fn raft_status(core: &Core, status: &RaftStatus) -> pb::RaftStatus {
     let state = match status.role {
         _ if status.removed => pb::ManagerState::Removed,
         Role::Leader if core.node.leadership().borrow().me => pb::ManagerState::Leader,
@@ -107,7 +107,7 @@ impl ClusterService for ClusterApi {
         let ready = view.nodes().filter(|n| n.status == NodeStatus::Ready).count();
         Ok(Response::new(pb::GetClusterStatusResponse {
             meta: Some(self.core.meta(&view)),
-            raft: Some(figures(&self.core, &status)),
+            raft: Some(raft_status(&self.core, &status)),
             quorum: if voters == 0 { 0 } else { voters as u32 / 2 + 1 },
             managers,
             epoch: view.epoch().0,

@@ -1,10 +1,10 @@
-//! The part of `ClusterService` that changes who the managers are, on the leader.
+//! Membership changes and leadership transfer. These run on the leader.
 
 use quorate_base::sync::lock;
 use quorate_model::Invalid;
 use quorate_pki::Profile;
 use quorate_raft::{ChangeOptions, MemberChange, MembershipError};
-use quorate_state::{Command, Request as Mark};
+use quorate_state::{Command, Request as IdempotencyKey};
 use quorate_wire::{
     api as pb,
     status::{ApiError, Reason},
@@ -12,16 +12,16 @@ use quorate_wire::{
 use tracing::debug;
 
 use crate::{
-    api::{ClusterApi, invalid, mark_of, name, principal, replayed},
+    api::{ClusterApi, invalid, name, principal, replayed, request_hash_of},
     core::Core,
     proposer::WriteError,
 };
 
-/// Bytes of the command that notes a change as done, about.
+/// Approximate size of the command that records a request ID.
 const SMALL: usize = 64;
 
-/// What a caller sends with every change.
-struct Ask<'a> {
+/// Parameters common to all membership changes.
+struct WriteParams<'a> {
     call: &'static str,
     request_id: &'a str,
     options: ChangeOptions,
@@ -35,9 +35,9 @@ impl ClusterApi {
         let pb::AddManagerRequest { address, learner, request_id, validate_only } = &request;
         self.check_address("address", address)?;
         let options = ChangeOptions { allow_even: false, dry_run: *validate_only };
-        let ask = Ask { call: "AddManager", request_id, options };
+        let params = WriteParams { call: "AddManager", request_id, options };
         let sent = pb::AddManagerRequest { request_id: String::new(), ..request.clone() };
-        let name = self.once(&ask, &sent, self.core.node.add_manager(address, *learner, options)).await?;
+        let name = self.once(&params, &sent, self.core.node.add_manager(address, *learner, options)).await?;
         let (meta, managers) = self.present();
         Ok(pb::AddManagerResponse { meta, name: name.unwrap_or_else(|| at(&managers, address)), managers })
     }
@@ -50,15 +50,15 @@ impl ClusterApi {
             pb::ManagerRole::Voter => MemberChange::Promote,
             pb::ManagerRole::Learner => MemberChange::Demote,
             pb::ManagerRole::Unspecified => {
-                return Err(invalid(Invalid::new("role", "required: a voter or a learner")));
+                return Err(invalid(Invalid::new("role", "required: voter or learner")));
             }
         };
         let pb::SetManagerRoleRequest { names, allow_even, request_id, validate_only, .. } = &request;
         check_names(names)?;
         let options = ChangeOptions { allow_even: *allow_even, dry_run: *validate_only };
-        let ask = Ask { call: "SetManagerRole", request_id, options };
+        let params = WriteParams { call: "SetManagerRole", request_id, options };
         let sent = pb::SetManagerRoleRequest { request_id: String::new(), ..request.clone() };
-        self.once(&ask, &sent, self.core.node.change_managers(change, names, options)).await?;
+        self.once(&params, &sent, self.core.node.change_managers(change, names, options)).await?;
         let (meta, managers) = self.present();
         Ok(pb::SetManagerRoleResponse { meta, managers })
     }
@@ -70,10 +70,10 @@ impl ClusterApi {
         let pb::RemoveManagersRequest { names, allow_even, request_id, validate_only } = &request;
         check_names(names)?;
         let options = ChangeOptions { allow_even: *allow_even, dry_run: *validate_only };
-        let ask = Ask { call: "RemoveManagers", request_id, options };
+        let params = WriteParams { call: "RemoveManagers", request_id, options };
         let sent = pb::RemoveManagersRequest { request_id: String::new(), ..request.clone() };
         let change = self.core.node.change_managers(MemberChange::Remove, names, options);
-        self.once(&ask, &sent, change).await?;
+        self.once(&params, &sent, change).await?;
         let (meta, managers) = self.present();
         Ok(pb::RemoveManagersResponse { meta, managers })
     }
@@ -90,9 +90,10 @@ impl ClusterApi {
             name("replacement", replacement)?;
         }
         let options = ChangeOptions { allow_even: false, dry_run: *validate_only };
-        let ask = Ask { call: "ReplaceManager", request_id, options };
+        let params = WriteParams { call: "ReplaceManager", request_id, options };
         let sent = pb::ReplaceManagerRequest { request_id: String::new(), ..request.clone() };
-        let comes = self.once(&ask, &sent, self.core.node.replace_manager(old, replacement, options)).await?;
+        let comes =
+            self.once(&params, &sent, self.core.node.replace_manager(old, replacement, options)).await?;
         let (meta, managers) = self.present();
         let name = comes.unwrap_or_else(|| at(&managers, replacement));
         Ok(pb::ReplaceManagerResponse { meta, name, managers })
@@ -105,74 +106,79 @@ impl ClusterApi {
         let pb::TransferLeadershipRequest { name: to, request_id, validate_only } = &request;
         let to = (!to.is_empty()).then(|| name("name", to)).transpose()?;
         let options = ChangeOptions { allow_even: false, dry_run: *validate_only };
-        let ask = Ask { call: "TransferLeadership", request_id, options };
+        let params = WriteParams { call: "TransferLeadership", request_id, options };
         let sent = pb::TransferLeadershipRequest { request_id: String::new(), ..request.clone() };
         match to {
             Some(to) => {
                 let change = self.core.node.transfer_leadership(Some(to.as_str()), options);
-                self.once(&ask, &sent, change).await?;
+                self.once(&params, &sent, change).await?;
             }
-            None => self.step_aside(&ask, &sent).await?,
+            None => self.transfer_to_any(&params, &sent).await?,
         }
         Ok(pb::TransferLeadershipResponse { meta: self.present().0 })
     }
 
-    /// Hands leadership to anybody else. The next leader could not tell that it was meant: the change is noted before it is
-    /// done. While this manager leads it knows of one that failed; once another one does, it did not.
-    async fn step_aside(&self, ask: &Ask<'_>, sent: &impl prost::Message) -> Result<(), ApiError> {
-        let (mark, done) = self.earlier(ask, sent).await?;
-        let failed = mark.is_some() && *lock(&self.failed_transfer) == mark;
+    /// Transfers leadership to any other voter. The request is recorded first, so that the next leader does not
+    /// repeat it on a retry. A failure is remembered in memory, which matters only while this manager still leads.
+    async fn transfer_to_any(
+        &self,
+        params: &WriteParams<'_>,
+        sent: &impl prost::Message,
+    ) -> Result<(), ApiError> {
+        let (idempotency, done) = self.earlier(params, sent).await?;
+        let failed = idempotency.is_some() && *lock(&self.failed_transfer) == idempotency;
         if done && !failed {
             return Ok(());
         }
-        // What is refused uses up no id.
-        let dry = ChangeOptions { dry_run: true, ..ask.options };
+        // Validate first, so that a rejection does not consume the request ID.
+        let dry = ChangeOptions { dry_run: true, ..params.options };
         self.core.node.transfer_leadership(None, dry).await.map_err(|error| refused(&self.core, error))?;
-        if ask.options.dry_run {
+        if params.options.dry_run {
             return Ok(());
         }
-        self.note(ask, mark.clone().filter(|_| !failed)).await;
-        let moved = self.core.node.transfer_leadership(None, ask.options).await;
-        *lock(&self.failed_transfer) = mark.filter(|_| moved.is_err());
+        self.record_request(params, idempotency.clone().filter(|_| !failed)).await;
+        let moved = self.core.node.transfer_leadership(None, params.options).await;
+        *lock(&self.failed_transfer) = idempotency.filter(|_| moved.is_err());
         moved.map_err(|error| refused(&self.core, error))
     }
 
-    /// Makes a change, unless an earlier try with the same request id did; `None` then.
+    /// Applies a change, or returns `None` if an earlier attempt with this request ID did.
     async fn once<T>(
         &self,
-        ask: &Ask<'_>,
+        params: &WriteParams<'_>,
         sent: &impl prost::Message,
         change: impl Future<Output = Result<T, MembershipError>>,
     ) -> Result<Option<T>, ApiError> {
-        let (mark, done) = self.earlier(ask, sent).await?;
+        let (idempotency, done) = self.earlier(params, sent).await?;
         if done {
             return Ok(None);
         }
         let done = change.await.map_err(|error| refused(&self.core, error))?;
-        self.note(ask, mark).await;
+        self.record_request(params, idempotency).await;
         Ok(Some(done))
     }
 
-    /// The mark to note a change with, and whether an earlier try with it did the change.
+    /// Returns the idempotency key and whether it has already been recorded.
     async fn earlier(
         &self,
-        ask: &Ask<'_>,
+        params: &WriteParams<'_>,
         sent: &impl prost::Message,
-    ) -> Result<(Option<Mark>, bool), ApiError> {
-        let mark = mark_of(ask.request_id, || pb::fingerprint(ask.call, sent))?;
-        let mark = mark.filter(|_| !ask.options.dry_run);
-        let earlier = replayed(&self.core.view(None).await?, mark.as_ref()).transpose();
+    ) -> Result<(Option<IdempotencyKey>, bool), ApiError> {
+        let idempotency = request_hash_of(params.request_id, || pb::fingerprint(params.call, sent))?;
+        let idempotency = idempotency.filter(|_| !params.options.dry_run);
+        let earlier = replayed(&self.core.view(None).await?, idempotency.as_ref()).transpose();
         let earlier = earlier.map_err(|refusal| self.core.write_failed(refusal.into()))?;
-        Ok((mark, earlier.is_some()))
+        Ok((idempotency, earlier.is_some()))
     }
 
-    /// The members are no part of the state, which remembers requests: an entry that changes nothing notes this one.
-    async fn note(&self, ask: &Ask<'_>, mark: Option<Mark>) {
+    /// Records the request ID with a no-op command, because membership changes bypass the state machine's
+    /// deduplication table.
+    async fn record_request(&self, params: &WriteParams<'_>, idempotency: Option<IdempotencyKey>) {
         let me = self.core.node.view().manager(self.core.node.identity().id).cloned();
-        let (Some(mark), Some(me)) = (mark, me) else { return };
+        let (Some(idempotency), Some(me)) = (idempotency, me) else { return };
         let command = Command::UpsertManager { manager: (*me).clone() };
-        if let Err(error) = self.core.proposer.submit(principal(), Some(mark), command, SMALL).await {
-            debug!(%error, call = ask.call, "not noted: a retry would do it again");
+        if let Err(error) = self.core.proposer.submit(principal(), Some(idempotency), command, SMALL).await {
+            debug!(%error, call = params.call, "cannot record the request ID; a retry would repeat the change");
         }
     }
 
@@ -189,7 +195,7 @@ impl ClusterApi {
 
 fn check_names(names: &[String]) -> Result<(), ApiError> {
     if names.is_empty() {
-        return Err(invalid(Invalid::new("names", "required: name one manager at least")));
+        return Err(invalid(Invalid::new("names", "at least one manager name is required")));
     }
     names.iter().enumerate().try_for_each(|(i, one)| name(&format!("names[{i}]"), one).map(drop))
 }
@@ -200,35 +206,39 @@ fn at(managers: &[pb::Manager], who: &str) -> String {
     found.map_or_else(|| who.to_owned(), |manager| manager.name.clone())
 }
 
-/// Why the members were not changed.
+/// Converts a membership error into an API error.
 fn refused(core: &Core, error: MembershipError) -> ApiError {
     let text = error.to_string();
-    let told = |reason| ApiError::new(reason, text.clone());
+    let with_reason = |reason| ApiError::new(reason, text.clone());
     let error = match error {
         MembershipError::NotLeader { .. } => return core.write_failed(WriteError::NotLeader),
-        MembershipError::Unknown(_) => told(Reason::CommitTimeout),
-        MembershipError::Refused(_) => told(Reason::StateMoved),
-        MembershipError::NotFound { name, .. } => told(Reason::ManagerNotFound).with("name", name),
-        MembershipError::NameTaken { name, .. } => told(Reason::ManagerExists).with("name", name),
-        MembershipError::OtherCluster { theirs, .. } => told(Reason::WrongCluster).with("cluster", theirs),
-        MembershipError::Unreachable { .. } | MembershipError::NoHeir => told(Reason::ManagerUnreachable),
+        MembershipError::Unknown(_) => with_reason(Reason::CommitTimeout),
+        MembershipError::Refused(_) => with_reason(Reason::StateMoved),
+        MembershipError::NotFound { name, .. } => with_reason(Reason::ManagerNotFound).with("name", name),
+        MembershipError::NameTaken { name, .. } => with_reason(Reason::ManagerExists).with("name", name),
+        MembershipError::OtherCluster { theirs, .. } => {
+            with_reason(Reason::WrongCluster).with("cluster", theirs)
+        }
+        MembershipError::Unreachable { .. } | MembershipError::NoTransferTarget => {
+            with_reason(Reason::ManagerUnreachable)
+        }
         MembershipError::ClockOff { name, offset, .. } => {
-            told(Reason::ClockOff).with("name", name).with("offset", format!("{offset} the others'"))
+            with_reason(Reason::ClockOff).with("name", name).with("offset", format!("{offset} the others'"))
         }
         MembershipError::TooOld { name, version, .. } => {
-            told(Reason::ManagerTooOld).with("name", name).with("needs", version)
+            with_reason(Reason::ManagerTooOld).with("name", name).with("needs", version)
         }
         MembershipError::Lagging { name, behind } => {
-            let error = told(Reason::ManagerLags).with("name", name);
+            let error = with_reason(Reason::ManagerLags).with("name", name);
             behind.into_iter().fold(error, |error, count| error.with("behind", count))
         }
-        MembershipError::NotAVoter { name } => told(Reason::NotAVoter).with("name", name),
-        MembershipError::LastVoter { .. } => told(Reason::LastVoter),
+        MembershipError::NotAVoter { name } => with_reason(Reason::NotAVoter).with("name", name),
+        MembershipError::LastVoter { .. } => with_reason(Reason::LastVoter),
         MembershipError::QuorumLost { silent, .. } => {
-            told(Reason::QuorumWouldBeLost).with("silent", silent.join(", "))
+            with_reason(Reason::QuorumWouldBeLost).with("silent", silent.join(", "))
         }
         MembershipError::EvenVoters { before, after } => {
-            told(Reason::EvenVoters).with("before", before).with("after", after)
+            with_reason(Reason::EvenVoters).with("before", before).with("after", after)
         }
     };
     error.with("manager", core.name.as_str())
@@ -261,13 +271,13 @@ mod tests {
                 MembershipError::Unreachable { who: name(), addr: name(), why: None },
                 Reason::ManagerUnreachable,
             ),
-            (MembershipError::NoHeir, Reason::ManagerUnreachable),
+            (MembershipError::NoTransferTarget, Reason::ManagerUnreachable),
             (
                 MembershipError::ClockOff { name: name(), addr: name(), offset: ClockOffset(-60_000) },
                 Reason::ClockOff,
             ),
             (
-                MembershipError::TooOld { name: name(), binary: name(), follows: 0, version: 1 },
+                MembershipError::TooOld { name: name(), binary: name(), supports: 0, version: 1 },
                 Reason::ManagerTooOld,
             ),
             (MembershipError::Lagging { name: name(), behind: Some(5_000) }, Reason::ManagerLags),
@@ -280,9 +290,9 @@ mod tests {
             (MembershipError::EvenVoters { before: 3, after: 4 }, Reason::EvenVoters),
         ] {
             let text = error.to_string();
-            let told = refused(&core, error);
-            assert_eq!(told.reason, reason, "{text}");
-            assert!(reason == Reason::NotLeader || !told.hints().is_empty(), "{text}");
+            let with_reason = refused(&core, error);
+            assert_eq!(with_reason.reason, reason, "{text}");
+            assert!(reason == Reason::NotLeader || !with_reason.hints().is_empty(), "{text}");
         }
     }
 }

@@ -12,6 +12,7 @@ mod relays;
 mod snapshot;
 mod task_ref;
 mod tasks;
+mod version_gate;
 mod watch;
 mod written;
 
@@ -35,10 +36,10 @@ use quorate_wire::status::{ApiError, Reason};
 
 use crate::core::Core;
 
-/// Most bytes of an answer that is passed on: a full page of jobs with long specifications.
-const MAX_ANSWER: usize = 16 << 20;
+/// Maximum size of a forwarded response: a full page of jobs with large specs.
+const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// Whose writes they are until callers authenticate.
+/// The actor recorded for API writes. Callers are not authenticated.
 fn principal() -> Actor {
     Actor::User("anonymous".into())
 }
@@ -51,27 +52,27 @@ fn invalid(one: Invalid) -> ApiError {
     ApiError::invalid(Reason::ArgumentInvalid, "the request", one.into())
 }
 
-/// A call that only the leader can answer.
-pub(crate) trait ForTheLeader: Clone {
-    /// What the caller names its write by; empty = nothing, or it writes nothing.
+/// A request that only the leader can serve.
+pub(crate) trait LeaderRequest: Clone {
+    /// The request ID, or an empty string if there is none.
     fn request_id(&self) -> &str {
         ""
     }
 
-    /// Whether the leader may hand over for its sake, and answer all the same.
+    /// Whether the leader may step down while serving this request and still respond.
     fn may_depose(&self) -> bool {
         false
     }
 
-    /// Whether it has one effect however often it is sent: the log knows its name.
-    fn may_be_sent_again(&self) -> bool {
+    /// Whether the state machine deduplicates this request, which makes resending it safe.
+    fn is_idempotent(&self) -> bool {
         !self.request_id().is_empty()
     }
 }
 
 macro_rules! writes {
     ($($request:ident)+; may depose: $may_depose:literal) => {
-        $(impl ForTheLeader for quorate_wire::api::$request {
+        $(impl LeaderRequest for quorate_wire::api::$request {
             fn request_id(&self) -> &str {
                 &self.request_id
             }
@@ -80,8 +81,8 @@ macro_rules! writes {
                 $may_depose
             }
 
-            /// Changes of the members are not in the log under their names.
-            fn may_be_sent_again(&self) -> bool {
+            /// Membership changes are not committed atomically with their request IDs.
+            fn is_idempotent(&self) -> bool {
                 !$may_depose && !self.request_id.is_empty()
             }
         })+
@@ -97,27 +98,27 @@ writes! {
     may depose: true
 }
 
-impl ForTheLeader for quorate_wire::api::SignalTaskRequest {
+impl LeaderRequest for quorate_wire::api::SignalTaskRequest {
     fn request_id(&self) -> &str {
         &self.request_id
     }
 
-    /// Signals are not in the log.
-    fn may_be_sent_again(&self) -> bool {
+    /// Signal delivery happens outside the log.
+    fn is_idempotent(&self) -> bool {
         false
     }
 }
-impl ForTheLeader for quorate_wire::api::PlanJobRequest {}
-impl ForTheLeader for quorate_wire::api::ListUsageRequest {}
-impl ForTheLeader for quorate_wire::api::MarkStateRequest {}
+impl LeaderRequest for quorate_wire::api::PlanJobRequest {}
+impl LeaderRequest for quorate_wire::api::ListUsageRequest {}
+impl LeaderRequest for quorate_wire::api::MarkStateRequest {}
 
-/// The caller's mark on a write, when it gave one.
-fn mark(request_id: &str, command: &Command) -> Result<Option<Request>, ApiError> {
-    mark_of(request_id, || quorate_wire::store::fingerprint(command))
+/// The idempotency key (request ID and command hash) of a write, if it has a request ID.
+fn idempotency_key(request_id: &str, command: &Command) -> Result<Option<Request>, ApiError> {
+    request_hash_of(request_id, || quorate_wire::store::fingerprint(command))
 }
 
-/// The same for a call whose command is not what the caller sent.
-fn mark_of(request_id: &str, fingerprint: impl FnOnce() -> u64) -> Result<Option<Request>, ApiError> {
+/// Builds an idempotency key with a custom hash, for commands that differ from what the caller sent.
+fn request_hash_of(request_id: &str, fingerprint: impl FnOnce() -> u64) -> Result<Option<Request>, ApiError> {
     if request_id.is_empty() {
         return Ok(None);
     }
@@ -125,20 +126,20 @@ fn mark_of(request_id: &str, fingerprint: impl FnOnce() -> u64) -> Result<Option
     Ok(Some(Request { id, fingerprint: fingerprint() }))
 }
 
-/// What an earlier try with the same mark came to, as far as this state knows.
-fn replayed(view: &State, mark: Option<&Request>) -> Option<Result<Arc<RequestRecord>, Rejection>> {
-    let answer = view.replay(&principal(), mark?)?;
+/// The recorded result of an earlier attempt with the same idempotency key.
+fn replayed(view: &State, idempotency: Option<&Request>) -> Option<Result<Arc<RequestRecord>, Rejection>> {
+    let answer = view.replay(&principal(), idempotency?)?;
     if answer.is_ok() {
         metrics::api_idempotent_replays(1);
     }
     Some(answer)
 }
 
-/// What a command would do: it is applied to a copy of the state, nothing is written and no request id is used up.
+/// Applies a command to a copy of the state, without writing anything or consuming a request ID.
 ///
 /// # Errors
-/// The state's refusal.
-fn rehearse(core: &Core, command: Command) -> Result<(State, Receipt), ApiError> {
+/// The state machine's rejection.
+fn dry_run(core: &Core, command: Command) -> Result<(State, Receipt), ApiError> {
     let mut copy = core.node.view();
     let at = copy.applied();
     let envelope = Envelope {

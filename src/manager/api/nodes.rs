@@ -12,13 +12,13 @@ use quorate_wire::{
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::{MAX_ANSWER, invalid, name, pages::choices},
+    api::{MAX_RESPONSE_BYTES, invalid, name, pages::choices},
     core::Core,
     dispatcher::Dispatcher,
     routing::Router,
 };
 
-/// Answers for nodes.
+/// Implements `NodeService`.
 #[derive(Clone)]
 pub struct NodeApi {
     core: Core,
@@ -33,17 +33,18 @@ impl NodeApi {
         Self { core, router, dispatcher }
     }
 
-    /// A node, with what only the leader's memory knows of it.
+    /// Converts a node, adding the fields that only the leader tracks.
     fn node(&self, view: &State, node: &Node) -> pb::Node {
-        let mut told = pb::node(view, node);
+        let mut reported = pb::node(view, node);
         if let Some(leading) = self.dispatcher.leading() {
-            told.last_heard = Some(duration(leading.liveness.quiet(node.id)));
-            told.orphans = u32::try_from(self.dispatcher.memory().orphans(node.id)).unwrap_or(u32::MAX);
+            reported.last_heard = Some(duration(leading.liveness.quiet(node.id)));
+            reported.orphans =
+                u32::try_from(self.dispatcher.heartbeats().orphans(node.id)).unwrap_or(u32::MAX);
         }
-        told
+        reported
     }
 
-    /// What the agents told this manager, which leads.
+    /// The usage that agents reported to this leader.
     fn usage(&self, request: &pb::ListUsageRequest) -> Result<pb::ListUsageResponse, ApiError> {
         let view = self.core.node.view();
         if self.dispatcher.leading().is_none() {
@@ -55,16 +56,16 @@ impl NodeApi {
         }
         let connected = self.dispatcher.connected().into_iter().filter_map(|id| view.node(id));
         let wanted = connected.filter(|node| request.node.is_empty() || node.name.as_str() == request.node);
-        let told = wanted.map(|node| {
-            let told = self.dispatcher.memory().of(node.id);
+        let reported = wanted.map(|node| {
+            let reported = self.dispatcher.heartbeats().of(node.id);
             pb::NamedUsage {
                 node: node.name.to_string(),
-                usage: told.usage,
-                progress: told.progress,
-                admin_address: told.admin_address,
+                usage: reported.usage,
+                progress: reported.progress,
+                admin_address: reported.admin_address,
             }
         });
-        let mut nodes: Vec<pb::NamedUsage> = told.collect();
+        let mut nodes: Vec<pb::NamedUsage> = reported.collect();
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
         Ok(pb::ListUsageResponse { meta: Some(self.core.meta(&view)), nodes })
     }
@@ -128,14 +129,14 @@ impl NodeService for NodeApi {
         let asked = request.get_ref();
         let statuses = format!("{:?}", asked.statuses);
         let page = Page::of(&["nodes", &asked.selector, &statuses], asked.page_size, &asked.page_token)?;
-        if let Some(keeper) = self.router.keeper(&request, &page)? {
+        if let Some(owner) = self.router.page_owner(&request, &page)? {
             let forward = async |channel, request| {
                 NodeServiceClient::new(channel)
-                    .max_decoding_message_size(MAX_ANSWER)
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
                     .list_nodes(request)
                     .await
             };
-            return self.router.ask(&keeper, request.into_inner(), forward).await;
+            return self.router.forward_page(&owner, request.into_inner(), forward).await;
         }
         Ok(Response::new(self.list(request.into_inner(), &page).await?))
     }

@@ -1,4 +1,4 @@
-//! `RaftService`: what this manager knows of consensus. Works without a leader.
+//! `RaftService`: this manager's Raft status. Works without a leader.
 
 use std::time::Duration;
 
@@ -13,27 +13,27 @@ use quorate_wire::{
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::{cluster::figures, principal},
+    api::{cluster::raft_status, principal},
     core::Core,
     routing::Router,
 };
 
-/// Entries of an answer, unless asked for more.
+/// Default number of entries per response.
 const ENTRIES: u32 = 20;
-/// The most entries of an answer.
-const MOST_ENTRIES: u32 = 1000;
-/// The most bytes of the log in an answer, beyond its first entry.
-const MOST_BYTES: usize = 1 << 20;
-/// The most commands that are told of an entry.
-const MOST_COMMANDS: usize = 100;
-/// The most bytes of a command's words.
-const MOST_WORDS: usize = 256;
+/// Maximum number of entries per response.
+const MAX_ENTRIES: u32 = 1000;
+/// Maximum log bytes per response, not counting the first entry.
+const MAX_BYTES: usize = 1 << 20;
+/// Maximum number of commands listed per entry.
+const MAX_COMMANDS: usize = 100;
+/// Maximum length of a command summary in bytes.
+const MAX_SUMMARY_BYTES: usize = 256;
 /// How long a caller may wait for a digest.
 const DIGEST_DEADLINE: Duration = Duration::from_secs(8);
-/// Bytes of a mark in the log, about.
+/// Approximate size of a `MarkState` command.
 const SMALL: usize = 64;
 
-/// Answers for consensus.
+/// Implements `RaftService`.
 #[derive(Clone)]
 pub struct RaftApi {
     core: Core,
@@ -41,7 +41,7 @@ pub struct RaftApi {
     version: String,
 }
 
-/// A digest as it is shown.
+/// Formats a digest.
 fn hex(digest: u64) -> String {
     format!("{digest:016x}")
 }
@@ -49,18 +49,18 @@ fn hex(digest: u64) -> String {
 /// The managers whose state differs from this one's.
 pub(super) fn divergences(core: &Core) -> Vec<pb::StateDivergence> {
     let diverged = core.node.state_check().diverged.into_iter();
-    let told = diverged.map(|one| pb::StateDivergence {
+    let reported = diverged.map(|one| pb::StateDivergence {
         manager: one.name,
         revision: one.revision.0,
         digest: hex(one.ours),
         other_digest: hex(one.theirs),
     });
-    told.collect()
+    reported.collect()
 }
 
-/// What an operator should know of the managers.
+/// Operator warnings about the managers.
 pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
-    let told = core.node.notices().into_iter().map(|notice| pb::ManagerNotice {
+    let reported = core.node.notices().into_iter().map(|notice| pb::ManagerNotice {
         manager: notice.manager,
         topic: match notice.topic {
             Topic::Clock => pb::NoticeTopic::Clock,
@@ -69,10 +69,10 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
             Topic::Claimed => pb::NoticeTopic::Claimed,
         }
         .into(),
-        words: notice.words,
+        words: notice.message,
         ago: notice.ago.map(duration),
     });
-    told.collect()
+    reported.collect()
 }
 
 impl RaftApi {
@@ -82,12 +82,12 @@ impl RaftApi {
         Self { core, router, version }
     }
 
-    /// The members, with how calls to them go.
+    /// The members and their RPC statistics.
     fn members(&self, members: &[MemberStatus]) -> Vec<pb::RaftMember> {
         let leadership = self.core.node.leadership().borrow().clone();
         let (leader, leads) = (leadership.leader.map(|leader| leader.id), leadership.me);
         let calls = self.core.node.peer_calls();
-        let told = members.iter().map(|member| {
+        let reported = members.iter().map(|member| {
             let calls = calls.get(&member.id).copied().unwrap_or_default();
             let role = if member.voter { pb::ManagerRole::Voter } else { pb::ManagerRole::Learner };
             pb::RaftMember {
@@ -98,20 +98,20 @@ impl RaftApi {
                 role: role.into(),
                 leader: leader == Some(member.id),
                 binary_version: member.version.clone(),
-                follows_version: member.follows.0,
+                follows_version: member.supports.0,
                 matched_index: member.matched.map(|matched| matched.0),
                 last_answer: member.last_answer.map(duration),
                 round_trip: calls.round_trip.filter(|_| leads).map(duration),
                 failed_calls: calls.failures,
             }
         });
-        let mut told: Vec<pb::RaftMember> = told.collect();
-        told.sort_by(|a, b| a.name.cmp(&b.name));
-        told
+        let mut reported: Vec<pb::RaftMember> = reported.collect();
+        reported.sort_by(|a, b| a.name.cmp(&b.name));
+        reported
     }
 
-    /// Writes the mark; only on the leader.
-    async fn mark(&self, _: pb::MarkStateRequest) -> Result<pb::MarkStateResponse, ApiError> {
+    /// Proposes a consistency check. Runs on the leader.
+    async fn propose_check(&self, _: pb::MarkStateRequest) -> Result<pb::MarkStateResponse, ApiError> {
         let written = self.core.proposer.submit(principal(), None, Command::MarkState, SMALL).await;
         let revision = written.map_err(|error| self.core.write_failed(error))?.revision.0;
         Ok(pb::MarkStateResponse { meta: Some(self.core.meta(&self.core.node.view())), revision })
@@ -121,9 +121,9 @@ impl RaftApi {
 fn command(envelope: &Envelope) -> pb::LogCommand {
     pb::LogCommand {
         kind: format!("{:?}", envelope.command.kind()),
-        words: cut(&envelope.command.words(), MOST_WORDS).to_owned(),
+        words: cut(&envelope.command.summary(), MAX_SUMMARY_BYTES).to_owned(),
         time: Some(timestamp(envelope.proposed_at)),
-        actor: envelope.actor.words().to_string(),
+        actor: envelope.actor.display_name().to_string(),
         request_id: envelope.request.as_ref().map(|request| request.id.to_string()).unwrap_or_default(),
     }
 }
@@ -133,8 +133,7 @@ fn entry(entry: LogEntry) -> pb::LogEntry {
         Content::Blank => ("a new term begins".to_owned(), Vec::new()),
         Content::Members { voters, learners } => {
             let (voters, learners) = (voters.join(", "), learners.join(", "));
-            let without =
-                if learners.is_empty() { String::new() } else { format!("; without a vote: {learners}") };
+            let without = if learners.is_empty() { String::new() } else { format!("; learners: {learners}") };
             (format!("members: {voters}{without}"), Vec::new())
         }
         Content::Commands(envelopes) => (String::new(), envelopes),
@@ -146,7 +145,7 @@ fn entry(entry: LogEntry) -> pb::LogEntry {
         bytes: entry.bytes as u64,
         words,
         command_count: u32::try_from(commands.len()).unwrap_or(u32::MAX),
-        commands: commands.iter().take(MOST_COMMANDS).map(command).collect(),
+        commands: commands.iter().take(MAX_COMMANDS).map(command).collect(),
     }
 }
 
@@ -160,11 +159,11 @@ impl RaftService for RaftApi {
         let own = status.members.iter().find(|member| member.id == status.id);
         Ok(Response::new(pb::GetRaftStatusResponse {
             meta: Some(self.core.meta(&view)),
-            raft: Some(figures(&self.core, &status)),
+            raft: Some(raft_status(&self.core, &status)),
             raft_id: raft_id(status.id),
             voted_for: raft_id(status.vote.0),
             binary_version: self.version.clone(),
-            follows_version: own.map_or(0, |own| own.follows.0),
+            follows_version: own.map_or(0, |own| own.supports.0),
             cluster_version: view.settings().version.0,
             members: self.members(&status.members),
             members_changing: status.changing,
@@ -179,11 +178,11 @@ impl RaftService for RaftApi {
         request: Request<pb::ListLogEntriesRequest>,
     ) -> Result<Response<pb::ListLogEntriesResponse>, Status> {
         let pb::ListLogEntriesRequest { first_index, limit } = request.into_inner();
-        let count = u64::from(if limit == 0 { ENTRIES } else { limit.min(MOST_ENTRIES) });
+        let count = u64::from(if limit == 0 { ENTRIES } else { limit.min(MAX_ENTRIES) });
         let status = self.core.node.status();
         let last = status.last_log.map_or(0, |last| last.0);
         let first = first_index.unwrap_or_else(|| last.saturating_add(1).saturating_sub(count));
-        let part = self.core.node.log_entries(Revision(first), count, MOST_BYTES).await;
+        let part = self.core.node.log_entries(Revision(first), count, MAX_BYTES).await;
         let part = part.map_err(|error| ApiError::new(Reason::ShuttingDown, error.to_string()))?;
         Ok(Response::new(pb::ListLogEntriesResponse {
             meta: Some(self.core.meta(&self.core.node.view())),
@@ -198,7 +197,7 @@ impl RaftService for RaftApi {
         &self,
         request: Request<pb::MarkStateRequest>,
     ) -> Result<Response<pb::MarkStateResponse>, Status> {
-        let local = |body| self.mark(body);
+        let local = |body| self.propose_check(body);
         let forward = async |channel, request| RaftServiceClient::new(channel).mark_state(request).await;
         self.router.write(request, local, forward).await
     }
@@ -212,17 +211,17 @@ impl RaftService for RaftApi {
             wanted => wanted,
         };
         let wait = self.core.at_most(DIGEST_DEADLINE);
-        // Those that are there are an answer, too.
+        // On timeout, return the digests that are available.
         let _late = tokio::time::timeout(wait, self.core.node.digest_taken(revision)).await;
         let digests = self.core.node.state_check().digests.into_iter();
-        let told = digests.map(|one| pb::StateDigest {
+        let reported = digests.map(|one| pb::StateDigest {
             revision: one.revision.0,
             digest: hex(one.digest),
             took: Some(duration(one.took)),
         });
         Ok(Response::new(pb::ListStateDigestsResponse {
             meta: Some(self.core.meta(&self.core.node.view())),
-            digests: told.collect(),
+            digests: reported.collect(),
         }))
     }
 }

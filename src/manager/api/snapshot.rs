@@ -1,4 +1,4 @@
-//! `SnapshotService`: backups, written by a thread of their own from a view of the state that costs nothing to take.
+//! `SnapshotService`: streams backups, each serialized from a view on its own thread.
 
 use std::{
     convert::Infallible,
@@ -17,17 +17,17 @@ use tokio::sync::{Semaphore, mpsc};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::output::{Answers, Output},
+    api::output::{Output, ResponseStream},
     core::Core,
 };
 
-/// Backups under way at the same time: each takes a core for a while.
-const AT_ONCE: usize = 2;
-/// When another one may begin.
+/// Maximum concurrent backups. Each occupies a core.
+const MAX_CONCURRENT: usize = 2;
+/// The suggested retry delay at that limit.
 const BUSY: Duration = Duration::from_secs(5);
-/// How long a caller may read nothing.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Pieces of the file that wait to be sent, each of at most a quarter of a mebibyte.
+/// How long a client may leave pending chunks unread.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Queue capacity in chunks of up to 256 KiB.
 const WAITING: usize = 4;
 
 /// Serves backups.
@@ -35,67 +35,66 @@ const WAITING: usize = 4;
 pub(crate) struct SnapshotApi {
     core: Core,
     group: TaskGroup,
-    room: Arc<Semaphore>,
+    permit: Arc<Semaphore>,
 }
 
 impl SnapshotApi {
     /// The service; `group` ends with the manager.
     pub(crate) fn new(core: Core, group: TaskGroup) -> Self {
-        Self { core, group, room: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self { core, group, permit: Arc::new(Semaphore::new(MAX_CONCURRENT)) }
     }
 }
 
 #[tonic::async_trait]
 impl SnapshotService for SnapshotApi {
-    type SaveSnapshotStream = Answers<pb::SaveSnapshotResponse>;
+    type SaveSnapshotStream = ResponseStream<pb::SaveSnapshotResponse>;
 
     async fn save_snapshot(
         &self,
         request: Request<pb::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        // The state of this moment is as new as asked for.
+        // Wait until the state satisfies the requested consistency.
         self.core.view(request.into_inner().read.as_ref()).await?;
-        let room = self.room.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("{AT_ONCE} backups are being written by this manager");
+        let permit = self.permit.clone().try_acquire_owned().map_err(|_| {
+            let text = format!("this manager has reached its limit of {MAX_CONCURRENT} concurrent backups");
             ApiError::new(Reason::Overloaded, text).after(BUSY).with("manager", &self.core.name)
         })?;
         let backup = self.core.node.backup();
         let meta = Some(self.core.meta(backup.state()));
         let (pieces, made) = mpsc::channel(WAITING);
         let write = move || {
-            let _room = room;
-            if let Err(error) = backup.write(Pieces(pieces.clone())) {
-                // Nobody may be left to hear it.
+            let _permit = permit;
+            if let Err(error) = backup.write(ChunkWriter(pieces.clone())) {
+                // The receiver may already be gone.
                 let _ = pieces.blocking_send(Err(error));
             }
             Ok::<_, Infallible>(())
         };
         let started = self.group.spawn_thread(TaskKind::best_effort("backup"), write);
         started.map_err(|error| {
-            ApiError::new(Reason::Overloaded, format!("no thread for a backup can be started: {error}"))
-                .after(BUSY)
+            ApiError::new(Reason::Overloaded, format!("cannot start the backup thread: {error}")).after(BUSY)
         })?;
-        let (output, answers) = Output::or_else(PATIENCE, stopping);
+        let (output, responses) = Output::or_else(STALL_TIMEOUT, stopping);
         self.group.spawn(TaskKind::best_effort("backup stream"), async move {
             send(output, pb::SaveSnapshotResponse { meta, data: Bytes::new() }, made).await;
             Ok::<_, Infallible>(())
         });
-        Ok(Response::new(answers))
+        Ok(Response::new(responses))
     }
 }
 
-/// Sends what the writer makes. A caller who is gone, or does not read, stops the writer.
+/// Streams the writer's chunks. A disconnected or stalled client stops the writer.
 async fn send(
     mut output: Output<pb::SaveSnapshotResponse>,
     first: pb::SaveSnapshotResponse,
     mut made: mpsc::Receiver<io::Result<Bytes>>,
 ) {
     let mut next = Some(Ok(first));
-    while let Some(answer) = next {
-        let sent = match answer {
-            Ok(answer) => output.send(answer).await,
+    while let Some(response) = next {
+        let sent = match response {
+            Ok(response) => output.send(response).await,
             Err(error) => {
-                let text = format!("the backup cannot be written: {error}");
+                let text = format!("cannot write the backup: {error}");
                 return output.end(Some(ApiError::new(Reason::Internal, text)));
             }
         };
@@ -112,10 +111,10 @@ fn stopping() -> ApiError {
     ApiError::new(Reason::ShuttingDown, "this manager is stopping: save the backup from another one")
 }
 
-/// Where a backup is written to: each write is a piece on its way.
-struct Pieces(mpsc::Sender<io::Result<Bytes>>);
+/// A writer that sends each write as one chunk.
+struct ChunkWriter(mpsc::Sender<io::Result<Bytes>>);
 
-impl Write for Pieces {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes)));
         sent.map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())

@@ -1,4 +1,4 @@
-//! Tasks as callers name them: `t42`, `web[1]` or `shop/web[1]`.
+//! Task references: `t42`, `web[1]` or `shop/web[1]`.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use quorate_wire::{
 
 use crate::api::{invalid, jobs, name};
 
-/// The task that a caller names; of a slot, the newest one.
+/// Resolves a task reference. A slot resolves to its newest task.
 ///
 /// # Errors
-/// `ARGUMENT_INVALID` when the text names none, `JOB_NOT_FOUND` and `TASK_NOT_FOUND` when there is none.
+/// `ARGUMENT_INVALID` for a malformed reference, `JOB_NOT_FOUND` or `TASK_NOT_FOUND`.
 pub(super) fn find_task(view: &State, text: &str) -> Result<Arc<Task>, ApiError> {
     let found = match slot_of(view, text)? {
         Some((job, slot)) => view.tasks_of_slot(job.id, slot).next_back(),
@@ -23,7 +23,7 @@ pub(super) fn find_task(view: &State, text: &str) -> Result<Arc<Task>, ApiError>
     found.cloned().ok_or_else(|| task_not_found(text))
 }
 
-/// The slot that a text names; `None` when it is no reference to a slot.
+/// Resolves a slot reference. Returns `None` if `text` has no `[`.
 fn slot_of<'a>(view: &'a State, text: &str) -> Result<Option<(&'a Arc<Job>, Slot)>, ApiError> {
     let Some((job, rest)) = text.split_once('[') else { return Ok(None) };
     let digits = rest.strip_suffix(']').ok_or_else(|| no_reference(text))?;
@@ -36,11 +36,10 @@ fn slot_of<'a>(view: &'a State, text: &str) -> Result<Option<(&'a Arc<Job>, Slot
 
 fn no_reference(text: &str) -> ApiError {
     let why =
-        format!("{text:?} is no task: name one by id, like t42, or by slot, like web[1] or shop/web[1]");
+        format!("invalid task {text:?}: use an ID such as t42, or a slot such as web[1] or shop/web[1]");
     invalid(Invalid::new("task", why))
 }
 
-/// The error of a task that is not there.
 fn task_not_found(task: impl std::fmt::Display) -> ApiError {
     ApiError::new(Reason::TaskNotFound, format!("there is no task {task}")).with("task", task)
 }

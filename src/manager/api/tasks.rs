@@ -15,13 +15,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     api::{
-        MAX_ANSWER, find_task, invalid, mark_of, name,
-        output::Answers,
+        MAX_RESPONSE_BYTES, dry_run, find_task, invalid, name,
+        output::ResponseStream,
         pages::choices,
-        principal, rehearse,
+        principal,
         relays::{Relays, signal_name},
-        replayed,
-        written::{self, named},
+        replayed, request_hash_of,
+        written::{self, with_request_id},
     },
     core::Core,
     hub::filter::labelled,
@@ -29,10 +29,10 @@ use crate::{
     routing::Router,
 };
 
-/// Bytes of such a command in the log, about.
+/// Approximate size of an `OrderTask` command.
 const SMALL: usize = 64;
 
-/// Answers for tasks.
+/// Implements `TaskService`.
 #[derive(Clone)]
 pub struct TaskApi {
     core: Core,
@@ -48,73 +48,77 @@ impl TaskApi {
     }
 }
 
-/// What a caller sends for a write on one task.
-struct Ask {
+/// Parameters common to all task writes.
+struct WriteParams {
     id: String,
     order: TaskOrder,
     etag: String,
-    mark: Option<quorate_state::Request>,
+    idempotency: Option<quorate_state::Request>,
     validate_only: bool,
 }
 
-/// What such a write came to.
-struct Answer {
+/// The result of a task write.
+struct WriteResult {
     task: Option<pb::Task>,
-    /// 0 = it was only a check.
+    /// Zero for a dry run.
     revision: Revision,
-    /// Whether an earlier try did it.
+    /// Whether this replays an earlier attempt.
     again: bool,
 }
 
 impl TaskApi {
-    /// Writes the order, or only checks it. A retry finds the first try, and so the task that was meant then.
-    async fn order(&self, ask: Ask) -> Result<Answer, ApiError> {
-        let expect = parse_task_etag(&ask.etag)?;
+    /// Commits or validates the order. A retry refers to the task that the first attempt resolved.
+    async fn order(&self, params: WriteParams) -> Result<WriteResult, ApiError> {
+        let expect = parse_task_etag(&params.etag)?;
         let view = self.core.view(None).await?;
         let refused = |refusal: Rejection| self.core.write_failed(refusal.into());
-        let mark = ask.mark.filter(|_| !ask.validate_only);
-        if let Some(record) = replayed(&view, mark.as_ref()) {
+        let idempotency = params.idempotency.filter(|_| !params.validate_only);
+        if let Some(record) = replayed(&view, idempotency.as_ref()) {
             let record = record.map_err(refused)?;
             let receipt = record.answer.clone().map_err(refused)?;
-            return Ok(Answer {
+            return Ok(WriteResult {
                 task: written::task(&view, &receipt),
                 revision: record.revision,
                 again: true,
             });
         }
-        let task = find_task(&view, &ask.id)?.id;
-        let command = Command::OrderTask { task, order: ask.order, expect };
-        if ask.validate_only {
-            let (copy, receipt) = rehearse(&self.core, command)?;
-            return Ok(Answer { task: written::task(&copy, &receipt), revision: Revision(0), again: false });
+        let task = find_task(&view, &params.id)?.id;
+        let command = Command::OrderTask { task, order: params.order, expect };
+        if params.validate_only {
+            let (copy, receipt) = dry_run(&self.core, command)?;
+            return Ok(WriteResult {
+                task: written::task(&copy, &receipt),
+                revision: Revision(0),
+                again: false,
+            });
         }
-        let done = self.core.proposer.submit(principal(), mark, command, SMALL).await;
+        let done = self.core.proposer.submit(principal(), idempotency, command, SMALL).await;
         let Committed { revision, receipt } = done.map_err(|e| self.core.write_failed(e))?;
         let task = written::task(&self.core.node.view(), &receipt);
-        Ok(Answer { task, revision, again: false })
+        Ok(WriteResult { task, revision, again: false })
     }
 
     async fn stop(&self, request: pb::StopTaskRequest) -> Result<pb::StopTaskResponse, ApiError> {
         let sent = pb::StopTaskRequest { request_id: String::new(), ..request.clone() };
-        let mark = mark_of(&request.request_id, || pb::fingerprint("StopTask", &sent))?;
+        let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("StopTask", &sent))?;
         let (order, validate_only) = (TaskOrder::Stop, request.validate_only);
-        let ask = Ask { id: request.id, order, etag: request.etag, mark, validate_only };
-        let Answer { task, revision, .. } = self.order(ask).await?;
+        let params = WriteParams { id: request.id, order, etag: request.etag, idempotency, validate_only };
+        let WriteResult { task, revision, .. } = self.order(params).await?;
         let meta = Some(self.core.meta(&self.core.node.view()));
         Ok(pb::StopTaskResponse { meta, task, revision: revision.0 })
     }
 
     async fn restart(&self, request: pb::RestartTaskRequest) -> Result<pb::RestartTaskResponse, ApiError> {
         let sent = pb::RestartTaskRequest { request_id: String::new(), ..request.clone() };
-        let mark = mark_of(&request.request_id, || pb::fingerprint("RestartTask", &sent))?;
+        let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("RestartTask", &sent))?;
         let (order, validate_only) = (TaskOrder::Restart, request.validate_only);
-        let ask = Ask { id: request.id, order, etag: request.etag, mark, validate_only };
-        let Answer { task, revision, .. } = self.order(ask).await?;
+        let params = WriteParams { id: request.id, order, etag: request.etag, idempotency, validate_only };
+        let WriteResult { task, revision, .. } = self.order(params).await?;
         let meta = Some(self.core.meta(&self.core.node.view()));
         Ok(pb::RestartTaskResponse { meta, task, revision: revision.0 })
     }
 
-    /// Has a signal sent: what is written says which task gets it, so that every retry asks the same agent.
+    /// Commits the target task before sending the signal, so that every retry reaches the same agent.
     async fn signal(&self, request: pb::SignalTaskRequest) -> Result<pb::SignalTaskResponse, ApiError> {
         let signal = signal_name("signal", &request.signal)?;
         let validate_only = request.validate_only;
@@ -123,12 +127,12 @@ impl TaskApi {
             return Err(invalid(Invalid::new("request_id", why)));
         }
         let sent = pb::SignalTaskRequest { request_id: String::new(), ..request.clone() };
-        let mark = mark_of(&request.request_id, || pb::fingerprint("SignalTask", &sent))?;
+        let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("SignalTask", &sent))?;
         let order = TaskOrder::Signal(signal.clone());
-        let ask = Ask { id: request.id, order, etag: request.etag, mark, validate_only };
-        let Answer { task, revision, again } = self.order(ask).await?;
+        let params = WriteParams { id: request.id, order, etag: request.etag, idempotency, validate_only };
+        let WriteResult { task, revision, again } = self.order(params).await?;
         if let Some(task) = task.as_ref().filter(|_| !validate_only) {
-            // Another caller may use the same id, and this one again when it is forgotten: the revision tells them apart.
+            // Request IDs can be reused by other callers or after they expire. The revision makes this one unique.
             let request_id = format!("{}@{revision}", request.request_id);
             self.relays.signal(&task.id, signal, request_id, again).await?;
         }
@@ -149,7 +153,7 @@ impl TaskApi {
             Some((Slot(slot.parse().ok()?), TaskId(id.parse().ok()?)))
         })?;
         let (tasks, next_page_token) = pages.cut(&view, filter.tasks(&view, after), page, |task| {
-            // Within a job the slot comes first; elsewhere the number alone counts.
+            // A job's tasks are ordered by slot, then ID. Other listings are ordered by ID.
             let slot = if filter.job.is_some() { task.slot.0 } else { 0 };
             format!("{slot}.{}", task.id.0)
         });
@@ -158,7 +162,7 @@ impl TaskApi {
     }
 }
 
-/// What a list is cut down to.
+/// The filters of a task listing.
 struct Filter {
     job: Option<JobId>,
     namespace: Option<quorate_model::Name>,
@@ -174,7 +178,7 @@ impl Filter {
         let states = choices("states", &request.states, pb::TaskState::Unspecified)?;
         let ended = |state: &pb::TaskState| *state > pb::TaskState::Running;
         if let Some(at) = states.iter().position(ended).filter(|_| !request.include_ended) {
-            let why = "tasks that ended are left out unless include_ended is set";
+            let why = "filtering by a terminal state requires include_ended";
             return Err(invalid(Invalid::new(format!("states[{at}]"), why)));
         }
         let ns = if request.namespace.is_empty() { None } else { Some(namespace(&request.namespace)?) };
@@ -210,7 +214,7 @@ impl Filter {
         spec.is_some_and(|spec| self.selector.matches(&spec.labels))
     }
 
-    /// The tasks after a place, through the index that fits best: a page costs what it looks at, not the whole list.
+    /// Iterates from a cursor using the most selective index, so that a page does not scan the whole list.
     fn tasks<'a>(
         &'a self,
         view: &'a State,
@@ -229,8 +233,8 @@ impl Filter {
 
 #[tonic::async_trait]
 impl TaskService for TaskApi {
-    type ReadLogsStream = Answers<pb::ReadLogsResponse>;
-    type ExecStream = Answers<pb::ExecResponse>;
+    type ReadLogsStream = ResponseStream<pb::ReadLogsResponse>;
+    type ExecStream = ResponseStream<pb::ExecResponse>;
 
     async fn stop_task(
         &self,
@@ -239,7 +243,7 @@ impl TaskService for TaskApi {
         let local = |body| self.stop(body);
         let forward = async |channel, request| TaskServiceClient::new(channel).stop_task(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(named(id))
+        self.router.write(request, local, forward).await.map_err(with_request_id(id))
     }
 
     async fn restart_task(
@@ -249,7 +253,7 @@ impl TaskService for TaskApi {
         let local = |body| self.restart(body);
         let forward = async |channel, request| TaskServiceClient::new(channel).restart_task(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(named(id))
+        self.router.write(request, local, forward).await.map_err(with_request_id(id))
     }
 
     async fn signal_task(
@@ -259,7 +263,7 @@ impl TaskService for TaskApi {
         let local = |body| self.signal(body);
         let forward = async |channel, request| TaskServiceClient::new(channel).signal_task(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(named(id))
+        self.router.write(request, local, forward).await.map_err(with_request_id(id))
     }
 
     async fn read_logs(
@@ -295,14 +299,14 @@ impl TaskService for TaskApi {
         let states = format!("{:?}", asked.states);
         let by = ["tasks", &asked.namespace, &asked.job, &asked.node, ended, &asked.selector, &states];
         let page = Page::of(&by, asked.page_size, &asked.page_token)?;
-        if let Some(keeper) = self.router.keeper(&request, &page)? {
+        if let Some(owner) = self.router.page_owner(&request, &page)? {
             let forward = async |channel, request| {
                 TaskServiceClient::new(channel)
-                    .max_decoding_message_size(MAX_ANSWER)
+                    .max_decoding_message_size(MAX_RESPONSE_BYTES)
                     .list_tasks(request)
                     .await
             };
-            return self.router.ask(&keeper, request.into_inner(), forward).await;
+            return self.router.forward_page(&owner, request.into_inner(), forward).await;
         }
         Ok(Response::new(self.list(request.into_inner(), &page).await?))
     }

@@ -1,8 +1,8 @@
 //! `WatchService`.
 //!
-//! Thousands may be told the same change: it is encoded once, and the answers are bytes.
+//! Responses are raw bytes, so that a change is encoded only once for thousands of watchers.
 
-mod answers;
+mod body;
 mod follow;
 mod message;
 mod server;
@@ -26,17 +26,17 @@ use crate::{
     api::output::Output,
     config::WatchLimits,
     core::{Core, RETRY_AFTER},
-    hub::{Hub, filter::Filter, places::Seat},
+    hub::{Hub, filter::Filter, registry::WatchHandle},
 };
-use answers::Watching;
+use body::WatchStream;
 pub(crate) use server::WatchServer;
 use snapshot::Opening;
 
-/// How long a manager that lags may take to reach the revision to resume from.
+/// How long a lagging manager may take to reach the start revision.
 const LAG_DEADLINE: Duration = Duration::from_secs(2);
-/// Changes and bytes in one message.
-const MOST_CHANGES: usize = 500;
-const MOST_BYTES: usize = 1 << 20;
+/// Limits per message.
+const MAX_CHANGES: usize = 500;
+const MAX_BYTES: usize = 1 << 20;
 
 /// Serves watches.
 #[derive(Clone)]
@@ -54,25 +54,25 @@ impl WatchApi {
         Self { core, hub, limits, group, open: Arc::new(Semaphore::new(limits.open)) }
     }
 
-    /// Room for one more watch, until it is dropped.
-    fn room(&self) -> Result<Room, ApiError> {
+    /// Acquires a permit for one watch.
+    fn permit(&self) -> Result<WatchPermit, ApiError> {
         let held = self.open.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("{} watches are open on this manager", self.limits.open);
+            let text = format!("this manager has reached its limit of {} watches", self.limits.open);
             ApiError::new(Reason::TooManyWatches, text).after(Duration::from_secs(1))
         })?;
-        let room = Room { held: Some(held), open: self.open.clone(), most: self.limits.open };
-        room.measure();
-        Ok(room)
+        let permit = WatchPermit { held: Some(held), open: self.open.clone(), limit: self.limits.open };
+        permit.measure();
+        Ok(permit)
     }
 
-    /// Makes sure that this manager has the changes after `place`.
-    async fn check(&self, place: Revision) -> Result<(), ApiError> {
+    /// Makes sure that this manager has the changes after `cursor`.
+    async fn check(&self, cursor: Revision) -> Result<(), ApiError> {
         let oldest = self.hub.oldest();
-        if place < oldest {
-            return Err(compacted(place, oldest));
+        if cursor < oldest {
+            return Err(compacted(cursor, oldest));
         }
         let mut head = self.hub.head();
-        let reached = head.wait_for(|head| *head >= place);
+        let reached = head.wait_for(|head| *head >= cursor);
         if tokio::time::timeout(self.core.at_most(LAG_DEADLINE), reached).await.is_ok() {
             return Ok(());
         }
@@ -80,93 +80,91 @@ impl WatchApi {
         let asked = tokio::time::timeout(self.core.at_most(LAG_DEADLINE), self.core.node.read_index()).await;
         let applied = *self.core.node.applied().borrow();
         match asked {
-            Ok(Ok(confirmed)) if confirmed < place => {
-                let text = format!("revision {place} lies in the future: the cluster is at {confirmed}");
-                let error = ApiError::new(Reason::RevisionInFuture, text).with("revision", place);
+            Ok(Ok(confirmed)) if confirmed < cursor => {
+                let text = format!("revision {cursor} is in the future: the latest revision is {confirmed}");
+                let error = ApiError::new(Reason::RevisionInFuture, text).with("revision", cursor);
                 Err(error.with("applied", confirmed))
             }
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ReadError::NoLeader)) => Err(self.core.no_leader()),
             Ok(Err(_)) | Err(_) => {
-                let text =
-                    format!("this manager is at revision {applied} and cannot reach {place} at the moment");
+                let text = format!("this manager is at revision {applied} and has not caught up to {cursor}");
                 let error = ApiError::new(Reason::StaleRead, text).with("manager", &self.core.name);
-                Err(error.with("applied", applied).with("wanted", place).after(RETRY_AFTER))
+                Err(error.with("applied", applied).with("wanted", cursor).after(RETRY_AFTER))
             }
         }
     }
 }
 
-/// The place of one open watch.
-struct Room {
+/// A permit for one watch, which also maintains the open-watches gauge.
+struct WatchPermit {
     held: Option<OwnedSemaphorePermit>,
     open: Arc<Semaphore>,
-    most: usize,
+    limit: usize,
 }
 
-impl Room {
+impl WatchPermit {
     fn measure(&self) {
-        metrics::api_watch_streams(self.most - self.open.available_permits());
+        metrics::api_watch_streams(self.limit - self.open.available_permits());
     }
 }
 
-impl Drop for Room {
+impl Drop for WatchPermit {
     fn drop(&mut self) {
         drop(self.held.take());
         self.measure();
     }
 }
 
-fn compacted(place: Revision, oldest: Revision) -> ApiError {
-    let text = format!(
-        "the changes after revision {place} are not kept any more; the oldest are those after {oldest}"
-    );
-    ApiError::new(Reason::RevisionCompacted, text).with("revision", place).with("oldest", oldest)
+fn compacted(cursor: Revision, oldest: Revision) -> ApiError {
+    let text =
+        format!("revision {cursor} has been compacted; the oldest revision to resume from is {oldest}");
+    ApiError::new(Reason::RevisionCompacted, text).with("revision", cursor).with("oldest", oldest)
 }
 
 impl WatchApi {
-    /// The answers to a request.
+    /// Opens a watch.
     ///
     /// # Errors
-    /// Those of the catalogue: a filter or a place that there is not, no leader, too many watches.
-    async fn watch(&self, request: &pb::WatchRequest) -> Result<Watching, ApiError> {
+    /// An invalid filter, an unavailable revision, no leader, or too many watches.
+    async fn watch(&self, request: &pb::WatchRequest) -> Result<WatchStream, ApiError> {
         let filter = Filter::read(request)?;
-        let room = self.room()?;
+        let permit = self.permit()?;
         let snapshot = if request.start_revision == 0 {
             Some(self.core.view(request.read.as_ref()).await?)
         } else {
             self.check(Revision(request.start_revision)).await?;
             None
         };
-        let (output, answers) = Output::new(self.limits.patience);
+        let (output, responses) = Output::new(self.limits.stall_timeout);
         let (follow, changes) = oneshot::channel();
         let begins =
             snapshot.as_ref().map_or(Revision(request.start_revision), |state| state.applied().index);
-        let open = self.hub.enter(begins);
+        let open = self.hub.register(begins);
         let watch = Watch {
             core: self.core.clone(),
-            seat: open.seat(),
+            handle: open.handle(),
             head: self.hub.head(),
             hub: self.hub.clone(),
-            place: Revision(request.start_revision),
+            cursor: Revision(request.start_revision),
             filter,
             limits: self.limits,
         };
         let group = self.group.clone();
         self.group.spawn(TaskKind::best_effort("watch").drains(), async move {
             Opening { watch, output }.run(snapshot, follow, &group).await;
-            drop((room, open));
+            drop((permit, open));
             Ok::<(), std::convert::Infallible>(())
         });
-        Ok(Watching::Opening(answers, changes))
+        Ok(WatchStream::Opening(responses, changes))
     }
 
-    /// The same decoded, for who calls in place.
+    /// Opens a watch and decodes its messages, for in-process callers.
     ///
     /// # Errors
-    /// The same.
+    /// As [`Self::watch`].
     #[cfg(quorate_sim)]
-    pub(crate) async fn told(
+    pub(crate) async fn watch_decoded(
         &self,
         request: &pb::WatchRequest,
     ) -> Result<impl futures::Stream<Item = Result<pb::WatchResponse, tonic::Status>> + use<>, ApiError> {
@@ -175,7 +173,7 @@ impl WatchApi {
             pb::WatchResponse::decode(message.slice(message::PREFIX..))
                 .map_err(|error| tonic::Status::internal(error.to_string()))
         };
-        Ok(self.watch(request).await?.map(move |told| told.and_then(decoded)))
+        Ok(self.watch(request).await?.map(move |item| item.and_then(decoded)))
     }
 }
 
@@ -184,10 +182,10 @@ struct Watch {
     core: Core,
     hub: Hub,
     head: watch::Receiver<Revision>,
-    /// The last revision that was sent whole; 0 before the snapshot was.
-    place: Revision,
-    /// Has the same for operators, to whom a watch that still reads its snapshot is where that one is.
-    seat: Arc<Seat>,
+    /// The last revision sent in full. Zero until the snapshot has been sent.
+    cursor: Revision,
+    /// Publishes the position for the lag metric. During the snapshot it holds the snapshot's revision.
+    handle: Arc<WatchHandle>,
     filter: Filter,
     limits: WatchLimits,
 }
@@ -201,8 +199,8 @@ enum End {
 }
 
 impl End {
-    /// For the metric.
-    const fn word(self) -> &'static str {
+    /// The metric label.
+    const fn label(self) -> &'static str {
         match self {
             Self::TooSlow => "slow",
             Self::Compacted(_) => "compacted",
@@ -212,16 +210,16 @@ impl End {
 }
 
 impl Watch {
-    fn reach(&mut self, place: Revision) {
-        self.place = place;
-        self.seat.reach(place);
+    fn reach(&mut self, cursor: Revision) {
+        self.cursor = cursor;
+        self.handle.reach(cursor);
     }
 
-    /// How far it is.
+    /// A bookmark at the current position.
     fn bookmark(&self) -> Bytes {
         let view = self.core.node.view();
         let message = pb::WatchResponse {
-            revision: self.place.0,
+            revision: self.cursor.0,
             bookmark: true,
             time: Some(timestamp(view.now())),
             meta: Some(self.core.meta(&view)),
@@ -230,22 +228,22 @@ impl Watch {
         message::encoded(&message)
     }
 
-    /// What its client is told of its end.
+    /// The error that ends the stream.
     fn error(&self, end: End) -> ApiError {
         let error = match end {
             End::TooSlow => {
-                let text = match self.place {
+                let text = match self.cursor {
                     Revision(0) => {
-                        "the snapshot was read too slowly; watch less of it, or read faster".to_owned()
+                        "the snapshot was read too slowly; narrow the filter or read faster".to_owned()
                     }
-                    place => format!("the watch was read too slowly; resume after revision {place}"),
+                    cursor => format!("the watch was read too slowly; resume after revision {cursor}"),
                 };
-                ApiError::new(Reason::WatchTooSlow, text).with("revision", self.place)
+                ApiError::new(Reason::WatchTooSlow, text).with("revision", self.cursor)
             }
-            End::Compacted(oldest) => compacted(self.place, oldest),
+            End::Compacted(oldest) => compacted(self.cursor, oldest),
             End::Stopping => {
                 let error = ApiError::new(Reason::ShuttingDown, "this manager is stopping");
-                error.with("revision", self.place).after(RETRY_AFTER)
+                error.with("revision", self.cursor).after(RETRY_AFTER)
             }
         };
         error.with("manager", &self.core.name)

@@ -1,7 +1,7 @@
-//! What a write answers: the object as that write left it, at the first try and at every retry.
+//! Write responses, which show the object as that write left it, even on a retry.
 //!
-//! A retry finds the receipt of the first try. Others may have written since; their etag is never given, or the caller's
-//! next write would replace what it has not seen.
+//! A retry must not return the etag of a later write. The caller could otherwise overwrite changes that it has not
+//! seen.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use tonic::Status;
 
 /// A job after a write.
 pub(super) struct WrittenJob {
-    /// For the caller.
+    /// The job to return.
     pub(super) job: pb::Job,
-    /// The specification of that version, while it is kept.
+    /// The spec of that version, if it is still retained.
     pub(super) spec: Option<Arc<JobSpec>>,
-    /// What happened to the job since, in words.
+    /// A description of any later change to the job.
     pub(super) since: Option<String>,
 }
 
@@ -35,8 +35,8 @@ pub(super) fn job(view: &State, (ns, name): (&Name, &Name), receipt: &Receipt) -
         Some(same) if same.edited == *edited => {
             return WrittenJob { job: pb::job(view, same), spec, since: None };
         }
-        Some(other) => format!("{} edited the job since, at revision {}", other.edited_by, other.edited),
-        None => "the job was purged since".to_owned(),
+        Some(other) => format!("{} has since edited the job, at revision {}", other.edited_by, other.edited),
+        None => "the job has since been purged".to_owned(),
     };
     job.version = version.0;
     job.status = pb::job_status(*status).into();
@@ -54,8 +54,8 @@ pub(super) fn task(view: &State, receipt: &Receipt) -> Option<pb::Task> {
     Some(pb::Task { etag: task_etag(SeenTask { task: *id, edited: *edited }), ..task })
 }
 
-/// The error of a write, which names the write when its outcome is unknown.
-pub(super) fn named(request_id: String) -> impl FnOnce(Status) -> Status {
+/// Adds the request ID to an error whose outcome is unknown.
+pub(super) fn with_request_id(request_id: String) -> impl FnOnce(Status) -> Status {
     move |status| {
         if request_id.is_empty() || !ApiError::is_ours(&status) {
             return status;

@@ -175,8 +175,8 @@ impl Session {
                     return Ok(());
                 }
                 // While the outbox is full, changes coalesce and inbound messages are still read.
-                permit = self.outbox.reserve(), if !writable => {
-                    drop(permit.map_err(|_closed| SessionError::NotReading)?);
+                reserved = self.outbox.reserve().map(|permit| permit.map(drop)), if !writable => {
+                    reserved.map_err(|_closed| SessionError::NotReading)?;
                 }
                 Some(done) = reports.next(), if !reports.is_empty() => {
                     let written: Result<pb::StatusAck, WriteError> = done;

@@ -1,8 +1,7 @@
-//! Drives the reconcilers: signal, snapshot, plan, propose, again.
+//! The controller loop: wait for a change, run the reconcilers on a view, and propose their commands.
 //!
-//! Level-triggered and single-flight. A pass that changed something is
-//! followed by another, until nothing is left to do; then the driver sleeps
-//! until the state changes or a plan's own time has come.
+//! It is level-triggered and runs one pass at a time. Passes repeat until one produces no commands; then it sleeps
+//! until the state changes or a reconciler's timer is due.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -20,12 +19,12 @@ use crate::{
     proposer::{Committed, WriteError},
 };
 
-/// Changes within this time are answered by one pass.
+/// Minimum debounce delay between passes.
 const QUIET: Duration = Duration::from_millis(2);
-/// A pass runs at least this often, whatever was missed.
+/// Maximum interval between passes.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Lost nodes that are named in one line of the log; `quorate events` tells all.
-const MOST_NAMES: usize = 10;
+/// Maximum lost nodes named in a log line. `quorate events` lists all of them.
+const MAX_NAMES: usize = 10;
 /// Pause after a refused or failed proposal, so that a wrong plan cannot spin.
 const AFTER_FAILURE: Duration = Duration::from_millis(50);
 
@@ -60,7 +59,7 @@ impl Driver {
                 if let Ok(Err(_)) = tokio::time::timeout(pass.wake_in, change).await {
                     return Ok(());
                 }
-                // Under a stream of statuses that need no answer, looking takes a quarter of a processor at most.
+                // Limit passes that produce no commands to a quarter of a core.
                 tokio::time::sleep((pass.took * 3).max(QUIET)).await;
                 continue;
             }
@@ -100,12 +99,8 @@ impl Driver {
         debug!(?kinds, "proposing a plan");
         let lost = lost(&self.core.node.view(), &commands);
         if !lost.is_empty() {
-            let some = lost.iter().take(MOST_NAMES).map(Name::as_str).collect::<Vec<_>>().join(", ");
-            warn!(
-                count = lost.len(),
-                nodes = some,
-                "nodes count as lost: their agents were not heard for a lease"
-            );
+            let some = lost.iter().take(MAX_NAMES).map(Name::as_str).collect::<Vec<_>>().join(", ");
+            warn!(count = lost.len(), nodes = some, "marking nodes down: their leases expired");
         }
         let proposer = &self.core.proposer;
         let decisions: Vec<_> = commands.iter().map(decision).collect();
@@ -121,7 +116,7 @@ impl Driver {
             }
             whole &= result.as_ref().is_ok_and(|committed| committed.receipt.is_whole());
             match result {
-                // Nothing of it fitted: apply and plan disagree, and planning again at once would spin.
+                // Every item was rejected. Replanning immediately would spin.
                 Ok(Committed { receipt: Receipt::Changed { changed: 0, refused }, .. })
                     if !refused.is_empty() =>
                 {
@@ -133,7 +128,7 @@ impl Driver {
                     debug!(%rejection, "part of a plan was refused; planning again");
                     clean = false;
                 }
-                // Not the leader for a moment: a quorum has not answered of late. If it lasts, the term ends.
+                // These are transient. If the quorum stays lost, the term ends and stops this task.
                 Err(
                     error @ (WriteError::Unknown
                     | WriteError::Overloaded
@@ -147,13 +142,13 @@ impl Driver {
             }
         }
         if !whole {
-            self.passes.look_at_all();
+            self.passes.reset();
         }
         Ok(clean)
     }
 }
 
-/// What a command decides about the tasks in it, if it is one of the scheduler's.
+/// The decision metric's label for a scheduler command.
 fn decision(command: &Command) -> Option<&'static str> {
     match command {
         Command::AssignTasks { .. } => Some("placed"),

@@ -1,18 +1,13 @@
-//! Which agents were heard when: leader memory, never in the log.
+//! Agent leases, tracked in the leader's memory and never in the log.
 //!
-//! A new leader gives every node one full lease before it counts any as lost,
-//! so a change of leader never moves a task. Thousands of agents that come back
-//! at once may take longer than that, and those that were first go unheard while
-//! the others dial: as long as agents arrive no node is judged, within bounds.
+//! A new leader gives every node a full lease, so a leader change never moves a task. Thousands of agents may take
+//! longer than that to reconnect, so the grace period extends, up to a limit, while they keep arriving.
 //!
-//! A leader that is short of processors hears everybody late. Time in which it
-//! did not run itself counts as nobody's silence, and neither does that in
-//! which it read nothing of what an agent says, because the log is slow.
+//! Time does not count against a lease while the leader is starved of CPU, or while backpressure from the log stops
+//! it from reading the agent's stream.
 //!
-//! Where hundreds fall silent together, it is more likely the network or this
-//! machine than all of them: within one lease only so many count as lost, the
-//! longest silent first, and the others get another lease. To move the tasks
-//! of all would only add to the load that made them late.
+//! Hundreds of simultaneous expiries suggest a problem with the network or the leader, and rescheduling everything
+//! would add load. Only a limited number of nodes expire per lease period, longest silent first.
 
 use std::{
     collections::BTreeMap,
@@ -28,42 +23,42 @@ use quorate_base::{
 use quorate_model::{NodeId, NodeStatus};
 use quorate_state::State;
 
-/// The most leases that a new leader waits before it judges, as long as agents arrive.
-const MOST_LEASES: u32 = 6;
+/// Maximum grace period of a new leader, in leases.
+const MAX_LEASES: u32 = 6;
 /// Nodes that may be counted as lost within one lease; in a large cluster, one in [`ONE_IN`].
-const MOST_LOST: usize = 25;
-/// See [`MOST_LOST`].
+const MAX_LOST: usize = 25;
+/// See [`MAX_LOST`].
 const ONE_IN: usize = 50;
-/// Between two looks at whether this process runs on time.
+/// Interval between checks for scheduling delays.
 const TICK: Duration = Duration::from_millis(100);
-/// What any timer may be late.
+/// Timer lateness that is considered normal.
 const SLACK: Duration = Duration::from_millis(20);
 
-/// When each agent was heard last in this term.
+/// The last contact with each agent in this term.
 ///
-/// All spans are counted from the term's beginning, without the time in which this process did not run.
+/// Times are measured from the start of the term and exclude process stalls.
 #[derive(Debug)]
 pub struct Liveness {
     clock: Clock,
     since: Mono,
-    heard: Mutex<Heard>,
+    heard: Mutex<Contacts>,
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct Contacts {
     last: BTreeMap<NodeId, Duration>,
-    /// Nodes to which nobody listens at the moment, and how many say so.
+    /// Nodes whose streams are not being read, with a count of guards.
     unread: BTreeMap<NodeId, usize>,
-    /// Nodes that were called overdue within the last lease, and when.
+    /// Nodes reported overdue within the last lease period, and when.
     lost: BTreeMap<NodeId, Duration>,
-    /// When a node was heard for the first time in this term, the newest such moment.
+    /// The most recent first contact from any node in this term.
     arrival: Duration,
-    /// How long this process did not run when it should have.
+    /// The total duration of process stalls.
     late: Duration,
 }
 
-impl Heard {
-    /// Since when the node is silent, at `now`.
+impl Contacts {
+    /// The start of the node's current silence.
     fn silent_since(&self, node: NodeId, now: Duration) -> Duration {
         if self.unread.contains_key(&node) {
             return now;
@@ -72,8 +67,9 @@ impl Heard {
     }
 }
 
-impl Heard {
-    /// Those of `overdue` (how long each is silent) that count as lost at `now`, and how long until more of them may.
+impl Contacts {
+    /// Rate-limits `overdue`, which pairs each node with its silence. Returns the nodes to mark lost and the delay
+    /// until more may be.
     fn lose(
         &mut self,
         mut overdue: Vec<(Duration, NodeId)>,
@@ -81,7 +77,7 @@ impl Heard {
         lease: Duration,
         ready: usize,
     ) -> (Vec<NodeId>, Option<Duration>) {
-        let most = MOST_LOST.max(ready / ONE_IN);
+        let most = MAX_LOST.max(ready / ONE_IN);
         self.lost.retain(|_, at| now.saturating_sub(*at) < lease);
         overdue.sort_unstable_by(|one, other| other.cmp(one));
         for (_, node) in &overdue {
@@ -97,7 +93,7 @@ impl Heard {
     }
 }
 
-/// Nobody listens to a node as long as this lives.
+/// Suspends a node's lease until dropped.
 #[derive(Debug)]
 #[must_use]
 pub struct Unread {
@@ -116,42 +112,42 @@ impl Drop for Unread {
     }
 }
 
-/// What is known of the nodes' silence.
+/// The result of checking leases.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Silence {
-    /// Nodes that count as ready, were not heard for a whole lease, and may be counted as lost now.
+    /// Ready nodes whose leases have expired and that may be marked lost now.
     pub overdue: Vec<NodeId>,
     /// How long until the next node may be overdue; `None` = no other node is ready.
     pub next: Option<Duration>,
 }
 
 impl Liveness {
-    /// Memory of a term that begins now.
+    /// Starts tracking a new term.
     #[must_use]
     pub fn new(clock: Clock) -> Self {
         Self { since: clock.monotonic(), clock, heard: Mutex::default() }
     }
 
-    /// Notes when this process does not run on time, for as long as it is polled.
-    pub(super) async fn mind_delays(&self) -> Result<(), Infallible> {
+    /// Measures process stalls for as long as it is polled.
+    pub(super) async fn track_stalls(&self) -> Result<(), Infallible> {
         loop {
             let due = self.clock.monotonic().saturating_add(TICK + SLACK);
             self.clock.sleep(TICK).await;
-            self.excuse(self.clock.monotonic().since(due));
+            self.record_stall(self.clock.monotonic().since(due));
         }
     }
 
-    /// This process did not run for so long.
-    fn excuse(&self, late: Duration) {
+    /// Excludes a stall from all leases.
+    fn record_stall(&self, late: Duration) {
         lock(&self.heard).late += late;
     }
 
-    /// The time that counts.
-    fn now(&self, heard: &Heard) -> Duration {
+    /// Time since the term began, excluding stalls.
+    fn now(&self, heard: &Contacts) -> Duration {
         self.clock.monotonic().since(self.since).saturating_sub(heard.late)
     }
 
-    /// The node was heard.
+    /// Renews the node's lease.
     pub fn heard(&self, node: NodeId) {
         let mut heard = lock(&self.heard);
         let now = self.now(&heard);
@@ -160,13 +156,13 @@ impl Liveness {
         }
     }
 
-    /// What the node says is not read as long as the guard lives: that is no silence of its own, which begins anew then.
+    /// Suspends the node's lease while its stream is not being read. Dropping the guard renews it.
     pub fn unread(self: &Arc<Self>, node: NodeId) -> Unread {
         *lock(&self.heard).unread.entry(node).or_default() += 1;
         Unread { liveness: self.clone(), node }
     }
 
-    /// How long the node has not been heard, as far as this term knows: of one that it never heard, since it began.
+    /// Time since the last contact with the node, or since the term began if there was none.
     #[must_use]
     pub fn quiet(&self, node: NodeId) -> Duration {
         let heard = lock(&self.heard);
@@ -174,17 +170,17 @@ impl Liveness {
         now.saturating_sub(heard.silent_since(node, now))
     }
 
-    /// Compares what was heard with the lease of the cluster.
+    /// Checks the lease of every ready node.
     #[must_use]
     pub fn silence(&self, view: &State) -> Silence {
         let lease = view.settings().node_lease;
         let mut heard = lock(&self.heard);
         let now = self.now(&heard);
-        let ebbed = heard.arrival.min(lease * (MOST_LEASES - 1));
+        let grace_start = heard.arrival.min(lease * (MAX_LEASES - 1));
         let (mut overdue, mut next, mut ready) = (Vec::new(), None, 0_usize);
         for node in view.nodes().filter(|n| n.status == NodeStatus::Ready) {
             ready += 1;
-            let quiet = now.saturating_sub(heard.silent_since(node.id, now).max(ebbed));
+            let quiet = now.saturating_sub(heard.silent_since(node.id, now).max(grace_start));
             if quiet >= lease {
                 overdue.push((quiet, node.id));
             } else {
@@ -219,7 +215,7 @@ mod tests {
             assert!(clock.advance(lease / 2));
             liveness.silence(&lab.state).overdue.len()
         });
-        let (overdue, most) = (overdue.collect::<Vec<_>>(), 2 * MOST_LEASES as usize - 1);
+        let (overdue, most) = (overdue.collect::<Vec<_>>(), 2 * MAX_LEASES as usize - 1);
         assert!(overdue[..most].iter().all(|count| *count == 0), "{overdue:?}");
         assert!(overdue[most..].iter().all(|count| *count > 0), "there is an end to it: {overdue:?}");
         // Once nobody arrives any more, one lease is enough.
@@ -230,14 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_does_not_run_hears_nobody_and_blames_nobody() {
+    fn leader_stalls_do_not_count_against_leases() {
         let mut lab = Lab::new();
         let node = lab.node(1, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
         let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));
         let liveness = Liveness::new(clock.clone());
         liveness.heard(node);
         assert!(clock.advance(lease * 3));
-        liveness.excuse(lease * 3 - lease / 2);
+        liveness.record_stall(lease * 3 - lease / 2);
         assert_eq!(liveness.quiet(node), lease / 2);
         assert_eq!(liveness.silence(&lab.state), Silence { overdue: vec![], next: Some(lease / 2) });
         assert!(clock.advance(lease / 2));
@@ -248,7 +244,7 @@ mod tests {
     fn of_very_many_that_fall_silent_together_some_get_another_lease() {
         let mut lab = Lab::new();
         let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
-        let nodes: Vec<NodeId> = (1..=3 * MOST_LOST as u32).map(|n| lab.node(n, capacity).unwrap()).collect();
+        let nodes: Vec<NodeId> = (1..=3 * MAX_LOST as u32).map(|n| lab.node(n, capacity).unwrap()).collect();
         let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));
         let liveness = Liveness::new(clock.clone());
         let (long, brief) = nodes.split_at(10);
@@ -257,7 +253,7 @@ mod tests {
         brief.iter().for_each(|node| liveness.heard(*node));
         assert!(clock.advance(lease * 2));
         let first = liveness.silence(&lab.state);
-        assert_eq!((first.overdue.len(), first.next), (MOST_LOST, Some(lease)));
+        assert_eq!((first.overdue.len(), first.next), (MAX_LOST, Some(lease)));
         assert!(long.iter().all(|node| first.overdue.contains(node)), "the longest silent first");
         assert_eq!(liveness.silence(&lab.state), first, "to look again changes nothing");
         // All are heard again but one.
@@ -267,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_to_which_nobody_listens_is_not_silent() {
+    fn lease_is_suspended_while_the_stream_is_unread() {
         let mut lab = Lab::new();
         let node = lab.node(1, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
         let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));

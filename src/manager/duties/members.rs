@@ -1,4 +1,4 @@
-//! Keeps the table of managers equal to Raft's membership, with their addresses.
+//! Keeps the manager table in sync with the Raft membership.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use tracing::warn;
 
 use crate::{core::Core, duties::actor, proposer::WriteError};
 
-/// Revisions within this time are answered by one look.
-const QUIET: Duration = Duration::from_millis(20);
+/// The debounce delay.
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// The longest time between two looks: what members say of themselves is no entry.
-const LOOK: Duration = Duration::from_secs(2);
+/// Maximum polling interval. Peer status can change without a log entry.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pause after a write that failed.
 const RETRY: Duration = Duration::from_millis(50);
@@ -32,17 +32,17 @@ async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
         applied.mark_unchanged();
         let (members, step_downs, view) =
             (core.node.status().members, core.node.step_downs(), core.node.view());
-        let told = members.iter().filter_map(|member| {
+        let reported = members.iter().filter_map(|member| {
             let before = view.manager(member.id).and_then(|manager| manager.gave_up.clone());
-            told(member, gave_up(before, step_downs.get(&member.id)))
+            to_record(member, gave_up(before, step_downs.get(&member.id)))
         });
-        let told: Vec<Manager> = told.collect();
-        if told != known {
-            match record(&core, term, &told).await {
-                Ok(()) => known = told,
+        let reported: Vec<Manager> = reported.collect();
+        if reported != known {
+            match record(&core, term, &reported).await {
+                Ok(()) => known = reported,
                 Err(error @ WriteError::Stopped) => return Err(error),
                 Err(error) => {
-                    warn!(%error, "the table of managers was not written; trying again");
+                    warn!(%error, "cannot update the manager table; retrying");
                     tokio::time::sleep(RETRY).await;
                     continue;
                 }
@@ -52,9 +52,9 @@ async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
             changed = applied.changed() => if changed.is_err() {
                 return Ok(());
             },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
-        tokio::time::sleep(QUIET).await;
+        tokio::time::sleep(DEBOUNCE).await;
     }
 }
 
@@ -73,14 +73,14 @@ async fn record(core: &Core, term: Term, members: &[Manager]) -> Result<(), Writ
     Ok(())
 }
 
-/// The newest word on a member's giving up: the one in the state may be from before this manager was started.
-fn gave_up(before: Option<GaveUp>, told: Option<&StepDown>) -> Option<GaveUp> {
-    let told = told.map(|last| GaveUp { term: last.term, reason: last.trouble.to_string() });
-    told.filter(|told| before.as_ref().is_none_or(|before| before.term < told.term)).or(before)
+/// The member's most recent step-down. The stored one may predate this process.
+fn gave_up(before: Option<GaveUp>, reported: Option<&StepDown>) -> Option<GaveUp> {
+    let reported = reported.map(|last| GaveUp { term: last.term, reason: last.reason.to_string() });
+    reported.filter(|reported| before.as_ref().is_none_or(|before| before.term < reported.term)).or(before)
 }
 
-/// A member as the state keeps it.
-fn told(member: &MemberStatus, gave_up: Option<GaveUp>) -> Option<Manager> {
+/// Builds a member's record for the state.
+fn to_record(member: &MemberStatus, gave_up: Option<GaveUp>) -> Option<Manager> {
     Some(Manager {
         id: member.id,
         name: Name::parse("manager", &member.name).ok()?,
@@ -88,7 +88,7 @@ fn told(member: &MemberStatus, gave_up: Option<GaveUp>) -> Option<Manager> {
         agent_addr: member.agent_addr.clone(),
         raft_addr: member.addr.clone(),
         binary_version: member.version.clone(),
-        can_follow: member.follows,
+        can_follow: member.supports,
         voter: member.voter,
         gave_up,
         changed: Revision(0),

@@ -1,14 +1,13 @@
-//! What the leader does, in three phases: elected → barrier applied → duties start.
+//! Leader duties, which start after the election and a read barrier.
 //!
-//! All duties of a term run in one task group, bound to the term, and are gone
-//! before the next one can start. They keep no memory that decides: a new
-//! leader goes on from the state alone.
+//! A term's duties run in one task group and stop before the next term's start. They keep no authoritative state in
+//! memory, so a new leader continues from the replicated state alone.
 
-mod attendance;
+mod consistency_check;
 mod controller;
 pub mod liveness;
-mod marks;
 mod members;
+mod peer_health;
 #[cfg(test)]
 pub(crate) mod tests;
 mod version;
@@ -31,11 +30,11 @@ use crate::{
 
 /// How long the duties of a term may take to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(2);
-/// How long duties outlive the quorum when no other term is known. A leader that is only short of processors has it again
-/// in a moment, and thousands of agents that dial anew would keep it from that. It commits nothing meanwhile, and agents
-/// have most of their lease left when they are sent on.
+/// How long duties survive the loss of the quorum if no newer term is known. A CPU-starved leader regains it
+/// quickly, unless thousands of agents reconnect. It commits nothing meanwhile, and redirected agents keep most of
+/// their lease.
 const GRACE: Duration = Duration::from_secs(1);
-/// How long there is no leader before the log says so: much longer than an election.
+/// How long to be without a leader before logging a warning. Much longer than an election.
 const LEADERLESS: Duration = Duration::from_secs(5);
 /// Pause after a failed start of duties.
 const RETRY: Duration = Duration::from_millis(50);
@@ -50,8 +49,8 @@ pub struct Duties {
 }
 
 impl Duties {
-    /// Starts following in `group`; `leading` tells what services need while duties run. A new cluster gets the settings; the
-    /// managers compare their states at the interval.
+    /// Spawns the supervisor in `group`. `leading` publishes the leader context while duties run. `initial`
+    /// configures a new cluster, and `compare` is the consistency check interval.
     pub fn start(
         core: Core,
         dispatcher: Dispatcher,
@@ -66,7 +65,7 @@ impl Duties {
 
     async fn follow(self, terms: TaskGroup) -> Result<(), std::convert::Infallible> {
         let mut leadership = self.core.node.leadership();
-        let mut log = Log::default();
+        let mut log = LeaderLog::default();
         loop {
             let now = leadership.borrow_and_update().clone();
             log.follows(&now);
@@ -84,7 +83,7 @@ impl Duties {
                 info!(term = now.term.0, clean, "leader duties ended");
                 let after = leadership.borrow().clone();
                 if after.leader.is_none() && after.term == now.term && !terms.is_cancelled() {
-                    log.alone(&self.core);
+                    log.warn_leaderless(&self.core);
                 }
                 continue;
             }
@@ -93,20 +92,20 @@ impl Duties {
                 biased;
                 () = terms.cancelled() => return Ok(()),
                 changed = leadership.changed() => if changed.is_err() { return Ok(()) },
-                () = tokio::time::sleep(LEADERLESS), if leaderless => log.alone(&self.core),
+                () = tokio::time::sleep(LEADERLESS), if leaderless => log.warn_leaderless(&self.core),
             }
         }
     }
 
     /// Runs until the term's group fails; the caller ends it when leadership is lost.
     async fn lead(&self, term: Term, group: &TaskGroup) {
-        info!(term = term.0, "elected; waiting until everything before this term is applied");
+        info!(term = term.0, "elected leader; waiting for earlier entries to be applied");
         while let Err(error) = self.core.node.read_index().await {
-            warn!(term = term.0, %error, "the barrier of the new term failed; trying again");
+            warn!(term = term.0, %error, "read barrier for the new term failed; retrying");
             tokio::time::sleep(RETRY).await;
         }
         while let Err(error) = self.prepare(term).await {
-            warn!(term = term.0, %error, "the leader's first writes failed; trying again");
+            warn!(term = term.0, %error, "cannot initialize the cluster; retrying");
             tokio::time::sleep(RETRY).await;
         }
         let view = self.core.node.view();
@@ -114,20 +113,20 @@ impl Duties {
         let liveness = Arc::new(Liveness::new(self.core.clock.clone()));
         let leading = Leading { fence, group: group.clone(), liveness: liveness.clone() };
         let minding = liveness.clone();
-        group.spawn(TaskKind::critical("delays"), async move { minding.mind_delays().await });
+        group.spawn(TaskKind::critical("delays"), async move { minding.track_stalls().await });
         members::start(&self.core, term, group);
-        attendance::start(&self.core, group);
+        peer_health::start(&self.core, group);
         version::start(&self.core, term, group);
-        marks::start(&self.core, term, self.compare, group);
+        consistency_check::start(&self.core, term, self.compare, group);
         controller::start(&self.core, term, liveness, group);
         self.dispatcher.start_term(&self.core, group);
         self.leading.send_replace(Some(leading));
         info!(term = term.0, revision = view.applied().index.0, "leader duties started");
         let failure = group.failed().await;
-        warn!(term = term.0, %failure, "a leader duty failed; starting all of them again");
+        warn!(term = term.0, %failure, "a leader duty failed; restarting all duties");
     }
 
-    /// Names a new cluster and gives it its first settings.
+    /// Writes the ID and initial settings of a new cluster.
     async fn prepare(&self, term: Term) -> Result<(), WriteError> {
         let view = self.core.node.view();
         if view.cluster().is_some() {
@@ -147,48 +146,44 @@ impl Duties {
     }
 }
 
-/// What the log says of leaders, once each.
+/// Logs each leadership change once.
 #[derive(Default)]
-struct Log {
+struct LeaderLog {
     leader: Option<(Term, String)>,
-    /// It has said that there is none.
+    /// Whether the absence of a leader has been logged.
     leaderless: bool,
 }
 
-impl Log {
+impl LeaderLog {
     fn follows(&mut self, now: &Leadership) {
         let Some(leader) = &now.leader else { return };
         self.leaderless = false;
         let before = self.leader.replace((now.term, leader.name.clone()));
         if before != self.leader {
             let before = before.map(|(_, name)| name);
-            info!(term = now.term.0, leader = leader.name, before, "there is a new leader");
+            info!(term = now.term.0, leader = leader.name, before, "new leader elected");
         }
     }
 
-    /// There is no leader, and nobody may become one.
-    fn alone(&mut self, core: &Core) {
+    /// Warns that there is no leader.
+    fn warn_leaderless(&mut self, core: &Core) {
         self.leaderless = true;
         let status = core.node.status();
         if status.removed {
             return;
         }
         let (me, voters) = (status.id, status.members.iter().filter(|member| member.voter));
-        // Only who led knows who answered.
+        // Only a former leader knows which peers stopped responding.
         let lost = voters.clone().filter(|m| m.id != me && m.last_answer.is_some_and(|ago| ago >= GRACE));
         let mut silent: Vec<&str> = lost.map(|member| member.name.as_str()).collect();
         silent.sort_unstable();
         let silent = Some(silent.join(", ")).filter(|names| !names.is_empty());
         let needed = voters.count() / 2 + 1;
-        warn!(
-            silent,
-            needed, "there is no leader: nothing can be written until enough managers are connected"
-        );
+        warn!(silent, needed, "no leader: writes are unavailable until a quorum of managers is connected");
     }
 }
 
-/// Waits until this manager leads in `term` no more: another one does, another term has begun, or the quorum is gone for
-/// longer than [`GRACE`].
+/// Waits until another leader or term appears, or the quorum has been lost for longer than [`GRACE`].
 async fn lost(leadership: &mut watch::Receiver<Leadership>, term: Term) {
     loop {
         if leadership.wait_for(|l| !l.me || l.term != term).await.is_err() {

@@ -1,10 +1,10 @@
-//! Duties over a moment in which nothing can be written.
+//! Leader duties under transient write failures.
 
 use std::{sync::Arc, time::Duration};
 
 use quorate_base::{Rng, tasks::TaskGroup, time::Clock};
 use quorate_pki::Security;
-use quorate_raft::{LeaderInfo, Leadership, MemberStatus, Node, RaftConfig, Setup, Told};
+use quorate_raft::{Advertised, LeaderInfo, Leadership, MemberStatus, Node, RaftConfig, Setup};
 use quorate_state::{Actor, Command, State};
 use quorate_storage::{LogOptions, MemoryDisk, Storage};
 use quorate_wire::{api, common};
@@ -22,7 +22,7 @@ use crate::{
 /// Longest wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A voter of which nothing more is known.
+/// A voter with default status.
 pub(crate) fn member(id: u64) -> MemberStatus {
     MemberStatus {
         id: RaftId(id),
@@ -31,7 +31,7 @@ pub(crate) fn member(id: u64) -> MemberStatus {
         api_addr: String::new(),
         agent_addr: String::new(),
         version: String::new(),
-        follows: ClusterVersion::V1,
+        supports: ClusterVersion::V1,
         voter: true,
         to_vote: false,
         replaces: None,
@@ -40,12 +40,12 @@ pub(crate) fn member(id: u64) -> MemberStatus {
     }
 }
 
-/// Consensus of a single manager, which leads.
+/// Starts a single-manager cluster and waits for it to lead.
 pub(crate) async fn alone(group: &TaskGroup) -> Core {
     alone_with(&MemoryDisk::new(), group).await
 }
 
-/// The same on a disk with something on it.
+/// Starts a single-manager cluster on an existing disk.
 pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
     let mut rng = Rng::seeded(1);
     let opened = Storage::open_memory(disk, "m1", LogOptions::default(), &mut rng).expect("a store");
@@ -56,7 +56,7 @@ pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
     let setup = Setup {
         opened,
         addr,
-        told: Told::default(),
+        advertised: Advertised::default(),
         managers,
         join: Vec::new(),
         config,
@@ -88,7 +88,7 @@ fn service(replicas: u32) -> Command {
     Command::ApplyJob { spec: Arc::new(api::accept_spec(Some(spec)).expect("a legal job")), expect: None }
 }
 
-/// Waits until the state is as wished.
+/// Waits until the state satisfies the predicate.
 async fn reached(core: &Core, wish: impl Fn(&State) -> bool) {
     let mut applied = core.node.applied();
     while !wish(&core.node.view()) {
@@ -120,16 +120,16 @@ async fn duties_go_on_over_a_moment_in_which_the_leader_may_not_write() {
     }
 }
 
-/// What consensus tells of this manager.
-fn told(term: u64, me: bool, leader: Option<&str>) -> Leadership {
+/// Builds a leadership status.
+fn reported(term: u64, me: bool, leader: Option<&str>) -> Leadership {
     let leader = leader.map(|name| LeaderInfo { id: RaftId(1), name: name.to_owned(), addr: String::new() });
     Leadership { term: Term(term), me, leader }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_term_outlives_a_moment_without_a_quorum_and_no_more() {
-    let (tell, mut leadership) = watch::channel(told(1, true, Some("m1")));
-    let (quorum, without) = (told(1, true, Some("m1")), told(1, false, None));
+    let (tell, mut leadership) = watch::channel(reported(1, true, Some("m1")));
+    let (quorum, without) = (reported(1, true, Some("m1")), reported(1, false, None));
     {
         let lost = lost(&mut leadership, Term(1));
         tokio::pin!(lost);
@@ -146,7 +146,7 @@ async fn a_term_outlives_a_moment_without_a_quorum_and_no_more() {
         tell.send_replace(without);
         lost.await;
     }
-    let ends = [told(2, false, None), told(2, true, Some("m1")), told(1, false, Some("m2"))];
+    let ends = [reported(2, false, None), reported(2, true, Some("m1")), reported(1, false, Some("m2"))];
     for end in ends {
         tell.send_replace(quorum.clone());
         leadership.mark_unchanged();

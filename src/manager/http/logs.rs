@@ -1,8 +1,8 @@
 //! Logs as server-sent events, for browsers and curl: `GET /api/logs/jobs/shop/web?follow=true`,
 //! `GET /api/logs/tasks/t42`.
 //!
-//! The id of an event says after which line of each task it stands, so that a browser that comes back (`Last-Event-ID`) goes
-//! on there by itself, on any manager.
+//! An event's ID holds the position in each task's log, so a browser that reconnects with `Last-Event-ID` resumes
+//! automatically on any manager.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +18,20 @@ use quorate_wire::api::{LogPosition, LogStream, ReadLogsRequest, ReadLogsRespons
 use serde::Deserialize;
 
 use super::{
-    Ways,
-    refusal::Refusal,
+    Services,
+    error::HttpError,
     sse::{self, LAST_EVENT},
 };
 
-/// Where they are.
+/// The route.
 pub(super) const PATH: &str = "/api/logs/{*whose}";
-/// Tasks in the id of an event: it has to fit into a header, for which proxies take 8 KiB.
-const MOST_POSITIONS: usize = 200;
+/// Maximum number of tasks in an event ID. It must fit in a header, which proxies limit to 8 KiB.
+const MAX_POSITIONS: usize = 200;
 
 /// `ReadLogsRequest` as a query.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Wanted {
+struct Params {
     follow: bool,
     since: Option<String>,
     tail: Option<u32>,
@@ -40,19 +40,19 @@ struct Wanted {
     include_ended: bool,
 }
 
-/// How far the reader is.
+/// The client's position in each task's log.
 #[derive(Default)]
-struct Reached(BTreeMap<TaskId, Place>);
+struct Positions(BTreeMap<TaskId, Position>);
 
 #[derive(Default)]
-struct Place {
+struct Position {
     cursor: String,
     ended: bool,
 }
 
-impl Reached {
+impl Positions {
     fn reach(&mut self, task: &str, cursor: &str) {
-        // The manager named it.
+        // Task IDs from the manager always parse.
         let Ok(task) = task.parse() else { return };
         cursor.clone_into(&mut self.0.entry(task).or_default().cursor);
     }
@@ -60,58 +60,59 @@ impl Reached {
     /// The message as an event.
     fn event(&mut self, seen: &ReadLogsResponse, json: &str) -> String {
         if *seen == ReadLogsResponse::default() {
-            // A sign of life is a comment.
+            // Keepalives are sent as SSE comments.
             return ":\n\n".to_owned();
         }
         // Lines of the same message are newer.
         seen.positions.iter().for_each(|position| self.reach(&position.task, &position.cursor));
         seen.lines.iter().for_each(|line| self.reach(&line.task, &line.cursor));
         for notice in seen.notices.iter().filter(|notice| notice.ended) {
-            let place = notice.task.parse().ok().and_then(|task| self.0.get_mut(&task));
-            place.into_iter().for_each(|place| place.ended = true);
+            let entry = notice.task.parse().ok().and_then(|task| self.0.get_mut(&task));
+            entry.into_iter().for_each(|entry| entry.ended = true);
         }
         self.shorten();
-        let id: Vec<_> = self.0.iter().map(|(task, place)| format!("{task}:{}", place.cursor)).collect();
+        let id: Vec<_> = self.0.iter().map(|(task, entry)| format!("{task}:{}", entry.cursor)).collect();
         let id = if id.is_empty() { String::new() } else { format!("id: {}\n", id.join(" ")) };
         match (seen.lines.is_empty(), seen.notices.is_empty() && seen.meta.is_none()) {
             (false, _) => format!("{id}event: lines\ndata: {json}\n\n"),
             (true, false) => format!("{id}event: notice\ndata: {json}\n\n"),
-            // Browsers remember the id and tell nobody.
+            // Browsers store the ID without firing an event.
             (true, true) => format!("{id}\n"),
         }
     }
 
-    /// Whoever has no room is read again: first those of whom nothing was read, then those that have ended, then the oldest.
+    /// Evicts excess positions: unread tasks first, then ended ones, then the oldest. Evicted logs are read again
+    /// on resume.
     fn shorten(&mut self) {
-        let Some(over) = self.0.len().checked_sub(MOST_POSITIONS).filter(|over| *over > 0) else { return };
-        let worth = |(task, place): (&TaskId, &Place)| (!place.cursor.is_empty(), !place.ended, *task);
+        let Some(over) = self.0.len().checked_sub(MAX_POSITIONS).filter(|over| *over > 0) else { return };
+        let worth = |(task, entry): (&TaskId, &Position)| (!entry.cursor.is_empty(), !entry.ended, *task);
         let mut all: Vec<_> = self.0.iter().map(worth).collect();
         all.sort_unstable();
         all.iter().take(over).for_each(|(.., task)| drop(self.0.remove(task)));
     }
 }
 
-/// Answers one reader.
+/// Serves a log request.
 pub(super) async fn read(
-    State(ways): State<Ways>,
-    Path(whose): Path<String>,
+    State(services): State<Services>,
+    Path(target): Path<String>,
     request: Request,
-) -> Result<Response, Refusal> {
+) -> Result<Response, HttpError> {
     let (parts, _) = request.into_parts();
-    let wanted = wanted(&whose, &parts.uri, &parts.headers)?;
-    let mut reached = Reached::default();
-    wanted.resume.iter().for_each(|position| reached.reach(&position.task, &position.cursor));
-    let told = move |message: Bytes, json: &str| {
-        ReadLogsResponse::decode(message).ok().map(|seen| reached.event(&seen, json))
+    let wanted = wanted(&target, &parts.uri, &parts.headers)?;
+    let mut progress = Positions::default();
+    wanted.resume.iter().for_each(|position| progress.reach(&position.task, &position.cursor));
+    let render = move |message: Bytes, json: &str| {
+        ReadLogsResponse::decode(message).ok().map(|seen| progress.event(&seen, json))
     };
-    sse::events(ways, "/quorate.api.v1.TaskService/ReadLogs", parts, &wanted, told).await
+    sse::events(services, "/quorate.api.v1.TaskService/ReadLogs", parts, &wanted, render).await
 }
 
-/// What path and query ask for, and after which lines.
-fn wanted(whose: &str, uri: &Uri, headers: &HeaderMap) -> Result<ReadLogsRequest, Refusal> {
-    let bad = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
-    let Query(query) = Query::<Wanted>::try_from_uri(uri).map_err(|e| bad(e.body_text()))?;
-    let (task, namespace, job) = match whose.split_once('/') {
+/// Builds the request from the path, the query and `Last-Event-ID`.
+fn wanted(target: &str, uri: &Uri, headers: &HeaderMap) -> Result<ReadLogsRequest, HttpError> {
+    let bad = |text: String| HttpError::new(StatusCode::BAD_REQUEST, text);
+    let Query(query) = Query::<Params>::try_from_uri(uri).map_err(|e| bad(e.body_text()))?;
+    let (task, namespace, job) = match target.split_once('/') {
         Some(("tasks", task)) => (task, "", ""),
         Some(("jobs", job)) => {
             let (namespace, job) = job.split_once('/').unwrap_or(("", job));
@@ -119,18 +120,18 @@ fn wanted(whose: &str, uri: &Uri, headers: &HeaderMap) -> Result<ReadLogsRequest
         }
         _ => {
             let text = "logs are at /api/logs/jobs/NAMESPACE/JOB and /api/logs/tasks/TASK";
-            return Err(Refusal::new(StatusCode::NOT_FOUND, text));
+            return Err(HttpError::new(StatusCode::NOT_FOUND, text));
         }
     };
     let since = query.since.map(|text| serde_json::from_value(text.as_str().into()).map_err(|_| text));
-    let since = since
-        .transpose()
-        .map_err(|text| bad(format!("since is {text:?}: send a time like 2026-11-30T19:07:44Z")))?;
+    let since = since.transpose().map_err(|text| {
+        bad(format!("invalid since {text:?}: expected a time such as 2026-11-30T19:07:44Z"))
+    })?;
     let stream = match query.stream.as_str() {
         "" => LogStream::Unspecified,
         "stdout" => LogStream::Stdout,
         "stderr" => LogStream::Stderr,
-        other => return Err(bad(format!("stream is {other:?}: use stdout or stderr"))),
+        other => return Err(bad(format!("invalid stream {other:?}: use stdout or stderr"))),
     };
     Ok(ReadLogsRequest {
         task: task.to_owned(),
@@ -142,14 +143,14 @@ fn wanted(whose: &str, uri: &Uri, headers: &HeaderMap) -> Result<ReadLogsRequest
         previous: query.previous,
         resume: headers.get(LAST_EVENT).map_or(Ok(Vec::new()), |id| {
             let read = id.to_str().ok().and_then(positions);
-            read.ok_or_else(|| bad(format!("{LAST_EVENT} is {id:?}, which is none of a log")))
+            read.ok_or_else(|| bad(format!("invalid {LAST_EVENT} {id:?}: expected the ID of a log event")))
         })?,
         stream: stream.into(),
         include_ended: query.include_ended,
     })
 }
 
-/// The lines that an id speaks of.
+/// Parses an event ID.
 fn positions(id: &str) -> Option<Vec<LogPosition>> {
     let one = |text: &str| {
         let (task, cursor) = text.split_once(':')?;
@@ -176,25 +177,25 @@ mod tests {
 
     #[test]
     fn an_id_also_speaks_of_tasks_without_a_line_and_a_sign_of_life_is_no_event() {
-        let mut reached = Reached::default();
-        assert_eq!(reached.event(&position(1000, "c7"), "{}"), "id: t1000:c7\n\n");
-        assert_eq!(reached.event(&ReadLogsResponse::default(), "{}"), ":\n\n");
-        let event = reached.event(&line(999, "c1"), "{}");
+        let mut progress = Positions::default();
+        assert_eq!(progress.event(&position(1000, "c7"), "{}"), "id: t1000:c7\n\n");
+        assert_eq!(progress.event(&ReadLogsResponse::default(), "{}"), ":\n\n");
+        let event = progress.event(&line(999, "c1"), "{}");
         assert_eq!(event, "id: t999:c1 t1000:c7\nevent: lines\ndata: {}\n\n");
         let id = event.strip_prefix("id: ").unwrap().split('\n').next().unwrap();
         assert_eq!(positions(id).unwrap().len(), 2);
     }
 
     #[test]
-    fn what_an_id_has_no_room_for_is_what_matters_least() {
-        let mut reached = Reached::default();
-        (0..=MOST_POSITIONS as u32).for_each(|task| drop(reached.event(&line(900 + task, "c1"), "{}")));
-        assert!(!reached.0.contains_key(&TaskId(900)) && reached.0.contains_key(&TaskId(1000)), "by age");
+    fn event_id_evicts_unread_then_ended_then_oldest_tasks() {
+        let mut progress = Positions::default();
+        (0..=MAX_POSITIONS as u32).for_each(|task| drop(progress.event(&line(900 + task, "c1"), "{}")));
+        assert!(!progress.0.contains_key(&TaskId(900)) && progress.0.contains_key(&TaskId(1000)), "by age");
         let notice = LogNotice { task: "t1000".to_owned(), ended: true, ..LogNotice::default() };
-        reached.event(&ReadLogsResponse { notices: vec![notice], ..Default::default() }, "{}");
-        reached.event(&line(5, "c1"), "{}");
-        assert!(!reached.0.contains_key(&TaskId(1000)), "what has ended goes before what still writes");
-        reached.event(&position(2000, ""), "{}");
-        assert!(!reached.0.contains_key(&TaskId(2000)) && reached.0.contains_key(&TaskId(5)));
+        progress.event(&ReadLogsResponse { notices: vec![notice], ..Default::default() }, "{}");
+        progress.event(&line(5, "c1"), "{}");
+        assert!(!progress.0.contains_key(&TaskId(1000)), "what has ended goes before what still writes");
+        progress.event(&position(2000, ""), "{}");
+        assert!(!progress.0.contains_key(&TaskId(2000)) && progress.0.contains_key(&TaskId(5)));
     }
 }

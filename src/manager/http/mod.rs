@@ -1,10 +1,11 @@
-//! The API's one port: gRPC, gRPC-Web, and JSON over HTTP/1.1 or HTTP/2 (Connect's protocol), told apart by the type
-//! of the body, and watches and logs as server-sent events. All end in the same services, so forwarding, checks and errors are
-//! the same.
+//! Serves gRPC, gRPC-Web, Connect and server-sent events on the API port. The content type selects the protocol.
+//! All of them call the same services, so forwarding, validation and errors are identical.
 
-mod json;
+mod bridge;
+mod connect;
+mod encoding;
+mod error;
 mod logs;
-mod refusal;
 mod sse;
 mod stream;
 
@@ -13,38 +14,39 @@ use std::{convert::Infallible, time::Duration};
 use axum::{
     body::Body,
     extract::{Request, State},
-    http::{HeaderMap, StatusCode, Version, header},
+    http::{HeaderMap, StatusCode, Version, header, request::Parts},
     response::{IntoResponse, Response},
     routing::get,
 };
+use bytes::Bytes;
 use futures::StreamExt as _;
 use tonic::service::Routes;
 use tonic_web::{GrpcWebLayer, GrpcWebService};
 use tower::{Layer as _, ServiceExt as _};
 
-use self::refusal::Refusal;
+use self::error::HttpError;
 
-/// Most bytes of a body that is read before anything is done with it: a message and room around it.
+/// Maximum size of a buffered request body: one message plus framing.
 const MAX_BODY: usize = crate::manager::MAX_API_MESSAGE + (64 << 10);
-/// Of a larger one, so much is read and thrown away: a client that still sends does not hear what is wrong.
+/// How much of an oversized body is read and discarded. A client that is still sending would miss the error.
 const MAX_DRAINED: usize = 64 << 20;
-/// How long such a body may take to arrive.
+/// Time limit for receiving a buffered body.
 const BODY_DEADLINE: Duration = Duration::from_secs(30);
-/// Most bytes of headers over HTTP/1.1; the transport bounds those of HTTP/2.
+/// Maximum header size over HTTP/1.1. The transport enforces the HTTP/2 limit.
 const MAX_HEADERS: usize = 16 << 10;
 
-/// The services behind each way in.
+/// The API services, with and without gRPC-Web translation.
 #[derive(Clone)]
-struct Ways {
+struct Services {
     grpc: Routes,
     web: GrpcWebService<Routes>,
 }
 
-/// How a request speaks.
+/// The protocol of a request.
 enum Protocol {
     Grpc,
     GrpcWeb,
-    Json,
+    Connect,
 }
 
 impl Protocol {
@@ -56,75 +58,83 @@ impl Protocol {
             | "application/grpc-web-text+proto" => Self::GrpcWeb,
             "application/grpc" => Self::Grpc,
             other if other.starts_with("application/grpc+") => Self::Grpc,
-            // Whatever else it is: JSON's errors are the ones that people can read.
-            _ => Self::Json,
+            // Unknown content types go here too, because Connect's errors are readable JSON.
+            _ => Self::Connect,
         }
     }
 }
 
-/// Every way into the services of `grpc`.
-pub(crate) fn ways_in(grpc: Routes) -> Routes {
+/// Exposes the `grpc` services over every supported protocol.
+pub(crate) fn routes_for(grpc: Routes) -> Routes {
     let grpc = grpc.prepare();
     let web = GrpcWebLayer::new().layer(grpc.clone());
     axum::Router::new()
         .route(sse::PATH, get(sse::watch))
         .route(logs::PATH, get(logs::read))
         .fallback(serve)
-        .with_state(Ways { grpc, web })
+        .with_state(Services { grpc, web })
         .into()
 }
 
-async fn serve(State(ways): State<Ways>, request: Request) -> Response {
+async fn serve(State(services): State<Services>, request: Request) -> Response {
     let served = match (Protocol::of(request.headers()), request.version()) {
-        // Not as a service of tonic's, which would put each part of an answer into one more box.
-        (Protocol::Grpc, Version::HTTP_2) => Ok(answer(ways.grpc.into_axum_router().oneshot(request).await)),
-        (Protocol::Grpc, _) => Err(Refusal::new(
+        // Calling the axum router directly avoids another box around the response body.
+        (Protocol::Grpc, Version::HTTP_2) => {
+            Ok(into_response(services.grpc.into_axum_router().oneshot(request).await))
+        }
+        (Protocol::Grpc, _) => Err(HttpError::new(
             StatusCode::HTTP_VERSION_NOT_SUPPORTED,
             "gRPC needs HTTP/2; over HTTP/1.1 send JSON (application/json) or gRPC-Web",
         )),
-        (Protocol::GrpcWeb, _) => grpc_web(ways.web, request).await,
-        (Protocol::Json, _) => json::serve(ways.grpc, request).await,
+        (Protocol::GrpcWeb, _) => grpc_web(services.web, request).await,
+        (Protocol::Connect, _) => connect::serve(services.grpc, request).await,
     };
     served.unwrap_or_else(IntoResponse::into_response)
 }
 
-fn answer(served: Result<impl IntoResponse, Infallible>) -> Response {
+fn into_response(served: Result<impl IntoResponse, Infallible>) -> Response {
     match served {
         Ok(response) => response.into_response(),
         Err(never) => match never {},
     }
 }
 
-/// A client of gRPC-Web sends one message: it is read whole first, so that a slow one holds no service.
-async fn grpc_web(web: GrpcWebService<Routes>, request: Request) -> Result<Response, Refusal> {
+/// Buffers the single request message first, so that a slow client does not occupy a service.
+async fn grpc_web(web: GrpcWebService<Routes>, request: Request) -> Result<Response, HttpError> {
     let (parts, body) = request.into_parts();
-    let body = read(&parts.headers, parts.version, body).await?;
+    check_header_size(&parts)?;
+    let body = read_body(&parts.headers, body).await?;
     let request = Request::from_parts(parts, tonic::body::Body::new(Body::from(body)));
-    Ok(answer(web.oneshot(request).await.map(|response| response.map(Body::new))))
+    Ok(into_response(web.oneshot(request).await.map(|response| response.map(Body::new))))
 }
 
-/// The whole body, within bounds of bytes and time.
-async fn read(headers: &HeaderMap, version: Version, body: Body) -> Result<Vec<u8>, Refusal> {
-    let header_bytes: usize = headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-    if version < Version::HTTP_2 && header_bytes > MAX_HEADERS {
-        return Err(Refusal::new(
+fn check_header_size(parts: &Parts) -> Result<(), HttpError> {
+    let header_bytes: usize =
+        parts.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    if parts.version < Version::HTTP_2 && header_bytes > MAX_HEADERS {
+        return Err(HttpError::new(
             StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-            format!("the headers have {header_bytes} bytes: send at most {MAX_HEADERS}"),
+            format!("the headers are {header_bytes} bytes; the limit is {MAX_HEADERS}"),
         ));
     }
+    Ok(())
+}
+
+/// Reads the whole body, enforcing the size and time limits.
+async fn read_body(headers: &HeaderMap, body: Body) -> Result<Bytes, HttpError> {
     let too_large = || {
         let text = format!("the body is larger than {} KiB", MAX_BODY >> 10);
-        Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text)
+        HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     };
-    let said = headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<usize>().ok());
-    // It waits for a word before it sends.
-    if headers.contains_key(header::EXPECT) && said.is_some_and(|bytes| bytes > MAX_BODY) {
+    let declared = headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<usize>().ok());
+    // The client is waiting for 100 Continue, so there is nothing to drain.
+    if headers.contains_key(header::EXPECT) && declared.is_some_and(|bytes| bytes > MAX_BODY) {
         return Err(too_large());
     }
     let reading = async {
         let (mut whole, mut seen, mut chunks) = (Vec::new(), 0_usize, body.into_data_stream());
         while let Some(chunk) = chunks.next().await {
-            let broken = |e| Refusal::new(StatusCode::BAD_REQUEST, format!("the body broke off: {e}"));
+            let broken = |e| HttpError::new(StatusCode::BAD_REQUEST, format!("cannot read the body: {e}"));
             let chunk = chunk.map_err(broken)?;
             seen += chunk.len();
             if seen > MAX_DRAINED {
@@ -137,18 +147,19 @@ async fn read(headers: &HeaderMap, version: Version, body: Body) -> Result<Vec<u
         if seen > MAX_BODY {
             return Err(too_large());
         }
-        Ok(whole)
+        Ok(whole.into())
     };
     tokio::time::timeout(BODY_DEADLINE, reading).await.unwrap_or_else(|_| {
         let text = format!("the body did not arrive within {} s", BODY_DEADLINE.as_secs());
-        Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, text))
+        Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, text))
     })
 }
 
-/// The type of the body in lower case, without parameters; empty when unsaid.
+/// The lowercase content type without parameters, or an empty string if there is none.
 fn media_type(headers: &HeaderMap) -> String {
-    let said = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    said.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
+    let declared =
+        headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    declared.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
 
 #[cfg(test)]

@@ -1,116 +1,122 @@
-//! Streams of answers as Connect sends them: each message in an envelope (flags, length, JSON), the last one says how
-//! the call ended.
+//! Streaming Connect calls. The response has status 200, one envelope per message, and a last one with the result.
 
-use std::time::Duration;
+use std::{convert::Infallible, future::pending, time::Duration};
 
 use axum::{
     body::Body,
-    http::{StatusCode, header, uri::PathAndQuery},
+    http::{HeaderMap, header, request::Parts},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
-use quorate_wire::json::{Encoded, Failure, Method};
-use serde_json::{Value, json};
-use tonic::{Request, Status, Streaming, client::Grpc, service::Routes};
+use futures::{
+    Stream, StreamExt as _,
+    stream::{self, BoxStream},
+};
+use quorate_wire::{
+    json::{Encoded, Failure, Method},
+    status::{ApiError, Reason},
+};
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming, service::Routes};
 
-use super::refusal::Refusal;
+use super::{
+    MAX_BODY,
+    bridge::{self, Item},
+    encoding::{Codec, Compression, END_STREAM, envelope, single_message},
+    error::HttpError,
+    read_body,
+};
 
-/// The type of such a body.
-pub(super) const JSON: &str = "application/connect+json";
-/// Flags of the last envelope.
-const END: u8 = 2;
+/// Request messages, converted to protobuf.
+type Requests = BoxStream<'static, Result<Bytes, ApiError>>;
 
-/// One thing that a stream brings.
-pub(super) enum Item {
-    /// A message: as it came, and as JSON.
-    Message(Bytes, Vec<u8>),
-    /// The end; nothing follows.
-    End(Option<Status>),
+/// A streaming call whose headers have been validated.
+#[derive(Clone, Copy)]
+pub(super) struct StreamingCall {
+    pub(super) method: &'static Method,
+    pub(super) codec: Codec,
+    pub(super) timeout: Option<Duration>,
 }
 
-/// The JSON in the one envelope of a request.
-pub(super) fn opened(body: &[u8]) -> Result<&[u8], Refusal> {
-    match body {
-        [0, a, b, c, d, json @ ..] if u32::from_be_bytes([*a, *b, *c, *d]) as usize == json.len() => Ok(json),
-        _ => Err(Refusal::new(
-            StatusCode::BAD_REQUEST,
-            "the body is not one envelope: send a zero byte, the length in four bytes (big endian), the JSON",
-        )),
+impl StreamingCall {
+    /// Serves the call until it ends, times out, or receives an invalid message.
+    pub(super) async fn serve(self, grpc: Routes, parts: Parts, body: Body) -> Result<Response, HttpError> {
+        let requests = match self.requests(&parts.headers, body).await {
+            Ok(requests) => requests,
+            // For compatibility with 0.1.0, a malformed JSON request gets an HTTP error instead of an envelope.
+            Err(error) if self.codec == Codec::Json => return Err(error),
+            Err(error) => return Ok(self.fail(error.into_status())),
+        };
+        let (sender, receiver) = mpsc::channel(1);
+        let mut abort = Box::pin(async move {
+            let forwarding = forward(requests, sender);
+            let Some(timeout) = self.timeout else { return forwarding.await };
+            let result = tokio::time::timeout(timeout, forwarding).await;
+            result.unwrap_or_else(|_| Status::deadline_exceeded("the stream's deadline was exceeded"))
+        });
+        let request = bridge::request(parts, ReceiverStream::new(receiver));
+        let opened = tokio::select! {
+            biased;
+            status = &mut abort => Err(status),
+            opened = bridge::open(grpc, self.method, request) => opened,
+        };
+        Ok(match opened {
+            Ok(messages) => {
+                let messages = messages.map(move |message| Ok(self.codec.response(self.method, message?)?));
+                self.respond(bridge::items(messages, abort))
+            }
+            Err(status) => self.fail(status),
+        })
+    }
+
+    async fn requests(self, headers: &HeaderMap, body: Body) -> Result<Requests, HttpError> {
+        let Self { method, codec, .. } = self;
+        let (whole, envelopes) = (Compression::of_body(headers)?, Compression::of_envelopes(headers)?);
+        if !method.client_streams {
+            let body = whole.decompress(read_body(headers, body).await?)?;
+            let message = codec.request(method, single_message(&body, envelopes)?)?;
+            return Ok(stream::iter([Ok(message)]).boxed());
+        }
+        // Request envelopes have the same layout as gRPC frames.
+        let messages = Streaming::new_request(Encoded, body, envelopes.to_grpc(), Some(MAX_BODY));
+        let invalid = |status: Status| {
+            ApiError::new(Reason::ArgumentInvalid, format!("invalid request stream: {}", status.message()))
+        };
+        Ok(messages.map(move |message| codec.request(method, message.map_err(invalid)?)).boxed())
+    }
+
+    fn fail(self, status: Status) -> Response {
+        self.respond(stream::iter([Item::End(Some(status))]))
+    }
+
+    fn respond(self, items: impl Stream<Item = Item> + Send + 'static) -> Response {
+        let envelopes = items.map(|item| {
+            Ok::<_, Infallible>(match item {
+                Item::Message(message) => envelope(0, &message),
+                Item::End(None) => envelope(END_STREAM, b"{}"),
+                Item::End(Some(status)) => {
+                    envelope(END_STREAM, json!({"error": Failure::of(&status).body}).to_string().as_bytes())
+                }
+            })
+        });
+        let headers = [(header::CONTENT_TYPE, self.codec.content_type(self.method))];
+        (headers, Body::from_stream(envelopes)).into_response()
     }
 }
 
-/// Makes the call.
-///
-/// # Errors
-/// When it fails before its first message.
-pub(super) async fn open(
-    grpc: Routes,
-    call: &'static Method,
-    request: Request<Bytes>,
-) -> Result<Streaming<Bytes>, Status> {
-    let mut client = Grpc::new(grpc).max_decoding_message_size(usize::MAX);
-    let opened = client.server_streaming(request, PathAndQuery::from_static(call.path), Encoded).await;
-    opened.map(tonic::Response::into_inner)
-}
-
-/// What a call brings, to its end, or until the client's deadline has passed.
-pub(super) fn items(
-    call: &'static Method,
-    opened: Result<Streaming<Bytes>, Status>,
-    deadline: Option<Duration>,
-) -> impl Stream<Item = Item> + Send {
-    // Begins to run with the call, and not with each message.
-    let late = deadline.map(|wait| Box::pin(tokio::time::sleep(wait)));
-    futures::stream::unfold(Some((opened, late)), async move |state| {
-        let (opened, mut late) = state?;
-        let mut messages = match opened {
-            Ok(messages) => messages,
-            Err(status) => return Some((Item::End(Some(status)), None)),
+/// Forwards request messages to the service. Completes only if one is invalid.
+async fn forward(mut requests: Requests, service: mpsc::Sender<Bytes>) -> Status {
+    while let Some(request) = requests.next().await {
+        let message = match request {
+            Ok(message) => message,
+            Err(error) => return error.into(),
         };
-        let passed = async {
-            match late.as_mut() {
-                Some(late) => late.await,
-                None => std::future::pending().await,
-            }
-        };
-        let message = tokio::select! {
-            biased;
-            message = messages.message() => message,
-            () = passed => Err(Status::deadline_exceeded("the deadline passed")),
-        };
-        Some(match message {
-            Ok(Some(message)) => match call.response(&message) {
-                Ok(json) => (Item::Message(message, json), Some((Ok(messages), late))),
-                Err(error) => (Item::End(Some(error.into())), None),
-            },
-            Ok(None) => (Item::End(None), None),
-            Err(status) => (Item::End(Some(status)), None),
-        })
-    })
-}
-
-/// The whole answer. By Connect's rules its status is always 200.
-pub(super) fn envelopes(
-    call: &'static Method,
-    opened: Result<Streaming<Bytes>, Status>,
-    deadline: Option<Duration>,
-) -> Response {
-    let envelopes = items(call, opened, deadline).map(|item| {
-        Ok::<_, std::convert::Infallible>(match item {
-            Item::Message(_, json) => envelope(0, &json),
-            Item::End(ended) => envelope(END, end(ended.as_ref()).to_string().as_bytes()),
-        })
-    });
-    ([(header::CONTENT_TYPE, JSON)], Body::from_stream(envelopes)).into_response()
-}
-
-fn end(ended: Option<&Status>) -> Value {
-    ended.map_or_else(|| json!({}), |status| json!({"error": Failure::of(status).body}))
-}
-
-fn envelope(flags: u8, json: &[u8]) -> Bytes {
-    // Messages are bounded far below four gigabytes.
-    let length = u32::try_from(json.len()).unwrap_or(u32::MAX);
-    [&[flags], length.to_be_bytes().as_slice(), json].concat().into()
+        if service.send(message).await.is_err() {
+            break;
+        }
+    }
+    drop(service);
+    pending().await
 }

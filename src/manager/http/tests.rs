@@ -1,4 +1,4 @@
-//! Streams over HTTP, of a watch that is played.
+//! HTTP streaming, tested against a scripted watch service.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,21 +16,21 @@ use serde_json::{Value, json};
 use tonic::{Status, service::Routes};
 use tower::ServiceExt as _;
 
-use super::ways_in;
+use super::routes_for;
 
 /// A request, and who sent it.
 type Asked = (WatchRequest, Option<String>);
 
-/// Plays the same messages to everybody and notes what was asked for.
+/// Sends scripted messages and records the requests.
 #[derive(Clone)]
-struct Played {
+struct FakeWatch {
     messages: Vec<Result<WatchResponse, Status>>,
     goes_on: bool,
     asked: Arc<Mutex<Vec<Asked>>>,
 }
 
 #[tonic::async_trait]
-impl WatchService for Played {
+impl WatchService for FakeWatch {
     type WatchStream = futures::stream::BoxStream<'static, Result<WatchResponse, Status>>;
 
     async fn watch(
@@ -48,9 +48,9 @@ impl WatchService for Played {
     }
 }
 
-fn played(messages: Vec<Result<WatchResponse, Status>>) -> (Routes, Played) {
-    let played = Played { messages, goes_on: false, asked: Arc::default() };
-    (ways_in(Routes::new(WatchServiceServer::new(played.clone()))), played)
+fn fake(messages: Vec<Result<WatchResponse, Status>>) -> (Routes, FakeWatch) {
+    let fake = FakeWatch { messages, goes_on: false, asked: Arc::default() };
+    (routes_for(Routes::new(WatchServiceServer::new(fake.clone()))), fake)
 }
 
 fn story() -> Vec<Result<WatchResponse, Status>> {
@@ -78,7 +78,7 @@ fn get(path: &str) -> Request<Body> {
 
 #[tokio::test]
 async fn events_carry_the_revisions_that_may_be_resumed_from() {
-    let (routes, _) = played(story());
+    let (routes, _) = fake(story());
     let response = send(routes, get("/api/watch")).await;
     assert_eq!(
         (response.status(), &response.headers()["content-type"]),
@@ -108,7 +108,7 @@ async fn events_carry_the_revisions_that_may_be_resumed_from() {
 
 #[tokio::test]
 async fn a_query_becomes_a_request_and_the_last_event_wins() {
-    let (routes, played) = played(Vec::new());
+    let (routes, fake) = fake(Vec::new());
     let path = "/api/watch?kinds=job,TASK&namespace=shop&job=web&selector=app%3Dweb&start_revision=5";
     assert_eq!(text(send(routes.clone(), get(path)).await).await, "event: end\ndata: {}\n\n");
     let mut again = get(path);
@@ -124,15 +124,15 @@ async fn a_query_becomes_a_request_and_the_last_event_wins() {
         ..WatchRequest::default()
     };
     let second = WatchRequest { start_revision: 12, ..first.clone() };
-    let asked = played.asked.lock().unwrap().clone();
+    let asked = fake.asked.lock().unwrap().clone();
     assert_eq!(asked, [(first, None), (second, Some("Bearer x".to_owned()))]);
 }
 
 #[tokio::test]
 async fn a_watch_that_cannot_begin_has_a_status_of_its_own() {
-    let (routes, played) = played(vec![Err(Status::out_of_range("too old"))]);
+    let (routes, fake) = fake(vec![Err(Status::out_of_range("too old"))]);
     assert_eq!(send(routes.clone(), get("/api/watch?start_revision=1")).await.status(), StatusCode::GONE);
-    assert_eq!(played.asked.lock().unwrap().len(), 1);
+    assert_eq!(fake.asked.lock().unwrap().len(), 1);
     for (query, says) in [
         ("kinds=pod", "use job, task, node, manager"),
         ("kinds=unspecified", "use job, task, node, manager"),
@@ -147,7 +147,7 @@ async fn a_watch_that_cannot_begin_has_a_status_of_its_own() {
     let mut bad = get("/api/watch");
     bad.headers_mut().insert("last-event-id", "later".parse().unwrap());
     assert_eq!(send(routes, bad).await.status(), StatusCode::BAD_REQUEST);
-    assert_eq!(played.asked.lock().unwrap().len(), 1, "what is wrong is not asked");
+    assert_eq!(fake.asked.lock().unwrap().len(), 1, "what is wrong is not asked");
 }
 
 fn enveloped(kind: &str, body: &[u8]) -> Request<Body> {
@@ -165,12 +165,12 @@ async fn connect_streams_end_with_how_they_ended() {
         (story()[..4].to_vec(), 4, Value::Null),
         (vec![Err(Status::unavailable("nobody leads"))], 0, json!("unavailable")),
     ] {
-        let (routes, played) = played(messages);
+        let (routes, fake) = fake(messages);
         let response = send(routes, enveloped("application/connect+json", body)).await;
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(response.headers()["content-type"], "application/connect+json");
-        let told = text(response).await;
-        let (mut rest, mut envelopes) = (told.as_bytes(), Vec::new());
+        let output = text(response).await;
+        let (mut rest, mut envelopes) = (output.as_bytes(), Vec::new());
         while let [flags, a, b, c, d, after @ ..] = rest {
             let (json, after) = after.split_at(u32::from_be_bytes([*a, *b, *c, *d]) as usize);
             envelopes.push((*flags, serde_json::from_slice::<Value>(json).unwrap()));
@@ -180,13 +180,13 @@ async fn connect_streams_end_with_how_they_ended() {
         assert_eq!((flags, &end["error"]["code"]), (2, &last));
         assert_eq!(envelopes.len(), words);
         assert!(envelopes.iter().all(|(flags, json)| *flags == 0 && json["revision"].is_string()));
-        assert_eq!(played.asked.lock().unwrap()[0].0.start_revision, 3);
+        assert_eq!(fake.asked.lock().unwrap()[0].0.start_revision, 3);
     }
 }
 
 #[tokio::test]
 async fn a_stream_needs_its_own_type_and_one_envelope() {
-    let (routes, played) = played(story());
+    let (routes, fake) = fake(story());
     for (kind, body, status) in [
         ("application/json", b"{}".as_slice(), 415),
         ("application/connect+json", b"{}", 400),
@@ -199,16 +199,16 @@ async fn a_stream_needs_its_own_type_and_one_envelope() {
     }
     let exec = Request::post("/quorate.api.v1.TaskService/Exec").header("content-type", "application/json");
     let exec = send(routes, exec.body(Body::from("{}")).unwrap()).await;
-    assert_eq!(exec.status(), StatusCode::NOT_IMPLEMENTED);
-    assert!(played.asked.lock().unwrap().is_empty());
+    assert_eq!(exec.status(), StatusCode::UNSUPPORTED_MEDIA_TYPE);
+    assert!(fake.asked.lock().unwrap().is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_stream_ends_at_the_deadline_of_its_client() {
-    let played = Played { messages: story()[..2].to_vec(), goes_on: true, asked: Arc::default() };
-    let routes = ways_in(Routes::new(WatchServiceServer::new(played)));
+    let fake = FakeWatch { messages: story()[..2].to_vec(), goes_on: true, asked: Arc::default() };
+    let routes = routes_for(Routes::new(WatchServiceServer::new(fake)));
     let mut request = enveloped("application/connect+json", b"\0\0\0\0\x02{}");
     request.headers_mut().insert("connect-timeout-ms", "50".parse().unwrap());
-    let told = text(send(routes, request).await).await;
-    assert!(told.contains("bookmark") && told.contains("deadline_exceeded"), "{told:?}");
+    let output = text(send(routes, request).await).await;
+    assert!(output.contains("bookmark") && output.contains("deadline_exceeded"), "{output:?}");
 }

@@ -1,4 +1,4 @@
-//! What a revision changed, as watchers get it: pure, by the states before and after it.
+//! Derives a revision's watch changes from the states before and after it. Pure logic.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,21 +8,21 @@ use quorate_wire::api::{self as pb, Tally};
 
 use super::{
     filter::{Tags, labelled},
+    lazy_object::LazyObject,
     ring::Tagged,
     tallies::{Slots, Tallies},
-    told::Told,
 };
 
-/// Who is who at one revision, also of what it deletes.
-pub(super) struct Names<'a> {
+/// Looks up jobs and nodes at a revision, including those that it deletes.
+pub(super) struct Lookup<'a> {
     pub(super) now: &'a State,
     pub(super) before: &'a State,
-    /// Those of the revision: a job may come and go within it.
+    /// The revision's events. A job may be created and deleted within one revision.
     pub(super) events: &'a [Event],
 }
 
-impl<'a> Names<'a> {
-    /// In a state in which nothing changes.
+impl<'a> Lookup<'a> {
+    /// A lookup in a single state.
     pub(super) fn of(state: &'a State) -> Self {
         Self { now: state, before: state, events: &[] }
     }
@@ -42,7 +42,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// What an object is known by, as long as the cluster lives.
+/// An object's permanent identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Job(JobId),
@@ -64,7 +64,7 @@ impl Key {
     }
 }
 
-/// The object as another state has it.
+/// Finds the same object in another state.
 pub(super) fn in_state(state: &State, object: &Object) -> Option<Object> {
     match object {
         Object::Job(job) => state.job(job.id).cloned().map(Object::Job),
@@ -75,65 +75,65 @@ pub(super) fn in_state(state: &State, object: &Object) -> Option<Object> {
     }
 }
 
-/// All changes of a revision: those of the log's entry in their order, and then what changed with them in the eyes of
-/// users: tasks whose node went down or came back, or whose job has other labels, and jobs whose counts moved.
-pub(super) fn of_revision(names: &Names<'_>, tallies: &mut Tallies) -> Vec<Tagged> {
-    let past = Names::of(names.before);
-    let mut told = BTreeMap::new();
-    let mut changes = Vec::with_capacity(names.events.len());
-    let (tasks, slots) = touched(names);
-    let counted = tallies.advance(names.before, names.now, &slots);
+/// Returns the entry's own changes in order, then derived ones: tasks whose node status or job labels changed, and
+/// jobs whose counts changed.
+pub(super) fn of_revision(lookup: &Lookup<'_>, tallies: &mut Tallies) -> Vec<Tagged> {
+    let past = Lookup::of(lookup.before);
+    let mut emitted = BTreeMap::new();
+    let mut changes = Vec::with_capacity(lookup.events.len());
+    let (tasks, slots) = touched(lookup);
+    let counted = tallies.advance(lookup.before, lookup.now, &slots);
     let tally = |job: &Job| tallies.of(job.id);
-    for event in names.events {
-        let was = match told.insert(Key::of(&event.object), &event.object) {
-            Some(earlier) => Tags::of(earlier, names),
-            None => in_state(names.before, &event.object).and_then(|object| Tags::of(&object, &past)),
+    for event in lookup.events {
+        let was = match emitted.insert(Key::of(&event.object), &event.object) {
+            Some(earlier) => Tags::of(earlier, lookup),
+            None => in_state(lookup.before, &event.object).and_then(|object| Tags::of(&object, &past)),
         };
-        changes.extend(tagged(event, was, names, tally));
+        changes.extend(tagged(event, was, lookup, tally));
     }
-    for (id, touch) in tasks.into_iter().filter(|(id, _)| !told.contains_key(&Key::Task(*id))) {
-        let (Some(old), Some(new)) = (names.before.task(id), names.now.task(id)) else { continue };
+    for (id, touch) in tasks.into_iter().filter(|(id, _)| !emitted.contains_key(&Key::Task(*id))) {
+        let (Some(old), Some(new)) = (lookup.before.task(id), lookup.now.task(id)) else { continue };
         let was = Tags::of(&Object::Task(old.clone()), &past);
-        let change = updated(Object::Task(new.clone()), was, names, tally);
+        let change = updated(Object::Task(new.clone()), was, lookup, tally);
         changes.extend(change.map(|change| Tagged { same: touch == Touch::Labels, ..change }));
     }
-    for id in counted.into_iter().filter(|id| !told.contains_key(&Key::Job(*id))) {
-        let Some(job) = names.now.job(id) else { continue };
-        changes.extend(updated(Object::Job(job.clone()), None, names, tally));
+    for id in counted.into_iter().filter(|id| !emitted.contains_key(&Key::Job(*id))) {
+        let Some(job) = lookup.now.job(id) else { continue };
+        changes.extend(updated(Object::Job(job.clone()), None, lookup, tally));
     }
     changes
 }
 
-/// How a task is touched by a change of something else.
+/// How a change to another object affects a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Touch {
-    /// Its job has other labels: only filters see that.
+    /// Its job's labels changed, which matters only to filters.
     Labels,
     /// Its node went down or came back, which is shown with the task.
     Node,
 }
 
-/// The tasks that are touched by changes of their jobs and nodes, and all slots that may count otherwise than before.
-fn touched(names: &Names<'_>) -> (BTreeMap<TaskId, Touch>, Slots) {
+/// Returns the indirectly affected tasks, and the slots whose counts may have changed.
+fn touched(lookup: &Lookup<'_>) -> (BTreeMap<TaskId, Touch>, Slots) {
     let (mut tasks, mut slots) = (BTreeMap::new(), Slots::new());
-    for event in names.events {
+    for event in lookup.events {
         match &event.object {
             Object::Task(task) => drop(slots.entry(task.job).or_default().insert(task.slot)),
             Object::Job(job) => {
                 slots.entry(job.id).or_default();
-                let (Some(old), Some(new)) = (names.before.job(job.id), names.now.job(job.id)) else {
+                let (Some(old), Some(new)) = (lookup.before.job(job.id), lookup.now.job(job.id)) else {
                     continue;
                 };
                 if labelled(old).map(|spec| &spec.labels) != labelled(new).map(|spec| &spec.labels) {
-                    for task in names.now.tasks_of(job.id) {
+                    for task in lookup.now.tasks_of(job.id) {
                         tasks.entry(task.id).or_insert(Touch::Labels);
                     }
                 }
             }
             Object::Node(node) => {
                 let status = |state: &State| state.node(node.id).map(|node| node.status);
-                if status(names.before) != status(names.now) {
-                    for task in names.now.tasks_on(node.id) {
+                if status(lookup.before) != status(lookup.now) {
+                    for task in lookup.now.tasks_on(node.id) {
                         tasks.insert(task.id, Touch::Node);
                         slots.entry(task.job).or_default().insert(task.slot);
                     }
@@ -145,33 +145,33 @@ fn touched(names: &Names<'_>) -> (BTreeMap<TaskId, Touch>, Slots) {
     (tasks, slots)
 }
 
-/// A change as watchers get it; `was` is what filters asked for before it.
+/// Converts an event into a watch change. `was` holds the object's previous tags.
 fn tagged(
     event: &Event,
     was: Option<Tags>,
-    names: &Names<'_>,
+    lookup: &Lookup<'_>,
     tally: impl Fn(&Job) -> Tally,
 ) -> Option<Tagged> {
     let (kind, known) = match event.change {
-        Change::Updated => return updated(event.object.clone(), was, names, tally),
+        Change::Updated => return updated(event.object.clone(), was, lookup, tally),
         Change::Created => (pb::ChangeKind::Created, None),
-        // Who had it is told that it is gone.
+        // Use the previous tags, so that every watcher that saw the object sees its deletion.
         Change::Deleted => (pb::ChangeKind::Deleted, was),
     };
-    let tags = known.or_else(|| Tags::of(&event.object, names))?;
-    Some(Tagged::new(tags, kind, Told::of(&event.object, names, tally)?))
+    let tags = known.or_else(|| Tags::of(&event.object, lookup))?;
+    Some(Tagged::new(tags, kind, LazyObject::of(&event.object, lookup, tally)?))
 }
 
 fn updated(
     changed: Object,
     was: Option<Tags>,
-    names: &Names<'_>,
+    lookup: &Lookup<'_>,
     tally: impl Fn(&Job) -> Tally,
 ) -> Option<Tagged> {
-    let tags = Tags::of(&changed, names)?;
+    let tags = Tags::of(&changed, lookup)?;
     let was = was.filter(|was| *was != tags).map(Box::new);
-    let told = Told::of(&changed, names, tally)?;
-    Some(Tagged { was, ..Tagged::new(tags, pb::ChangeKind::Updated, told) })
+    let object = LazyObject::of(&changed, lookup, tally)?;
+    Some(Tagged { was, ..Tagged::new(tags, pb::ChangeKind::Updated, object) })
 }
 
 #[cfg(test)]

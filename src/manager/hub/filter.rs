@@ -1,33 +1,33 @@
-//! What a watcher wants to see: pure.
+//! Watch filters. Pure logic.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{Invalid, InvalidList, Job, JobSpec, Name, Selector, TaskId};
 use quorate_state::Object;
 
-use super::{changes::Names, ring::Tagged};
+use super::{changes::Lookup, ring::Tagged};
 use quorate_wire::{
     api::{self as pb, namespace},
     status::{ApiError, Reason},
 };
 
-/// The specification whose labels count for a job and for all of its tasks, in lists as in watches: the newest.
+/// The spec whose labels apply to a job and all of its tasks, in lists and watches: always the latest.
 ///
-/// New labels replace no task. Were the labels those of the version that a task was made by, a job could not be found
-/// by its labels together with its tasks until all of them were replaced, and users could do nothing about it.
+/// Changing labels replaces no tasks. If each task kept the labels of its own version, a selector could not match a
+/// job together with its tasks.
 pub(crate) fn labelled(job: &Job) -> Option<&Arc<JobSpec>> {
     job.spec()
 }
 
-/// Whose labels count for an object. Equal where the labels are.
+/// The source of an object's labels. Compares by label values.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum Labels {
     /// It has none.
     #[default]
     None,
-    /// Those of the job.
+    /// The job's labels.
     OfJob(Arc<JobSpec>),
-    /// Those of the node.
+    /// The node's labels.
     OfNode(Arc<quorate_model::Node>),
 }
 
@@ -50,7 +50,7 @@ impl PartialEq for Labels {
     }
 }
 
-/// What filters ask of an object.
+/// The attributes of an object that filters match on.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Tags {
     pub(crate) kind: pb::ObjectKind,
@@ -62,8 +62,8 @@ pub(crate) struct Tags {
 }
 
 impl Tags {
-    /// Of an object; `None` for what is not watched.
-    pub(super) fn of(object: &Object, names: &Names<'_>) -> Option<Self> {
+    /// Returns `None` for kinds that cannot be watched.
+    pub(super) fn of(object: &Object, lookup: &Lookup<'_>) -> Option<Self> {
         let of_job = |job: &Arc<Job>| labelled(job).map_or(Labels::None, |spec| Labels::OfJob(spec.clone()));
         Some(match object {
             Object::Job(job) => Self {
@@ -73,8 +73,8 @@ impl Tags {
                 ..Self::default()
             },
             Object::Task(task) => {
-                let job = names.job(task.job);
-                let node = task.node.and_then(|id| names.node(id));
+                let job = lookup.job(task.job);
+                let node = task.node.and_then(|id| lookup.node(id));
                 Self {
                     kind: pb::ObjectKind::Task,
                     job: job.map(|job| (job.namespace.clone(), job.name.clone())),
@@ -95,7 +95,7 @@ impl Tags {
     }
 }
 
-/// A watcher's wish, checked. All parts must hold.
+/// A validated watch filter. Every condition must match.
 #[derive(Debug, Clone)]
 pub(crate) struct Filter {
     kinds: Vec<pb::ObjectKind>,
@@ -108,7 +108,7 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    /// Reads a request.
+    /// Validates a request.
     ///
     /// # Errors
     /// `ARGUMENT_INVALID` with all fields that are wrong.
@@ -120,7 +120,7 @@ impl Filter {
                 Ok(pb::ObjectKind::Unspecified) | Err(_) => {
                     wrong.push(
                         format!("kinds[{i}]"),
-                        format!("{kind} is unknown: job, task, node or manager"),
+                        format!("unknown kind {kind}: use job, task, node or manager"),
                     );
                 }
                 Ok(kind) => kinds.push(kind),
@@ -133,15 +133,18 @@ impl Filter {
         let (job, node) = (name("job", &request.job), name("node", &request.node));
         let task = match request.task.as_str() {
             "" => None,
-            text => {
-                text.parse().map_err(|_| wrong.push("task", format!("{text:?} is no task id like t42"))).ok()
-            }
+            text => text
+                .parse()
+                .map_err(|_| {
+                    wrong.push("task", format!("invalid task ID {text:?}: expected an ID such as t42"))
+                })
+                .ok(),
         };
         let selector = match request.selector.as_str() {
             "" => None,
             text => Selector::parse("selector", text).map_err(|invalid: Invalid| wrong.0.push(invalid)).ok(),
         };
-        // A job without a namespace is one of the default namespace; else all of them are meant.
+        // An empty namespace means the default one if a job is named, and all namespaces otherwise.
         let all = request.namespace.is_empty() && job.is_none();
         let namespace = if all { None } else { Some(namespace(&request.namespace)?) };
         if !wrong.0.is_empty() {
@@ -150,11 +153,11 @@ impl Filter {
         Ok(Self { kinds, namespace, job, task, node, selector })
     }
 
-    /// What the watcher is told of a change: an object that begins to match is new to it, and one that no longer does is
-    /// gone.
+    /// The change as this watcher sees it. An object that starts matching appears created, and one that stops
+    /// matching appears deleted.
     pub(crate) fn sees(&self, tagged: &Tagged) -> Option<pb::ChangeKind> {
-        let (kind, is) = (tagged.kind, self.takes(&tagged.tags));
-        let was = tagged.was.as_deref().map_or(is, |was| self.takes(was));
+        let (kind, is) = (tagged.kind, self.matches(&tagged.tags));
+        let was = tagged.was.as_deref().map_or(is, |was| self.matches(was));
         match (was, is) {
             (true, true) => (!tagged.same).then_some(kind),
             (true, false) => Some(pb::ChangeKind::Deleted),
@@ -163,13 +166,13 @@ impl Filter {
         }
     }
 
-    /// Whether the watcher may want objects of a kind.
+    /// Whether objects of this kind can match.
     pub(super) fn wants(&self, kind: pb::ObjectKind) -> bool {
         self.kinds.is_empty() || self.kinds.contains(&kind)
     }
 
-    /// Whether the watcher wants the object.
-    pub(crate) fn takes(&self, tags: &Tags) -> bool {
+    /// Whether the object matches.
+    pub(crate) fn matches(&self, tags: &Tags) -> bool {
         let same = |wanted: &Option<Name>, has: Option<&Name>| wanted.is_none() || wanted.as_ref() == has;
         self.wants(tags.kind)
             && same(&self.namespace, tags.job.as_ref().map(|(namespace, _)| namespace))
@@ -196,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn filters_leave_out_what_they_mean_nothing_to() {
+    fn filters_exclude_kinds_they_do_not_apply_to() {
         let task = Tags {
             kind: pb::ObjectKind::Task,
             job: Some((name("default"), name("web"))),
@@ -218,7 +221,7 @@ mod tests {
         ];
         for (request, wanted) in table {
             let filter = filter(request.clone());
-            assert_eq!([&task, &node, &manager].map(|tags| filter.takes(tags)), wanted, "{request:?}");
+            assert_eq!([&task, &node, &manager].map(|tags| filter.matches(tags)), wanted, "{request:?}");
         }
     }
 

@@ -1,18 +1,18 @@
-//! The watch hub: turns what the state machine tells into changes that watchers read.
+//! The watch hub, which converts state machine updates into changes for watchers.
 //!
-//! One task per manager keeps the newest changes in a [`ring`]; who reads one first converts it for all. A watcher is a
-//! place in that ring, so a slow one costs the others nothing: it falls out of the ring's end and is told so. A change is
-//! told by the states before and after its revision and nothing else, so any manager says the same of it, and a watch goes
-//! on at another one. The hub begins with what a manager that starts reads back from its log.
+//! One task keeps recent changes in a [`ring`], starting with the entries replayed at startup. Each watcher is a
+//! cursor into the ring, so a slow one does not affect others: it gets an error once its revision is evicted.
+//! Changes depend only on the states before and after a revision, so every manager produces the same ones and a
+//! watch can resume anywhere.
 
 mod changes;
 pub(crate) mod filter;
-mod pace;
-pub(crate) mod places;
-pub(crate) mod present;
+mod lazy_object;
+pub(crate) mod object_view;
+pub(crate) mod registry;
 pub(crate) mod ring;
 mod tallies;
-mod told;
+mod throttle;
 
 use std::{
     convert::Infallible,
@@ -20,76 +20,75 @@ use std::{
 };
 
 use quorate_base::{
-    Bug,
     sync::lock,
     tasks::{TaskGroup, TaskKind},
     time::Clock,
 };
 use quorate_model::Revision;
-use quorate_raft::{Beginning, Update};
+use quorate_raft::{Baseline, Update};
 use quorate_state::State;
 use tokio::sync::{broadcast, watch};
 
 use crate::config::WatchLimits;
-use changes::Names;
-use pace::Pace;
-use places::{Place, Places};
+use changes::Lookup;
+use registry::{Registration, Registry};
 use ring::{Bounds, Entry, Missing, Ring};
 use tallies::Tallies;
+use throttle::Throttle;
 
-/// Updates that are taken before watchers, and others on the same thread, get their turn.
-const AT_ONCE: usize = 64;
+/// Updates processed between yields to the runtime.
+const BATCH_SIZE: usize = 64;
 
-/// The changes of the near past, for many readers. Cheap to clone.
+/// Recent changes, shared by all watchers. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct Hub {
     ring: Arc<Mutex<Ring>>,
     head: watch::Sender<Revision>,
-    places: Places,
+    registry: Registry,
 }
 
 impl Hub {
-    /// Starts to collect. Must be called within a tokio runtime.
-    pub(crate) fn start(beginning: Beginning, limits: &WatchLimits, group: &TaskGroup) -> Self {
-        let Beginning { state, updates, applied } = beginning;
+    /// Spawns the task that feeds the hub. Must be called within a Tokio runtime.
+    pub(crate) fn start(baseline: Baseline, limits: &WatchLimits, group: &TaskGroup) -> Self {
+        let Baseline { state, updates, applied } = baseline;
         let base = state.applied().index;
         let bounds = Bounds { entries: limits.revisions, bytes: limits.bytes };
         let ring = Arc::new(Mutex::new(Ring::new(base, bounds)));
-        let (head, places) = (watch::Sender::new(base), Places::default());
-        let pace = Pace::new(Clock::system(), base, places.clone());
-        let hub = Self { ring, head, places };
+        let (head, registry) = (watch::Sender::new(base), Registry::default());
+        let throttle = Throttle::new(Clock::system(), base, registry.clone());
+        let hub = Self { ring, head, registry };
         let (tallies, lost) = (Tallies::default(), false);
-        let feed = Feed { hub: hub.clone(), updates, applied, before: state, tallies, lost, pace };
+        let feed = Feed { hub: hub.clone(), updates, applied, before: state, tallies, lost, throttle };
         group.spawn(TaskKind::critical("watch hub"), feed.run());
         hub
     }
 
-    /// At most `most` entries after `place`.
+    /// At most `limit` entries after `cursor`.
     ///
     /// # Errors
     /// [`Missing`]
-    pub(crate) fn after(&self, place: Revision, most: usize) -> Result<Vec<Arc<Entry>>, Missing> {
-        lock(&self.ring).after(place, most)
+    pub(crate) fn after(&self, cursor: Revision, limit: usize) -> Result<Vec<Arc<Entry>>, Missing> {
+        lock(&self.ring).after(cursor, limit)
     }
 
-    /// Every change up to here can be read; it grows.
+    /// The latest revision available to watchers.
     pub(crate) fn head(&self) -> watch::Receiver<Revision> {
         self.head.subscribe()
     }
 
-    /// The oldest place that can be read from.
+    /// The oldest revision that a watch can resume from.
     pub(crate) fn oldest(&self) -> Revision {
         lock(&self.ring).oldest()
     }
 
-    /// A new watch that has everything up to `at`. It is called when there are new changes.
-    pub(crate) fn enter(&self, at: Revision) -> Place {
-        self.places.enter(at)
+    /// Registers a watch at revision `at` for change notifications.
+    pub(crate) fn register(&self, at: Revision) -> Registration {
+        self.registry.register(at)
     }
 
-    /// How many revisions the slowest open watch is behind the newest change that all were told of.
+    /// How many revisions the slowest watch lags behind the latest change announced to all watches.
     pub(crate) fn lag(&self) -> u64 {
-        self.places.lag()
+        self.registry.lag()
     }
 }
 
@@ -98,22 +97,22 @@ struct Feed {
     hub: Hub,
     updates: broadcast::Receiver<Update>,
     applied: watch::Receiver<Revision>,
-    /// The state after the last changes: it still knows what the next ones change and delete.
+    /// The state before the next update.
     before: State,
-    /// The counts of jobs in it.
+    /// The job counts in that state.
     tallies: Tallies,
-    /// Updates were dropped unseen, since they came faster than they were taken.
+    /// Whether updates were dropped because the channel overflowed.
     lost: bool,
-    pace: Pace,
+    throttle: Throttle,
 }
 
 impl Feed {
     async fn run(mut self) -> Result<(), Infallible> {
         loop {
-            // Entries without changes move the head, too. Changes are told before their entry counts as applied, so
-            // that all of them are in the queue by now.
+            // Entries without changes also advance the head. Updates are published before their entry counts as
+            // applied, so all of them up to this revision are already queued.
             let reached = *self.applied.borrow_and_update();
-            let (told, drained) = self.take_some();
+            let (updated, drained) = self.take_some();
             let head = {
                 let mut ring = lock(&self.hub.ring);
                 if drained.is_some() {
@@ -121,25 +120,25 @@ impl Feed {
                 }
                 ring.head()
             };
-            if told {
-                self.pace.hear(head);
+            if updated {
+                self.throttle.advance(head);
             }
-            let next = self.pace.wake();
+            let next = self.throttle.wake();
             self.hub.head.send_if_modified(|known| std::mem::replace(known, head) != head);
             match drained {
                 None => tokio::task::yield_now().await,
                 Some(Queue::Open) => tokio::select! {
                     changed = self.applied.changed() => if changed.is_err() { return Ok(()) },
-                    () = self.pace.reach(next) => {}
+                    () = self.throttle.wait_until(next) => {}
                 },
                 Some(Queue::Closed) => return Ok(()),
             }
         }
     }
 
-    /// Takes what waits, up to a bound. Returns whether that was anything, and the queue's end if it was reached.
+    /// Processes a batch of updates. Returns whether there were any, and the queue's state if it was drained.
     fn take_some(&mut self) -> (bool, Option<Queue>) {
-        for taken in 0..AT_ONCE {
+        for taken in 0..BATCH_SIZE {
             match self.updates.try_recv() {
                 Ok(update) => self.take(update),
                 Err(broadcast::error::TryRecvError::Lagged(_)) => self.lost = true,
@@ -152,36 +151,35 @@ impl Feed {
 
     fn take(&mut self, update: Update) {
         if update.revision() <= self.before.applied().index {
-            // The feed began with it, and so with all that was dropped before it.
+            // The baseline already includes this update and any dropped before it.
             self.lost = false;
             return;
         }
         match update {
-            Update::Replaced { state, .. } if Bug::WatchGap.is_planted() => self.before = state,
             Update::Replaced { state, .. } => self.restart(state),
-            // What led to it is not known; what follows is.
+            // The previous state is unknown, so history restarts here.
             Update::Changed { state, .. } if self.lost => self.restart(state),
             Update::Changed { revision, events, state } => {
-                let names = Names { now: &state, before: &self.before, events: &events };
-                let changes = changes::of_revision(&names, &mut self.tallies);
+                let lookup = Lookup { now: &state, before: &self.before, events: &events };
+                let changes = changes::of_revision(&lookup, &mut self.tallies);
                 lock(&self.hub.ring).push(Entry::new(revision, state.now(), changes));
                 self.before = state;
             }
         }
     }
 
-    /// Goes on from a state whose past is not known change by change.
+    /// Discards the history and continues from `state`.
     fn restart(&mut self, state: State) {
         lock(&self.hub.ring).restart(state.applied().index);
         (self.before, self.tallies, self.lost) = (state, Tallies::default(), false);
     }
 }
 
-/// What is at the end of a queue.
+/// The state of a drained queue.
 enum Queue {
-    /// More may come.
+    /// More updates may arrive.
     Open,
-    /// Nothing will.
+    /// The sender is gone.
     Closed,
 }
 
@@ -203,24 +201,27 @@ mod tests {
         }
     }
 
-    fn revisions(hub: &Hub, place: u64) -> Result<Vec<u64>, Missing> {
-        let entries = hub.after(Revision(place), 99)?;
+    fn revisions(hub: &Hub, cursor: u64) -> Result<Vec<u64>, Missing> {
+        let entries = hub.after(Revision(cursor), 99)?;
         Ok(entries.iter().map(|entry| entry.revision.0).collect())
     }
 
     #[tokio::test]
-    async fn what_came_too_fast_is_forgotten_and_what_follows_is_kept() {
+    async fn history_restarts_after_dropped_updates() {
         let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
         let (mut lab, (tell, updates)) = (lab::Lab::new(), broadcast::channel(4));
         let (reach, applied) = watch::channel(Revision(0));
-        let hub =
-            Hub::start(Beginning { state: lab.state.clone(), updates, applied }, &WatchLimits::USUAL, &group);
+        let hub = Hub::start(
+            Baseline { state: lab.state.clone(), updates, applied },
+            &WatchLimits::DEFAULT,
+            &group,
+        );
         let say = |update: Update| {
             let revision = update.revision();
             tell.send(update).unwrap();
             reach.send_replace(revision);
         };
-        // Nobody takes them meanwhile: this test has one thread.
+        // The runtime is single-threaded, so the hub cannot consume these yet.
         (0..20).for_each(|_| say(next(&mut lab)));
         let mut head = hub.head();
         head.wait_for(|head| *head == Revision(20)).await.unwrap();

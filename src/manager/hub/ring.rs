@@ -1,4 +1,4 @@
-//! The changes of the near past, bounded: what watchers read from, each at its own place.
+//! A bounded buffer of recent changes, which each watcher reads at its own cursor.
 
 use std::{
     collections::VecDeque,
@@ -10,26 +10,26 @@ use quorate_base::time::Timestamp;
 use quorate_model::Revision;
 use quorate_wire::api as pb;
 
-use super::{filter::Tags, told::Told};
+use super::{filter::Tags, lazy_object::LazyObject};
 
-/// One change with what filters ask for.
+/// A change with its filter attributes.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Tagged {
     pub(crate) tags: Tags,
-    /// What filters asked for before an update; `None` = the same.
+    /// The tags before an update, if they differed.
     pub(crate) was: Option<Box<Tags>>,
-    /// The object itself is what it was: only who sees it may have changed.
+    /// Whether only the tags changed, and not the object itself.
     pub(crate) same: bool,
     pub(crate) kind: pb::ChangeKind,
-    pub(crate) told: Told,
-    /// What keeping it costs, roughly.
+    pub(crate) object: LazyObject,
+    /// Approximate memory use.
     pub(crate) bytes: usize,
 }
 
 impl Tagged {
-    /// A change that filters see as they would have before it.
-    pub(crate) fn new(tags: Tags, kind: pb::ChangeKind, told: Told) -> Self {
-        Self { tags, was: None, same: false, kind, bytes: told.weight(), told }
+    /// A change that leaves the tags unchanged.
+    pub(crate) fn new(tags: Tags, kind: pb::ChangeKind, object: LazyObject) -> Self {
+        Self { tags, was: None, same: false, kind, bytes: object.weight(), object }
     }
 }
 
@@ -37,10 +37,10 @@ impl Tagged {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Entry {
     pub(crate) revision: Revision,
-    /// Replicated time, about.
+    /// The approximate replicated time.
     pub(crate) time: Timestamp,
     pub(crate) changes: Vec<Tagged>,
-    /// The message for whoever wants all of them, encoded by the first of those.
+    /// The lazily encoded message for watchers that match every change.
     pub(crate) whole: OnceLock<Bytes>,
 }
 
@@ -50,7 +50,7 @@ impl Entry {
         Self { revision, time, changes, whole: OnceLock::new() }
     }
 
-    /// What keeping it costs, roughly.
+    /// Approximate memory use.
     fn bytes(&self) -> usize {
         const PER_CHANGE: usize = 256;
         let tags = |change: &Tagged| PER_CHANGE * (1 + usize::from(change.was.is_some()));
@@ -58,22 +58,22 @@ impl Entry {
     }
 }
 
-/// Why a place cannot be read from.
+/// Why the changes after a cursor are unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Missing {
-    /// The changes after it were never known one by one: the whole state was replaced since.
+    /// The whole state has since been replaced, so the individual changes were never seen.
     Replaced {
-        /// The oldest place that can be read from.
+        /// The oldest valid cursor.
         oldest: Revision,
     },
-    /// The changes after it are not kept any more.
+    /// The changes have been evicted.
     Dropped {
-        /// The oldest place that can be read from.
+        /// The oldest valid cursor.
         oldest: Revision,
     },
 }
 
-/// How much is kept.
+/// Retention limits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     /// Revisions with changes.
@@ -89,7 +89,7 @@ pub(crate) struct Ring {
     entries: VecDeque<Arc<Entry>>,
     bytes: usize,
     base: Revision,
-    /// Where it began.
+    /// The initial value of `base`.
     began: Revision,
     head: Revision,
 }
@@ -100,17 +100,17 @@ impl Ring {
         Self { bounds, entries: VecDeque::new(), bytes: 0, base, began: base, head: base }
     }
 
-    /// Every change up to here is in, or was.
+    /// The latest revision processed.
     pub(crate) fn head(&self) -> Revision {
         self.head
     }
 
-    /// The oldest place that can be read from.
+    /// The oldest valid cursor.
     pub(crate) fn oldest(&self) -> Revision {
         self.base
     }
 
-    /// Appends the changes of a revision; what was there already is left out. The oldest go when there are too many.
+    /// Appends a revision unless it was already seen, then evicts the oldest beyond the limits.
     pub(crate) fn push(&mut self, entry: Entry) {
         if entry.revision <= self.head {
             return;
@@ -118,7 +118,7 @@ impl Ring {
         self.head = entry.revision;
         self.bytes += entry.bytes();
         self.entries.push_back(Arc::new(entry));
-        // The newest always stays: a large revision must not throw out those who are up to date.
+        // Always keep the newest entry, so that a large revision does not disconnect up-to-date watchers.
         while self.entries.len() > 1
             && (self.entries.len() > self.bounds.entries || self.bytes > self.bounds.bytes)
         {
@@ -133,25 +133,25 @@ impl Ring {
         self.head = self.head.max(head);
     }
 
-    /// Begins anew after `base`: what came before is not known change by change.
+    /// Discards the history and restarts after `base`.
     pub(crate) fn restart(&mut self, base: Revision) {
         *self = Self::new(base, self.bounds);
     }
 
-    /// At most `most` entries after `place`.
+    /// At most `limit` entries after `cursor`.
     ///
     /// # Errors
     /// [`Missing`]
-    pub(crate) fn after(&self, place: Revision, most: usize) -> Result<Vec<Arc<Entry>>, Missing> {
+    pub(crate) fn after(&self, cursor: Revision, limit: usize) -> Result<Vec<Arc<Entry>>, Missing> {
         let oldest = self.base;
-        if place < self.began {
+        if cursor < self.began {
             return Err(Missing::Replaced { oldest });
         }
-        if place < oldest {
+        if cursor < oldest {
             return Err(Missing::Dropped { oldest });
         }
-        let from = self.entries.partition_point(|entry| entry.revision <= place);
-        Ok(self.entries.range(from..).take(most).cloned().collect())
+        let from = self.entries.partition_point(|entry| entry.revision <= cursor);
+        Ok(self.entries.range(from..).take(limit).cloned().collect())
     }
 }
 
@@ -163,11 +163,11 @@ mod tests {
     use quorate_wire::api::Tally;
 
     use super::*;
-    use crate::hub::changes::Names;
+    use crate::hub::changes::Lookup;
 
     const BOUNDS: Bounds = Bounds { entries: 4, bytes: usize::MAX };
 
-    fn manager() -> Told {
+    fn manager() -> LazyObject {
         let manager = Manager {
             id: RaftId(1),
             name: "m1".parse().unwrap(),
@@ -181,7 +181,8 @@ mod tests {
             changed: Revision(1),
         };
         let state = State::new();
-        Told::of(&Object::Manager(Arc::new(manager)), &Names::of(&state), |_| Tally::default()).unwrap()
+        LazyObject::of(&Object::Manager(Arc::new(manager)), &Lookup::of(&state), |_| Tally::default())
+            .unwrap()
     }
 
     fn entry(revision: u64, bytes: usize) -> Entry {
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_old_is_missing_and_what_repeats_is_left_out() {
+    fn ring_evicts_old_revisions_and_ignores_duplicates() {
         let mut ring = Ring::new(Revision(10), BOUNDS);
         for revision in [11, 13, 13, 12, 14] {
             ring.push(entry(revision, 1));
@@ -212,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_larger_than_the_bound_is_still_told() {
+    fn oversized_revision_is_still_delivered() {
         let mut ring = Ring::new(Revision(0), Bounds { entries: 1000, bytes: 1000 });
         ring.push(entry(1, 10));
         ring.push(entry(2, 1 << 20));
@@ -231,31 +232,31 @@ mod tests {
     }
 
     proptest! {
-        /// Whoever reads in steps of any size, at any moments, sees each revision once and in order, or is told.
+        /// Whatever its batch sizes and timing, a reader sees each revision once and in order, or gets an error.
         #[test]
-        fn a_reader_misses_nothing_or_is_told(steps in prop::collection::vec((0_usize..3, 1_usize..4), 1..60)) {
+        fn reader_sees_every_revision_or_an_error(steps in prop::collection::vec((0_usize..3, 1_usize..4), 1..60)) {
             let mut ring = Ring::new(Revision(0), BOUNDS);
-            let (mut pushed, mut place, mut seen) = (0, Revision(0), Vec::new());
-            for (pushes, most) in steps {
+            let (mut pushed, mut cursor, mut seen) = (0, Revision(0), Vec::new());
+            for (pushes, limit) in steps {
                 for _ in 0..pushes {
                     pushed += 1;
                     ring.push(entry(pushed, 1));
                 }
-                match ring.after(place, most) {
+                match ring.after(cursor, limit) {
                     Ok(entries) => {
                         for entry in entries {
-                            place = entry.revision;
-                            seen.push(place.0);
+                            cursor = entry.revision;
+                            seen.push(cursor.0);
                         }
                     }
                     Err(Missing::Replaced { .. }) => prop_assert!(false, "it was not replaced"),
                     Err(Missing::Dropped { oldest }) => {
-                        prop_assert!(pushed - place.0 > BOUNDS.entries as u64, "only who is far behind");
-                        place = oldest;
+                        prop_assert!(pushed - cursor.0 > BOUNDS.entries as u64, "only who is far behind");
+                        cursor = oldest;
                         seen = (1..=oldest.0).collect();
                     }
                 }
-                prop_assert_eq!(&seen, &(1..=place.0).collect::<Vec<_>>());
+                prop_assert_eq!(&seen, &(1..=cursor.0).collect::<Vec<_>>());
             }
         }
     }

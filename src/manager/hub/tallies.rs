@@ -1,4 +1,4 @@
-//! The counts of jobs, from revision to revision.
+//! Incrementally maintained task counts per job.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,19 +6,18 @@ use quorate_model::{Job, JobId, Slot};
 use quorate_state::State;
 use quorate_wire::api::Tally;
 
-/// What changed of a job: the slots in which a task, or the node of one, is not what it was.
+/// For each job, the slots in which a task or its node changed.
 pub(super) type Slots = BTreeMap<JobId, BTreeSet<Slot>>;
 
-/// The sums of the jobs that changed so far. A task that changes costs a look at its slot: jobs are counted in full only
-/// once, and when they get a new version or status.
+/// Cached counts for jobs that have changed. A task change recounts only its slot. A job is counted in full on
+/// first use and when its version or status changes.
 #[derive(Debug, Default)]
 pub(super) struct Tallies(BTreeMap<JobId, Tally>);
 
 impl Tallies {
-    /// Goes on from the state `before` to the one `now`. Returns the jobs whose counts, as users see them, are not what
-    /// they were.
+    /// Advances from `before` to `now`. Returns the jobs whose user-visible counts changed.
     pub(super) fn advance(&mut self, before: &State, now: &State, changed: &Slots) -> Vec<JobId> {
-        let mut told = Vec::new();
+        let mut updated = Vec::new();
         for (id, slots) in changed {
             let Some(new) = now.job(*id) else {
                 self.0.remove(id);
@@ -40,13 +39,13 @@ impl Tallies {
             self.0.insert(*id, tally);
             let shown = |job: &Job, tally: Tally| (tally.counts(job), tally.is_converged(job));
             if known.is_none_or(|(old, was)| shown(old, was) != shown(new, tally)) {
-                told.push(*id);
+                updated.push(*id);
             }
         }
-        told
+        updated
     }
 
-    /// Those of a job that changed last; of one that is gone there is nothing to count.
+    /// The job's cached counts, or zeros if it was removed.
     pub(super) fn of(&self, job: JobId) -> Tally {
         self.0.get(&job).copied().unwrap_or_default()
     }

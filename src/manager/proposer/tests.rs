@@ -1,4 +1,4 @@
-//! What is packed into an entry, and what never comes there.
+//! Batching, admission and version gating.
 
 use std::{io, pin::pin};
 
@@ -7,7 +7,7 @@ use futures::{future::join_all, poll};
 use quorate_base::Rng;
 use quorate_model::{ClusterVersion, JobKind, Settings};
 use quorate_state::{Meta, Record, lab};
-use quorate_storage::{ImageId, LogOptions, MemoryDisk, Storage};
+use quorate_storage::{LogOptions, MemoryDisk, SnapshotId, Storage};
 use quorate_wire::store::write_record;
 
 use super::*;
@@ -30,16 +30,16 @@ async fn a_command_is_pending_until_it_has_its_answer() {
 }
 
 #[tokio::test]
-async fn what_the_cluster_does_not_have_yet_is_not_written() {
-    // An image of a cluster from before the first version: there is no older one to write.
+async fn command_above_the_cluster_version_is_not_proposed() {
+    // Use a snapshot at cluster version 0, which allows no command.
     let disk = MemoryDisk::new();
     let opened = Storage::open_memory(&disk, "m1", LogOptions::default(), &mut Rng::seeded(2)).unwrap();
     let (needs, version) = (ClusterVersion::V1, ClusterVersion(0));
     let settings = Arc::new(Settings { version, ..Settings::default() });
     let meta = Record::Meta(Meta { settings, ..Meta::default() });
-    let (start, head) = (ImageId { index: 0, term: 0 }, Bytes::from_static(&[0x12, 0x00]));
+    let (start, head) = (SnapshotId { index: 0, term: 0 }, Bytes::from_static(&[0x12, 0x00]));
     let write = move |mut out: &mut dyn io::Write| write_record(&meta, &mut out);
-    opened.storage.images.write(start, head, write).await.unwrap();
+    opened.storage.snapshots.write(start, head, write).await.unwrap();
     opened.storage.close().await;
     let group = TaskGroup::new("test", |_| {});
     let core = alone_with(&disk, &group).await;
@@ -49,7 +49,7 @@ async fn what_the_cluster_does_not_have_yet_is_not_written() {
     assert_eq!(core.node.log_stats().entries, last, "it never came to the log");
 }
 
-/// Writes them all at once, which gives the packing task no turn in between; the revisions of their entries.
+/// Queues all commands before the batching task runs, and returns their revisions.
 async fn written(core: &Core, commands: Vec<Command>) -> Vec<u64> {
     let user = || Actor::User(Arc::from("test"));
     let writes = commands.into_iter().map(|command| core.proposer.submit(user(), None, command, 100));
@@ -70,7 +70,7 @@ async fn an_entry_holds_one_edit_of_a_job_and_any_number_of_others() {
     let first = revisions[0];
     assert_eq!(revisions, [first, first + 1, first, first + 2]);
 
-    let many = (0..2 * HELD as u32).map(|i| service("web", i + 4)).collect();
+    let many = (0..2 * MAX_DEFERRED as u32).map(|i| service("web", i + 4)).collect();
     let revisions = written(&core, many).await;
     assert!(revisions.is_sorted_by(|one, next| one < next), "each has its own, in order: {revisions:?}");
 }

@@ -1,4 +1,4 @@
-//! Which calls are sent again, and what callers are told.
+//! Which requests are retried, and which errors callers get.
 
 use futures::poll;
 use quorate_base::tasks::TaskGroup;
@@ -7,7 +7,7 @@ use quorate_raft::LeaderInfo;
 use quorate_wire::api as pb;
 
 use super::*;
-use crate::{deadline::kept, duties::tests::alone};
+use crate::{deadline::scope, duties::tests::alone};
 
 fn led_by(term: u64, name: Option<&str>) -> Leadership {
     let leader = name.map(|name| LeaderInfo { id: RaftId(1), name: name.to_owned(), addr: String::new() });
@@ -16,13 +16,13 @@ fn led_by(term: u64, name: Option<&str>) -> Leadership {
 
 #[test]
 fn an_unknown_outcome_names_the_write() {
-    let told = |reason, id| {
-        let status = named(ApiError::new(reason, "who knows").into(), id);
+    let reported = |reason, id| {
+        let status = with_request_id(ApiError::new(reason, "who knows").into(), id);
         ApiError::from_status(&status).metadata.get("request_id").cloned()
     };
-    assert_eq!(told(Reason::CommitTimeout, "01J").as_deref(), Some("01J"));
-    assert_eq!(told(Reason::CommitTimeout, ""), None, "the caller gave it none");
-    assert_eq!(told(Reason::ReadTimeout, "01J"), None);
+    assert_eq!(reported(Reason::CommitTimeout, "01J").as_deref(), Some("01J"));
+    assert_eq!(reported(Reason::CommitTimeout, ""), None, "the caller gave it none");
+    assert_eq!(reported(Reason::ReadTimeout, "01J"), None);
 }
 
 #[tokio::test]
@@ -30,7 +30,7 @@ async fn a_try_of_unknown_outcome_is_not_forgotten_for_later_ones_that_did_nothi
     let group = TaskGroup::new("test", |_| {});
     let router = Router::new(alone(&group).await);
     let never = async |_, _| Err::<Response<()>, _>(Status::internal("it leads itself"));
-    for (then, told) in
+    for (then, reported) in
         [(Reason::NoLeader, Reason::CommitTimeout), (Reason::EtagMismatch, Reason::EtagMismatch)]
     {
         let tries = std::sync::atomic::AtomicUsize::new(0);
@@ -41,7 +41,7 @@ async fn a_try_of_unknown_outcome_is_not_forgotten_for_later_ones_that_did_nothi
         };
         let body = pb::ScaleJobRequest { request_id: "01J".to_owned(), ..Default::default() };
         let refused = router.write(Request::new(body), local, never).await.unwrap_err();
-        assert_eq!(ApiError::from_status(&refused).reason, told);
+        assert_eq!(ApiError::from_status(&refused).reason, reported);
         assert!(tries.into_inner() > 1);
     }
 }
@@ -50,15 +50,15 @@ async fn a_try_of_unknown_outcome_is_not_forgotten_for_later_ones_that_did_nothi
 async fn a_page_that_takes_longer_than_its_caller_waits_is_not_called_expired() {
     let group = TaskGroup::new("test", |_| {});
     let router = Router::new(alone(&group).await);
-    // It takes connections and says nothing.
+    // Accepts connections but never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let peer = Peer { name: "m2".to_owned(), address: silent.local_addr().unwrap().to_string() };
     let now = router.core.clock.monotonic();
     let never = |_, _| std::future::pending::<Result<Response<()>, Status>>();
-    let slow = kept(Some(now), router.ask(&peer, (), never)).await.unwrap_err();
+    let slow = scope(Some(now), router.forward_page(&peer, (), never)).await.unwrap_err();
     assert_eq!(ApiError::from_status(&slow).reason, Reason::ReadTimeout);
     let broken = async |_, _| Err::<Response<()>, _>(Status::unavailable("the connection broke"));
-    let gone = kept(Some(now), router.ask(&peer, (), broken)).await.unwrap_err();
+    let gone = scope(Some(now), router.forward_page(&peer, (), broken)).await.unwrap_err();
     assert_eq!(ApiError::from_status(&gone).reason, Reason::PageTokenExpired);
 }
 

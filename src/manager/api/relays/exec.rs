@@ -15,58 +15,58 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
-    PATIENCE, Relays,
-    passed::{Passed, may_have_run},
+    Relays, STALL_TIMEOUT,
+    forward::{StreamKind, may_have_run},
     running, signal_name,
 };
 use crate::{
     api::{
         invalid,
-        output::{Answers, Gone, Output},
+        output::{Disconnected, Output, ResponseStream},
     },
     dispatcher::relay::{Link, Listener, Speaker},
 };
 
-/// How long a caller may take to say what to run.
+/// Time limit for receiving the start message.
 const START_DEADLINE: std::time::Duration = std::time::Duration::from_secs(5);
-/// Most bytes of the command and of its environment.
-const MOST_BYTES: usize = 64 << 10;
-/// Largest terminal.
-const MOST_CELLS: u32 = 1000;
-/// Messages of the caller that may wait on their way to the leader.
-const AHEAD: usize = 16;
+/// Maximum combined size of the command and its environment.
+const MAX_BYTES: usize = 64 << 10;
+/// Maximum terminal rows or columns.
+const MAX_CELLS: u32 = 1000;
+/// Capacity of the queue that forwards input to the leader.
+const QUEUE_CAPACITY: usize = 16;
 
 impl Relays {
     /// Runs a command in a task's container, through the leader.
     pub(in crate::api) async fn exec(
         &self,
         request: Request<Streaming<pb::ExecRequest>>,
-    ) -> Result<Response<Answers<pb::ExecResponse>>, Status> {
+    ) -> Result<Response<ResponseStream<pb::ExecResponse>>, Status> {
         let leader = self.router.leader(&request).await?;
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(START_DEADLINE, inbound.message()).await;
-        let first = first.map_err(|_| wrong("body", "the first message must be the start, within 5s"))??;
+        let first = first.map_err(|_| wrong("body", "no start message received within 5s"))??;
         let Some(exec_request::Body::Start(start)) = first.and_then(|m| m.body) else {
-            return Err(wrong("body", "the first message must be the start").into());
+            return Err(wrong("body", "the first message must be a start message").into());
         };
         check(&start)?;
         match leader {
             Some(leader) => {
-                let request = self.router.mark(self.forward(start, inbound));
+                let request = self.router.forwarded(self.forward(start, inbound));
                 let call = async |channel| TaskServiceClient::new(channel).exec(request).await;
-                leader.stream(Passed::Command, call).await
+                leader.stream(StreamKind::Command, call).await
             }
             None => Ok(Response::new(self.run(start, inbound).await?)),
         }
     }
 
-    /// The caller's messages for the leader, the start first. Ends when the caller goes away.
+    /// Forwards the start message and then the client's input, until the client disconnects.
     fn forward(
         &self,
         start: pb::ExecStart,
         mut inbound: Streaming<pb::ExecRequest>,
     ) -> ReceiverStream<pb::ExecRequest> {
-        let (send, messages) = mpsc::channel(AHEAD);
+        let (send, messages) = mpsc::channel(QUEUE_CAPACITY);
         let start = pb::ExecRequest { body: Some(exec_request::Body::Start(start)) };
         // A fresh channel has room.
         let _full = send.try_send(start);
@@ -85,29 +85,29 @@ impl Relays {
         &self,
         start: pb::ExecStart,
         inbound: Streaming<pb::ExecRequest>,
-    ) -> Result<Answers<pb::ExecResponse>, ApiError> {
+    ) -> Result<ResponseStream<pb::ExecResponse>, ApiError> {
         let leading = self.on_duty().await?;
         let (placed, meta) = {
             let view = self.core.view(None).await?;
             (running(&view, &start.task)?, Some(self.core.meta(&view)))
         };
-        let room = self.room()?;
+        let permit = self.permit()?;
         let started =
             pb::ExecStarted { meta, task: placed.task.id.to_string(), node: placed.name.to_string() };
         let order = Order::Exec(order(placed.task.id.0, start));
         let link = self.dispatcher.open_relay(placed.node, &placed.name, order).await?;
-        let (output, answers) = Output::or_else(PATIENCE, || may_have_run("the leader lost its leadership"));
+        let (output, responses) = Output::or_else(STALL_TIMEOUT, || may_have_run("leadership was lost"));
         leading.group.spawn(TaskKind::best_effort("exec"), async move {
-            converse(link, inbound, output, started).await;
-            drop(room);
+            relay_session(link, inbound, output, started).await;
+            drop(permit);
             Ok::<(), Infallible>(())
         });
-        Ok(answers)
+        Ok(responses)
     }
 }
 
-/// Passes words on in both directions until the command has ended or the caller is gone.
-async fn converse(
+/// Relays both directions until the command exits or the client disconnects.
+async fn relay_session(
     link: Link,
     inbound: Streaming<pb::ExecRequest>,
     mut output: Output<pb::ExecResponse>,
@@ -118,23 +118,23 @@ async fn converse(
     let ended = tokio::select! {
         ended = hearing => Some(ended),
         // Dropping the relay ends the command.
-        () = speak(&speaker, inbound) => None,
+        () = relay_input(&speaker, inbound) => None,
     };
     match ended {
         Some(Ok(())) => output.end(None),
         Some(Err(Ended::Failed(error))) => output.end(Some(error)),
-        Some(Err(Ended::Gone)) | None => {}
+        Some(Err(Ended::Disconnected)) | None => {}
     }
 }
 
 enum Ended {
-    Gone,
+    Disconnected,
     Failed(ApiError),
 }
 
-impl From<Gone> for Ended {
-    fn from(_: Gone) -> Self {
-        Self::Gone
+impl From<Disconnected> for Ended {
+    fn from(_: Disconnected) -> Self {
+        Self::Disconnected
     }
 }
 
@@ -143,23 +143,23 @@ async fn hear(
     output: &mut Output<pb::ExecResponse>,
     started: pb::ExecStarted,
 ) -> Result<(), Ended> {
-    use relay_request::Body as Said;
+    use relay_request::Body as AgentMessage;
     let mut started = Some(started);
     loop {
-        let said = tokio::select! {
-            said = listener.hear() => said.map_err(Ended::Failed)?,
-            () = output.closed() => return Err(Ended::Gone),
+        let received = tokio::select! {
+            received = listener.hear() => received.map_err(Ended::Failed)?,
+            () = output.closed() => return Err(Ended::Disconnected),
         };
-        let body = match said {
-            Some(Said::Started(_)) => started.take().map(exec_response::Body::Started),
-            Some(Said::Stdout(bytes)) => Some(exec_response::Body::Stdout(bytes)),
-            Some(Said::Stderr(bytes)) => Some(exec_response::Body::Stderr(bytes)),
-            Some(Said::ExitCode(code)) => {
+        let body = match received {
+            Some(AgentMessage::Started(_)) => started.take().map(exec_response::Body::Started),
+            Some(AgentMessage::Stdout(bytes)) => Some(exec_response::Body::Stdout(bytes)),
+            Some(AgentMessage::Stderr(bytes)) => Some(exec_response::Body::Stderr(bytes)),
+            Some(AgentMessage::ExitCode(code)) => {
                 output.send(pb::ExecResponse { body: Some(exec_response::Body::ExitCode(code)) }).await?;
                 return Ok(());
             }
             None => {
-                let text = "the agent ended the stream before the command ended";
+                let text = "the agent closed the stream before the command exited";
                 return Err(Ended::Failed(ApiError::new(Reason::AgentUnreachable, text)));
             }
             Some(_) => None,
@@ -170,30 +170,30 @@ async fn hear(
     }
 }
 
-/// Ends when the caller goes away; a caller that only stops to speak is waited for.
-async fn speak(speaker: &Speaker, mut inbound: Streaming<pb::ExecRequest>) {
+/// Relays input to the agent. Returns when the client disconnects, but not when it half-closes.
+async fn relay_input(speaker: &Speaker, mut inbound: Streaming<pb::ExecRequest>) {
     while let Some(message) = inbound.next().await {
         let body = match message.map(|m| m.body) {
             Ok(Some(exec_request::Body::Stdin(bytes))) => relay_response::Body::Stdin(bytes),
             Ok(Some(exec_request::Body::StdinClosed(closed))) => relay_response::Body::StdinClosed(closed),
             Ok(Some(exec_request::Body::Resize(size))) => {
-                let (rows, columns) = (size.rows.min(MOST_CELLS), size.columns.min(MOST_CELLS));
+                let (rows, columns) = (size.rows.min(MAX_CELLS), size.columns.min(MAX_CELLS));
                 relay_response::Body::Resize(agent::RelayResize { rows, columns })
             }
             Ok(Some(exec_request::Body::Signal(signal))) => match signal_name("signal", &signal) {
                 Ok(signal) => relay_response::Body::Signal(signal),
-                // A signal that nobody knows cannot be sent; the command goes on.
+                // Ignore an unknown signal rather than terminate the command.
                 Err(_) => continue,
             },
             Ok(Some(exec_request::Body::Start(_)) | None) => continue,
-            // The call was broken off.
+            // The call was cancelled.
             Err(_) => return,
         };
         if !speaker.say(body).await {
             break;
         }
     }
-    // The caller closed its side, as gRPC clients do that send nothing more: the command goes on.
+    // The command keeps running after a half-close.
     std::future::pending().await
 }
 
@@ -207,15 +207,15 @@ fn check(start: &pb::ExecStart) -> Result<(), ApiError> {
     }
     let bytes = start.command.iter().map(String::len).sum::<usize>()
         + start.env.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>();
-    if bytes > MOST_BYTES {
-        return Err(wrong("start.command", &format!("command and env have more than {MOST_BYTES} bytes")));
+    if bytes > MAX_BYTES {
+        return Err(wrong("start.command", &format!("command and env exceed {MAX_BYTES} bytes")));
     }
     let texts = start.command.iter().chain(start.env.keys()).chain(start.env.values());
     if texts.chain([&start.user, &start.workdir]).any(|text| text.contains('\0')) {
-        return Err(wrong("start", "no text may hold a NUL byte"));
+        return Err(wrong("start", "strings must not contain NUL bytes"));
     }
     if start.env.keys().any(|key| key.is_empty() || key.contains('=')) {
-        return Err(wrong("start.env", "a name must not be empty or hold ="));
+        return Err(wrong("start.env", "variable names must not be empty or contain '='"));
     }
     if !start.workdir.is_empty() && !start.workdir.starts_with('/') {
         return Err(wrong("start.workdir", "must be an absolute path"));
@@ -229,8 +229,8 @@ fn order(task_id: u64, start: pb::ExecStart) -> agent::ExecOrder {
         task_id,
         command: start.command,
         tty: start.tty,
-        rows: size.rows.min(MOST_CELLS),
-        columns: size.columns.min(MOST_CELLS),
+        rows: size.rows.min(MAX_CELLS),
+        columns: size.columns.min(MAX_CELLS),
         env: start.env.into_iter().collect::<BTreeMap<_, _>>(),
         user: start.user,
         workdir: start.workdir,

@@ -13,68 +13,69 @@ use quorate_wire::{
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
-use crate::api::output::{Answers, Gone, Output, with_pulse};
+use crate::api::output::{Disconnected, Output, ResponseStream, with_keepalive};
 
 use super::{
-    PATIENCE, Placed, Relays,
-    merge::{self, Piece},
-    passed::Passed,
+    Placed, Relays, STALL_TIMEOUT,
+    admission::Admission,
+    forward::StreamKind,
+    merge::{self, LogItem},
     placed,
-    seats::Seats,
-    select::{MOST_POSITIONS, Query, Source, TAIL},
+    select::{MAX_POSITIONS, Query, Source, TAIL},
 };
 
-/// Pieces of one task that may wait to be merged.
-pub(super) const AHEAD: usize = 4;
-/// How long an agent may say nothing to who does not follow.
-const SILENCE: Duration = Duration::from_secs(10);
-/// A reader hears something at least this often.
-const PULSE: Duration = Duration::from_secs(2);
+/// Capacity of each task's merge queue.
+pub(super) const QUEUE_CAPACITY: usize = 4;
+/// Idle timeout for an agent's stream when not following.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The keepalive interval.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Relays {
     /// Reads logs, here or at the leader.
     pub(in crate::api) async fn read_logs(
         &self,
         request: Request<pb::ReadLogsRequest>,
-    ) -> Result<Response<Answers<pb::ReadLogsResponse>>, Status> {
+    ) -> Result<Response<ResponseStream<pb::ReadLogsResponse>>, Status> {
         let query = Query::read(request.get_ref())?;
         if let Some(leader) = self.router.leader(&request).await? {
-            let request = self.router.mark(request.into_inner());
+            let request = self.router.forwarded(request.into_inner());
             let call = async |channel| TaskServiceClient::new(channel).read_logs(request).await;
-            return leader.stream(Passed::Log, call).await;
+            return leader.stream(StreamKind::Log, call).await;
         }
         let leading = self.on_duty().await?;
-        let (first, seats) = self.begin(&query).await?;
-        let room = self.room()?;
-        let (output, answers) = Output::new(PATIENCE);
+        let (first, admission) = self.begin(&query).await?;
+        let permit = self.permit()?;
+        let (output, responses) = Output::new(STALL_TIMEOUT);
         let reader = Reader { relays: self.clone(), group: leading.group.clone(), query, output };
         leading.group.spawn(TaskKind::best_effort("logs"), async move {
-            // The reader went away, or was told why it ends.
-            let _gone = reader.run(first, seats).await;
-            drop(room);
+            // The client disconnected or has already received the error.
+            let _gone = reader.run(first, admission).await;
+            drop(permit);
             Ok::<(), std::convert::Infallible>(())
         });
-        Ok(Response::new(with_pulse(answers, PULSE)))
+        Ok(Response::new(with_keepalive(responses, KEEPALIVE_INTERVAL)))
     }
 
-    /// The first answer, and whom to read. The state itself is not kept: a log may be followed for days.
-    async fn begin(&self, query: &Query) -> Result<(pb::ReadLogsResponse, Seats), ApiError> {
+    /// Returns the first response and the tasks to read. The view is not retained, because a log may be followed
+    /// for days.
+    async fn begin(&self, query: &Query) -> Result<(pb::ReadLogsResponse, Admission), ApiError> {
         let view = self.core.view(None).await?;
         let sources = query.sources(&view)?;
         if let ([only], true, false) = (sources.as_slice(), query.is_single(), query.follow) {
             // Nothing to read is an error here, not an empty log.
             placed(&view, only.task.clone())?;
         }
-        let (meta, pulse) = (Some(self.core.meta(&view)), Some(duration(PULSE)));
-        // Also of tasks whose lines come last: who resumes gets the rest of all.
+        let (meta, pulse) = (Some(self.core.meta(&view)), Some(duration(KEEPALIVE_INTERVAL)));
+        // Include tasks with no lines yet, so that a resuming client misses none of them.
         let first =
             pb::ReadLogsResponse { meta, pulse, positions: positions(&sources), ..Default::default() };
-        let mut seats = Seats::default();
-        seats.offer(sources);
+        let mut admission = Admission::default();
+        admission.offer(sources);
         if query.follow {
-            seats.turn_away(query.ended(&view));
+            admission.exclude(query.ended(&view));
         }
-        Ok((first, seats))
+        Ok((first, admission))
     }
 }
 
@@ -87,81 +88,86 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Reads those who wait for a seat.
-    async fn run(mut self, first: pb::ReadLogsResponse, mut seats: Seats) -> Result<(), Gone> {
+    /// Reads the queued tasks.
+    async fn run(
+        mut self,
+        first: pb::ReadLogsResponse,
+        mut admission: Admission,
+    ) -> Result<(), Disconnected> {
         self.output.send(first).await?;
         if self.query.follow {
-            return self.follow(seats).await;
+            return self.follow(admission).await;
         }
-        let sources = seats.fill();
-        let notices: Vec<_> = seats.waiting().iter().map(|source| notice(source, TOO_MANY, true)).collect();
+        let sources = admission.fill();
+        let notices: Vec<_> =
+            admission.waiting().iter().map(|source| notice(source, TOO_MANY, true)).collect();
         if !notices.is_empty() {
             self.output.send(pb::ReadLogsResponse { notices, ..Default::default() }).await?;
         }
         self.merge(sources).await
     }
 
-    /// What was written so far, by time.
-    async fn merge(mut self, sources: Vec<Source>) -> Result<(), Gone> {
+    /// Merges existing log lines by timestamp.
+    async fn merge(mut self, sources: Vec<Source>) -> Result<(), Disconnected> {
         let single = self.query.is_single();
         let (fail, mut failed) = mpsc::channel(1);
-        let mut pieces = Vec::new();
+        let mut items = Vec::new();
         for source in sources {
-            let (send, receive) = mpsc::channel(AHEAD);
-            pieces.push(receive);
+            let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
+            items.push(receive);
             let (relays, fail) = (self.relays.clone(), fail.clone());
             self.group.spawn(TaskKind::best_effort("log"), async move {
-                let read = read(&relays, &source, &mut Reached::default(), &send, Some(SILENCE)).await;
+                let read = read(&relays, &source, &mut Progress::default(), &send, Some(IDLE_TIMEOUT)).await;
                 match read {
-                    Ok(()) | Err(Trouble::Gone) => {}
-                    Err(Trouble::Failed(error)) if single => {
+                    Ok(()) | Err(ReadError::Disconnected) => {}
+                    Err(ReadError::Failed(error)) if single => {
                         let _gone = fail.try_send(error);
                     }
-                    Err(Trouble::Failed(error)) => {
-                        let _gone = send.send(Piece::Notice(notice(&source, &error.message, true))).await;
+                    Err(ReadError::Failed(error)) => {
+                        let _gone = send.send(LogItem::Notice(notice(&source, &error.message, true))).await;
                     }
                 }
                 Ok::<(), std::convert::Infallible>(())
             });
         }
         drop(fail);
-        merge::by_time(pieces, &mut self.output).await?;
+        merge::by_time(items, &mut self.output).await?;
         self.output.end(failed.recv().await);
         Ok(())
     }
 }
 
-const TOO_MANY: &str = "not read: too many tasks at once; ask for it alone";
+const TOO_MANY: &str = "skipped: too many tasks; request this task's log separately";
 
 /// Why a log was not read to its end.
-pub(super) enum Trouble {
-    Gone,
+pub(super) enum ReadError {
+    Disconnected,
     Failed(ApiError),
 }
 
-impl From<ApiError> for Trouble {
+impl From<ApiError> for ReadError {
     fn from(error: ApiError) -> Self {
         Self::Failed(error)
     }
 }
 
-/// How far a log was read.
+/// Progress through one task's log.
 #[derive(Default)]
-pub(super) struct Reached {
-    /// After what was handed on; empty = before the first line.
+pub(super) struct Progress {
+    /// The position after the last forwarded line. Empty means the start of the log.
     pub(super) cursor: Option<String>,
-    /// Whether the reader was told that it waits for the agent.
+    /// Whether the client was notified that the agent is unreachable.
     pub(super) paused: bool,
 }
 
-/// Reads one task's log through one relay. `reached` follows what was handed on.
+/// Reads a task's log through one relay, updating `reached` as lines are forwarded.
 pub(super) async fn read(
     relays: &Relays,
     source: &Source,
-    reached: &mut Reached,
-    send: &mpsc::Sender<Piece>,
+    reached: &mut Progress,
+    send: &mpsc::Sender<LogItem>,
     silence: Option<Duration>,
-) -> Result<(), Trouble> {
+) -> Result<(), ReadError> {
     let Placed { node, name, .. } = {
         let view = relays.core.node.view();
         placed(&view, view.task(source.task.id).unwrap_or(&source.task).clone())?
@@ -172,57 +178,57 @@ pub(super) async fn read(
     }
     let mut link = relays.dispatcher.open_relay(node, &name, Order::Logs(order)).await?;
     if std::mem::take(&mut reached.paused) {
-        let back = notice(source, "its agent is reached again", false);
+        let back = notice(source, "the agent is reachable again", false);
         let back = pb::LogNotice { kind: pb::LogNoticeKind::Resumed.into(), ..back };
-        send.send(Piece::Notice(back)).await.map_err(|_| Trouble::Gone)?;
+        send.send(LogItem::Notice(back)).await.map_err(|_| ReadError::Disconnected)?;
     }
     loop {
-        let said = match silence {
+        let received = match silence {
             None => tokio::select! {
-                () = send.closed() => return Err(Trouble::Gone),
-                said = link.hear() => said?,
+                () = send.closed() => return Err(ReadError::Disconnected),
+                received = link.hear() => received?,
             },
             Some(limit) => tokio::time::timeout(limit, link.hear()).await.map_err(|_| cut_off(&name))??,
         };
-        let piece = match said {
+        let item = match received {
             Some(Body::Done(_)) => return Ok(()),
-            // Also a broken connection looks like this.
+            // This also happens when the connection breaks.
             None => return Err(cut_off(&name).into()),
             Some(Body::Lines(agent::RelayLines { lines, cursor })) => {
                 let lines: Vec<_> = lines.into_iter().map(|l| line(source, name.as_str(), l)).collect();
-                let (cursor, piece) = match (lines.last(), cursor) {
-                    (Some(last), _) => (last.cursor.clone(), Piece::Lines(lines)),
-                    (None, Some(cursor)) => (cursor.clone(), Piece::Position(position(source, cursor))),
+                let (cursor, item) = match (lines.last(), cursor) {
+                    (Some(last), _) => (last.cursor.clone(), LogItem::Lines(lines)),
+                    (None, Some(cursor)) => (cursor.clone(), LogItem::Position(position(source, cursor))),
                     (None, None) => continue,
                 };
-                send.send(piece).await.map_err(|_| Trouble::Gone)?;
+                send.send(item).await.map_err(|_| ReadError::Disconnected)?;
                 reached.cursor = Some(cursor);
                 continue;
             }
-            Some(Body::Notice(text)) => Piece::Notice(notice(source, &text, false)),
+            Some(Body::Notice(text)) => LogItem::Notice(notice(source, &text, false)),
             Some(_) => continue,
         };
-        send.send(piece).await.map_err(|_| Trouble::Gone)?;
+        send.send(item).await.map_err(|_| ReadError::Disconnected)?;
     }
 }
 
 fn cut_off(node: &Name) -> ApiError {
-    let text = format!("the agent of node {node} stopped in the middle of the log");
+    let text = format!("the log stream from the agent of node {node} was interrupted");
     ApiError::new(Reason::AgentUnreachable, text).with("node", node).after(crate::core::RETRY_AFTER)
 }
 
-/// Where a log is read from, unless only its last lines are wanted.
+/// The start position of a log, unless only its tail was requested.
 pub(super) fn begun(source: &Source) -> Option<pb::LogPosition> {
     source.order.tail.is_none().then(|| position(source, source.order.cursor.clone()))
 }
 
-/// Where a reader is who has read nothing yet of these.
+/// The initial resume positions.
 fn positions(sources: &[Source]) -> Vec<pb::LogPosition> {
-    // Where only the last lines are wanted, the newest task alone tells which ones were there at first.
+    // With a tail, the newest task's ID is enough to identify the tasks that existed at the start.
     let newest = sources.iter().max_by_key(|source| source.task.id);
     let mark = newest.filter(|newest| newest.order.tail.is_some() && sources.len() > 1);
     let mark = mark.map(|newest| position(newest, TAIL.to_owned()));
-    mark.into_iter().chain(sources.iter().filter_map(begun)).take(MOST_POSITIONS).collect()
+    mark.into_iter().chain(sources.iter().filter_map(begun)).take(MAX_POSITIONS).collect()
 }
 
 fn position(source: &Source, cursor: String) -> pb::LogPosition {

@@ -1,4 +1,4 @@
-//! Merging the logs of several tasks: by time where everything was written already, as it comes where it is followed.
+//! Merges the logs of several tasks: by timestamp for existing lines, and in arrival order when following.
 
 use std::collections::VecDeque;
 
@@ -6,82 +6,82 @@ use quorate_model::TaskId;
 use quorate_wire::api as pb;
 use tokio::sync::mpsc;
 
-use crate::api::output::{Gone, Output};
+use crate::api::output::{Disconnected, Output};
 
-/// Most bytes of one answer, roughly.
-const MOST_BYTES: usize = 256 << 10;
-/// What a line costs besides its bytes.
+/// Approximate maximum size of a response.
+const MAX_BYTES: usize = 256 << 10;
+/// Estimated overhead per line.
 const PER_LINE: usize = 128;
 
-/// What a source gives.
+/// An item from one task's log.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Piece {
+pub(super) enum LogItem {
     /// Lines, oldest first.
     Lines(Vec<pb::LogLine>),
-    /// A word for the reader.
+    /// A notice for the client.
     Notice(pb::LogNotice),
-    /// How far the reader is in a log without having a line of it.
+    /// A resume position without any lines.
     Position(pb::LogPosition),
-    /// Nothing more comes of this task.
+    /// The end of this task's log.
     End(TaskId),
 }
 
-/// Answers in the making.
+/// A response being assembled.
 #[derive(Default)]
 struct Batch {
-    answer: pb::ReadLogsResponse,
+    response: pb::ReadLogsResponse,
     bytes: usize,
 }
 
 impl Batch {
     fn line(&mut self, line: pb::LogLine) {
         self.bytes += line.data.len() + PER_LINE;
-        self.answer.lines.push(line);
+        self.response.lines.push(line);
     }
 
     fn is_full(&self) -> bool {
-        self.bytes >= MOST_BYTES
+        self.bytes >= MAX_BYTES
     }
 
-    /// Sends what there is.
-    async fn flush(&mut self, output: &mut Output<pb::ReadLogsResponse>) -> Result<(), Gone> {
+    /// Sends the batch unless it is empty.
+    async fn flush(&mut self, output: &mut Output<pb::ReadLogsResponse>) -> Result<(), Disconnected> {
         self.bytes = 0;
-        let answer = std::mem::take(&mut self.answer);
-        if answer == pb::ReadLogsResponse::default() {
+        let response = std::mem::take(&mut self.response);
+        if response == pb::ReadLogsResponse::default() {
             return Ok(());
         }
-        output.send(answer).await
+        output.send(response).await
     }
 }
 
-/// Merges sources that end by themselves: lines come in the order of their times, ties in the order of the sources.
-/// Waits for every source, so none of them runs ahead by more than its channel holds.
+/// Merges finite sources by timestamp, breaking ties by source order. No source can run ahead by more than its
+/// channel's capacity.
 ///
 /// # Errors
-/// [`Gone`] when the reader is.
+/// The client disconnected or stalled.
 pub(super) async fn by_time(
-    mut sources: Vec<mpsc::Receiver<Piece>>,
+    mut sources: Vec<mpsc::Receiver<LogItem>>,
     output: &mut Output<pb::ReadLogsResponse>,
-) -> Result<(), Gone> {
+) -> Result<(), Disconnected> {
     let mut heads: Vec<VecDeque<pb::LogLine>> = sources.iter().map(|_| VecDeque::new()).collect();
     let mut open = vec![true; sources.len()];
     let mut batch = Batch::default();
     loop {
         for ((source, head), open) in sources.iter_mut().zip(&mut heads).zip(&mut open) {
             while *open && head.is_empty() {
-                let piece = match source.try_recv() {
-                    Ok(piece) => Some(piece),
+                let item = match source.try_recv() {
+                    Ok(item) => Some(item),
                     Err(_) => {
-                        // It makes us wait: what is ready goes out first.
+                        // Flush before blocking on this source.
                         batch.flush(output).await?;
                         source.recv().await
                     }
                 };
-                match piece {
-                    Some(Piece::Lines(lines)) => head.extend(lines),
-                    Some(Piece::Notice(notice)) => batch.answer.notices.push(notice),
-                    Some(Piece::Position(position)) => batch.answer.positions.push(position),
-                    Some(Piece::End(_)) => {}
+                match item {
+                    Some(LogItem::Lines(lines)) => head.extend(lines),
+                    Some(LogItem::Notice(notice)) => batch.response.notices.push(notice),
+                    Some(LogItem::Position(position)) => batch.response.positions.push(position),
+                    Some(LogItem::End(_)) => {}
                     None => *open = false,
                 }
             }
@@ -97,29 +97,28 @@ pub(super) async fn by_time(
     }
 }
 
-/// Sends what one source gave, with whatever is ready besides, sorted by time within the message. Gives the tasks of
-/// which nothing more comes.
+/// Sends `first` and any other ready items as one message, sorted by timestamp. Returns the tasks whose logs ended.
 ///
 /// # Errors
-/// [`Gone`] when the reader is.
-pub(super) async fn as_it_comes(
-    first: Piece,
-    ready: &mut mpsc::Receiver<Piece>,
+/// The client disconnected or stalled.
+pub(super) async fn send_ready(
+    first: LogItem,
+    ready: &mut mpsc::Receiver<LogItem>,
     output: &mut Output<pb::ReadLogsResponse>,
-) -> Result<Vec<TaskId>, Gone> {
+) -> Result<Vec<TaskId>, Disconnected> {
     let (mut batch, mut ended) = (Batch::default(), Vec::new());
     let mut next = Some(first);
-    while let Some(piece) = next {
-        match piece {
-            Piece::Lines(lines) => lines.into_iter().for_each(|line| batch.line(line)),
-            Piece::Notice(notice) => batch.answer.notices.push(notice),
-            Piece::Position(position) => batch.answer.positions.push(position),
-            Piece::End(task) => ended.push(task),
+    while let Some(item) = next {
+        match item {
+            LogItem::Lines(lines) => lines.into_iter().for_each(|line| batch.line(line)),
+            LogItem::Notice(notice) => batch.response.notices.push(notice),
+            LogItem::Position(position) => batch.response.positions.push(position),
+            LogItem::End(task) => ended.push(task),
         }
         next = if batch.is_full() { None } else { ready.try_recv().ok() };
     }
     // Stable: the lines of one task keep their order.
-    batch.answer.lines.sort_by_key(time);
+    batch.response.lines.sort_by_key(time);
     batch.flush(output).await?;
     Ok(ended)
 }
@@ -144,25 +143,25 @@ mod tests {
         }
     }
 
-    /// What a reader gets of sources with these times each.
+    /// Merges sources that have lines at these times.
     async fn merged(times: Vec<Vec<i64>>) -> Vec<(i64, String)> {
         let (mut senders, mut sources) = (Vec::new(), Vec::new());
         for times in &times {
             let (send, source) = mpsc::channel(times.len().max(1));
             for at in times {
-                send.try_send(Piece::Lines(vec![line(senders.len(), *at)])).unwrap();
+                send.try_send(LogItem::Lines(vec![line(senders.len(), *at)])).unwrap();
             }
             senders.push(send);
             sources.push(source);
         }
         drop(senders);
-        let (mut output, answers) = Output::new(std::time::Duration::from_secs(60));
+        let (mut output, responses) = Output::new(std::time::Duration::from_secs(60));
         let work = async move {
             by_time(sources, &mut output).await.unwrap();
             output.end(None);
         };
-        let ((), answers) = futures::join!(work, answers.collect::<Vec<_>>());
-        let lines = answers.into_iter().flat_map(|answer| answer.unwrap().lines);
+        let ((), responses) = futures::join!(work, responses.collect::<Vec<_>>());
+        let lines = responses.into_iter().flat_map(|response| response.unwrap().lines);
         lines.map(|line| (time(&line).0, line.task)).collect()
     }
 
@@ -184,17 +183,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_ready_does_not_wait_for_a_source_that_is_silent() {
+    async fn silent_source_does_not_delay_ready_lines() {
         let (fast, first) = mpsc::channel(4);
-        let (slow, second) = mpsc::channel::<Piece>(4);
-        slow.send(Piece::Lines(vec![line(1, 2)])).await.unwrap();
-        fast.send(Piece::Lines(vec![line(0, 1)])).await.unwrap();
-        let (mut output, mut answers) = Output::new(std::time::Duration::from_secs(60));
+        let (slow, second) = mpsc::channel::<LogItem>(4);
+        slow.send(LogItem::Lines(vec![line(1, 2)])).await.unwrap();
+        fast.send(LogItem::Lines(vec![line(0, 1)])).await.unwrap();
+        let (mut output, mut responses) = Output::new(std::time::Duration::from_secs(60));
         let work = by_time(vec![first, second], &mut output);
         tokio::pin!(work);
         let got = tokio::select! {
             _ = &mut work => panic!("a source is open"),
-            answer = answers.next() => answer.unwrap().unwrap(),
+            response = responses.next() => response.unwrap().unwrap(),
         };
         assert_eq!(got.lines, [line(0, 1)]);
         drop((fast, slow));
@@ -204,14 +203,14 @@ mod tests {
     #[tokio::test]
     async fn followed_lines_are_sorted_within_a_message_and_bounded() {
         let (send, mut ready) = mpsc::channel(64);
-        let big = |at| pb::LogLine { data: vec![b'x'; MOST_BYTES / 4].into(), ..line(1, at) };
+        let big = |at| pb::LogLine { data: vec![b'x'; MAX_BYTES / 4].into(), ..line(1, at) };
         for at in [9, 7, 8, 6, 5] {
-            send.send(Piece::Lines(vec![big(at)])).await.unwrap();
+            send.send(LogItem::Lines(vec![big(at)])).await.unwrap();
         }
-        let (mut output, mut answers) = Output::new(std::time::Duration::from_secs(60));
-        let first = Piece::Lines(vec![line(0, 8)]);
-        as_it_comes(first, &mut ready, &mut output).await.unwrap();
-        let got = answers.next().await.unwrap().unwrap();
+        let (mut output, mut responses) = Output::new(std::time::Duration::from_secs(60));
+        let first = LogItem::Lines(vec![line(0, 8)]);
+        send_ready(first, &mut ready, &mut output).await.unwrap();
+        let got = responses.next().await.unwrap().unwrap();
         let times: Vec<i64> = got.lines.iter().map(|l| time(l).0).collect();
         assert_eq!(times, [6, 7, 8, 8, 9], "the message is full after four large ones");
         assert_eq!(ready.len(), 1);

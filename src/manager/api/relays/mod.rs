@@ -1,18 +1,18 @@
-//! Calls that an agent answers: logs, commands in containers, signals.
+//! Requests that are relayed to agents: logs, exec and signals.
 //!
-//! Only the leader has sessions with agents, so another manager passes the call on to it, once. What comes back is a
-//! stream of its own (see `dispatcher::relay`), bounded at every step: who reads too slowly is cut off.
+//! Only the leader has agent sessions, so followers forward these to it. Each relay has its own stream (see
+//! `dispatcher::relay`). All buffers are bounded, and slow readers are disconnected.
 
+mod admission;
 mod exec;
 mod follow;
+mod forward;
 mod logs;
 mod merge;
-mod passed;
 mod pin;
-mod seats;
 mod select;
 
-pub(super) use pin::{Unpinned, as_planned, drop_stale, marks};
+pub(super) use pin::{Unpinned, as_planned, drop_stale, image_fingerprints};
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,16 +32,16 @@ use crate::{
     routing::Router,
 };
 
-/// Logs and commands that may be open at once on one manager.
-const MOST_OPEN: usize = 512;
-/// How long an agent may take to answer a short order.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
+/// Maximum concurrent log and exec streams per manager.
+const MAX_OPEN: usize = 512;
+/// Time limit for an agent to respond to a short request.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new leader may take to begin its duties.
 const DUTIES: Duration = Duration::from_millis(1500);
-/// How long a caller may read nothing while something waits.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a client may leave pending messages unread.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Serves the calls that agents answer.
+/// Serves requests that are relayed to agents.
 #[derive(Clone)]
 pub(crate) struct Relays {
     core: Core,
@@ -61,34 +61,34 @@ struct Placed {
 impl Relays {
     /// `group` ends with the manager.
     pub(crate) fn new(core: Core, router: Router, dispatcher: Dispatcher, group: TaskGroup) -> Self {
-        Self { core, router, dispatcher, group, open: Arc::new(Semaphore::new(MOST_OPEN)) }
+        Self { core, router, dispatcher, group, open: Arc::new(Semaphore::new(MAX_OPEN)) }
     }
 
-    /// What the leader's duties share; an error when this manager lost its leadership just now.
+    /// The leader context, or an error if the leader's duties are not running.
     fn leading(&self) -> Result<Leading, ApiError> {
         self.dispatcher.leading().ok_or_else(|| {
-            ApiError::new(Reason::NotLeader, "this manager has not taken up its duties yet")
+            ApiError::new(Reason::NotLeader, "this manager is not ready to serve as leader")
                 .with("manager", &self.core.name)
                 .after(crate::core::RETRY_AFTER)
         })
     }
 
-    /// The same for a call that may wait: just after an election the duties begin within a moment.
+    /// Like [`Self::leading`], but waits briefly for duties to start after an election.
     async fn on_duty(&self) -> Result<Leading, ApiError> {
         let _late = tokio::time::timeout(self.core.at_most(DUTIES), self.dispatcher.on_duty()).await;
         self.leading()
     }
 
-    /// Room for one more stream, until it is dropped.
-    fn room(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+    /// Acquires a permit for one stream.
+    fn permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         self.open.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("{MOST_OPEN} logs and commands are open on this manager: close some");
+            let text = format!("this manager has reached its limit of {MAX_OPEN} log and exec streams");
             ApiError::new(Reason::Overloaded, text).after(Duration::from_secs(1))
         })
     }
 
-    /// Has a signal sent to a task's main process, on the leader. The agent sends it once for each `request_id`; `again`
-    /// says that an earlier try may have reached it.
+    /// Signals a task's main process. Runs on the leader. The agent deduplicates by `request_id`; `again` means
+    /// that an earlier attempt may have reached it.
     pub(super) async fn signal(
         &self,
         task: &str,
@@ -97,7 +97,7 @@ impl Relays {
         again: bool,
     ) -> Result<(), ApiError> {
         self.on_duty().await?;
-        // Of a task that is forgotten by now nobody can say that an earlier try sent nothing.
+        // Once the task is removed, the outcome of an earlier attempt cannot be determined.
         let gone = |error: &ApiError| again && error.reason == Reason::TaskNotFound;
         let found = {
             let view = self.core.node.view();
@@ -105,14 +105,16 @@ impl Relays {
         };
         let placed = match found {
             Err(error) if gone(&error) => {
-                let text = format!("{}: an earlier try may or may not have sent the signal", error.message);
+                let text =
+                    format!("{}: an earlier attempt may or may not have sent the signal", error.message);
                 return Err(ApiError::new(Reason::CommitTimeout, text).with("task", task));
             }
             found => found?,
         };
         let unknown = |why: &str| {
             let text = format!(
-                "{why}: the signal may or may not have been sent; try again with the same request id to find out"
+                "{why}: the signal may or may not have been sent; retry with the same request ID to find \
+                 out"
             );
             ApiError::new(Reason::CommitTimeout, text).with("node", &placed.name)
         };
@@ -124,28 +126,28 @@ impl Relays {
             };
             match link.hear().await {
                 Ok(Some(Body::Done(_))) => Ok(()),
-                // The agent has the order: a stream that ends without a word of it tells nothing.
-                Ok(_) => Err(unknown(&format!("the agent of node {} did not confirm it", placed.name))),
+                // The agent received the request, so without a confirmation the outcome is unknown.
+                Ok(_) => Err(unknown(&format!("the agent of node {} did not confirm delivery", placed.name))),
                 Err(error) if error.reason == Reason::AgentUnreachable || gone(&error) => {
                     Err(unknown(&error.message))
                 }
                 Err(error) => Err(error),
             }
         };
-        let answered = tokio::time::timeout(self.core.at_most(ANSWER_DEADLINE * 2), asked).await;
-        let late = |_| Err(unknown(&format!("the agent of node {} did not answer in time", placed.name)));
+        let answered = tokio::time::timeout(self.core.at_most(RESPONSE_TIMEOUT * 2), asked).await;
+        let late = |_| Err(unknown(&format!("the agent of node {} did not respond in time", placed.name)));
         answered.unwrap_or_else(late).map_err(|error| error.with("task", task))
     }
 }
 
-/// The name of a signal that may be sent.
+/// Normalizes and validates a signal name.
 pub(super) fn signal_name(path: &str, text: &str) -> Result<String, ApiError> {
     let upper = text.to_ascii_uppercase();
     let name = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
     if STOP_SIGNALS.contains(&name.as_str()) {
         return Ok(name);
     }
-    let why = format!("{text:?} is unknown: one of {}", STOP_SIGNALS.join(", "));
+    let why = format!("unknown signal {text:?}: use one of {}", STOP_SIGNALS.join(", "));
     Err(invalid(quorate_model::Invalid::new(path, why)))
 }
 
@@ -154,7 +156,7 @@ fn running(view: &State, text: &str) -> Result<Placed, ApiError> {
     let task = find_task(view, text)?;
     let state = task.status.state;
     if state.is_terminal() {
-        let text = format!("task {} has ended: it is {state}", task.id);
+        let text = format!("task {} has ended (state: {state})", task.id);
         return Err(not_running(task.id, text));
     }
     placed(view, task)
@@ -164,7 +166,7 @@ fn running(view: &State, text: &str) -> Result<Placed, ApiError> {
 fn placed(view: &State, task: Arc<Task>) -> Result<Placed, ApiError> {
     let node = task.node.and_then(|id| view.node(id));
     let Some(node) = node else {
-        let text = format!("task {} has no node yet: it is {}", task.id, task.status.state);
+        let text = format!("task {} is not assigned to a node yet (state: {})", task.id, task.status.state);
         return Err(not_running(task.id, text));
     };
     Ok(Placed { node: node.id, name: node.name.clone(), task })

@@ -1,7 +1,7 @@
-//! Pinning images: what a reference stands for when a job is submitted, so that every task runs the very same image.
+//! Resolves image tags to digests at submission, so that every task runs the same image.
 //!
-//! The managers reach no registry; a node's agent asks its engine, with the node's own credentials. It is an effort, not
-//! a condition: what cannot be found out is told as a warning.
+//! Managers never contact a registry; an agent asks its engine, using the node's credentials. Resolution is best
+//! effort, and failures become warnings.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,28 +14,28 @@ use quorate_model::{ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, 
 use quorate_state::State;
 use quorate_wire::{
     agent::{ResolveOrder, relay_order::Order, relay_request::Body},
-    api::{image_mark, is_image},
+    api::{image_fingerprint, matches_fingerprint},
     status::{ApiError, Reason},
 };
 
 use super::Relays;
 
-/// How long the images of a job may take, side by side: agents give a registry five seconds.
-const PATIENCE: Duration = Duration::from_millis(5500);
-/// What is left of the caller's time for the submission itself.
-const REST: Duration = Duration::from_millis(500);
-/// Nodes that are asked for one image.
-const MOST_NODES: usize = 2;
-/// What is said of an image without a known cause: no node could be asked, or the image was never in a registry.
-const UNKNOWN: &str = "no node can tell what it stands for, so its tasks may run different ones";
+/// Time limit for resolving a job's images concurrently. Agents wait up to 5 s for a registry.
+const RESOLVE_TIMEOUT: Duration = Duration::from_millis(5500);
+/// The part of the caller's deadline reserved for the write.
+const WRITE_MARGIN: Duration = Duration::from_millis(500);
+/// Maximum nodes to try per image.
+const MAX_NODES: usize = 2;
+/// The default explanation: no node was available, or the image was never in a registry.
+const UNKNOWN: &str = "no node could resolve the tag, so tasks may run different images";
 
-/// Why images are not pinned, by their references.
+/// Resolution errors by image reference.
 #[derive(Default)]
 pub(in crate::api) struct Unpinned(BTreeMap<String, String>);
 
 impl Unpinned {
-    /// A line for each image of the stored specification that is not pinned. What is not known to this try, because an
-    /// earlier one looked, is said without its cause.
+    /// One warning per unpinned image. A replayed request does not know the original cause and gets the default
+    /// explanation.
     pub(in crate::api) fn warnings(&self, spec: &JobSpec) -> Vec<String> {
         let images: BTreeSet<String> =
             spec.containers.values().filter_map(|spec| wants_pin(spec)).map(|order| order.image).collect();
@@ -47,15 +47,15 @@ impl Unpinned {
     }
 }
 
-/// The marks of what images stand for, in the order of the containers: what the etag of a plan binds.
-pub(in crate::api) fn marks(spec: &JobSpec) -> Vec<String> {
-    tagged(spec).map(|(image, container)| image_mark(image, container.digest.as_deref())).collect()
+/// The digest prefixes that a plan's etag includes, in container order.
+pub(in crate::api) fn image_fingerprints(spec: &JobSpec) -> Vec<String> {
+    tagged(spec).map(|(image, container)| image_fingerprint(image, container.digest.as_deref())).collect()
 }
 
-/// Whether the images stand for what they stood for in a plan.
+/// Checks that the images still resolve to the planned digests.
 ///
 /// # Errors
-/// `ETAG_MISMATCH` with the first one that does not.
+/// `ETAG_MISMATCH` for the first image that differs.
 pub(in crate::api) fn as_planned(
     planned: &[String],
     spec: &JobSpec,
@@ -66,33 +66,33 @@ pub(in crate::api) fn as_planned(
     }
     let moved = |text: String| {
         let job = format!("{}/{}", spec.namespace, spec.name);
-        ApiError::new(Reason::EtagMismatch, format!("job {job} was planned otherwise: {text}"))
+        ApiError::new(Reason::EtagMismatch, format!("job {job} no longer matches the plan: {text}"))
             .with("job", job)
     };
     if planned.len() != tagged(spec).count() {
-        return Err(moved("the plan was made for other images".to_owned()));
+        return Err(moved("the plan used different images".to_owned()));
     }
     let mut pairs = planned.iter().zip(tagged(spec));
-    let other = pairs.find(|(mark, (image, now))| !is_image(mark, image, now.digest.as_deref()));
+    let other = pairs
+        .find(|(fingerprint, (image, now))| !matches_fingerprint(fingerprint, image, now.digest.as_deref()));
     let Some((_, (image, container))) = other else { return Ok(()) };
     let text = match (&container.digest, unpinned.0.get(image)) {
-        (Some(digest), _) => format!("image {image} stands for {digest} by now"),
+        (Some(digest), _) => format!("image {image} now resolves to {digest}"),
         (None, why) => {
             let why = why.map_or(UNKNOWN, String::as_str);
-            format!("what image {image} stands for cannot be told at the moment: {why}")
+            format!("cannot resolve image {image}: {why}")
         }
     };
     Err(moved(text).with("image", image))
 }
 
-/// Containers whose images a registry may let stand for something else, each with the reference.
+/// The containers that use mutable tags, with their image references.
 fn tagged(spec: &JobSpec) -> impl Iterator<Item = (&str, &ContainerSpec)> {
     spec.containers.values().filter_map(|container| Some((tag(container)?, container.as_ref())))
 }
 
-/// Drops the digests that the job has for other references: who gets it and edits an image sends the old digest along, as
-/// does a mask that names the image alone. Who means that very digest names it in the mask, or writes it into the
-/// reference (`web:2@sha256:…`).
+/// Clears digests that belong to a different image reference. A read-modify-write, or a mask that names only the
+/// image, carries the old digest along. To keep it, name it in the mask or in the reference (`web:2@sha256:…`).
 pub(in crate::api) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String]) {
     for (name, container) in &mut spec.containers {
         let kept = job.specs.values().flat_map(|kept| kept.containers.values());
@@ -105,10 +105,10 @@ pub(in crate::api) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String])
 }
 
 impl Relays {
-    /// Fills in digests where they can be found out, and says why the others could not be.
+    /// Fills in digests, and returns the errors for images that could not be resolved.
     pub(in crate::api) async fn pin(&self, view: &State, spec: &mut JobSpec) -> Unpinned {
         let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec()).cloned();
-        let wait = self.core.at_most(PATIENCE + REST).saturating_sub(REST);
+        let wait = self.core.at_most(RESOLVE_TIMEOUT + WRITE_MARGIN).saturating_sub(WRITE_MARGIN);
         let asked = spec.containers.iter_mut().map(async |(name, container)| {
             let order = wants_pin(container)?;
             let before = stored.as_ref().and_then(|spec| spec.containers.get(name));
@@ -123,7 +123,7 @@ impl Relays {
                     return None;
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no answer within {}", quorate_base::time::format_duration(wait)),
+                Err(_) => format!("no response within {}", quorate_base::time::format_duration(wait)),
             };
             Some((image, why))
         });
@@ -133,7 +133,7 @@ impl Relays {
     /// The digest of an image; `None` when it has none, or when there is no node that could be asked.
     async fn resolve(&self, view: &State, order: ResolveOrder) -> Result<Option<String>, ApiError> {
         let mut last = None;
-        for (node, name) in self.askable(view).await {
+        for (node, name) in self.resolver_nodes(view).await {
             let order = Order::Resolve(order.clone());
             let asked = async { self.dispatcher.open_relay(node, &name, order).await?.hear().await };
             match asked.await {
@@ -147,8 +147,8 @@ impl Relays {
         last.map_or(Ok(None), Err)
     }
 
-    /// Nodes whose agents may know images. Just after an election the first agent is waited for.
-    async fn askable(&self, view: &State) -> Vec<(NodeId, Name)> {
+    /// Connected nodes with Docker. After an election, waits for the first agent to reconnect.
+    async fn resolver_nodes(&self, view: &State) -> Vec<(NodeId, Name)> {
         let able = |n: &&Arc<Node>| {
             n.status == NodeStatus::Ready && n.facts.runtimes.contains_key(&RuntimeKind::Docker)
         };
@@ -158,25 +158,25 @@ impl Relays {
             self.dispatcher.wait_for_any(&ids).await;
         }
         able.retain(|(id, _)| self.dispatcher.has_session(*id));
-        able.truncate(MOST_NODES);
+        able.truncate(MAX_NODES);
         able
     }
 }
 
-/// What to ask when the image's digest is to be found out.
+/// The resolve request for a container that needs a digest.
 fn wants_pin(container: &ContainerSpec) -> Option<ResolveOrder> {
     let image = tag(container).filter(|_| container.digest.is_none())?.to_owned();
     Some(ResolveOrder { image, fresh: container.pull == ImagePull::Always })
 }
 
-/// The reference to an image that may be another one tomorrow: by tag, of the docker runtime, and to be pulled.
+/// The image reference, if it is a mutable tag that Docker may pull.
 fn tag(container: &ContainerSpec) -> Option<&str> {
     let image = container.image.as_deref().filter(|image| !image.contains('@'))?;
     let pulled = container.runtime == RuntimeKind::Docker && container.pull != ImagePull::Never;
     pulled.then_some(image)
 }
 
-/// The digest that the stored container has, when the new one asks for the same image and not for a fresh look.
+/// The stored digest, if the image is unchanged and the pull policy is not `always`.
 fn still_pinned(before: &ContainerSpec, new: &ContainerSpec) -> Option<String> {
     let same = before.image == new.image && new.pull != ImagePull::Always;
     before.digest.clone().filter(|_| same)

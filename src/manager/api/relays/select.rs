@@ -1,4 +1,4 @@
-//! Which tasks' logs a reader means: pure.
+//! Selects the tasks for a log request. Pure logic.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -14,17 +14,16 @@ use quorate_wire::{
 
 use crate::api::{find_task, invalid, name};
 
-/// Most tasks that are read at once.
-pub(super) const MOST_TASKS: usize = 256;
-/// Most positions that a reader may resume from at once: far more, for what has ended has one, too. Even so many, each as
-/// long as it may be, fit into a request.
-pub(super) const MOST_POSITIONS: usize = 16_384;
-/// Longest position.
-const MOST_CURSOR: usize = 128;
-/// The position in a log of which nothing was read yet and only the last lines are wanted. No runtime has such a one.
+/// Maximum concurrent logs for one request.
+pub(super) const MAX_TASKS: usize = 256;
+/// Maximum resume positions, which include ended tasks. This many cursors of maximum length still fit in a request.
+pub(super) const MAX_POSITIONS: usize = 16_384;
+/// Maximum cursor length.
+const MAX_CURSOR: usize = 128;
+/// The cursor of an unread log whose tail was requested. No runtime produces this value.
 pub(super) const TAIL: &str = "tail";
 
-/// What a reader asks for, checked.
+/// A validated log request.
 #[derive(Debug, Clone)]
 pub(super) struct Query {
     target: Target,
@@ -58,27 +57,27 @@ impl Query {
     pub(super) fn read(request: &pb::ReadLogsRequest) -> Result<Self, ApiError> {
         let wrong = |path: &str, why: &str| invalid(Invalid::new(path, why));
         let target = match (request.task.as_str(), request.job.as_str()) {
-            ("", "") => return Err(wrong("task", "give a task, or a job for all of its tasks")),
+            ("", "") => return Err(wrong("task", "specify a task, or a job to read all of its tasks")),
             ("", job) => Target::Job(namespace(&request.namespace)?, name("job", job)?),
             (task, "") => Target::Task(task.to_owned()),
-            _ => return Err(wrong("job", "give a task or a job, not both")),
+            _ => return Err(wrong("job", "specify a task or a job, not both")),
         };
         if request.previous && request.follow {
-            return Err(wrong("previous", "what ended before cannot be followed"));
+            return Err(wrong("previous", "cannot be combined with follow"));
         }
-        if request.resume.len() > MOST_POSITIONS {
-            return Err(wrong("resume", &format!("more than {MOST_POSITIONS} positions")));
+        if request.resume.len() > MAX_POSITIONS {
+            return Err(wrong("resume", &format!("more than {MAX_POSITIONS} positions")));
         }
         let mut resume = BTreeMap::new();
         for (i, position) in request.resume.iter().enumerate() {
             let task: TaskId = position.task.parse().map_err(invalid)?;
-            if position.cursor.len() > MOST_CURSOR {
-                return Err(wrong(&format!("resume[{i}].cursor"), "send back what a line gave"));
+            if position.cursor.len() > MAX_CURSOR {
+                return Err(wrong(&format!("resume[{i}].cursor"), "use a cursor returned with a log line"));
             }
             resume.insert(task, position.cursor.clone());
         }
         let stream = pb::LogStream::try_from(request.stream)
-            .map_err(|_| wrong("stream", &format!("{} is unknown", request.stream)))?;
+            .map_err(|_| wrong("stream", &format!("unknown value {}", request.stream)))?;
         Ok(Self {
             target,
             follow: request.follow,
@@ -91,12 +90,12 @@ impl Query {
         })
     }
 
-    /// Whether one task is meant: its trouble is the call's.
+    /// Whether the request names one task, whose errors then fail the whole call.
     pub(super) fn is_single(&self) -> bool {
         matches!(self.target, Target::Task(_))
     }
 
-    /// The tasks to read now, by slot and age. Those of a whole job that do not exist yet may come later.
+    /// The tasks to read now, ordered by slot and age.
     ///
     /// # Errors
     /// The job or task is unknown, or has nothing to read.
@@ -117,7 +116,7 @@ impl Query {
                 self.tasks_of(view, job)
             }
         };
-        // A task that came after all that the reader knows is read from its start: the tail was that of the others.
+        // The tail applies only to the original tasks. Newer ones are read from the start.
         let tail = |task: &Task| self.tail.filter(|_| !self.is_later(task.id));
         let source = |task: Arc<Task>| {
             let tail = tail(&task);
@@ -126,7 +125,7 @@ impl Query {
         Ok(tasks.into_iter().map(source).collect())
     }
 
-    /// What the reader of a whole job has not been offered yet: read from the start, also what has ended meanwhile.
+    /// The job's tasks that are not yet `known`, including ended ones. They are read from the start.
     pub(super) fn later(&self, view: &State, known: impl Fn(TaskId) -> bool) -> Vec<Source> {
         let fresh = self.job(view).into_iter().flat_map(|job| view.tasks_of(job.id));
         let fresh = fresh.filter(|task| task.node.is_some() && !known(task.id));
@@ -146,8 +145,8 @@ impl Query {
         }
     }
 
-    /// Those that live; when none does, the newest of each slot; and those whose logs the reader has begun. Who follows
-    /// also gets what ended before it came and belongs to what it follows; what it had no room to remember it gets again.
+    /// Selects live tasks (or the newest in each slot if none is live) and tasks with resume positions. Following
+    /// also selects relevant ended tasks, which are read again if the client evicted their positions.
     fn tasks_of(&self, view: &State, job: &Job) -> Vec<Arc<Task>> {
         let all = || view.tasks_of(job.id).filter(|task| task.node.is_some());
         let lives = |task: &Arc<Task>| !task.status.state.is_terminal();
@@ -163,8 +162,8 @@ impl Query {
         all().filter(wanted).cloned().collect()
     }
 
-    /// Whether an ended task is a part of what is followed: a run of a batch is all of its tasks; of a service it is the
-    /// one that a slot had last, unless it was stopped.
+    /// Whether following includes this ended task: any task of the current batch run, or the newest in a service's
+    /// slot unless it was stopped.
     fn belongs(&self, job: &Job, task: &Task, newest: bool) -> bool {
         let batch = job.spec().is_some_and(|spec| matches!(spec.kind, JobKind::Batch { .. }));
         let part =
@@ -172,7 +171,7 @@ impl Query {
         part || self.is_later(task.id)
     }
 
-    /// Whether the task came after all whose logs the reader has begun.
+    /// Whether the task is newer than every task with a resume position.
     fn is_later(&self, task: TaskId) -> bool {
         self.resume.last_key_value().is_some_and(|(newest, _)| task > *newest)
     }
@@ -183,7 +182,7 @@ impl Query {
             task_id: task.id.0,
             follow: self.follow && !previous,
             since: self.since.map(timestamp),
-            // Who resumes has had its tail.
+            // A resuming client has already received the tail.
             tail: tail.filter(|_| cursor.is_none()),
             previous,
             cursor: cursor.cloned().unwrap_or_default(),
@@ -193,7 +192,7 @@ impl Query {
         Source { task, order }
     }
 
-    /// Whether more tasks may come that the reader wants.
+    /// Whether the job may still produce tasks to follow.
     pub(super) fn awaits_more(&self, view: &State) -> bool {
         self.job(view).is_some_and(|job| job.status.wants_tasks() || has_live(view, job.id))
     }
@@ -210,7 +209,8 @@ fn never_restarted(task: &Task) -> bool {
 fn predecessor(view: &State, task: &Task) -> Result<Arc<Task>, ApiError> {
     let before = |t: &&Arc<Task>| t.id < task.id && t.node.is_some() && t.status.state != TaskState::Orphaned;
     view.tasks_of_slot(task.job, task.slot).rev().find(before).cloned().ok_or_else(|| {
-        let text = format!("task {} was never restarted and nothing ran in its slot before", task.id);
+        let text =
+            format!("task {} has no previous log: it never restarted and is the first in its slot", task.id);
         ApiError::new(Reason::LogNotFound, text).with("task", task.id)
     })
 }
@@ -288,7 +288,7 @@ pub(super) mod tests {
     const BATCH: JobKind = JobKind::Batch { completions: 3, parallelism: 2 };
 
     #[test]
-    fn who_follows_also_gets_what_ended_before_and_belongs_to_it() {
+    fn follow_includes_relevant_ended_tasks() {
         use TaskState::{Complete, Failed, Running};
         let follow = || pb::ReadLogsRequest { follow: true, ..Default::default() };
         let ids = |lab: &Lab, request| chosen(lab, request).into_iter().map(|(id, _)| id).collect::<Vec<_>>();
@@ -324,7 +324,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_task_that_waited_for_its_seat_still_gets_only_its_last_lines() {
+    fn queued_task_keeps_its_tail_limit() {
         let lab = job(BATCH, &[0, 1, 2, 3].map(|slot| (slot, TaskState::Running)));
         let mut resume = resume(&lab, [0, 2]);
         resume[1].cursor = TAIL.to_owned();

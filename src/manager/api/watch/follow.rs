@@ -1,7 +1,7 @@
-//! A watch that follows the changes.
+//! The phase of a watch that streams changes.
 //!
-//! The client's connection itself takes them from the hub when it has room for more: no task and no queue stand between,
-//! and who does not read holds nothing but a place.
+//! The connection pulls changes directly from the hub, with no task or queue in between, so a stalled client holds
+//! little more than a cursor.
 
 use std::{
     collections::VecDeque,
@@ -18,94 +18,102 @@ use tokio::sync::oneshot;
 
 use super::{End, Watch, message};
 use crate::hub::{
-    places::{Call, Seat},
+    registry::{Signal, WatchHandle},
     ring::{Entry, Missing},
 };
 
-/// Revisions that are read at once.
-const AT_ONCE: usize = 64;
+/// Revisions fetched from the hub per read.
+const BATCH_SIZE: usize = 64;
 
-/// The changes after a watch's place, as its connection asks for them.
-pub(super) struct Follower {
+/// Yields the changes after the watch's cursor on demand.
+pub(super) struct ChangeStream {
     watch: Watch,
-    /// Revisions that were read, and the messages of the first one if there are several.
+    /// Buffered revisions. `messages` holds the unsent parts of the first.
     entries: VecDeque<Arc<Entry>>,
     messages: VecDeque<Bytes>,
-    /// There may be more of them.
+    /// Whether the hub may have more revisions.
     full: bool,
-    /// A bookmark is wanted.
-    mark: bool,
-    /// It was behind when it began: who resumes wants to know when that is the present, and not only at the next turn.
+    /// Whether a bookmark is due.
+    bookmark_due: bool,
+    /// Whether the watch started behind the head, in which case it sends a bookmark as soon as it catches up.
     behind: bool,
     cut: oneshot::Receiver<End>,
-    /// Gone with it, which the guard sees.
+    /// Dropping this stops the guard.
     _here: oneshot::Sender<Infallible>,
 }
 
-/// Calls for bookmarks, and cuts a watch off that its client does not read, and all of them when the manager stops.
+/// Schedules bookmarks, and ends the watch if its client stalls or the manager stops.
 pub(super) struct Guard {
-    seat: Arc<Seat>,
-    /// `None` once it is said.
+    handle: Arc<WatchHandle>,
+    /// `None` once the watch has been ended.
     cut: Option<oneshot::Sender<End>>,
     left: oneshot::Receiver<Infallible>,
     clock: Clock,
-    patience: Duration,
-    /// Between two bookmarks.
+    stall_timeout: Duration,
+    /// The bookmark interval.
     interval: Duration,
 }
 
-impl Follower {
-    /// Goes on after the watch's place.
+impl ChangeStream {
+    /// Starts after the watch's cursor.
     pub(super) fn new(watch: Watch) -> (Self, Guard) {
         let ((cut, ended), (here, left)) = (oneshot::channel(), oneshot::channel());
         let guard = Guard {
-            seat: watch.seat.clone(),
+            handle: watch.handle.clone(),
             cut: Some(cut),
             left,
             clock: watch.core.clock.clone(),
-            patience: watch.limits.patience,
+            stall_timeout: watch.limits.stall_timeout,
             interval: watch.limits.bookmark,
         };
-        let behind = watch.place < *watch.head.borrow();
+        let behind = watch.cursor < *watch.head.borrow();
         let (entries, messages) = (VecDeque::new(), VecDeque::new());
-        let follower =
-            Self { watch, entries, messages, full: true, mark: false, behind, cut: ended, _here: here };
-        (follower, guard)
+        let change_stream = Self {
+            watch,
+            entries,
+            messages,
+            full: true,
+            bookmark_due: false,
+            behind,
+            cut: ended,
+            _here: here,
+        };
+        (change_stream, guard)
     }
 
     /// The next message, or why there will be none.
     pub(super) fn poll(&mut self, context: &Context<'_>) -> Poll<Result<Bytes, End>> {
         loop {
-            let calls = self.watch.seat.listen();
-            if calls.have(Call::End) {
-                // Nobody looks after it any more, if nothing is said.
+            let signals = self.watch.handle.take_signals();
+            if signals.contains(Signal::End) {
+                // A guard dropped without a reason means shutdown.
                 return Poll::Ready(Err(self.cut.try_recv().unwrap_or(End::Stopping)));
             }
-            self.full |= calls.have(Call::News);
-            self.mark |= calls.have(Call::Bookmark);
-            if let Some(message) = self.at_hand() {
+            self.full |= signals.contains(Signal::Changes);
+            self.bookmark_due |= signals.contains(Signal::Bookmark);
+            if let Some(message) = self.next_buffered() {
                 return Poll::Ready(Ok(message));
             }
-            if std::mem::take(&mut self.mark) {
+            if std::mem::take(&mut self.bookmark_due) {
                 return Poll::Ready(Ok(self.watch.bookmark()));
             }
             if self.full {
                 self.read()?;
             } else if std::mem::take(&mut self.behind) {
                 return Poll::Ready(Ok(self.watch.bookmark()));
-            } else if self.watch.seat.rest(context.waker()) {
+            } else if self.watch.handle.park(context.waker()) {
                 return Poll::Pending;
             }
         }
     }
 
-    /// The next message of what was read.
-    pub(super) fn at_hand(&mut self) -> Option<Bytes> {
+    /// The next buffered message.
+    pub(super) fn next_buffered(&mut self) -> Option<Bytes> {
         while self.messages.is_empty() {
             let entry = self.entries.front()?;
             if let Some(message) = message::whole(entry, &self.watch.filter) {
                 self.passed();
-                self.watch.seat.take();
+                self.watch.handle.record_sent();
                 return Some(message);
             }
             self.messages = message::of(entry, &self.watch.filter).into();
@@ -117,70 +125,70 @@ impl Follower {
         if self.messages.is_empty() {
             self.passed();
         }
-        self.watch.seat.take();
+        self.watch.handle.record_sent();
         message
     }
 
-    /// The first revision was told whole.
+    /// Advances past the first buffered revision.
     fn passed(&mut self) {
         if let Some(entry) = self.entries.pop_front() {
             self.watch.reach(entry.revision);
         }
     }
 
-    /// Reads what there is after its place.
+    /// Fetches the revisions after the cursor.
     fn read(&mut self) -> Result<(), End> {
         let head = *self.watch.head.borrow();
-        let entries = self.watch.hub.after(self.watch.place, AT_ONCE).map_err(|missing| {
+        let entries = self.watch.hub.after(self.watch.cursor, BATCH_SIZE).map_err(|missing| {
             let end = match missing {
                 Missing::Replaced { oldest } => End::Compacted(oldest),
                 Missing::Dropped { .. } => End::TooSlow,
             };
-            metrics::api_watches_cut(end.word(), 1);
+            metrics::api_watches_cut(end.label(), 1);
             end
         })?;
-        self.full = entries.len() == AT_ONCE;
+        self.full = entries.len() == BATCH_SIZE;
         if entries.is_empty() {
             // Nothing of interest up to the head.
-            self.watch.reach(self.watch.place.max(head));
+            self.watch.reach(self.watch.cursor.max(head));
         }
         self.entries = entries.into();
         Ok(())
     }
 
-    /// What its client is told of its end.
+    /// The error that ends the stream.
     pub(super) fn error(&self, end: End) -> tonic::Status {
         self.watch.error(end).into()
     }
 }
 
 impl Guard {
-    /// Until the watch has ended.
+    /// Runs until the watch ends.
     pub(super) async fn run(mut self, group: &TaskGroup) {
-        let moved = |seat: &Seat| (seat.reached(), seat.taken());
-        let (mut before, clock) = (moved(&self.seat), self.clock.clone());
+        let moved = |handle: &WatchHandle| (handle.reached(), handle.sent());
+        let (mut before, clock) = (moved(&self.handle), self.clock.clone());
         let due = || clock.sleep_until(clock.monotonic().saturating_add(self.interval));
-        let (bookmark, patience) = (due(), tokio::time::sleep(self.patience));
-        tokio::pin!(bookmark, patience);
+        let (bookmark, stall_timeout) = (due(), tokio::time::sleep(self.stall_timeout));
+        tokio::pin!(bookmark, stall_timeout);
         let end = loop {
             tokio::select! {
                 _ = &mut self.left => return,
                 () = group.cancelled() => break End::Stopping,
                 () = &mut bookmark => {
-                    self.seat.call(Call::Bookmark);
+                    self.handle.signal(Signal::Bookmark);
                     bookmark.set(due());
                 }
-                () = &mut patience => {
-                    let now = moved(&self.seat);
-                    if now == before && self.seat.is_behind() {
+                () = &mut stall_timeout => {
+                    let now = moved(&self.handle);
+                    if now == before && self.handle.is_behind() {
                         break End::TooSlow;
                     }
                     before = now;
-                    patience.set(tokio::time::sleep(self.patience));
+                    stall_timeout.set(tokio::time::sleep(self.stall_timeout));
                 }
             }
         };
-        metrics::api_watches_cut(end.word(), 1);
+        metrics::api_watches_cut(end.label(), 1);
         if let Some(cut) = self.cut.take() {
             let _left = cut.send(end);
         }
@@ -188,10 +196,10 @@ impl Guard {
 }
 
 impl Drop for Guard {
-    /// However it ends, the watch does, too.
+    /// Ends the watch even if the guard's task was aborted.
     fn drop(&mut self) {
         self.cut = None;
-        self.seat.call(Call::End);
+        self.handle.signal(Signal::End);
     }
 }
 
@@ -202,31 +210,37 @@ mod tests {
     use quorate_model::Revision;
 
     use super::*;
-    use crate::hub::places::Places;
+    use crate::hub::registry::Registry;
 
     const PATIENCE: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn who_takes_one_message_after_the_other_is_not_cut_off() {
-        let places = Places::default();
+    async fn progress_within_a_revision_is_not_a_stall() {
+        let registry = Registry::default();
         let (open, (cut, mut ended), (_here, left)) =
-            (places.enter(Revision(1)), oneshot::channel(), oneshot::channel());
-        places.tell(0, Revision(2));
-        let seat = open.seat();
+            (registry.register(Revision(1)), oneshot::channel(), oneshot::channel());
+        registry.notify(0, Revision(2));
+        let handle = open.handle();
         let clock = Clock::manual(Timestamp::EPOCH);
-        let guard =
-            Guard { cut: Some(cut), seat: seat.clone(), left, clock, patience: PATIENCE, interval: PATIENCE };
+        let guard = Guard {
+            cut: Some(cut),
+            handle: handle.clone(),
+            left,
+            clock,
+            stall_timeout: PATIENCE,
+            interval: PATIENCE,
+        };
         let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
         let mut guarding = Box::pin(guard.run(&group));
-        // All of them are of one revision, so its place stays what it is.
+        // The messages belong to one revision, so the cursor does not move.
         for _ in 0..20 {
             assert!(poll!(&mut guarding).is_pending());
-            seat.take();
+            handle.record_sent();
             tokio::time::advance(PATIENCE).await;
         }
         assert!(poll!(&mut guarding).is_pending() && ended.try_recv().is_err());
         guarding.await;
         assert!(matches!(ended.await, Ok(End::TooSlow)), "then it took nothing more");
-        assert!(seat.listen().have(Call::End));
+        assert!(handle.take_signals().contains(Signal::End));
     }
 }

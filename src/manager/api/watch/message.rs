@@ -1,4 +1,4 @@
-//! What watchers are sent: messages as gRPC carries them, those of a revision put together from what is encoded already.
+//! Builds gRPC-framed watch messages from pre-encoded objects.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::{
@@ -7,18 +7,18 @@ use prost::{
 };
 use quorate_wire::{api as pb, common::timestamp};
 
-use super::{MOST_BYTES, MOST_CHANGES};
+use super::{MAX_BYTES, MAX_CHANGES};
 use crate::hub::{
     filter::Filter,
     ring::{Entry, Tagged},
 };
 
-/// The number of `WatchResponse.changes`.
+/// The field number of `WatchResponse.changes`.
 const CHANGES: u32 = 2;
-/// Room for what a message says beside its changes.
+/// Capacity reserved for the other fields.
 const HEAD: usize = 32;
 
-/// What precedes each message: a zero, since none is compressed, and its length in four bytes.
+/// Length of the gRPC frame header: a compression flag (always zero) and a 4-byte length.
 pub(super) const PREFIX: usize = 5;
 
 /// A change as a watcher sees it.
@@ -32,7 +32,7 @@ pub(super) fn encoded(message: &pb::WatchResponse) -> Bytes {
     sealed(bytes)
 }
 
-/// The same of what was written behind room for a prefix.
+/// Fills in the frame header reserved at the start of `bytes`.
 fn sealed(mut bytes: BytesMut) -> Bytes {
     // Messages are bounded far below four gigabytes.
     let length = u32::try_from(bytes.len().saturating_sub(PREFIX)).unwrap_or(u32::MAX);
@@ -42,14 +42,14 @@ fn sealed(mut bytes: BytesMut) -> Bytes {
     bytes.freeze()
 }
 
-/// The one message of a small revision, for a watcher that wants all of it: most of a job, a node or a namespace do.
+/// The shared, cached message for the common case: a revision with one change that the filter passes unaltered.
 pub(super) fn whole(entry: &Entry, filter: &Filter) -> Option<Bytes> {
     let [only] = entry.changes.as_slice() else { return None };
     let kind = filter.sees(only).filter(|kind| *kind == only.kind)?;
     Some(entry.whole.get_or_init(|| message(entry, &[(kind, only)], false)).clone())
 }
 
-/// What the watcher wants of a revision, each a [`pb::WatchResponse`]; nothing, if it wants nothing of it.
+/// Encodes a revision's matching changes as zero or more [`pb::WatchResponse`] messages.
 pub(super) fn of(entry: &Entry, filter: &Filter) -> Vec<Bytes> {
     let seen: Vec<Seen<'_>> =
         entry.changes.iter().filter_map(|tagged| Some((filter.sees(tagged)?, tagged))).collect();
@@ -62,25 +62,25 @@ pub(super) fn of(entry: &Entry, filter: &Filter) -> Vec<Bytes> {
     messages
 }
 
-/// How many of the changes go into one message: one at least.
+/// How many changes fit in the next message. Always at least one.
 fn fitting(seen: &[Seen<'_>]) -> usize {
     let mut bytes = 0;
     let fits = |(_, tagged): &&Seen<'_>| {
-        let fits = bytes < MOST_BYTES;
-        bytes += tagged.told.encoded().len();
+        let fits = bytes < MAX_BYTES;
+        bytes += tagged.object.encoded().len();
         fits
     };
-    seen.iter().take(MOST_CHANGES).take_while(fits).count()
+    seen.iter().take(MAX_CHANGES).take_while(fits).count()
 }
 
 fn message(entry: &Entry, changes: &[Seen<'_>], partial: bool) -> Bytes {
-    let length = changes.iter().map(|(_, tagged)| HEAD + tagged.told.encoded().len()).sum::<usize>();
+    let length = changes.iter().map(|(_, tagged)| HEAD + tagged.object.encoded().len()).sum::<usize>();
     let mut message = BytesMut::with_capacity(PREFIX + HEAD + length);
     message.put_bytes(0, PREFIX);
     for (kind, tagged) in changes {
-        // Parts of a message one after the other are the message: its kind is the watcher's, its object everybody's.
+        // Concatenated protobuf fields merge, so the per-watcher kind can precede the shared object.
         let kind = pb::Change { kind: (*kind).into(), object: None };
-        let object = tagged.told.encoded();
+        let object = tagged.object.encoded();
         let length = (kind.encoded_len() + object.len()) as u64;
         encode_key(CHANGES, WireType::LengthDelimited, &mut message);
         encode_varint(length, &mut message);

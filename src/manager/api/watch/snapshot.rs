@@ -1,4 +1,4 @@
-//! How a watch begins: with the objects as they are, or with a word on where it goes on.
+//! The first phase of a watch: a snapshot, or a bookmark when resuming.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -9,107 +9,112 @@ use quorate_telemetry::metrics;
 use quorate_wire::api::{self as pb, change};
 use tokio::sync::oneshot;
 
-use super::{End, MOST_BYTES, MOST_CHANGES, Watch, follow::Follower, message};
+use super::{End, MAX_BYTES, MAX_CHANGES, Watch, follow::ChangeStream, message};
 use crate::{
-    api::output::{Gone, Output},
-    hub::{filter::Filter, present::Present},
+    api::output::{Disconnected, Output},
+    hub::{filter::Filter, object_view::ObjectView},
 };
 
-/// Objects of a snapshot that are looked at without a pause.
-const AT_A_TIME: usize = 2000;
+/// Objects examined between yields to the runtime.
+const YIELD_INTERVAL: usize = 2000;
 
-/// A watch until it follows the changes.
+/// A watch in its first phase.
 pub(super) struct Opening {
     pub(super) watch: Watch,
     pub(super) output: Output<Bytes>,
 }
 
 impl Opening {
-    /// Begins the watch, hands it over to the client's connection, and looks after it to its end.
+    /// Sends the snapshot, hands the watch to the connection, then supervises it until it ends.
     pub(super) async fn run(
         mut self,
         snapshot: Option<State>,
-        follow: oneshot::Sender<Follower>,
+        follow: oneshot::Sender<ChangeStream>,
         group: &TaskGroup,
     ) {
         let begun = tokio::select! {
             begun = self.open(snapshot) => begun.map_err(|gone| match gone {
-                Gone::Left => None,
-                Gone::TooSlow => Some(End::TooSlow),
+                Disconnected::Closed => None,
+                Disconnected::TooSlow => Some(End::TooSlow),
             }),
             () = group.cancelled() => Err(Some(End::Stopping)),
         };
         match begun {
             Ok(()) => {
-                let (follower, guard) = Follower::new(self.watch);
+                let (change_stream, guard) = ChangeStream::new(self.watch);
                 self.output.end(None);
                 drop(self.output);
                 // An error means that the client left.
-                let _left = follow.send(follower);
+                let _left = follow.send(change_stream);
                 guard.run(group).await;
             }
             Err(None) => {}
             Err(Some(end)) => {
-                metrics::api_watches_cut(end.word(), 1);
+                metrics::api_watches_cut(end.label(), 1);
                 self.output.end(Some(self.watch.error(end)));
             }
         }
     }
 
-    async fn open(&mut self, snapshot: Option<State>) -> Result<(), Gone> {
+    async fn open(&mut self, snapshot: Option<State>) -> Result<(), Disconnected> {
         let Some(state) = snapshot else { return self.output.offer(self.watch.bookmark()).await };
         let sent = tokio::time::timeout(self.watch.limits.snapshot, self.begin(state)).await;
-        sent.unwrap_or(Err(Gone::TooSlow))
+        sent.unwrap_or(Err(Disconnected::TooSlow))
     }
 
-    /// The objects as they are, and the bookmark that ends them.
+    /// Sends the snapshot and the bookmark that ends it.
     ///
-    /// Changes may come faster than a huge state is read, and be gone from the ring when it is. What changed meanwhile is
-    /// told then as part of the snapshot: less each time, so that every reader that keeps up with what it asked for comes
-    /// to an end.
-    async fn begin(&mut self, state: State) -> Result<(), Gone> {
-        let (mut told, mut state) = (None, state);
+    /// While a large snapshot is being read, later changes may be evicted from the ring. The snapshot is then
+    /// extended with the difference to a newer view. For a client that keeps up, each difference is smaller than
+    /// the last.
+    async fn begin(&mut self, state: State) -> Result<(), Disconnected> {
+        let (mut previous, mut state) = (None, state);
         loop {
-            self.tell(told.as_ref(), &state).await?;
-            // First: nothing waits between this look and the first changes.
+            self.send_objects(previous.as_ref(), &state).await?;
+            // Drain first, so that there is no delay between the check below and reading the ring.
             self.output.read().await?;
             let reached = state.applied().index;
             if self.watch.hub.oldest() <= reached {
                 self.watch.reach(reached);
                 return self.output.offer(self.watch.bookmark()).await;
             }
-            told = Some(std::mem::replace(&mut state, self.watch.core.node.view()));
+            previous = Some(std::mem::replace(&mut state, self.watch.core.node.view()));
         }
     }
 
-    /// The objects of a state, or only what is not as it was `told`.
-    pub(super) async fn tell(&mut self, told: Option<&State>, state: &State) -> Result<(), Gone> {
+    /// Sends the matching objects of `state`, or only those that differ from `previous`.
+    pub(super) async fn send_objects(
+        &mut self,
+        previous: Option<&State>,
+        state: &State,
+    ) -> Result<(), Disconnected> {
         let Self { watch, output } = self;
         let mut part = Part { message: part(state.applied().index), bytes: 0, looked_at: 0 };
         part.message.meta = Some(watch.core.meta(state));
-        let (told, now) = (told.map(Present::of), Present::of(state));
-        let takes = |filter: &Filter, state: &Present<'_>, object: &_| {
-            state.tags(object).is_some_and(|tags| filter.takes(&tags))
+        let (previous, now) = (previous.map(ObjectView::of), ObjectView::of(state));
+        let matches = |filter: &Filter, state: &ObjectView<'_>, object: &_| {
+            state.tags(object).is_some_and(|tags| filter.matches(&tags))
         };
-        for old in told.iter().flat_map(|told| told.objects(&watch.filter)) {
-            part.look().await;
-            let stays = || now.find(&old).is_some_and(|object| takes(&watch.filter, &now, &object));
-            if told.as_ref().is_some_and(|told| takes(&watch.filter, told, &old)) && !stays() {
-                // As it is now, if it only left what is watched.
+        for old in previous.iter().flat_map(|previous| previous.objects(&watch.filter)) {
+            part.maybe_yield().await;
+            let stays = || now.find(&old).is_some_and(|object| matches(&watch.filter, &now, &object));
+            if previous.as_ref().is_some_and(|previous| matches(&watch.filter, previous, &old)) && !stays() {
+                // An object that merely stopped matching is sent in its current form.
                 let object = match now.find(&old) {
                     Some(object) => now.object(&object),
-                    None => told.as_ref().and_then(|told| told.object(&old)),
+                    None => previous.as_ref().and_then(|previous| previous.object(&old)),
                 };
                 part.add(output, pb::ChangeKind::Deleted, object).await?;
             }
         }
         for object in now.objects(&watch.filter) {
-            part.look().await;
-            let known = |told: &Present<'_>| {
-                let old = told.find(&object);
-                old.is_some_and(|old| takes(&watch.filter, told, &old)) && now.is_as_in(told, &object)
+            part.maybe_yield().await;
+            let known = |previous: &ObjectView<'_>| {
+                let old = previous.find(&object);
+                old.is_some_and(|old| matches(&watch.filter, previous, &old))
+                    && now.is_as_in(previous, &object)
             };
-            if takes(&watch.filter, &now, &object) && !told.as_ref().is_some_and(known) {
+            if matches(&watch.filter, &now, &object) && !previous.as_ref().is_some_and(known) {
                 part.add(output, pb::ChangeKind::Present, now.object(&object)).await?;
             }
         }
@@ -120,7 +125,7 @@ impl Opening {
     }
 }
 
-/// A part of a snapshot that is put together.
+/// A snapshot message being assembled.
 struct Part {
     message: pb::WatchResponse,
     bytes: usize,
@@ -128,25 +133,25 @@ struct Part {
 }
 
 impl Part {
-    /// Before each object: a filter that takes little must not hold a worker for the whole state.
-    async fn look(&mut self) {
+    /// Yields periodically, so that a selective filter does not block a worker for a whole scan.
+    async fn maybe_yield(&mut self) {
         self.looked_at += 1;
-        if self.looked_at.is_multiple_of(AT_A_TIME) {
+        if self.looked_at.is_multiple_of(YIELD_INTERVAL) {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Adds an object, and sends what is full.
+    /// Adds an object and sends the message if it is full.
     async fn add(
         &mut self,
         output: &mut Output<Bytes>,
         kind: pb::ChangeKind,
         object: Option<change::Object>,
-    ) -> Result<(), Gone> {
+    ) -> Result<(), Disconnected> {
         let change = pb::Change { kind: kind.into(), object };
         self.bytes += change.encoded_len();
         self.message.changes.push(change);
-        if self.message.changes.len() < MOST_CHANGES && self.bytes < MOST_BYTES {
+        if self.message.changes.len() < MAX_CHANGES && self.bytes < MAX_BYTES {
             return Ok(());
         }
         let next = part(Revision(self.message.revision));

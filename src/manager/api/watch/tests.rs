@@ -1,4 +1,4 @@
-//! Watches of a manager without a cluster, by a clock that the test moves.
+//! Watches on a single manager with a manual clock.
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use futures::{Stream, StreamExt as _};
 use prost::Message as _;
 use quorate_base::time::{Clock, Timestamp};
 use quorate_model::{JobId, JobKind, JobVersion, Slot};
-use quorate_raft::Beginning;
+use quorate_raft::Baseline;
 use quorate_state::{Actor, Command, Envelope, NewTasks, Object, Position, State, apply, lab};
 
 use hyper::body::Body as _;
 
-use super::{answers::Answer, follow::Follower, *};
-use crate::{duties::tests::alone, hub::present::Present};
+use super::{body::WatchBody, follow::ChangeStream, *};
+use crate::{duties::tests::alone, hub::object_view::ObjectView};
 
 /// Longest wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -21,18 +21,18 @@ async fn service(limits: WatchLimits, group: &TaskGroup) -> WatchApi {
     let core = alone(group).await;
     let core = Core { clock: Clock::manual(Timestamp::EPOCH), ..core };
     let (updates, applied) = (core.node.updates(), core.node.applied());
-    let hub = Hub::start(Beginning { updates, applied, state: core.node.view() }, &limits, group);
+    let hub = Hub::start(Baseline { updates, applied, state: core.node.view() }, &limits, group);
     WatchApi::new(core, hub, limits, group.clone())
 }
 
-async fn jobs(api: &WatchApi) -> Watching {
+async fn jobs(api: &WatchApi) -> WatchStream {
     let request = pb::WatchRequest { kinds: vec![pb::ObjectKind::Job.into()], ..pb::WatchRequest::default() };
     api.watch(&request).await.unwrap()
 }
 
 async fn next(watch: &mut (impl Stream<Item = Result<Bytes, tonic::Status>> + Unpin)) -> pb::WatchResponse {
-    let said = tokio::time::timeout(PATIENCE, watch.next()).await.expect("nothing was said").unwrap();
-    read(&said.unwrap())
+    let item = tokio::time::timeout(PATIENCE, watch.next()).await.expect("nothing was said").unwrap();
+    read(&item.unwrap())
 }
 
 /// What a client reads of a message.
@@ -50,9 +50,9 @@ async fn settle() {
 }
 
 #[tokio::test]
-async fn a_silent_watch_says_how_far_it_is_at_every_interval() {
+async fn idle_watch_sends_periodic_bookmarks() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let limits = WatchLimits { bookmark: Duration::from_secs(7), ..WatchLimits::USUAL };
+    let limits = WatchLimits { bookmark: Duration::from_secs(7), ..WatchLimits::DEFAULT };
     let api = service(limits, &group).await;
     let mut watch = jobs(&api).await;
     assert!(next(&mut watch).await.bookmark, "the end of the snapshot");
@@ -61,15 +61,15 @@ async fn a_silent_watch_says_how_far_it_is_at_every_interval() {
         settle().await;
         assert!(futures::poll!(watch.next()).is_pending(), "too early");
         api.core.clock.advance(Duration::from_millis(1));
-        let said = next(&mut watch).await;
-        assert!(said.bookmark && said.meta.is_some() && said.changes.is_empty(), "{said:?}");
+        let item = next(&mut watch).await;
+        assert!(item.bookmark && item.meta.is_some() && item.changes.is_empty(), "{item:?}");
     }
 }
 
 #[tokio::test]
 async fn a_watch_that_is_not_read_lags_until_it_is() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let limits = WatchLimits { patience: Duration::from_secs(3600), ..WatchLimits::USUAL };
+    let limits = WatchLimits { stall_timeout: Duration::from_secs(3600), ..WatchLimits::DEFAULT };
     let api = service(limits, &group).await;
     let mut watch = jobs(&api).await;
     assert_eq!(api.hub.lag(), 0);
@@ -91,12 +91,12 @@ async fn a_watch_that_is_not_read_lags_until_it_is() {
 }
 
 #[tokio::test]
-async fn what_is_ready_goes_out_in_one_piece_and_whole() {
+async fn ready_messages_share_one_frame() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let api = service(WatchLimits::USUAL, &group).await;
-    let mut answer = Box::pin(Answer::new(jobs(&api).await));
+    let api = service(WatchLimits::DEFAULT, &group).await;
+    let mut response = Box::pin(WatchBody::new(jobs(&api).await));
     let mut frame = async || {
-        let polled = std::future::poll_fn(|context| answer.as_mut().poll_frame(context));
+        let polled = std::future::poll_fn(|context| response.as_mut().poll_frame(context));
         tokio::time::timeout(PATIENCE, polled).await.expect("nothing was said").unwrap().unwrap()
     };
     assert!(read(&frame().await.into_data().unwrap()).bookmark);
@@ -108,35 +108,35 @@ async fn what_is_ready_goes_out_in_one_piece_and_whole() {
         written.push(done.revision.0);
     }
     head.wait_for(|reached| reached.0 >= written[4]).await.unwrap();
-    let (mut piece, mut told) = (frame().await.into_data().unwrap(), Vec::new());
+    let (mut piece, mut previous) = (frame().await.into_data().unwrap(), Vec::new());
     while !piece.is_empty() {
         let length = u32::from_be_bytes(piece[1..message::PREFIX].try_into().unwrap()) as usize;
-        told.push(read(&piece.split_to(message::PREFIX + length)).revision);
+        previous.push(read(&piece.split_to(message::PREFIX + length)).revision);
     }
-    assert_eq!(told, written);
+    assert_eq!(previous, written);
 }
 
-/// A watch that has said nothing yet.
+/// A watch that has sent nothing yet.
 fn unopened(api: &WatchApi, request: &pb::WatchRequest) -> Watch {
     Watch {
         core: api.core.clone(),
         head: api.hub.head(),
         hub: api.hub.clone(),
-        place: Revision(0),
-        seat: api.hub.enter(Revision(0)).seat(),
+        cursor: Revision(0),
+        handle: api.hub.register(Revision(0)).handle(),
         filter: Filter::read(request).unwrap(),
         limits: api.limits,
     }
 }
 
 #[tokio::test]
-async fn a_watch_that_nobody_looks_after_any_more_says_where_to_go_on() {
+async fn dropping_the_guard_ends_the_watch() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let api = service(WatchLimits::USUAL, &group).await;
-    let (follower, guard) = Follower::new(unopened(&api, &pb::WatchRequest::default()));
+    let api = service(WatchLimits::DEFAULT, &group).await;
+    let (change_stream, guard) = ChangeStream::new(unopened(&api, &pb::WatchRequest::default()));
     drop(guard);
-    let said: Vec<_> = Watching::Following(Box::new(follower)).collect().await;
-    let reasons = said.iter().map(|said| ApiError::from_status(said.as_ref().unwrap_err()).reason);
+    let item: Vec<_> = WatchStream::Following(Box::new(change_stream)).collect().await;
+    let reasons = item.iter().map(|item| ApiError::from_status(item.as_ref().unwrap_err()).reason);
     assert_eq!(reasons.collect::<Vec<_>>(), [Reason::ShuttingDown]);
 }
 
@@ -155,16 +155,16 @@ fn run(state: &mut State, command: Command) {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_goes_on_tells_what_left_and_entered_the_filters_meanwhile() {
+async fn extended_snapshot_reports_filter_transitions() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let api = service(WatchLimits::USUAL, &group).await;
-    let mut told = State::new();
+    let api = service(WatchLimits::DEFAULT, &group).await;
+    let mut previous = State::new();
     for (name, app) in
         [("stays", "web"), ("leaves", "web"), ("comes", "db"), ("counts", "web"), ("goes", "web")]
     {
-        job(&mut told, name, app, 1);
+        job(&mut previous, name, app, 1);
     }
-    let mut now = told.clone();
+    let mut now = previous.clone();
     job(&mut now, "leaves", "db", 1);
     job(&mut now, "comes", "web", 1);
     let new = NewTasks { first: Slot(0), count: 1, attempt: 0, not_before: Timestamp::EPOCH };
@@ -175,34 +175,35 @@ async fn a_snapshot_that_goes_on_tells_what_left_and_entered_the_filters_meanwhi
 
     let request =
         pb::WatchRequest { selector: "app=web".into(), kinds: vec![1], ..pb::WatchRequest::default() };
-    let (output, mut answers) = Output::new(PATIENCE);
-    Opening { watch: unopened(&api, &request), output }.tell(Some(&told), &now).await.unwrap();
-    let said = next(&mut answers).await.changes.into_iter().map(|one| match (one.kind(), one.object) {
+    let (output, mut responses) = Output::new(PATIENCE);
+    Opening { watch: unopened(&api, &request), output }.send_objects(Some(&previous), &now).await.unwrap();
+    let item = next(&mut responses).await.changes.into_iter().map(|one| match (one.kind(), one.object) {
         (kind, Some(pb::change::Object::Job(job))) => (kind, job.name, job.version),
         other => panic!("{other:?}"),
     });
     let (gone, here) = (pb::ChangeKind::Deleted, pb::ChangeKind::Present);
     let wanted = [(gone, "leaves", 2), (gone, "goes", 1), (here, "comes", 2), (here, "counts", 1)];
     assert_eq!(
-        said.collect::<Vec<_>>(),
+        item.collect::<Vec<_>>(),
         wanted.map(|(kind, name, version)| (kind, name.to_owned(), version))
     );
 }
 
-/// What is put together from parts that are encoded already is the message as a whole.
+/// A message built from pre-encoded parts decodes like one encoded normally.
 #[tokio::test]
-async fn a_change_is_told_as_the_list_shows_it() {
+async fn change_matches_the_listed_object() {
     let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-    let api = service(WatchLimits::USUAL, &group).await;
+    let api = service(WatchLimits::DEFAULT, &group).await;
     let mut watch = jobs(&api).await;
     assert!(next(&mut watch).await.bookmark);
     let spec = Arc::new(lab::spec("web", JobKind::Service { replicas: 0 }).unwrap());
     let command = Command::ApplyJob { spec, expect: None };
     let written = api.core.proposer.submit(Actor::User("test".into()), None, command, 100).await.unwrap();
-    let said = next(&mut watch).await;
+    let item = next(&mut watch).await;
     let view = api.core.node.view();
     let job = Object::Job(view.jobs().next().unwrap().clone());
-    let change = pb::Change { kind: pb::ChangeKind::Created.into(), object: Present::of(&view).object(&job) };
-    assert_eq!((said.revision, said.changes), (written.revision.0, vec![change]));
-    assert!(said.time.is_some() && !said.partial && !said.snapshot && !said.bookmark);
+    let change =
+        pb::Change { kind: pb::ChangeKind::Created.into(), object: ObjectView::of(&view).object(&job) };
+    assert_eq!((item.revision, item.changes), (written.revision.0, vec![change]));
+    assert!(item.time.is_some() && !item.partial && !item.snapshot && !item.bookmark);
 }

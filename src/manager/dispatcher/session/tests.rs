@@ -7,7 +7,7 @@ use futures::{StreamExt as _, stream};
 use prost::Message as _;
 use quorate_base::tasks::TaskGroup;
 use quorate_model::{ClusterVersion, Epoch, Term, capability};
-use quorate_state::{Actor, Command};
+use quorate_state::{Actor, Command, Rejection};
 use quorate_telemetry::recorder;
 use quorate_wire::common;
 use tokio::sync::{mpsc, watch};

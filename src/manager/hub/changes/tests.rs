@@ -1,4 +1,4 @@
-//! Whoever follows the changes has at each revision what a snapshot of it tells.
+//! Applying the changes must give the same objects as a snapshot at every revision.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,7 +12,7 @@ use quorate_state::{Actor, Command, Envelope, NewTasks, Position, Report, apply,
 use quorate_wire::api::change;
 
 use super::*;
-use crate::hub::{filter::Filter, present::Present};
+use crate::hub::{filter::Filter, object_view::ObjectView};
 
 /// Applies commands as one revision; what it changed.
 fn step(state: &mut State, commands: Vec<Command>) -> Arc<[Event]> {
@@ -46,7 +46,7 @@ fn node(number: u8, zone: &str) -> Command {
     }
 }
 
-/// One of the things that happen to a cluster, by three dice.
+/// Derives a command from three random numbers.
 fn command((what, which, how): (u8, u8, u8)) -> Command {
     let job = if which.is_multiple_of(2) { "web" } else { "db" };
     let app = ["web", "db"][usize::from(how % 2)];
@@ -115,7 +115,8 @@ fn filters() -> Vec<Filter> {
 
 type Copy = BTreeMap<String, change::Object>;
 
-/// The key of an object and what is compared. What its tasks take of a node is told with the node's next change.
+/// An object's key and comparable fields. Node usage is excluded because it is sent only with the node's next
+/// change.
 fn seen(object: change::Object) -> (String, change::Object) {
     match object {
         change::Object::Job(job) => (format!("job {}", job.name), change::Object::Job(job)),
@@ -129,17 +130,17 @@ fn seen(object: change::Object) -> (String, change::Object) {
 }
 
 fn snapshot(state: &State, filter: &Filter) -> Copy {
-    let present = Present::of(state);
-    let takes = |object: &Object| present.tags(object).is_some_and(|tags| filter.takes(&tags));
-    let wanted = present.objects(filter).filter(takes);
+    let present = ObjectView::of(state);
+    let matches = |object: &Object| present.tags(object).is_some_and(|tags| filter.matches(&tags));
+    let wanted = present.objects(filter).filter(matches);
     wanted.filter_map(|object| present.object(&object)).map(seen).collect()
 }
 
-/// Applies what the watcher of a filter is told.
+/// Applies the changes that match the filter.
 fn follow(copy: &mut Copy, filter: &Filter, changes: &[Tagged]) {
     for tagged in changes {
         let Some(kind) = filter.sees(tagged) else { continue };
-        let (key, object) = seen(tagged.told.object().clone());
+        let (key, object) = seen(tagged.object.object().clone());
         let had = match kind {
             pb::ChangeKind::Deleted => copy.remove(&key),
             _ => copy.insert(key.clone(), object),
@@ -150,7 +151,7 @@ fn follow(copy: &mut Copy, filter: &Filter, changes: &[Tagged]) {
 
 proptest! {
     #[test]
-    fn a_copy_that_follows_the_changes_is_what_a_snapshot_tells(
+    fn applying_changes_matches_the_snapshot(
         script in prop::collection::vec(prop::collection::vec((0..16_u8, 0..12_u8, 0..8_u8), 1..4), 1..40),
     ) {
         let mut state = State::new();
@@ -162,26 +163,27 @@ proptest! {
         for dice in script {
             let before = state.clone();
             let events = step(&mut state, dice.into_iter().map(command).collect());
-            let names = Names { now: &state, before: &before, events: &events };
-            let changes = of_revision(&names, &mut tallies);
+            let lookup = Lookup { now: &state, before: &before, events: &events };
+            let changes = of_revision(&lookup, &mut tallies);
             for (copy, filter) in copies.iter_mut().zip(&filters) {
                 follow(copy, filter, &changes);
                 prop_assert_eq!(&*copy, &snapshot(&state, filter), "{:?}", filter);
             }
-            // Who counts afresh says the same: a manager that has just started.
-            prop_assert_eq!(changes, of_revision(&names, &mut Tallies::default()));
+            // A newly started manager, which has no cached counts, must agree.
+            prop_assert_eq!(changes, of_revision(&lookup, &mut Tallies::default()));
         }
     }
 }
 
-/// What the changes of a revision are to the watcher of a selector: which object, and how it changed.
-fn told(before: &State, now: &State, events: &[Event], selector: &str) -> Vec<(String, pb::ChangeKind)> {
+/// The objects and change kinds that a watch with this selector receives.
+fn observed(before: &State, now: &State, events: &[Event], selector: &str) -> Vec<(String, pb::ChangeKind)> {
     let request = pb::WatchRequest { selector: selector.to_owned(), ..Default::default() };
     let filter = Filter::read(&request).unwrap();
-    let changes = of_revision(&Names { now, before, events }, &mut Tallies::default());
-    let told =
-        changes.into_iter().filter_map(|tagged| Some((filter.sees(&tagged)?, seen(tagged.told.object()).0)));
-    told.map(|(kind, key)| (key, kind)).collect()
+    let changes = of_revision(&Lookup { now, before, events }, &mut Tallies::default());
+    let observed = changes
+        .into_iter()
+        .filter_map(|tagged| Some((filter.sees(&tagged)?, seen(tagged.object.object()).0)));
+    observed.map(|(kind, key)| (key, kind)).collect()
 }
 
 /// A state with job `web`, labelled `app=web`, and one running task of it.
@@ -200,11 +202,11 @@ fn a_job_that_is_relabelled_leaves_one_selector_and_enters_another_with_its_task
     let mut now = before.clone();
     let events = step(&mut now, vec![service("web", 1, "db", 0)]);
     let both = |kind| vec![("job web".to_owned(), kind), ("task t0".to_owned(), kind)];
-    assert_eq!(told(&before, &now, &events, "app=web"), both(pb::ChangeKind::Deleted));
-    assert_eq!(told(&before, &now, &events, "app=db"), both(pb::ChangeKind::Created));
+    assert_eq!(observed(&before, &now, &events, "app=web"), both(pb::ChangeKind::Deleted));
+    assert_eq!(observed(&before, &now, &events, "app=db"), both(pb::ChangeKind::Created));
     let job_alone = vec![("job web".to_owned(), pb::ChangeKind::Updated)];
-    assert_eq!(told(&before, &now, &events, "app"), job_alone, "nothing of the task changed");
-    assert_eq!(told(&before, &now, &events, "app=other"), []);
+    assert_eq!(observed(&before, &now, &events, "app"), job_alone, "nothing of the task changed");
+    assert_eq!(observed(&before, &now, &events, "app=other"), []);
 }
 
 #[test]
@@ -223,10 +225,10 @@ fn a_task_that_starts_moves_its_jobs_counts_once_and_what_moves_none_does_not() 
     let mut now = before.clone();
     let events = step(&mut now, vec![report(1, 0), report(2, 1)]);
     let changes =
-        of_revision(&Names { now: &now, before: &before, events: &events }, &mut Tallies::default());
+        of_revision(&Lookup { now: &now, before: &before, events: &events }, &mut Tallies::default());
     let jobs: Vec<_> = changes
         .iter()
-        .filter_map(|tagged| match tagged.told.object() {
+        .filter_map(|tagged| match tagged.object.object() {
             change::Object::Job(job) => Some((tagged.kind, job.converged, job.counts?.running)),
             _ => None,
         })
@@ -235,11 +237,11 @@ fn a_task_that_starts_moves_its_jobs_counts_once_and_what_moves_none_does_not() 
     let before = now.clone();
     let events = step(&mut now, vec![report(3, 2)]);
     let task_alone = vec![("task t0".to_owned(), pb::ChangeKind::Updated)];
-    assert_eq!(told(&before, &now, &events, ""), task_alone);
+    assert_eq!(observed(&before, &now, &events, ""), task_alone);
 }
 
 #[test]
-fn what_is_gone_by_now_is_told_by_its_name() {
+fn deleted_task_keeps_its_job_name() {
     let (state, empty) = (with_task(), State::new());
     let task = state.tasks().next().unwrap().clone();
     let gone = |object| Event { revision: Revision(9), change: Change::Deleted, object };
@@ -248,11 +250,11 @@ fn what_is_gone_by_now_is_told_by_its_name() {
     for (what, before, events) in
         [("known before", &state, &passing[..1]), ("came and went at once", &empty, &passing[..])]
     {
-        let names = Names { now: &empty, before, events };
-        let tagged = of_revision(&names, &mut Tallies::default()).swap_remove(0);
+        let lookup = Lookup { now: &empty, before, events };
+        let tagged = of_revision(&lookup, &mut Tallies::default()).swap_remove(0);
         let job = tagged.tags.job.map(|(namespace, name)| format!("{namespace}/{name}"));
         assert_eq!(job.as_deref(), Some("default/web"), "{what}: filters ask for it");
-        let change::Object::Task(told) = tagged.told.object() else { panic!("{what}") };
-        assert_eq!((told.namespace.as_str(), told.job.as_str()), ("default", "web"), "{what}");
+        let change::Object::Task(observed) = tagged.object.object() else { panic!("{what}") };
+        assert_eq!((observed.namespace.as_str(), observed.job.as_str()), ("default", "web"), "{what}");
     }
 }

@@ -1,4 +1,4 @@
-//! The admin port: what is logged, and what calls took.
+//! The admin port: probes, logs and metrics.
 
 use bytes::Bytes;
 use quorate_telemetry::logging::{self, Format, Identity, LogConfig};
@@ -15,13 +15,13 @@ use tonic_health::pb::{
 use crate::{
     agents::{Agent, hello},
     cluster::{Cluster, PATIENCE, channel, until},
-    words::metric,
+    reports::metric,
     writes::{apply, service},
 };
 
 const RUNNING: u32 = 512;
 
-/// The status and the body of an answer of the first member's admin port.
+/// Sends a request to the first member's admin port and returns the status and body.
 async fn ask(cluster: &Cluster, verb: &str, path: &str, body: &str) -> (u16, String) {
     ask_at(cluster, 0, verb, path, body).await
 }
@@ -75,7 +75,7 @@ async fn the_log_filter_is_shown_changed_lent_and_refused_and_lines_are_served()
     failures_leave_lines(&cluster, get, put).await;
 }
 
-/// A storm of calls that fail leaves few lines, and those say what failed and in which trace.
+/// Failed calls are logged with their method and trace ID, subject to a rate limit.
 async fn failures_leave_lines(
     cluster: &Cluster,
     get: impl AsyncFn(&'static str) -> (u16, String),
@@ -97,7 +97,7 @@ async fn failures_leave_lines(
     let channel = channel(&cluster.members[0].addresses.api.to_string());
     let trace = "00-07070707070707070707070707070707-0808080808080808-01";
     for _ in 0..30 {
-        // No message of protobuf: the field has no number.
+        // Invalid protobuf: field number 0.
         let mut request = tonic::Request::new(Bytes::from_static(&[0]));
         request.metadata_mut().insert("traceparent", trace.parse().unwrap());
         let mut grpc = Grpc::new(channel.clone());
@@ -112,7 +112,7 @@ async fn failures_leave_lines(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn probes_answer_as_balancers_ask_and_settings_and_images_are_shown() {
+async fn admin_serves_probes_settings_and_snapshots() {
     let cluster = Cluster::start(1).await;
     for verb in ["GET", "HEAD", "OPTIONS"] {
         assert_eq!(ask(&cluster, verb, "/readyz", "").await.0, 200, "{verb}");
@@ -128,7 +128,7 @@ async fn probes_answer_as_balancers_ask_and_settings_and_images_are_shown() {
     let settings: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!((&settings["node"]["name"], &settings["nodes"]["lease"]), (&"m1".into(), &"3s".into()));
     assert_eq!(ask(&cluster, "GET", "/images", "").await, (200, "[]\n".to_owned()));
-    cluster.manager(0).node().build_image().await.unwrap();
+    cluster.manager(0).node().build_snapshot().await.unwrap();
     until("an image", async || {
         let (_, text) = ask(&cluster, "GET", "/images", "").await;
         let images: serde_json::Value = serde_json::from_str(&text).unwrap();
@@ -175,7 +175,7 @@ async fn a_leader_that_drains_has_a_successor_before_it_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_loses_the_others_shows_it() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with_default_timers(3).await;
     let leader = cluster.leader().await;
     let others: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     let series = |metric: &str, at: usize| {
@@ -271,7 +271,7 @@ async fn waiting_tasks_are_counted_by_reason_and_those_that_run_are_measured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_leader_shows_what_all_have_alike() {
+async fn only_the_leader_exports_cluster_metrics() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     for (at, leads) in [(leader, true), (follower, false), (leader, true)] {

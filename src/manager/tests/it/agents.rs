@@ -1,4 +1,4 @@
-//! The agents' protocol, spoken by hand.
+//! The agent protocol, driven by a scripted agent.
 
 use std::collections::BTreeMap;
 
@@ -35,6 +35,7 @@ pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
         labels: BTreeMap::new(),
         conditions: BTreeMap::new(),
         max_tasks: 0,
+        capabilities: Vec::new(),
     };
     pb::Hello {
         node: node.to_owned(),
@@ -77,7 +78,7 @@ impl Agent {
         self.say.send(pb::SessionRequest { body: Some(session_request::Body::Status(batch)) }).await.unwrap();
     }
 
-    /// Reports that the task runs, as its first word on it.
+    /// Sends the task's first status report, as running.
     pub(crate) async fn runs(&self, task_id: u64) {
         let running_since = Some(common::timestamp(quorate_base::time::Timestamp::EPOCH));
         let status = pb::TaskStatus { task_id, state: RUNNING, seq: 1, running_since, ..Default::default() };
@@ -287,14 +288,14 @@ async fn a_change_of_the_leader_moves_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_quorum_lets_its_agents_go() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with_default_timers(3).await;
     let leader = cluster.leader().await;
     let mut agent = Agent::dial(&cluster, leader, hello("n1", "a")).await;
     agent.opened().await;
     for other in (0..3).filter(|i| *i != leader) {
         cluster.stop(other).await;
     }
-    // Nobody else could tell it: a new leader may be elsewhere, and must not find the agent here.
+    // The old leader must release the agent, so that it can find any new leader.
     let Body::Redirect(redirect) = agent.next().await else { panic!("no redirect") };
     assert_eq!(redirect.leader_address, "", "it knows no leader");
     assert!(agent.next_or_end().await.is_none());
@@ -316,7 +317,7 @@ async fn a_follower_holds_a_stream_in_reserve_until_it_leads() {
     let next = successor(&cluster, leader).await;
     let (welcome, _) = held.get_mut(&next).unwrap().opened().await;
     assert!(welcome.fence > before.fence);
-    // Where a manager leads, the word makes no difference.
+    // The leader ignores the standby flag.
     let mut again = Agent::dial(&cluster, next, standby()).await;
     again.opened().await;
 }

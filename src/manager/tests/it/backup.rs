@@ -52,7 +52,7 @@ async fn any_manager_sends_a_backup_with_every_write_that_was_acknowledged() {
             assert_eq!(digest(state), digest(&cluster.manager(at).node().view()));
         }
     }
-    // The last one has no quorum, and still gives what it has to who asks for no more.
+    // Without a quorum, the last manager still serves a stale backup.
     for at in (0..3).filter(|at| *at != leader) {
         cluster.stop(at).await;
     }

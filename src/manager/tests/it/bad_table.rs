@@ -16,15 +16,15 @@ use crate::{
 /// What is bad about a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bad {
-    /// What has to be there is not.
+    /// A required field is absent.
     Missing,
     /// A value that breaks its rule.
     Wrong,
     /// A value beyond its bound.
     Oversized,
-    /// A name that nobody has.
+    /// A name that does not exist.
     Unknown,
-    /// Fields that exclude each other, or what is there already.
+    /// Mutually exclusive fields, or a conflict with existing state.
     Conflicting,
 }
 
@@ -171,7 +171,7 @@ const OTHERS: &[Row] = &[
     ("WatchService/Watch", Unknown, r#"{"startRevision": "1099511627776"}"#, R::RevisionInFuture, ""),
 ];
 
-/// Where there is nothing that could be bad in that way, and why.
+/// Combinations that cannot occur, with the reason.
 #[rustfmt::skip]
 const NONE: &[(&str, Bad, &str)] = &[
     ("JobService/ListJobs", Missing, "nothing is required"),

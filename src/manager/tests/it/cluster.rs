@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use quorate_base::{tasks::TaskGroup, time::Clock};
-use quorate_manager::{Address, Addresses, Listeners, Manager, ManagerConfig, StartError};
+use quorate_base::{tasks::TaskGroup, test_util::ReservedPort, time::Clock};
+use quorate_manager::{Address, Addresses, Manager, ManagerConfig, StartError};
 use quorate_model::{Name, Settings};
+use quorate_raft::RaftConfig;
 use quorate_wire::api::{
     cluster_service_client::ClusterServiceClient, job_service_client::JobServiceClient,
     node_service_client::NodeServiceClient, task_service_client::TaskServiceClient,
@@ -36,7 +37,12 @@ impl Cluster {
         Self::start_with(count, |_| {}).await
     }
 
-    /// The same, each configured by `change`.
+    /// Like `start`, for tests that wait for a leader to notice the loss of its quorum.
+    pub(crate) async fn start_with_default_timers(count: usize) -> Self {
+        Self::start_with(count, |config| config.consensus.timers = RaftConfig::default().timers).await
+    }
+
+    /// Like `start`, applying `change` to each configuration.
     pub(crate) async fn start_with(count: usize, change: impl Fn(&mut ManagerConfig)) -> Self {
         let mut cluster = Self::prepare(count).await;
         for member in 0..count {
@@ -47,22 +53,22 @@ impl Cluster {
         cluster
     }
 
-    /// Ports and folders for `count` managers, none of them running.
+    /// Reserves ports and directories for `count` managers without starting them.
     pub(crate) async fn prepare(count: usize) -> Self {
         let dir = TempDir::new().unwrap();
         let mut members = Vec::new();
         for i in 1..=count {
             let name: Name = format!("m{i}").parse().unwrap();
             let config = config(&name, dir.path());
-            let listeners = Listeners::bind(&config).await.unwrap();
-            members.push((name, config, listeners));
+            // Reserved until the process exits: members restart on these ports, and peers keep dialing stopped ones.
+            let [api, agents, raft, admin] = [(); 4].map(|()| ReservedPort::new().unwrap().leak());
+            members.push((name, config, Addresses { api, agents, raft, admin }));
         }
         let peers: BTreeMap<Name, String> =
-            members.iter().map(|(name, _, l)| (name.clone(), l.addresses().raft.to_string())).collect();
+            members.iter().map(|(name, _, addresses)| (name.clone(), addresses.raft.to_string())).collect();
         let members = members
             .into_iter()
-            .map(|(name, mut config, listeners)| {
-                let addresses = listeners.addresses();
+            .map(|(name, mut config, addresses)| {
                 config.managers = peers.clone();
                 config.api = Address::at(addresses.api);
                 config.agents = Address::at(addresses.agents);
@@ -84,7 +90,7 @@ impl Cluster {
         self.try_run(at).await.unwrap();
     }
 
-    /// The same, where it may be refused.
+    /// Like `run`, but returns startup errors.
     pub(crate) async fn try_run(&mut self, at: usize) -> Result<(), StartError> {
         let member = &mut self.members[at];
         assert!(member.manager.is_none(), "{} runs already", member.name);
@@ -106,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for a leader whose first writes every running member has, and returns its place.
+    /// Waits until every running member has the leader's first writes, and returns the leader's index.
     pub(crate) async fn leader(&self) -> usize {
         until("a leader that serves", async || {
             let running = || self.members.iter().filter_map(|m| m.manager.as_ref());
@@ -149,7 +155,7 @@ pub(crate) fn channel(address: &str) -> Channel {
     Channel::from_shared(format!("http://{address}")).unwrap().connect_lazy()
 }
 
-/// Asks again until there is an answer.
+/// Polls until the closure returns a value.
 pub(crate) async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let asking = async {
         loop {
@@ -168,7 +174,12 @@ fn group() -> TaskGroup {
 }
 
 fn config(name: &Name, dir: &Path) -> ManagerConfig {
+    // With the default timers, a busy test machine causes elections that these tests do not expect.
+    let mut consensus = RaftConfig::default();
+    consensus.timers.election_min = Duration::from_millis(500);
+    consensus.timers.election_max = Duration::from_millis(1000);
     ManagerConfig {
+        consensus,
         settings: Settings { node_lease: Duration::from_secs(3), ..Settings::default() },
         ..ManagerConfig::on_loopback(name.clone(), dir.join(name.as_str()))
     }

@@ -1,4 +1,4 @@
-//! A caller that does not wait long is told why in time.
+//! A caller with a short deadline gets a specific error before it expires.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ fn within<T>(body: T) -> Request<T> {
     request
 }
 
-/// The reason, which has to be the manager's own: who only breaks off says none.
+/// The error's reason. It must come from the manager, not from a transport timeout.
 fn reason(status: &Status) -> Reason {
     assert!(ApiError::is_ours(status), "{status:?}");
     ApiError::from_status(status).reason
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_waits_less_than_the_manager_does_is_told_what_happened() {
+async fn short_deadline_gets_a_specific_error() {
     let mut cluster = Cluster::start_with(3, |config| {
         let (election_min, election_max) = (NEVER, NEVER * 2);
         config.consensus.timers = Timers { election_min, election_max, ..config.consensus.timers };
@@ -42,7 +42,7 @@ async fn who_waits_less_than_the_manager_does_is_told_what_happened() {
     for at in (0..3).filter(|at| *at != leader) {
         cluster.stop(at).await;
     }
-    // It goes on to lead, without anybody who confirms it.
+    // It remains the leader but cannot reach a quorum.
     let (mut readers, mut writers) = (cluster.jobs(leader), cluster.jobs(leader));
     let (read, written) = tokio::join!(
         readers.list_jobs(within(pb::ListJobsRequest::default())),
@@ -60,7 +60,7 @@ async fn who_waits_less_than_the_manager_does_is_told_what_happened() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_lost_its_followers_says_that_nobody_leads_and_when_to_ask_again() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_with_default_timers(3).await;
     let leader = cluster.leader().await;
     for at in (0..3).filter(|at| *at != leader) {
         cluster.stop(at).await;

@@ -1,4 +1,4 @@
-//! Logs that are followed over all that may happen meanwhile: new tasks, ended ones, slow readers, lost leaders.
+//! Following logs across new and ended tasks, slow readers and leader failures.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn follow(stage: &Stage) -> api::ReadLogsRequest {
     api::ReadLogsRequest { follow: true, ..stage.of_job() }
 }
 
-/// The next notice that tells more than that a task has ended.
+/// The next notice other than the end of a task.
 async fn notice(answers: &mut Streaming<api::ReadLogsResponse>) -> String {
     loop {
         let answer = tokio::time::timeout(PATIENCE, answers.next()).await.expect("no notice");
@@ -72,7 +72,7 @@ async fn a_short_run_is_followed_to_its_end_though_it_was_over_before() {
     let (lines, notices, error) = all(answers).await;
     assert_eq!(
         (lines, notices, error),
-        (vec!["all that it said".to_owned()], vec!["it is complete".to_owned()], None)
+        (vec!["all that it said".to_owned()], vec!["the task is complete".to_owned()], None)
     );
 }
 
@@ -85,7 +85,7 @@ async fn a_node_is_asked_for_so_many_logs_and_each_that_ends_makes_room() {
     for _ in 0..32 {
         relays.push(stage.relay().await);
     }
-    assert!(notice(&mut answers).await.contains("waits until another task ends"));
+    assert!(notice(&mut answers).await.contains("queued until another task ends"));
     let first = relays.remove(0);
     stage.report(first.logs().task_id, COMPLETE, 2).await;
     first.done().await;
@@ -132,7 +132,7 @@ async fn a_position_without_a_line_is_passed_on_and_kept_over_a_broken_relay() {
     assert_eq!((resumed.logs().cursor.as_str(), resumed.logs().tail), ("c7", None));
 }
 
-/// Writes until nobody takes any more.
+/// Writes until backpressure blocks it.
 async fn flood(relay: &Relay) {
     let text = "x".repeat(16 << 10);
     let lines: Vec<_> = (0..8).map(|at| (at, text.as_str())).collect();
@@ -144,7 +144,7 @@ async fn readers_that_stall_at_a_follower_hold_up_none_of_its_writes() {
     let mut stage = Stage::set(3, 1).await;
     let follower = stage.cluster.follower().await;
     let (mut stalled, mut relays) = (Vec::new(), Vec::new());
-    // More than a connection's window holds, each with all that a stream's does.
+    // Fill enough stream windows to exceed one connection window.
     for _ in 0..6 {
         stalled.push(stage.read(follower, follow(&stage)).await.unwrap());
         relays.push(stage.relay().await);

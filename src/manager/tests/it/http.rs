@@ -1,4 +1,6 @@
-//! The ways into the API beside gRPC: JSON and gRPC-Web, over HTTP/1.1 and HTTP/2, all on one port.
+//! Connect and gRPC-Web over HTTP/1.1 and HTTP/2.
+
+mod connect;
 
 use std::net::SocketAddr;
 
@@ -29,14 +31,14 @@ use crate::{
 const APPLY: &str = "/api/quorate.api.v1.JobService/ApplyJob";
 const GET: &str = "/quorate.api.v1.JobService/GetJob";
 
-/// An answer, read to its end.
-struct Answer {
+/// A fully buffered response.
+struct HttpResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl HttpResponse {
     fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|e| panic!("{e}: {:?}", self.body))
     }
@@ -66,19 +68,19 @@ impl Http {
         Self { client: builder.http2_only(version == Version::HTTP_2).build_http(), version }
     }
 
-    async fn send(&self, request: Request<Full<Bytes>>) -> Answer {
+    async fn send(&self, request: Request<Full<Bytes>>) -> HttpResponse {
         let response: hyper::Response<Incoming> = self.client.request(request).await.unwrap();
         assert_eq!(response.version(), self.version);
         let (status, headers) = (response.status(), response.headers().clone());
         let body = response.into_body().collect().await.unwrap().to_bytes();
-        Answer { status, headers, body }
+        HttpResponse { status, headers, body }
     }
 
-    async fn post(&self, to: SocketAddr, path: &str, kind: &str, body: impl Into<Bytes>) -> Answer {
+    async fn post(&self, to: SocketAddr, path: &str, kind: &str, body: impl Into<Bytes>) -> HttpResponse {
         self.send(request(to, path, &[("content-type", kind)], body.into())).await
     }
 
-    async fn json(&self, to: SocketAddr, path: &str, body: &Value) -> Answer {
+    async fn json(&self, to: SocketAddr, path: &str, body: &Value) -> HttpResponse {
         self.post(to, path, "application/json", body.to_string()).await
     }
 }
@@ -168,7 +170,7 @@ async fn without_a_leader_http_says_when_to_try_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_http_finds_wrong_is_told_in_json_and_changes_nothing() {
+async fn http_errors_are_json_and_have_no_effect() {
     let cluster = Cluster::start(1).await;
     let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
     const OK: &str = "application/json";
@@ -184,14 +186,14 @@ async fn what_http_finds_wrong_is_told_in_json_and_changes_nothing() {
         (APPLY, &[("content-type", OK)], &huge, 413, "the body is larger than"),
         (APPLY, &[("content-type", "text/plain")], good.as_bytes(), 415, "send application/json"),
         (APPLY, &[], good.as_bytes(), 415, "send application/json"),
-        (APPLY, &[("content-type", OK), ("content-encoding", "gzip")], b"", 415, "compressed with \"gzip\""),
+        (APPLY, &[("content-type", OK), ("content-encoding", "br")], b"", 415, "use gzip or identity"),
         (APPLY, &[("content-type", OK), ("connect-protocol-version", "2")], b"{}", 400, "version \"2\""),
-        (APPLY, &[("content-type", OK), ("connect-timeout-ms", "soon")], b"{}", 400, "send milliseconds"),
+        (APPLY, &[("content-type", OK), ("connect-timeout-ms", "soon")], b"{}", 400, "expected milliseconds"),
         (APPLY, &[("content-type", "application/grpc")], b"", 505, "gRPC needs HTTP/2"),
         ("/api/quorate.api.v1.JobService/Nothing", &[("content-type", OK)], b"{}", 404, "has ApplyJob"),
-        ("/api", &[("content-type", OK)], b"{}", 404, "calls have paths like"),
-        ("/apiquorate.api.v1.JobService/GetJob", &[("content-type", OK)], b"{}", 404, "there is no call"),
-        ("/quorate.agent.v1.AgentService/Session", &[("content-type", OK)], b"{}", 404, "there is no call"),
+        ("/api", &[("content-type", OK)], b"{}", 404, "method paths look like"),
+        ("/apiquorate.api.v1.JobService/GetJob", &[("content-type", OK)], b"{}", 404, "unknown method"),
+        ("/quorate.agent.v1.AgentService/Session", &[("content-type", OK)], b"{}", 404, "unknown method"),
     ];
     for (path, headers, body, status, says) in table {
         let answer = http.send(request(to, path, headers, Bytes::copy_from_slice(body))).await;
@@ -221,7 +223,7 @@ async fn the_deadline_of_a_client_of_json_is_kept() {
     assert_eq!(late.json()["code"], "unavailable", "the manager itself says in time that nothing was done");
 }
 
-/// The frames of an answer in gRPC-Web: flags and bytes.
+/// Splits a gRPC-Web or Connect stream into flags and payloads.
 fn frames(mut body: &[u8]) -> Vec<(u8, Vec<u8>)> {
     let mut frames = Vec::new();
     while let [flags, a, b, c, d, rest @ ..] = body {
@@ -264,7 +266,7 @@ async fn grpc_web_calls_over_both_versions_of_http() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_grpc_itself_refuses_has_a_reason_too() {
+async fn grpc_transport_errors_have_reasons() {
     let cluster = Cluster::start(1).await;
     let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_2));
     let message = |bytes: &[u8]| {
@@ -287,7 +289,7 @@ async fn what_grpc_itself_refuses_has_a_reason_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_large_is_refused_before_it_is_read() {
+async fn oversized_requests_are_rejected_early() {
     let cluster = Cluster::start(1).await;
     let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
     let long = "x".repeat(20 << 10);
@@ -295,7 +297,7 @@ async fn what_is_too_large_is_refused_before_it_is_read() {
     let answer = http.send(request(to, GET, &headers, Bytes::from_static(b"{}"))).await;
     assert_eq!(answer.status, StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE);
 
-    // Who asks before it sends is told before it sends.
+    // With `Expect: 100-continue`, the error arrives before the body is sent.
     let mut stream = TcpStream::connect(to).await.unwrap();
     let ask = format!(
         "POST {GET} HTTP/1.1\r\nhost: a\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\
@@ -307,7 +309,7 @@ async fn what_is_too_large_is_refused_before_it_is_read() {
     stream.read_to_end(&mut heard).await.unwrap();
     assert!(heard.starts_with(b"HTTP/1.1 413"), "{:?}", String::from_utf8_lossy(&heard));
 
-    // Without end: the transport itself stops to read.
+    // The transport itself rejects an endless header.
     let mut stream = TcpStream::connect(to).await.unwrap();
     stream.write_all(format!("POST {GET} HTTP/1.1\r\nx: ").as_bytes()).await.unwrap();
     let (mut reader, mut writer) = stream.split();

@@ -1,4 +1,4 @@
-//! What images stand for: pinned at submission, bound by plans.
+//! Image digests: pinned at submission and checked against plans.
 
 use quorate_wire::{
     agent::{self as pb, relay_order::Order, relay_request},
@@ -26,7 +26,7 @@ fn shop(replicas: u32) -> api::JobSpec {
     spec
 }
 
-/// The agent says what the image stands for, or that it cannot tell.
+/// Makes the agent return a digest or an error.
 async fn answer(stage: &mut Stage, digest: Option<String>) {
     answer_for(stage, "shop:1", digest).await;
 }
@@ -71,7 +71,7 @@ async fn an_image_is_pinned_when_a_node_knows_it_and_a_retry_is_still_the_same_r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_planned_image_that_stands_for_something_else_is_not_applied() {
+async fn changed_digest_invalidates_the_plan() {
     let mut stage = Stage::set(1, 0).await;
     let mut jobs = stage.cluster.jobs(0);
     let plan = api::PlanJobRequest { spec: Some(shop(1)), ..api::PlanJobRequest::default() };
@@ -108,7 +108,7 @@ async fn another_reference_does_not_run_the_image_of_the_old_one() {
     let mut edited = spec(first.unwrap().into_inner());
     assert_eq!(edited.containers["app"].digest, digest("a"));
 
-    // As it was got, with another tag.
+    // A read-modify-write that changes only the tag.
     edited.containers.get_mut("app").unwrap().image = "shop:2".to_owned();
     let found = answer_for(&mut stage, "shop:2", Some(digest("b")));
     let (second, ()) = tokio::join!(jobs.apply_job(apply(edited.clone())), found);
@@ -124,7 +124,7 @@ async fn another_reference_does_not_run_the_image_of_the_old_one() {
     let (third, ()) = tokio::join!(jobs.apply_job(masked(&edited, &["containers.app.image"])), found);
     assert_eq!(spec(third.unwrap().into_inner()).containers["app"].digest, digest("c"));
 
-    // One that names the digest means it.
+    // A mask that names the digest keeps it.
     edited.containers.get_mut("app").unwrap().image = "shop:4".to_owned();
     let meant = jobs.apply_job(masked(&edited, &["containers.app.image", "containers.app.digest"])).await;
     assert_eq!(spec(meant.unwrap().into_inner()).containers["app"].digest, digest("a"));

@@ -1,4 +1,4 @@
-//! Managers as their clients and agents meet them: real servers, real stores.
+//! Integration tests against managers with real servers and stores.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -16,6 +16,7 @@ mod members;
 mod raft;
 mod reads;
 mod relays;
+mod reports;
 mod retries;
 mod semantics;
 mod signals;
@@ -23,6 +24,6 @@ mod slow_watch;
 mod stop;
 mod store;
 mod traces;
+mod versions;
 mod watch;
-mod words;
 mod writes;

@@ -17,7 +17,7 @@ use crate::{
     writes::{apply, service},
 };
 
-/// `formed` managers have a cluster, `others` wait to be let in.
+/// Bootstraps `formed` managers, and starts `others` waiting to be added.
 async fn growing(formed: usize, others: usize) -> Cluster {
     let mut cluster = Cluster::prepare(formed + others).await;
     let first = cluster.members[0].addresses.raft.to_string();
@@ -163,7 +163,7 @@ async fn a_dead_manager_is_replaced_through_any_other_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_outlives_the_only_manager_that_its_client_was_told_of() {
+async fn watch_survives_the_loss_of_its_only_seed() {
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let seed = cluster.members[leader].addresses.api.to_string();
@@ -184,7 +184,7 @@ async fn a_watch_outlives_the_only_manager_that_its_client_was_told_of() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_tells_who_votes() {
+async fn watch_reports_manager_roles() {
     let cluster = Cluster::start(3).await;
     cluster.leader().await;
     let request = pb::WatchRequest { kinds: vec![pb::ObjectKind::Manager.into()], ..Default::default() };
@@ -230,7 +230,7 @@ async fn leadership_is_handed_over_once_for_each_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_may_not_join_is_told_why() {
+async fn rejected_join_has_a_specific_reason() {
     let mut cluster = growing(1, 1).await;
     cluster
         .cluster(0)

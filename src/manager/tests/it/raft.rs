@@ -1,8 +1,9 @@
-//! What managers tell of consensus, with and without a leader.
+//! Raft status, with and without a leader.
 
 use std::time::Duration;
 
 use quorate_manager::ManagerConfig;
+use quorate_model::ClusterVersion;
 use quorate_wire::api::{self as pb, raft_service_client::RaftServiceClient};
 use tonic::transport::Channel;
 
@@ -32,23 +33,26 @@ async fn digest(cluster: &Cluster, at: usize, revision: u64) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_manager_tells_its_figures_and_its_log_also_without_a_leader() {
+async fn raft_status_and_log_work_without_a_leader() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let mut write = apply(service("web", 0));
     write.request_id = "mine".to_owned();
     let revision = cluster.jobs(follower).apply_job(write).await.unwrap().into_inner().revision;
 
-    let told = until("all members answer the leader", async || {
+    let version = ClusterVersion::NEWEST.0;
+    let told = until("all members respond and the version is raised", async || {
         let told = status(&cluster, leader).await;
         let answered = |member: &pb::RaftMember| member.leader || member.last_answer.is_some();
-        told.members.iter().all(answered).then_some(told)
+        (told.members.iter().all(answered) && told.cluster_version == version).then_some(told)
     })
     .await;
     assert_eq!(told.members.len(), 3);
     assert!(told.members.iter().all(|member| member.role() == pb::ManagerRole::Voter));
-    assert!(told.members.iter().all(|member| member.matched_index.is_some() && member.follows_version == 1));
-    assert_eq!((told.cluster_version, told.follows_version, told.raft_id.len()), (1, 1, 16));
+    assert!(
+        told.members.iter().all(|member| member.matched_index.is_some() && member.follows_version == version)
+    );
+    assert_eq!((told.cluster_version, told.follows_version, told.raft_id.len()), (version, version, 16));
 
     let entry = log(&cluster, leader, Some(revision), 1).await.entries.remove(0);
     assert_eq!((entry.index, entry.command_count), (revision, 1));
@@ -96,8 +100,8 @@ async fn managers_compare_their_states_by_themselves_and_when_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_manager_tells_why_a_leader_gave_up_also_once_another_one_leads() {
-    // The threads of the services show that they run less often than that.
+async fn step_down_reason_survives_a_leader_change() {
+    // This is shorter than the main runtime's watchdog heartbeat interval.
     let impatient = |config: &mut ManagerConfig| config.consensus.stalled_after = Duration::from_millis(100);
     let cluster = Cluster::start_with(3, impatient).await;
     for at in 0..3 {
@@ -106,7 +110,7 @@ async fn every_manager_tells_why_a_leader_gave_up_also_once_another_one_leads() 
             notices.into_iter().find(|notice| notice.topic() == pb::NoticeTopic::StepDown)
         })
         .await;
-        let why = "its threads for callers and agents do not run";
+        let why = "its API threads are stalled";
         assert!(
             told.words.starts_with("gave up its leadership in term") && told.words.ends_with(why),
             "{told:?}"
@@ -118,7 +122,7 @@ async fn every_manager_tells_why_a_leader_gave_up_also_once_another_one_leads() 
         };
         let notices = answer().await.notices;
         assert!(notices.iter().any(|notice| notice.manager == told.manager), "{notices:?}");
-        // It is written down as well: who watches is told.
+        // The step-down is also stored, so watchers see it.
         until("the record", async || {
             answer().await.managers.into_iter().find(|manager| manager.gave_up.ends_with(why))
         })

@@ -246,7 +246,7 @@ async fn a_followed_log_goes_on_after_a_broken_relay_and_ends_with_its_task() {
     second.done().await;
     let (lines, notices, error) = all(answers).await;
     assert_eq!((lines, error), (vec!["one".to_owned(), "two".to_owned()], None));
-    assert_eq!(notices, ["the engine is away", "its agent is reached again", "it is complete"]);
+    assert_eq!(notices, ["the engine is away", "the agent is reachable again", "the task is complete"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -263,7 +263,7 @@ async fn a_log_that_is_cut_off_is_no_whole_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_goes_away_ends_the_relay() {
+async fn client_disconnect_ends_the_relay() {
     let mut stage = Stage::set(1, 1).await;
     let request = api::ReadLogsRequest { follow: true, ..stage.of_job() };
     let answers = stage.read(0, request).await.unwrap();

@@ -1,4 +1,4 @@
-//! Retries whose objects moved on: each gets the answer of its own write.
+//! A retry returns the result of its original write, even if the object has since changed.
 
 use quorate_wire::{
     api as pb,
@@ -38,7 +38,7 @@ async fn a_retry_never_gets_the_etag_of_somebody_elses_edit() {
     assert_eq!((again.revision, again.created), (first.revision, true));
     let (job, was) = (again.job.unwrap(), first.job.unwrap());
     assert_eq!((&job.etag, job.version, replicas(&job)), (&was.etag, 1, Some(1)));
-    let since = format!("anonymous edited the job since, at revision {}", bob.revision);
+    let since = format!("anonymous has since edited the job, at revision {}", bob.revision);
     assert_eq!(again.warnings, [since]);
     let overwrite = pb::ApplyJobRequest { etag: job.etag, ..apply(service("web", 3)) };
     assert_eq!(reason(&jobs.apply_job(overwrite).await.unwrap_err()), Reason::EtagMismatch);
@@ -68,7 +68,7 @@ async fn a_retry_of_a_purge_speaks_of_the_job_that_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_plans_anew_finds_its_first_write() {
+async fn retry_after_replanning_finds_the_original_write() {
     let cluster = Cluster::start(1).await;
     let mut jobs = cluster.jobs(0);
     let mut run = async |replicas, id: &str| {
@@ -82,7 +82,7 @@ async fn who_plans_anew_finds_its_first_write() {
     assert_ne!(planned, anew);
     assert_eq!((again.revision, again.created), (first.revision, true));
 
-    // What was refused is not tried again under the same name: with another etag it is another write.
+    // A rejected request's ID cannot be reused with a different etag.
     let stale =
         pb::ApplyJobRequest { etag: planned, request_id: "late".to_owned(), ..apply(service("web", 3)) };
     for _ in 0..2 {

@@ -31,7 +31,7 @@ async fn a_refused_write_is_refused_again_whoever_leads() {
     };
     let refused = cluster.jobs(leader).scale_job(scale.clone()).await.unwrap_err();
     assert_eq!(reason(&refused), Reason::JobNotFound);
-    // By now it would be done; the first answer holds, also at the next leader.
+    // The write would succeed now, but the recorded result stands, even under the next leader.
     cluster.jobs(leader).apply_job(apply(service("web", 1))).await.unwrap();
     cluster.stop(leader).await;
     let next = (leader + 1) % 3;
@@ -300,7 +300,7 @@ async fn bounded_reads_reflect_what_their_bounds_ask_or_say_so() {
     assert_eq!(ask(bounded(foreign)).await.reason, Reason::ArgumentInvalid);
 }
 
-/// A read that may be of the past, but of no older one than of `age`.
+/// A read with a maximum staleness of `age`.
 fn young(age: Duration) -> pb::ListJobsRequest {
     let read = bounded(ReadOptions { max_staleness: Some(duration(age)), ..ReadOptions::default() });
     pb::ListJobsRequest { read, ..pb::ListJobsRequest::default() }
@@ -329,7 +329,7 @@ async fn a_manager_out_of_touch_does_not_call_its_reads_fresh() {
     assert_eq!((refused.code(), reason(&refused)), (Code::Unavailable, Reason::StaleRead));
 }
 
-/// It learns late that nobody follows it any more. What they confirmed before is as old as that.
+/// A leader notices a lost quorum late, so staleness counts from the last confirmation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_lost_its_quorum_does_not_call_its_reads_fresh() {
     let mut cluster = Cluster::start_with(3, |config| {
@@ -349,7 +349,7 @@ async fn a_leader_that_lost_its_quorum_does_not_call_its_reads_fresh() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plan_tells_what_its_etag_then_applies() {
+async fn plan_matches_the_apply_with_its_etag() {
     let cluster = Cluster::start(3).await;
     let mut jobs = cluster.jobs(cluster.follower().await);
     let plan = |n| pb::PlanJobRequest { spec: Some(service("web", n)), ..pb::PlanJobRequest::default() };

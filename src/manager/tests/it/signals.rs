@@ -62,10 +62,12 @@ async fn an_agent_without_a_session_is_named() {
     // The leader notices the end of the session within a moment.
     let status = crate::cluster::until("an agent that is missed", async || {
         tries += 1;
-        let request = hangup(&format!("t{}", tasks[0]), &format!("r{tries}"));
+        let mut request = tonic::Request::new(hangup(&format!("t{}", tasks[0]), &format!("r{tries}")));
+        // Without a deadline, the leader waits 5 s for the agent to reconnect.
+        request.set_timeout(Duration::from_secs(1));
         let answer = cluster.tasks(0).signal_task(request).await.err()?;
         let error = ApiError::from_status(&answer);
-        (error.reason != Reason::CommitTimeout).then_some(error)
+        (!matches!(error.reason, Reason::CommitTimeout | Reason::ReadTimeout)).then_some(error)
     });
     let error = tokio::time::timeout(Duration::from_secs(60), status).await.unwrap();
     assert_eq!(error.reason, Reason::AgentUnreachable);
@@ -80,7 +82,7 @@ async fn a_retry_asks_for_the_same_signal_to_the_same_task() {
     let (lost, first) = tokio::join!(client.signal_task(request.clone()), async {
         let relay = stage.relay().await;
         ordered(&relay)
-        // Gone without a word, with the order in its hands.
+        // The agent disconnects after receiving the request.
     });
     let error = ApiError::from_status(&lost.unwrap_err());
     assert_eq!((error.reason, error.metadata["request_id"].as_str()), (Reason::CommitTimeout, "once"));
@@ -115,7 +117,9 @@ async fn an_agent_that_is_away_leaves_open_what_an_earlier_try_did() {
     let mut tries = 0;
     crate::cluster::until("an agent that is missed", async || {
         tries += 1;
-        let fresh = cluster.tasks(0).signal_task(hangup("web[0]", &format!("r{tries}"))).await;
+        let mut fresh = tonic::Request::new(hangup("web[0]", &format!("r{tries}")));
+        fresh.set_timeout(Duration::from_secs(1));
+        let fresh = cluster.tasks(0).signal_task(fresh).await;
         (reason(fresh) == Reason::AgentUnreachable).then_some(())
     })
     .await;

@@ -9,8 +9,8 @@ use quorate_wire::{
 
 use crate::{
     cluster::{Cluster, until},
+    reports::metric,
     watch::{Watch, key},
-    words::metric,
     writes::{apply, service},
 };
 
@@ -46,7 +46,8 @@ async fn revisions(watch: &mut Watch, last: u64) -> (Vec<u64>, Option<ApiError>)
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watcher_that_does_not_read_is_cut_off_alone_and_resumes() {
-    let cluster = Cluster::start_with(1, |config| config.watches.patience = Duration::from_secs(2)).await;
+    let cluster =
+        Cluster::start_with(1, |config| config.watches.stall_timeout = Duration::from_secs(2)).await;
     let mut idle = Watch::open(&cluster, 0, jobs_alone(0)).await.unwrap();
     let mut eager = Watch::open(&cluster, 0, jobs_alone(0)).await.unwrap();
     const OPEN: &str = "quorate_api_watch_streams";
@@ -158,7 +159,7 @@ async fn a_snapshot_slower_than_the_changes_comes_to_its_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_managers_tell_a_revision_in_the_same_words() {
+async fn all_managers_send_identical_changes() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let mut jobs = cluster.jobs(leader);

@@ -1,4 +1,4 @@
-//! A manager that stops leaves nobody without an answer.
+//! A manager responds to every accepted request before it stops.
 
 use std::{
     error::Error as _,
@@ -67,7 +67,7 @@ async fn every_call_that_a_stopping_manager_has_taken_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_names_its_writes_loses_none_when_the_leader_stops() {
+async fn writes_with_request_ids_survive_leader_shutdown() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (written, stopped) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));

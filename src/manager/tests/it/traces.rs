@@ -1,4 +1,4 @@
-//! The trace of a request travels on.
+//! Trace context propagation.
 
 use quorate_model::TraceContext;
 use tonic::Request;
@@ -29,7 +29,7 @@ async fn a_trace_goes_through_a_follower_into_the_job_and_the_assignment() {
     let task = set.assignments.iter().chain(&tasks).next().unwrap();
     assert_eq!(task.traceparent, context.to_string());
 
-    // An edit of nobody's trace, and one whose header is none.
+    // One edit without a trace, and one with an invalid header.
     for (replicas, header) in [(2, None), (3, Some("00-nonsense"))] {
         let mut request = Request::new(apply(service("web", replicas)));
         if let Some(header) = header {

@@ -116,7 +116,7 @@ fn job(name: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_tells_what_is_there_and_then_every_change_on_every_manager_alike() {
+async fn every_manager_sends_the_snapshot_then_all_changes() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let mut jobs = cluster.jobs(leader);
@@ -160,7 +160,7 @@ async fn a_watch_tells_what_is_there_and_then_every_change_on_every_manager_alik
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_resumes_is_told_at_once_when_the_present_is_reached() {
+async fn resumed_watch_sends_a_bookmark_when_caught_up() {
     // Later than anybody waits.
     let cluster = Cluster::start_with(1, |config| config.watches.bookmark = PATIENCE * 2).await;
     let mut jobs = cluster.jobs(0);
@@ -212,15 +212,15 @@ async fn the_forgotten_past_and_the_future_are_errors_of_their_own() {
     let first = jobs.apply_job(apply(service("first", 1))).await.unwrap().into_inner().revision;
     let request = |start_revision| api::WatchRequest { start_revision, ..Default::default() };
     assert_eq!(refused(&cluster, leader, request(1 << 40)).await, Reason::RevisionInFuture);
-    // A manager that starts from an image does not know what came before it.
+    // A manager that starts from a snapshot has no earlier history.
     let follower = cluster.follower().await;
-    cluster.manager(follower).node().build_image().await.unwrap();
+    cluster.manager(follower).node().build_snapshot().await.unwrap();
     let image = crate::cluster::until("an image", async || {
         let status = cluster.manager(follower).node().status();
         status.snapshot.map(|index| index.0).filter(|index| *index >= first)
     })
     .await;
-    // The log notes about once a second how far it is committed: what a manager reads back when it starts ends there.
+    // The commit index is persisted about once a second, and replay at startup stops there.
     let (clock, mut last, mut name) = (Clock::system(), 0, String::new());
     let noted = clock.monotonic().saturating_add(Duration::from_millis(2500));
     while clock.monotonic() < noted {
@@ -232,14 +232,14 @@ async fn the_forgotten_past_and_the_future_are_errors_of_their_own() {
     cluster.run(follower).await;
     cluster.leader().await;
     assert_eq!(refused(&cluster, follower, request(first - 1)).await, Reason::RevisionCompacted);
-    // What it read back from its log since then it tells as the others do.
+    // Replayed entries produce the same changes as on other managers.
     let end = (CREATED, job(&name));
     let mut resumed = Watch::open(&cluster, follower, request(image)).await.unwrap();
     let told = resumed.until(&end).await;
     assert_eq!(told.last().map(|told| told.0), Some(last));
     let mut other = Watch::open(&cluster, leader, request(image)).await.unwrap();
     assert_eq!(other.until(&end).await, told);
-    // And elsewhere also the time before goes on.
+    // Other managers still have the earlier history.
     let mut watch = Watch::open(&cluster, leader, request(first - 1)).await.unwrap();
     assert!(watch.told().await.0 >= first);
 }
@@ -255,7 +255,7 @@ fn of(selector: &str) -> api::WatchRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_gets_other_labels_leaves_one_watch_and_enters_another() {
+async fn relabelled_object_moves_between_watches() {
     let cluster = Cluster::start(1).await;
     let mut jobs = cluster.jobs(0);
     jobs.apply_job(apply(labelled("shop", "web"))).await.unwrap();
@@ -279,7 +279,7 @@ async fn what_gets_other_labels_leaves_one_watch_and_enters_another() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_watches_jobs_alone_hears_that_one_converged() {
+async fn job_watch_reports_convergence() {
     let cluster = Cluster::start(1).await;
     let mut agent = Agent::dial(&cluster, 0, hello("n1", "a")).await;
     let (_, complete) = agent.opened().await;
@@ -320,9 +320,9 @@ async fn a_manager_that_stops_says_so_to_its_watchers() {
     assert_eq!(ApiError::from_status(&end).reason, Reason::ShuttingDown, "{end:?}");
 }
 
-/// Tasks are told with their job's name also when the job is forgotten at once.
+/// A task change includes its job's name even if the job is removed immediately.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_comes_and_goes_at_once_is_told_by_name() {
+async fn short_lived_tasks_keep_their_job_name() {
     let cluster = Cluster::start(1).await;
     let mut watch = Watch::open(&cluster, 0, api::WatchRequest::default()).await.unwrap();
     watch.snapshot().await;

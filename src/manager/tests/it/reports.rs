@@ -1,4 +1,4 @@
-//! What agents may say, and what becomes of it: heartbeats, changed machines, bad statuses.
+//! Agent reports: heartbeats, changed node facts and invalid statuses.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ async fn complete(agent: &mut Agent) -> pb::AssignmentSet {
 async fn an_agent_that_holds_another_set_gets_the_complete_one() {
     let cluster = Cluster::start(1).await;
     let (mut agent, newest, tasks) = with_tasks(&cluster, 3).await;
-    // The truth, and a lie about a set that is not the newest any more, are no reason.
+    // Neither a correct hash nor a wrong hash of an outdated set triggers a resync.
     say(&agent, beat(newest.results_in, newest.set_hash)).await;
     say(&agent, beat(newest.results_in - 1, 1)).await;
     say(&agent, beat(newest.results_in, newest.set_hash ^ 1)).await;
@@ -142,7 +142,7 @@ async fn a_change_of_the_machine_is_written_within_the_session() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_machines_use_is_told_by_every_manager() {
+async fn every_manager_reports_node_usage() {
     let cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let mut agent = Agent::dial(&cluster, leader, hello("n1", "a")).await;

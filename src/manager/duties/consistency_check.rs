@@ -1,4 +1,4 @@
-//! Has the managers compare their states from time to time: one log entry, and a digest on each of them.
+//! Periodic consistency checks: a log entry makes every manager compute a digest of its state.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use tracing::debug;
 
 use crate::{core::Core, duties::actor, proposer::WriteError};
 
-/// A new leader compares sooner: terms that are all short must not keep it from being done at all.
+/// Divides the first interval of a term, so that checks still run when terms are short.
 const SOONER: u32 = 10;
-/// At most one part in so many of a processor's time goes into digests, however large the state is.
+/// Computing digests may use at most 1/`SHARE` of a core, whatever the size of the state.
 const SHARE: u32 = 200;
 
 /// Starts the duty in the term's group.
 pub(super) fn start(core: &Core, term: Term, every: Duration, group: &TaskGroup) {
-    group.spawn(TaskKind::critical("marks"), mark(core.clone(), term, every));
+    group.spawn(TaskKind::critical("consistency check"), run(core.clone(), term, every));
 }
 
-async fn mark(core: Core, term: Term, every: Duration) -> Result<(), WriteError> {
+async fn run(core: Core, term: Term, every: Duration) -> Result<(), WriteError> {
     let mut pause = every / SOONER;
     loop {
         core.clock.sleep(pause).await;
         match core.proposer.submit_fenced(actor(&core.name), term, Command::MarkState).await {
             Err(error @ WriteError::Stopped) => return Err(error),
-            Err(error) => debug!(%error, "the states are compared another time"),
+            Err(error) => debug!(%error, "consistency check postponed"),
             Ok(_) => {}
         }
         let took = core.node.state_check().digests.last().map_or(Duration::ZERO, |last| last.took);

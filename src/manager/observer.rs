@@ -1,4 +1,4 @@
-//! Measures of what happens, and spans of what the leader decided, taken from what consensus and the state machine tell.
+//! Metrics and scheduling spans derived from Raft and state machine events.
 
 use std::{collections::BTreeSet, convert::Infallible, time::Duration};
 
@@ -9,18 +9,18 @@ use quorate_state::{Change, Event, Object, State};
 use quorate_telemetry::{metrics, trace::Span};
 use tokio::sync::broadcast::error::RecvError;
 
-/// Between two signs that the threads of the services run.
-const PULSE: Duration = Duration::from_millis(250);
+/// Interval between watchdog heartbeats from the main runtime.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Takes them in `group`.
+/// Spawns the observers in `group`.
 pub(crate) fn start(node: Node, group: &TaskGroup) {
     group.spawn(TaskKind::best_effort("leader changes"), leaders(node.clone()));
-    group.spawn(TaskKind::best_effort("pulse"), pulse(node.clone()));
+    group.spawn(TaskKind::best_effort("pulse"), heartbeat(node.clone()));
     group.spawn(TaskKind::best_effort("measures"), changes(node));
 }
 
-/// Work on an image of the state.
-pub(crate) fn image(op: &'static str, took: Duration, bytes: Option<u64>) {
+/// Records a snapshot operation. `bytes` is `None` if it failed.
+pub(crate) fn snapshot(op: &'static str, took: Duration, bytes: Option<u64>) {
     metrics::raft_snapshot_duration(op, took);
     metrics::raft_snapshots(op, if bytes.is_some() { "ok" } else { "failed" }, 1);
     if let Some(bytes) = bytes {
@@ -43,18 +43,17 @@ async fn leaders(node: Node) -> Result<(), Infallible> {
     }
 }
 
-/// Shows consensus, which has threads of its own, that those of the services run; and counts how often it ended this
-/// manager's leadership because they or something else did not.
-async fn pulse(node: Node) -> Result<(), Infallible> {
+/// Sends heartbeats to the watchdog on the consensus runtime, and counts the step-downs that it triggers.
+async fn heartbeat(node: Node) -> Result<(), Infallible> {
     let mut step_down = node.step_down();
     loop {
         node.beat();
-        let news = tokio::time::timeout(PULSE, step_down.changed()).await;
+        let news = tokio::time::timeout(HEARTBEAT_INTERVAL, step_down.changed()).await;
         match news {
             Err(_) => {}
             Ok(Ok(())) => {
                 if let Some(last) = *step_down.borrow_and_update() {
-                    metrics::raft_step_downs(last.trouble.as_str(), 1);
+                    metrics::raft_step_downs(last.reason.as_str(), 1);
                 }
             }
             Ok(Err(_)) => return Ok(()),
@@ -99,7 +98,7 @@ async fn changes(node: Node) -> Result<(), Infallible> {
     }
 }
 
-/// The tasks that did not run yet.
+/// Tasks that have not started running yet.
 struct Waiting(BTreeSet<TaskId>);
 
 impl Waiting {
@@ -107,7 +106,7 @@ impl Waiting {
         Self(view.tasks().filter(|task| not_yet(task)).map(|task| task.id).collect())
     }
 
-    /// From the creation of a task until it ran, when the event tells that.
+    /// Returns the time from creation to running if this event is the task's first start.
     fn take(&mut self, event: &Event) -> Option<Duration> {
         let Object::Task(task) = &event.object else { return None };
         if event.change != Change::Deleted && not_yet(task) {
@@ -117,14 +116,13 @@ impl Waiting {
         if !self.0.remove(&task.id) {
             return None;
         }
-        // It ran even if it waits for a restart by now.
+        // A task that is already waiting to restart did run.
         let runs = (task.status.state == TaskState::Running).then_some(task.status.at);
         task.status.running_since.or(runs).map(|since| since.since(task.created_at))
     }
 }
 
-/// The tasks that the events of one entry gave their nodes, each once: later changes of a task that is not taken up yet are
-/// no placements.
+/// The tasks that one entry assigned to nodes, each once. Later changes to an assigned task do not count.
 fn placements<'a>(before: &'a State, events: &'a [Event]) -> impl Iterator<Item = &'a Task> {
     let mut seen = BTreeSet::new();
     events.iter().filter_map(move |event| {
@@ -135,7 +133,7 @@ fn placements<'a>(before: &'a State, events: &'a [Event]) -> impl Iterator<Item 
     })
 }
 
-/// What a placement took, and its span: from a task's creation until it has a node, both as the log has them.
+/// Records the placement latency and span, using timestamps from the log.
 fn placed(view: &State, task: &Task) {
     let since = task.created_at.max(task.not_before);
     metrics::scheduler_placement_duration(task.status.at.since(since));

@@ -1,4 +1,4 @@
-//! The objects of a state, as the snapshots of watchers tell them.
+//! Enumerates a state's objects for watch snapshots.
 
 use std::sync::Arc;
 
@@ -7,25 +7,25 @@ use quorate_state::{Object, State};
 use quorate_wire::api::{ObjectKind, Tally, change};
 
 use super::{
-    changes::{Names, in_state},
+    changes::{Lookup, in_state},
     filter::{Filter, Tags},
-    told::Told,
+    lazy_object::LazyObject,
 };
 
-/// A state to be told.
-pub(crate) struct Present<'a> {
+/// A state as watchers see it.
+pub(crate) struct ObjectView<'a> {
     state: &'a State,
-    names: Names<'a>,
+    lookup: Lookup<'a>,
 }
 
-impl<'a> Present<'a> {
-    /// Of a state.
+impl<'a> ObjectView<'a> {
+    /// Wraps a state.
     pub(crate) fn of(state: &'a State) -> Self {
-        Self { state, names: Names::of(state) }
+        Self { state, lookup: Lookup::of(state) }
     }
 
-    /// What a filter may take: managers, nodes, jobs and tasks, each kind by the order of the index that fits best. Who
-    /// watches one job of a huge state pays for that job.
+    /// Candidate managers, nodes, jobs and tasks for a filter. Uses the most selective index, so watching one job
+    /// does not scan every task.
     pub(crate) fn objects(&self, filter: &'a Filter) -> impl Iterator<Item = Object> + Send + use<'a> {
         let state = self.state;
         let managers = state.managers().cloned().map(Object::Manager);
@@ -36,22 +36,22 @@ impl<'a> Present<'a> {
         managers.chain(nodes).chain(jobs).chain(tasks)
     }
 
-    /// What filters ask of the object; `None` for what is not watched.
+    /// The object's filter attributes, or `None` if it cannot be watched.
     pub(crate) fn tags(&self, object: &Object) -> Option<Tags> {
-        Tags::of(object, &self.names)
+        Tags::of(object, &self.lookup)
     }
 
     /// The object as clients see it.
     pub(crate) fn object(&self, object: &Object) -> Option<change::Object> {
-        Told::of(object, &self.names, |job| Tally::of(self.state, job)).map(|told| told.object())
+        LazyObject::of(object, &self.lookup, |job| Tally::of(self.state, job)).map(|object| object.object())
     }
 
-    /// An object of another state as it is in this one, if it is there.
+    /// Finds this state's version of an object from another state.
     pub(crate) fn find(&self, object: &Object) -> Option<Object> {
         in_state(self.state, object)
     }
 
-    /// Whether clients see an object of this state as they saw it in an `earlier` one.
+    /// Whether the object looks the same to clients as it did in `earlier`.
     pub(crate) fn is_as_in(&self, earlier: &Self, object: &Object) -> bool {
         let known = earlier.state.applied().index;
         let down = |state: &State, task: &Task| {

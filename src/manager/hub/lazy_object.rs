@@ -1,7 +1,6 @@
-//! What is told of an object: kept as the state has it, and put into the words of the API, encoded, for the first who reads
-//! it.
+//! Changed objects, converted to API form and encoded on first read.
 //!
-//! Every manager keeps the changes of the near past, and of most of them nobody ever reads one.
+//! Every manager retains recent changes, and most are never read.
 
 use std::{
     collections::BTreeMap,
@@ -14,9 +13,9 @@ use quorate_model::{Job, JobSpec, Manager, Node, NodeStatus, Resources, Task};
 use quorate_state::Object;
 use quorate_wire::api::{self as pb, Tally, TaskSetting, change};
 
-use super::changes::Names;
+use super::changes::Lookup;
 
-/// An object with what is shown beside it.
+/// An object and the derived data shown with it.
 #[derive(Debug, Clone, PartialEq)]
 enum Subject {
     Job(Arc<Job>, Tally),
@@ -25,41 +24,41 @@ enum Subject {
     Manager(Arc<Manager>),
 }
 
-/// What clients are told of an object.
+/// An object with a cached API encoding.
 #[derive(Debug, Clone)]
-pub(crate) struct Told {
+pub(crate) struct LazyObject {
     subject: Subject,
-    words: OnceLock<Bytes>,
+    encoded: OnceLock<Bytes>,
 }
 
-impl PartialEq for Told {
-    /// Whether somebody has read it already makes no difference.
+impl PartialEq for LazyObject {
+    /// Ignores the cached encoding.
     fn eq(&self, other: &Self) -> bool {
         self.subject == other.subject
     }
 }
 
-impl Told {
-    /// Of an object; `None` for what is not watched.
-    pub(super) fn of(object: &Object, names: &Names<'_>, tally: impl Fn(&Job) -> Tally) -> Option<Self> {
+impl LazyObject {
+    /// Returns `None` for kinds that cannot be watched.
+    pub(super) fn of(object: &Object, lookup: &Lookup<'_>, tally: impl Fn(&Job) -> Tally) -> Option<Self> {
         let subject = match object {
             Object::Job(job) => Subject::Job(job.clone(), tally(job)),
             Object::Task(task) => {
-                let now = task.node.and_then(|id| names.now.node(id));
+                let now = task.node.and_then(|id| lookup.now.node(id));
                 let setting = TaskSetting {
-                    job: names.job(task.job).map(|job| (job.namespace.clone(), job.name.clone())),
-                    node: task.node.and_then(|id| names.node(id)).map(|node| node.name.clone()),
+                    job: lookup.job(task.job).map(|job| (job.namespace.clone(), job.name.clone())),
+                    node: task.node.and_then(|id| lookup.node(id)).map(|node| node.name.clone()),
                     node_down: now.is_some_and(|node| node.status == NodeStatus::Down),
                 };
                 Subject::Task(task.clone(), setting)
             }
             Object::Node(node) => {
-                Subject::Node(node.clone(), names.now.usage(node.id), names.now.living(node.id))
+                Subject::Node(node.clone(), lookup.now.usage(node.id), lookup.now.active_task_count(node.id))
             }
             Object::Manager(manager) => Subject::Manager(manager.clone()),
             Object::Settings(_) => return None,
         };
-        Some(Self { subject, words: OnceLock::new() })
+        Some(Self { subject, encoded: OnceLock::new() })
     }
 
     /// The object as clients see it.
@@ -67,15 +66,15 @@ impl Told {
         self.subject.object()
     }
 
-    /// A change with the object and without a kind, encoded once for all who read it.
+    /// The encoded `Change` without its kind, shared by all watchers.
     pub(crate) fn encoded(&self) -> &Bytes {
-        self.words.get_or_init(|| {
+        self.encoded.get_or_init(|| {
             let change = pb::Change { kind: pb::ChangeKind::Unspecified.into(), object: Some(self.object()) };
             change.encode_to_vec().into()
         })
     }
 
-    /// Bytes that keeping it may cost, roughly: also once it was read.
+    /// Approximate memory use, including the encoding.
     pub(super) fn weight(&self) -> usize {
         const SMALL: usize = 512;
         const EVENT: usize = 64;
@@ -97,7 +96,7 @@ impl Subject {
             Self::Job(job, tally) => change::Object::Job(pb::counted_job(job, tally)),
             Self::Task(task, setting) => change::Object::Task(pb::task_in(task, setting)),
             Self::Node(node, reserved, tasks) => change::Object::Node(pb::node_with(node, *reserved, *tasks)),
-            // Who leads is not part of the state.
+            // Leadership is not part of the replicated state.
             Self::Manager(manager) => {
                 let role = if manager.voter { pb::ManagerRole::Voter } else { pb::ManagerRole::Learner };
                 change::Object::Manager(pb::manager(manager, role, false, None))
@@ -106,7 +105,7 @@ impl Subject {
     }
 }
 
-/// Bytes of the texts that make a specification large.
+/// The total size of the strings that can make a spec large.
 fn text(spec: &JobSpec) -> usize {
     let pairs = |map: &BTreeMap<String, String>| {
         map.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()

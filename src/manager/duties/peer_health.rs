@@ -1,0 +1,127 @@
+//! Logs when managers become unreachable from the leader and when they recover.
+
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+
+use quorate_base::{
+    tasks::{TaskGroup, TaskKind},
+    time::format_duration,
+};
+use quorate_model::RaftId;
+use quorate_raft::MemberStatus;
+use tracing::{info, warn};
+
+use crate::core::Core;
+
+/// Silence after which a manager counts as unreachable. A normal restart takes less.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+/// The polling interval.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the duty in the term's group.
+pub(super) fn start(core: &Core, group: &TaskGroup) {
+    group.spawn(TaskKind::critical("peer health"), follow(core.clone()));
+}
+
+async fn follow(core: Core) -> Result<(), Infallible> {
+    let (begin, mut missing) = (core.clock.monotonic(), BTreeSet::new());
+    loop {
+        core.clock.sleep(POLL_INTERVAL).await;
+        let (status, led) = (core.node.status(), core.clock.monotonic().since(begin));
+        for transitions in poll(&status.members, status.id, led, &mut missing) {
+            match transitions {
+                Transition::Missing { peer, silent, spare: 0 } => warn!(
+                    peer,
+                    silent_for = %format_duration(silent),
+                    "manager is unreachable; one more failure will stop all writes"
+                ),
+                Transition::Missing { peer, silent, spare } => warn!(
+                    peer,
+                    silent_for = %format_duration(silent),
+                    failures_tolerated = spare,
+                    "manager is unreachable"
+                ),
+                Transition::Recovered(peer) => info!(peer, "manager is reachable again"),
+            }
+        }
+    }
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Transition<'a> {
+    Missing {
+        peer: &'a str,
+        silent: Duration,
+        /// How many more failures the quorum tolerates.
+        spare: usize,
+    },
+    Recovered(&'a str),
+}
+
+/// Returns the transitions since the last poll. `led` is how long this manager has been the leader.
+fn poll<'a>(
+    members: &'a [MemberStatus],
+    me: RaftId,
+    led: Duration,
+    missing: &mut BTreeSet<RaftId>,
+) -> Vec<Transition<'a>> {
+    let silence = |member: &MemberStatus| member.last_answer.unwrap_or(led).min(led);
+    let gone = |member: &MemberStatus| member.id != me && silence(member) >= UNREACHABLE_AFTER;
+    let voters = members.iter().filter(|member| member.voter);
+    let answering = voters.clone().filter(|member| !gone(member)).count();
+    let spare = answering.saturating_sub(voters.count() / 2 + 1);
+    missing.retain(|id| members.iter().any(|member| member.id == *id));
+    let transitions =
+        members.iter().filter_map(|member| match (gone(member), missing.contains(&member.id)) {
+            (true, false) => {
+                missing.insert(member.id);
+                Some(Transition::Missing { peer: &member.name, silent: silence(member), spare })
+            }
+            (false, true) => {
+                missing.remove(&member.id);
+                Some(Transition::Recovered(&member.name))
+            }
+            _ => None,
+        });
+    transitions.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::duties::tests;
+
+    fn member(id: u64, answered: Option<u64>) -> MemberStatus {
+        MemberStatus { last_answer: answered.map(Duration::from_secs), ..tests::member(id) }
+    }
+
+    #[test]
+    fn each_reachability_change_is_reported_once() {
+        let (mut missing, me) = (BTreeSet::new(), RaftId(1));
+        let secs = Duration::from_secs;
+        let mut reported = |led, members: &[MemberStatus]| -> Vec<String> {
+            let transitions = poll(members, me, secs(led), &mut missing);
+            transitions.iter().map(|transitions| format!("{transitions:?}")).collect()
+        };
+        let all = |two, three| [member(1, None), member(2, two), member(3, three)];
+        assert!(
+            reported(2, &all(None, Some(0))).is_empty(),
+            "it has not led for long enough to miss anybody"
+        );
+        let lost = reported(4, &all(None, Some(0)));
+        assert_eq!(lost, [format!("{:?}", Transition::Missing { peer: "m2", silent: secs(4), spare: 0 })]);
+        assert!(reported(5, &all(None, Some(0))).is_empty());
+        assert_eq!(reported(6, &all(Some(0), Some(0))), [format!("{:?}", Transition::Recovered("m2"))]);
+        // The last response dates from an earlier term.
+        assert!(reported(2, &all(Some(60), Some(0))).is_empty());
+    }
+
+    #[test]
+    fn a_group_of_five_can_spare_another() {
+        let members = [1, 2, 3, 4, 5].map(|id| member(id, Some(if id == 5 { 7 } else { 0 })));
+        let transitions = poll(&members, RaftId(1), Duration::from_secs(60), &mut BTreeSet::new());
+        assert_eq!(
+            transitions,
+            [Transition::Missing { peer: "m5", silent: Duration::from_secs(7), spare: 1 }]
+        );
+    }
+}

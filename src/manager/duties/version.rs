@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::{ClusterVersion, Term};
 use quorate_raft::MemberStatus;
-use quorate_state::Command;
+use quorate_state::{Command, Rejection};
 use tracing::{info, warn};
 
 use crate::{core::Core, duties::actor, proposer::WriteError};
@@ -29,6 +29,7 @@ async fn run(core: Core, term: Term) -> Result<(), WriteError> {
                 Ok(_) => info!(version = version.0, "raised the cluster version"),
                 Err(error @ WriteError::Stopped) => return Err(error),
                 // The managers table may lag behind Raft membership; its next entry triggers a retry.
+                Err(WriteError::Rejected(Rejection::ManagerTooOld { .. })) => {}
                 Err(error) => warn!(%error, version = version.0, "failed to raise the cluster version"),
             }
         }

@@ -22,7 +22,7 @@ pub(crate) struct Watch {
 }
 
 /// What happened at one revision: kind of the change, and which object.
-type Told = (u64, Vec<(i32, String)>);
+type RevisionChanges = (u64, Vec<(i32, String)>);
 
 impl Watch {
     pub(crate) async fn open(
@@ -58,7 +58,7 @@ impl Watch {
     }
 
     /// The next revision with changes.
-    async fn told(&mut self) -> Told {
+    async fn told(&mut self) -> RevisionChanges {
         let mut changes = Vec::new();
         loop {
             let message = self.next().await.unwrap().unwrap();
@@ -73,11 +73,11 @@ impl Watch {
     }
 
     /// Everything up to the revision at which `wanted` was told.
-    async fn until(&mut self, wanted: &(i32, String)) -> Vec<Told> {
+    async fn until(&mut self, wanted: &(i32, String)) -> Vec<RevisionChanges> {
         let mut all = Vec::new();
         loop {
             let told = self.told().await;
-            assert!(all.last().is_none_or(|last: &Told| last.0 < told.0), "revisions grow");
+            assert!(all.last().is_none_or(|last: &RevisionChanges| last.0 < told.0), "revisions grow");
             let found = told.1.contains(wanted);
             all.push(told);
             if found {
@@ -151,7 +151,8 @@ async fn every_manager_sends_the_snapshot_then_all_changes() {
 
     // From the middle on, on each manager, nothing is missing and nothing comes twice.
     let middle = all[0][all[0].len() / 2].0;
-    let rest: Vec<Told> = all[0].iter().filter(|(revision, _)| *revision > middle).cloned().collect();
+    let rest: Vec<RevisionChanges> =
+        all[0].iter().filter(|(revision, _)| *revision > middle).cloned().collect();
     for at in 0..3 {
         let request = api::WatchRequest { start_revision: middle, ..Default::default() };
         let mut resumed = Watch::open(&cluster, at, request).await.unwrap();

@@ -1,5 +1,4 @@
-# Each target does its own set-up: a machine with Rust and nothing else of ours is enough.
-# Arguments: DEMO_ARGS for `demo` (--exit, --runtime docker|process), ROUNDS for `chaos`, BENCH_ARGS for `bench`.
+# Every target installs what it needs; only Rust is required. See docs/internals/testing.md.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -7,34 +6,38 @@ SHELL := /bin/bash
 
 DEMO_ARGS ?=
 BENCH_ARGS ?=
+STAGES ?= fast
 ROUNDS ?= 20
 
-.PHONY: help demo test check fix bench chaos fuzz mutants
+.PHONY: help demo test test-full check fix bench chaos fuzz mutants
 
 help: ## show this list
-	@awk -F ':.*## ' '/^[a-z]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-demo: ## three managers and three agents, a job, the loss of the leader; Ctrl-C ends it (DEMO_ARGS=--exit ends by itself)
+demo: ## start a local cluster, run a job and kill the leader; runs until Ctrl-C unless DEMO_ARGS=--exit
 	@exec chaos/demo.sh $(DEMO_ARGS)
 
-test: ## everything that must hold before a change lands: lints, docs, all tests, demo on each runtime, leader kills
-	@exec chaos/test.sh all
+test: ## the gate for every change: lints, all tests and a short drill (STAGES="clippy tests" selects stages)
+	@exec chaos/test.sh $(STAGES)
 
-check: ## the quick half of `test`: format, lints, docs
+test-full: ## the gate, then fresh seeds, rustdoc, the Raft simulation, the release build and every drill (needs root)
+	@exec chaos/test.sh full
+
+check: ## formatting, lints, proto checks and rustdoc
 	@exec chaos/test.sh check
 
-fix: ## format the sources and apply what clippy can repair by itself
+fix: ## format the sources and apply clippy's automatic fixes
 	@cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all
 
-bench: ## print the speed table (never asserted)
+bench: ## run the benchmarks (BENCH_ARGS=--help lists the options)
 	@exec chaos/bench.sh $(BENCH_ARGS)
 
-chaos: ## ROUNDS kills of the leader under load and under watchers, ROUNDS faults of agents; everything is checked
+chaos: ## run the leader-kill, watch and agent drills with ROUNDS faults each
 	@ROUNDS=$(ROUNDS) exec chaos/kill-leader.sh
 
-fuzz: ## consensus in a simulated world, seed after seed, until one breaks a rule or Ctrl-C
+fuzz: ## run the Raft simulation on random seeds until one fails or Ctrl-C
 	@exec raft-tests/sim.sh many $$RANDOM$$RANDOM 1000000000 1000000000 2
 
-mutants: ## known bugs of consensus, put in on purpose: the simulation has to find each
+mutants: ## check that the Raft simulation detects each known consensus bug
 	@exec raft-tests/sim.sh bugs 2

@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
-# Builds the programs and shows the demo. Arguments go to `chaos demo` (--exit, --runtime docker|process|auto).
-# Where no Docker engine can be had, the demo says so and takes the process runtime.
+# Builds the programs and runs the demo. Arguments go to `chaos demo` (--exit, --runtime docker|process|auto).
+# Without a Docker engine, the demo says so and uses the process runtime.
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 trap stop_engine EXIT
 need_toolchain
-build_release
+# The demo needs no optimisation, which would take most of its time.
+(cd "$ROOT" && cargo build --locked -p quorate -p quorate-chaos)
 if [[ " $* " != *"process"* ]]; then
     if start_engine; then "$ROOT/chaos/images.sh" || say "the test image could not be built"; fi
 fi
-# Ctrl-C is the demo's to handle: it stops what it started, then this script stops the engine it started.
+# The demo handles Ctrl-C and stops its cluster; then this script stops the engine it started.
 trap '' INT
-CHAOS demo "$@"
+CHAOS=$TARGET/debug/chaos QUORATE=$TARGET/debug/quorate run_chaos demo "$@"

@@ -1,11 +1,10 @@
 #!/usr/bin/env bash
-# A client in Python (grpcio, generated from proto/) and curl against a real cluster, through the loss of the leader.
-# Arguments go to `chaos foreign` (--keep). CHAOS and QUORATE name programs that are built already.
+# Tests a real cluster with grpcio, connect-python and curl, across a leader kill.
+# Arguments go to `chaos foreign` (--keep). CHAOS and QUORATE name prebuilt executables.
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 need_foreign
-[[ -n ${QUORATE:-} ]] || { need_toolchain; build_release; }
-"${CHAOS:-$TARGET/release/chaos}" --quorate "${QUORATE:-$TARGET/release/quorate}" --root "$ROOT" \
-    foreign --python "$VENV/bin/python" "$@"
+need_programs
+run_chaos foreign --python "$VENV/bin/python" "$@"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the test image from nothing but Debian's statically linked busybox. Needs an engine that answers; does nothing
-# when the image is there (--force builds it anew).
+# Builds the test image from Debian's statically linked busybox. Needs a running engine. Does nothing if the image
+# exists, unless --force is given.
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -12,7 +12,7 @@ trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/rootfs/bin" "$work/rootfs/etc" "$work/rootfs/www"
 mkdir -m 1777 "$work/rootfs/tmp"
 
-# The installed busybox when it is a static one; else the package, unpacked here and never installed.
+# Use the installed busybox if it is static; otherwise unpack the package without installing it.
 if [[ -x /bin/busybox ]] && ! ldd /bin/busybox >/dev/null 2>&1; then
     cp /bin/busybox "$work/rootfs/bin/busybox"
 else

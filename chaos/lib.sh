@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034
-# Shared by the scripts beside it; sourced, never run. Expects `set -euo pipefail`.
+# Functions shared by the scripts in this directory. Expects `set -euo pipefail`.
 
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
@@ -14,7 +14,7 @@ say() { printf '%s\n' "$*" >&2; }
 fail() { say "error: $*"; exit 1; }
 have() { command -v "$1" >/dev/null 2>&1; }
 
-# until_true SECONDS COMMAND…: waits for a condition, with a bound.
+# until_true SECONDS COMMAND…: polls a condition, with a timeout.
 until_true() {
     local deadline=$((SECONDS + $1))
     shift
@@ -24,15 +24,15 @@ until_true() {
     done
 }
 
-# as_root COMMAND…: runs it as root, or fails when that is not possible without asking.
+# as_root COMMAND…: runs it as root, or fails if that would need a password.
 as_root() {
     if ((EUID == 0)); then "$@"; elif have sudo; then sudo -n "$@"; else return 1; fi
 }
 
-# apt_install PACKAGE…: only for what is missing; quiet unless it fails.
+# apt_install PACKAGE…: installs Debian packages; quiet unless it fails.
 apt_install() {
     local log
-    have apt-get || { say "cannot install $*: no apt-get here; install it by hand"; return 1; }
+    have apt-get || { say "cannot install $*: apt-get is not available; install it manually"; return 1; }
     log=$(mktemp)
     say "installing $* (Debian packages) …"
     if [[ -z $APT_UPDATED ]]; then
@@ -47,43 +47,43 @@ apt_install() {
     rm -f "$log"
 }
 
-# What every build needs: Rust, and a C compiler for the C parts of two dependencies.
+# Every build needs Rust, and a C compiler for the C parts of two dependencies.
 need_toolchain() {
     have cargo || fail "Rust is missing: install it (version in Cargo.toml, rust-version) and run this again"
     if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
-        have rustup && rustup component add rustfmt clippy >/dev/null 2>&1 ||
-            fail "rustfmt or clippy is missing and could not be added: install these parts of Rust"
+        { have rustup && rustup component add rustfmt clippy >/dev/null 2>&1; } ||
+            fail "rustfmt or clippy is missing and could not be added: install these Rust components"
     fi
     have cc || apt_install gcc libc6-dev || fail "a C compiler (cc) is missing and could not be installed"
 }
 
 need_nextest() {
     cargo nextest --version >/dev/null 2>&1 && return 0
-    say "installing cargo-nextest, the test runner (once, some minutes) …"
+    say "installing cargo-nextest, the test runner (once, takes a few minutes) …"
     cargo install cargo-nextest --locked || fail "cargo-nextest could not be installed"
 }
 
-engine_answers() { have docker && timeout 10 docker version --format '{{.Server.Version}}' >/dev/null 2>&1; }
-engine_settled() { engine_answers || ! kill -0 "$ENGINE_PID" 2>/dev/null; }
+engine_ready() { have docker && timeout 10 docker version --format '{{.Server.Version}}' >/dev/null 2>&1; }
+engine_settled() { engine_ready || ! kill -0 "$ENGINE_PID" 2>/dev/null; }
 
-# Makes a Docker engine answer: the one that runs, the machine's service, or one of our own that stop_engine ends.
+# Provides a Docker engine: a running one, the system service, or a temporary one that stop_engine stops.
 start_engine() {
-    engine_answers && return 0
+    engine_ready && return 0
     if ! have dockerd || ! have docker; then
         apt_install docker.io iptables || { say "no Docker engine: docker.io could not be installed"; return 1; }
     fi
     if [[ -d /run/systemd/system ]]; then
-        as_root systemctl start docker >/dev/null 2>&1 && until_true 60 engine_answers && return 0
+        as_root systemctl start docker >/dev/null 2>&1 && until_true 60 engine_ready && return 0
     fi
-    engine_answers && return 0
-    ((EUID == 0)) || { say "no Docker engine answers, and only root can start one"; return 1; }
+    engine_ready && return 0
+    ((EUID == 0)) || { say "no Docker engine is running, and only root can start one"; return 1; }
     ENGINE_LOG=$(mktemp -d "${TMPDIR:-/tmp}/quorate-dockerd.XXXXXX")
     say "starting a Docker engine (log: $ENGINE_LOG/dockerd.log) …"
     setsid dockerd >"$ENGINE_LOG/dockerd.log" 2>&1 </dev/null &
     ENGINE_PID=$!
     until_true 60 engine_settled || true
-    engine_answers && return 0
-    say "the Docker engine does not answer; the end of its log:"
+    engine_ready && return 0
+    say "the Docker engine does not respond; the end of its log:"
     tail -n 5 "$ENGINE_LOG/dockerd.log" >&2 || true
     stop_engine
     return 1
@@ -91,7 +91,7 @@ start_engine() {
 
 engine_gone() { ! kill -0 "$ENGINE_PID" 2>/dev/null; }
 
-# Ends the engine that start_engine started, and no other; its log goes with it.
+# Stops the engine if start_engine started it, and removes its log.
 stop_engine() {
     [[ -n $ENGINE_PID ]] || return 0
     kill -TERM "$ENGINE_PID" 2>/dev/null || true
@@ -100,43 +100,41 @@ stop_engine() {
     ENGINE_PID=""
 }
 
-# The peer of the benchmarks. Where Debian's package starts a service of its own, that is ended again: it would be measured
-# along, and nobody asked for it.
+# The benchmarks compare with etcd. The service that its package starts would distort them, so it is disabled.
 need_etcd() {
     have etcd && return 0
     apt_install etcd-server ||
-        fail "etcd, the peer of the benchmarks, is missing and could not be installed: install Debian's etcd-server"
-    end_services etcd
-    have etcd || fail "etcd-server is installed, and there is no etcd on the PATH"
+        fail "etcd is missing and could not be installed: install Debian's etcd-server"
+    disable_services etcd
+    have etcd || fail "etcd-server is installed, but etcd is not on the PATH"
 }
 
-# Looks at the system calls of members.
 need_strace() {
     have strace || apt_install strace || fail "strace is missing and could not be installed: install Debian's strace"
 }
 
-# What Debian's packages start by themselves is ended again: nobody asked for it, and it takes ports.
-end_services() {
+# Disables the services that a package installed here has started, which would occupy ports.
+disable_services() {
     [[ -d /run/systemd/system ]] || return 0
-    as_root systemctl disable --now "$@" >/dev/null 2>&1 || say "these services could not be ended and run on: $*"
+    as_root systemctl disable --now "$@" >/dev/null 2>&1 || say "these services could not be stopped: $*"
 }
 
-# The load balancers whose configuration is shipped: it has them begin as root and go on as users of their own.
+# With the shipped configuration, the load balancers start as root and then drop privileges.
 need_balancers() {
-    ((EUID == 0)) || fail "HAProxy and nginx begin as root: run this drill so"
+    ((EUID == 0)) || fail "HAProxy and nginx start as root: run this drill as root"
     local missing=()
     [[ -x /usr/sbin/haproxy ]] || missing+=(haproxy)
     [[ -x /usr/sbin/nginx ]] || missing+=(nginx-light)
     [[ -e /usr/lib/nginx/modules/ngx_stream_module.so ]] || missing+=(libnginx-mod-stream)
     ((${#missing[@]} > 0)) || return 0
-    apt_install "${missing[@]}" || fail "HAProxy and nginx, which this drill is about, could not be installed"
-    [[ ${missing[*]} != *haproxy* ]] || end_services haproxy
-    [[ ${missing[*]} != *nginx-light* ]] || end_services nginx
+    apt_install "${missing[@]}" || fail "HAProxy and nginx could not be installed"
+    [[ ${missing[*]} != *haproxy* ]] || disable_services haproxy
+    [[ ${missing[*]} != *nginx-light* ]] || disable_services nginx
 }
 
-# What faults are made with: networks, their filters, false clocks. They take root.
+# Tools for network namespaces, packet filters and fake clocks.
 need_fault_tools() {
-    ((EUID == 0)) || fail "these drills make networks and disks of their own: run them as root"
+    ((EUID == 0)) || fail "these drills create network namespaces and mounts: run them as root"
     local missing=()
     have ip || missing+=(iproute2)
     have iptables || missing+=(iptables)
@@ -144,12 +142,26 @@ need_fault_tools() {
     ((${#missing[@]} == 0)) || apt_install "${missing[@]}" || fail "these packages could not be installed: ${missing[*]}"
 }
 
-# The two programs, optimised: what users run is what is shown and measured.
+# Optimised builds of quorate and chaos, for drills and benchmarks.
 build_release() {
     (cd "$ROOT" && cargo build --release --locked -p quorate -p quorate-chaos)
 }
 
-CHAOS() { "$TARGET/release/chaos" --quorate "$TARGET/release/quorate" --root "$ROOT" "$@"; }
+# Builds both programs unless QUORATE names a prebuilt one.
+need_programs() {
+    [[ -z ${QUORATE:-} ]] || return 0
+    need_toolchain
+    build_release
+}
+
+# Runs the harness. CHAOS and QUORATE override the release builds.
+run_chaos() { "${CHAOS:-$TARGET/release/chaos}" --quorate "${QUORATE:-$TARGET/release/quorate}" --root "$ROOT" "$@"; }
+
+# A Docker engine with the test image. The caller runs stop_engine on exit.
+need_docker() {
+    start_engine || fail "a Docker engine is required, and none could be started"
+    "$ROOT/chaos/images.sh"
+}
 
 # need_venv NAME PACKAGE…: a Python environment with exactly these packages at $TARGET/venv/NAME; sets VENV.
 need_venv() {
@@ -160,23 +172,23 @@ need_venv() {
     [[ -x $VENV/bin/python && $(cat "$VENV/packages" 2>/dev/null) == "$wanted" ]] && return 0
     rm -rf "$VENV"
     log=$(mktemp)
-    say "making a Python environment with $* …"
+    say "creating a Python environment with $* …"
     mkdir -p "$TARGET/venv"
     if ! python3 -m venv "$VENV" >"$log" 2>&1; then
-        apt_install python3 python3-venv && python3 -m venv "$VENV" >"$log" 2>&1 ||
-            { tail -n 5 "$log" >&2; rm -f "$log"; fail "Python cannot make an environment of its own"; }
+        { apt_install python3 python3-venv && python3 -m venv "$VENV" >"$log" 2>&1; } ||
+            { tail -n 5 "$log" >&2; rm -f "$log"; fail "cannot create a Python virtual environment"; }
     fi
     "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "$@" >"$log" 2>&1 ||
         { tail -n 5 "$log" >&2; rm -f "$log"; fail "the Python packages could not be installed: $*"; }
     rm -f "$log"
-    # Last: what broke off before is made anew.
+    # Written last, so that an interrupted installation is redone.
     printf '%s\n' "$wanted" >"$VENV/packages"
 }
 
-# What clients in other languages need: Python with gRPC in $VENV, and curl.
+# The third-party clients: grpcio and connect-python in $VENV, and curl.
 need_foreign() {
-    local grpc=1.85.1
+    local grpc=1.85.1 connect=0.9.0
     have curl || apt_install curl || fail "curl is missing and could not be installed"
     need_venv foreign grpcio==$grpc grpcio-tools==$grpc grpcio-health-checking==$grpc grpcio-reflection==$grpc \
-        grpcio-status==$grpc
+        grpcio-status==$grpc connect-python==$connect protoc-gen-connect-python==$connect
 }

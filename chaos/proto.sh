@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
-# Checks the protos by the rules in proto/buf.yaml: lint, and that clients of the last release are not broken.
-#   chaos/proto.sh            the check
-#   chaos/proto.sh release    notes what all packages promise from now on (proto/baseline.binpb): run it when a release is
-#                             cut, and commit the file with it
+# Lints the protos and checks them for breaking changes since the last release (rules: proto/buf.yaml).
+#   chaos/proto.sh            run the checks
+#   chaos/proto.sh release    record proto/baseline.binpb; run it for each release and commit the file
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -16,12 +15,12 @@ buf=$VENV/bin/buf
 case ${1:-check} in
     release)
         "$buf" build proto --exclude-source-info -o "$baseline"
-        say "noted in $baseline: what clients, other managers and disks may rely on from this release on"
+        say "recorded the compatibility baseline in $baseline"
         ;;
     check)
         "$buf" breaking proto --against "$baseline" ||
-            fail "what the last release says or stored would break: keep the old field or call beside the new one"
-        # The check itself: a renamed field and a call that is gone must be found.
+            fail "this breaks compatibility with the last release: keep the old field or RPC beside the new one"
+        # Self-test: deliberate breaking changes must be detected.
         broken=$(mktemp -d)
         trap 'rm -rf "$broken"' EXIT
         cp -r proto/. "$broken"
@@ -29,8 +28,8 @@ case ${1:-check} in
         sed -i 's/uint64 clock_ms = 6;/uint64 clock_ms = 96;/' "$broken/quorate/raft/v1/raft.proto"
         found=$("$buf" breaking "$broken" --against "$baseline" 2>&1 || true)
         [[ $found == *'"purge" to "forget"'* && $found == *'"GetJob"'* && $found == *raft.proto* ]] ||
-            fail "a renamed field, a lost call and a renumbered field were not found: $found"
-        say "the protos are clean, and break nothing that the last release knows"
+            fail "a renamed field, a removed RPC and a renumbered field were not all detected: $found"
+        say "the protos pass lint and are compatible with the last release"
         ;;
     *) fail "usage: chaos/proto.sh [check|release]" ;;
 esac

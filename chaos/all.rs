@@ -1,4 +1,4 @@
-//! All drills in turn, each a process of its own, from one seed, until the time is up.
+//! Runs the drills in rotation, each in its own process, until a time limit.
 
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
@@ -14,7 +14,7 @@ use crate::cluster::scratch;
 use crate::report::columns;
 use crate::term::Term;
 
-/// The drills, and how much of each is one turn.
+/// The command line of each drill.
 const DRILLS: [&str; 11] = [
     "pause --rounds 4",
     "partition --rounds 8",
@@ -28,7 +28,7 @@ const DRILLS: [&str; 11] = [
     "recover --runtime process",
     "control --rounds 5",
 ];
-/// These have nothing to draw.
+/// Drills that take no seed.
 const WITHOUT_SEED: [&str; 2] = ["recover", "control"];
 
 /// What to run.
@@ -36,11 +36,11 @@ const WITHOUT_SEED: [&str; 2] = ["recover", "control"];
 pub struct Plan {
     /// The executable under test.
     pub quorate: PathBuf,
-    /// Folder of the sources.
+    /// Root of the source tree.
     pub root: PathBuf,
-    /// No drill begins later than that.
+    /// Start no further drill after this time.
     pub time: Duration,
-    /// Decides with which drill it begins, and the seed of each.
+    /// Selects the first drill and the seed of each.
     pub seed: u64,
 }
 
@@ -52,16 +52,16 @@ struct Turn {
 }
 
 impl Turn {
-    fn told(&self) -> &'static str {
+    fn summary(&self) -> &'static str {
         match self.status.and_then(|status| status.code()) {
-            Some(0) => "held",
-            Some(1) => "BROKEN",
-            _ => "BROKE OFF",
+            Some(0) => "passed",
+            Some(1) => "FAILED",
+            _ => "ABORTED",
         }
     }
 }
 
-/// Runs drills until the time is up or `asked` comes. Returns whether all of them held.
+/// Runs drills until the time is up or `asked` completes. Returns whether all passed.
 ///
 /// # Errors
 /// When one cannot be started.
@@ -82,7 +82,7 @@ pub async fn run(plan: &Plan, term: &Term, asked: impl Future<Output = Result<()
             status = child.wait() => (Some(status?), clock.monotonic() >= end),
             asked = &mut asked => {
                 asked?;
-                // It ends what it started. A terminal's Ctrl-C has reached it already.
+                // The drill cleans up after itself. A terminal's Ctrl-C has already reached it.
                 if let Some(pid) = child.id() {
                     let _gone = signal::kill(Pid::from_raw(i32::try_from(pid)?), Signal::SIGTERM);
                 }
@@ -93,7 +93,7 @@ pub async fn run(plan: &Plan, term: &Term, asked: impl Future<Output = Result<()
         if status.is_some() {
             turns.push(Turn { command, status, took: clock.monotonic().since(started) });
         }
-        // What a drill that broke off has left.
+        // Clean up after an aborted drill.
         scratch::sweep_leftovers();
         if enough {
             break;
@@ -103,7 +103,7 @@ pub async fn run(plan: &Plan, term: &Term, asked: impl Future<Output = Result<()
 }
 
 fn start(plan: &Plan, command: &str) -> Result<Child> {
-    let own = std::env::current_exe().context("this program does not find itself")?;
+    let own = std::env::current_exe().context("cannot locate the chaos executable")?;
     Command::new(own)
         .arg("--quorate")
         .arg(&plan.quorate)
@@ -120,20 +120,23 @@ fn print(turns: &[Turn], term: &Term) -> bool {
     let mut rows = vec![["DRILL", "RESULT", "TOOK"].map(ToOwned::to_owned).to_vec()];
     for turn in turns {
         let took = format_duration(Duration::from_secs(turn.took.as_secs()));
-        rows.push(vec![format!("chaos {}", turn.command), turn.told().to_owned(), took]);
+        rows.push(vec![format!("chaos {}", turn.command), turn.summary().to_owned(), took]);
     }
     term.heading("All drills");
     columns(&rows).iter().for_each(|line| term.quote(line));
     let missed = DRILLS.iter().filter(|drill| !turns.iter().any(|turn| turn.command.starts_with(**drill)));
     let missed: Vec<&str> = missed.filter_map(|drill| drill.split(' ').next()).collect();
     if !missed.is_empty() {
-        term.quote(&format!("the time did not suffice for: {}", missed.join(", ")));
+        term.quote(&format!("not run within the time limit: {}", missed.join(", ")));
     }
-    let broken = turns.iter().filter(|turn| turn.told() != "held").count();
+    let broken = turns.iter().filter(|turn| turn.summary() != "passed").count();
     if broken == 0 {
-        term.tick(&format!("{} drills held", turns.len()));
+        term.tick(&format!("{} drills passed", turns.len()));
     } else {
-        term.cross(&format!("{broken} of {} drills did not hold: run one again by its line", turns.len()));
+        term.cross(&format!(
+            "{broken} of {} drills failed; rerun one with the command in its row",
+            turns.len()
+        ));
     }
     broken == 0
 }
@@ -151,7 +154,7 @@ mod tests {
             status: Some(ExitStatus::from_raw(wait)),
             took: Duration::from_secs(1),
         };
-        assert_eq!([0, 1 << 8, 9].map(|wait| turn(wait).told()), ["held", "BROKEN", "BROKE OFF"]);
+        assert_eq!([0, 1 << 8, 9].map(|wait| turn(wait).summary()), ["passed", "FAILED", "ABORTED"]);
         assert!(print(&[turn(0)], &Term::stdout()) && !print(&[turn(0), turn(9)], &Term::stdout()));
     }
 }

@@ -1,6 +1,6 @@
-//! One manager's API as a plain client sees it: one connection, no retries, every failure judged.
+//! A low-level client for one manager: one connection, no retries, and every failure classified.
 //!
-//! The drills need to know which manager said what, so this sits below the leader-aware client that users have.
+//! Drills need to know which manager responded, so this bypasses the leader-aware client.
 
 use std::time::Duration;
 
@@ -27,15 +27,15 @@ use tonic::{Request, Status, Streaming};
 
 use crate::history::Outcome;
 
-/// Managers are called wherever the harness itself has put them.
+/// Some drills put managers on non-loopback addresses.
 pub const SECURITY: Security = Security::PlaintextAnywhere;
-/// Deadline of calls that only ask.
-const ASK: Duration = Duration::from_secs(5);
-/// The call that tells of changes.
+/// Deadline of read-only calls.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Path of the watch RPC.
 const WATCH: &str = "/quorate.api.v1.WatchService/Watch";
-/// Most items of one page.
+/// Items per page.
 const PAGE: u32 = 1_000;
-/// Largest page that is taken.
+/// Maximum size of a page.
 const PAGE_BYTES: usize = 16 << 20;
 
 /// A connection to one manager.
@@ -60,7 +60,7 @@ pub struct Ack {
 /// A write that was not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Refused {
-    /// Whether it may have taken effect all the same. Never [`Outcome::Ok`].
+    /// Whether it may still have taken effect. Never [`Outcome::Ok`].
     pub outcome: Outcome,
     /// The error: the reason first.
     pub error: String,
@@ -69,14 +69,14 @@ pub struct Refused {
 impl Refused {
     fn of(status: &Status) -> Self {
         if !ApiError::is_ours(status) {
-            // The transport made it: nobody knows what happened to the request.
+            // A transport error: the outcome is unknown.
             let error = format!("transport: {:?}: {}", status.code(), status.message());
             return Self { outcome: Outcome::Unknown, error };
         }
         Self::by(&ApiError::from_status(status))
     }
 
-    /// A manager's own refusal proves that nothing was done, but for the reasons that say otherwise.
+    /// Classifies a manager's error. Except for timeouts and internal errors, the write had no effect.
     pub fn by(error: &ApiError) -> Self {
         let outcome = match error.reason {
             Reason::CommitTimeout | Reason::ReadTimeout | Reason::Internal => Outcome::Unknown,
@@ -87,37 +87,37 @@ impl Refused {
 }
 
 impl Api {
-    /// A connection that is opened at the first call, and again after it broke.
+    /// Creates a client that connects lazily and reconnects.
     ///
     /// # Errors
-    /// When the address is none.
+    /// The address is invalid.
     pub fn new(name: &str, address: &str) -> Result<Self> {
         Self::through(name, address, |endpoint| endpoint)
     }
 
-    /// The same with settings of its own.
+    /// Like [`Self::new`], with custom endpoint settings.
     ///
     /// # Errors
-    /// When the address is none.
+    /// The address is invalid.
     pub fn through(name: &str, address: &str, tune: impl FnOnce(Endpoint) -> Endpoint) -> Result<Self> {
         let endpoint = tune(SECURITY.endpoint(Profile::Api, address)?);
         Ok(Self { name: name.to_owned(), address: address.to_owned(), channel: endpoint.connect_lazy() })
     }
 
-    /// What the manager knows of itself and the cluster; needs no leader.
+    /// The manager's status. Works without a leader.
     ///
     /// # Errors
-    /// When it does not answer.
-    pub async fn status(&self) -> Result<Seen> {
-        let request = with_deadline(GetClusterStatusRequest {}, ASK);
-        let answer = ClusterServiceClient::new(self.channel.clone()).get_cluster_status(request).await;
-        Ok(Seen::from(self.understood("its status", answer)?))
+    /// It does not respond.
+    pub async fn status(&self) -> Result<ManagerStatus> {
+        let request = with_deadline(GetClusterStatusRequest {}, REQUEST_TIMEOUT);
+        let response = ClusterServiceClient::new(self.channel.clone()).get_cluster_status(request).await;
+        Ok(ManagerStatus::from(self.message_of("its status", response)?))
     }
 
-    /// Has a backup of everything sent, and forgets it; how many bytes it has.
+    /// Downloads a backup, discards it and returns its size in bytes.
     ///
     /// # Errors
-    /// When it breaks off.
+    /// The download fails.
     pub async fn backup(&self) -> Result<usize> {
         let mut client = SnapshotServiceClient::new(self.channel.clone());
         let mut saving = client.save_snapshot(SaveSnapshotRequest::default()).await?.into_inner();
@@ -141,13 +141,13 @@ impl Api {
         };
         let call = async {
             let mut client = JobServiceClient::new(self.channel.clone());
-            let answer = client.apply_job(with_deadline(request, deadline)).await?.into_inner();
-            Ok(self.ack(answer.meta, answer.revision))
+            let response = client.apply_job(with_deadline(request, deadline)).await?.into_inner();
+            Ok(self.ack(response.meta, response.revision))
         };
         bounded(deadline, call).await
     }
 
-    /// Stops a job and has it forgotten.
+    /// Stops and purges a job.
     ///
     /// # Errors
     /// When no acknowledgement came within `deadline`.
@@ -167,43 +167,43 @@ impl Api {
         };
         let call = async {
             let mut client = JobServiceClient::new(self.channel.clone());
-            let answer = client.delete_job(with_deadline(request, deadline)).await?.into_inner();
-            Ok(self.ack(answer.meta, answer.revision))
+            let response = client.delete_job(with_deadline(request, deadline)).await?.into_inner();
+            Ok(self.ack(response.meta, response.revision))
         };
         bounded(deadline, call).await
     }
 
-    /// One job, as fresh as the cluster's last acknowledged write.
+    /// Reads a job linearizably.
     ///
     /// # Errors
-    /// When the manager does not answer or there is no such job.
+    /// When the manager does not respond or there is no such job.
     pub async fn job(&self, namespace: &str, name: &str) -> Result<Job> {
         self.job_as_of(namespace, name, fresh()).await
     }
 
-    /// The same as the asked manager has it, without asking the others.
+    /// Reads a job from this manager's local state.
     ///
     /// # Errors
-    /// When the manager does not answer or has no such job.
+    /// When the manager does not respond or has no such job.
     pub async fn stale_job(&self, namespace: &str, name: &str) -> Result<Job> {
         let read = ReadOptions { consistency: Consistency::Stale.into(), ..ReadOptions::default() };
         self.job_as_of(namespace, name, Some(read)).await
     }
 
-    /// Who answers a read of a job, as fresh as the cluster's last acknowledged write.
+    /// Reads a job linearizably and returns the name of the manager that responded.
     ///
     /// # Errors
-    /// When nobody does, or there is no such job.
+    /// The call fails or the job does not exist.
     pub async fn answered_by(&self, namespace: &str, name: &str) -> Result<String> {
-        let request = with_deadline(get_request(namespace, name), ASK);
-        let answer = JobServiceClient::new(self.channel.clone()).get_job(request).await;
-        Ok(self.understood("the job", answer)?.meta.unwrap_or_default().manager)
+        let request = with_deadline(get_request(namespace, name), REQUEST_TIMEOUT);
+        let response = JobServiceClient::new(self.channel.clone()).get_job(request).await;
+        Ok(self.message_of("the job", response)?.meta.unwrap_or_default().manager)
     }
 
-    /// Whether a read sees a job that is as fresh as the cluster's last acknowledged write.
+    /// Whether a linearizable read finds the job.
     ///
     /// # Errors
-    /// When there is no answer within `deadline`, or another one.
+    /// The call times out or fails for another reason.
     pub async fn sees(&self, namespace: &str, name: &str, deadline: Duration) -> Result<bool> {
         let request = with_deadline(get_request(namespace, name), deadline);
         let mut client = JobServiceClient::new(self.channel.clone());
@@ -216,8 +216,10 @@ impl Api {
 
     async fn job_as_of(&self, namespace: &str, name: &str, read: Option<ReadOptions>) -> Result<Job> {
         let request = GetJobRequest { namespace: namespace.to_owned(), name: name.to_owned(), read };
-        let answer = JobServiceClient::new(self.channel.clone()).get_job(with_deadline(request, ASK)).await;
-        self.understood("the job", answer)?
+        let response = JobServiceClient::new(self.channel.clone())
+            .get_job(with_deadline(request, REQUEST_TIMEOUT))
+            .await;
+        self.message_of("the job", response)?
             .job
             .with_context(|| format!("{} answered without the job", self.name))
     }
@@ -225,7 +227,7 @@ impl Api {
     /// All jobs of a namespace (of all, when it is empty).
     ///
     /// # Errors
-    /// When the manager does not answer.
+    /// The manager does not respond.
     pub async fn jobs(&self, namespace: &str) -> Result<Vec<Job>> {
         let mut client = JobServiceClient::new(self.channel.clone());
         let mut all = Vec::new();
@@ -238,9 +240,10 @@ impl Api {
                 read: fresh(),
                 ..ListJobsRequest::default()
             };
-            let answer = self.understood("its jobs", client.list_jobs(with_deadline(request, ASK)).await)?;
-            all.extend(answer.jobs);
-            page_token = answer.next_page_token;
+            let response =
+                self.message_of("its jobs", client.list_jobs(with_deadline(request, REQUEST_TIMEOUT)).await)?;
+            all.extend(response.jobs);
+            page_token = response.next_page_token;
             if page_token.is_empty() {
                 return Ok(all);
             }
@@ -250,15 +253,15 @@ impl Api {
     /// The tasks of a namespace (of all, when it is empty), without those that ended.
     ///
     /// # Errors
-    /// When the manager does not answer.
+    /// The manager does not respond.
     pub async fn tasks(&self, namespace: &str) -> Result<Vec<Task>> {
         self.tasks_that(namespace, false).await
     }
 
-    /// The same with those that ended, as long as they are kept.
+    /// Like [`Self::tasks`], including ended tasks that are still retained.
     ///
     /// # Errors
-    /// When the manager does not answer.
+    /// The manager does not respond.
     pub async fn all_tasks(&self, namespace: &str) -> Result<Vec<Task>> {
         self.tasks_that(namespace, true).await
     }
@@ -275,10 +278,10 @@ impl Api {
         }
     }
 
-    /// One page of them, and the token of the next one: empty on the last.
+    /// One page of tasks and the next page token, which is empty on the last page.
     ///
     /// # Errors
-    /// When the manager does not answer.
+    /// The manager does not respond.
     pub async fn page_of_tasks(
         &self,
         namespace: &str,
@@ -294,25 +297,25 @@ impl Api {
             ..ListTasksRequest::default()
         };
         let mut client = TaskServiceClient::new(self.channel.clone()).max_decoding_message_size(PAGE_BYTES);
-        let answer = client.list_tasks(with_deadline(request, ASK)).await;
-        let page = self.understood("its tasks", answer)?;
+        let response = client.list_tasks(with_deadline(request, REQUEST_TIMEOUT)).await;
+        let page = self.message_of("its tasks", response)?;
         Ok((page.tasks, page.next_page_token))
     }
 
-    /// Changes as they happen, until the manager ends or says why it does not tell them.
+    /// Opens a watch stream.
     ///
     /// # Errors
-    /// When it is not reached in time, or refuses.
+    /// The call times out or is rejected.
     pub async fn watch(&self, request: WatchRequest) -> Result<Streaming<WatchResponse>, Status> {
         let mut client = WatchServiceClient::new(self.channel.clone()).max_decoding_message_size(PAGE_BYTES);
-        let opened = tokio::time::timeout(ASK, client.watch(request)).await;
-        Ok(opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner())
+        let opened = tokio::time::timeout(REQUEST_TIMEOUT, client.watch(request)).await;
+        Ok(opened.map_err(|_| Status::deadline_exceeded("timed out"))??.into_inner())
     }
 
-    /// The same, each message as it came.
+    /// Opens a watch stream whose messages are not decoded.
     ///
     /// # Errors
-    /// When it is not reached in time, or refuses.
+    /// The call times out or is rejected.
     pub async fn watch_encoded(&self, request: &WatchRequest) -> Result<Streaming<Bytes>, Status> {
         let (mut client, request) =
             (Grpc::new(self.channel.clone()), Request::new(request.encode_to_vec().into()));
@@ -320,19 +323,20 @@ impl Api {
             client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
             client.server_streaming(request, PathAndQuery::from_static(WATCH), Encoded).await
         };
-        let opened = tokio::time::timeout(ASK, opening).await;
-        Ok(opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner())
+        let opened = tokio::time::timeout(REQUEST_TIMEOUT, opening).await;
+        Ok(opened.map_err(|_| Status::deadline_exceeded("timed out"))??.into_inner())
     }
 
     /// The nodes.
     ///
     /// # Errors
-    /// When the manager does not answer.
+    /// The manager does not respond.
     pub async fn nodes(&self) -> Result<Vec<Node>> {
         let request = ListNodesRequest { page_size: PAGE, read: fresh(), ..ListNodesRequest::default() };
-        let answer =
-            NodeServiceClient::new(self.channel.clone()).list_nodes(with_deadline(request, ASK)).await;
-        Ok(self.understood("its nodes", answer)?.nodes)
+        let response = NodeServiceClient::new(self.channel.clone())
+            .list_nodes(with_deadline(request, REQUEST_TIMEOUT))
+            .await;
+        Ok(self.message_of("its nodes", response)?.nodes)
     }
 
     fn ack(&self, meta: Option<ResponseMeta>, revision: u64) -> Ack {
@@ -340,20 +344,20 @@ impl Api {
         Ack { revision, manager }
     }
 
-    fn understood<T>(&self, what: &str, answer: Result<tonic::Response<T>, Status>) -> Result<T> {
-        let answer = answer.map_err(|status| anyhow::anyhow!("{}", Refused::of(&status).error));
-        Ok(answer
+    fn message_of<T>(&self, what: &str, response: Result<tonic::Response<T>, Status>) -> Result<T> {
+        let response = response.map_err(|status| anyhow::anyhow!("{}", Refused::of(&status).error));
+        Ok(response
             .with_context(|| format!("cannot ask {} ({}) for {what}", self.name, self.address))?
             .into_inner())
     }
 }
 
-/// What a manager says of itself and of the cluster.
+/// The status that a manager reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
-    /// The cluster's identity; empty before its first leader named it.
+pub struct ManagerStatus {
+    /// The cluster id; empty until the first leader assigns it.
     pub cluster_id: String,
-    /// Whether it decides.
+    /// Whether it is the leader.
     pub leads: bool,
     /// The leader that it knows; empty when it knows none.
     pub leader: String,
@@ -361,7 +365,7 @@ pub struct Seen {
     pub term: u64,
     /// Index of its newest log entry.
     pub last_log: u64,
-    /// Up to where it has applied the log.
+    /// Index of the last applied entry.
     pub applied: u64,
     /// Nodes that are ready.
     pub nodes_ready: u32,
@@ -369,15 +373,15 @@ pub struct Seen {
     pub tasks_running: u32,
     /// Tasks that wait for a node.
     pub tasks_pending: u32,
-    /// Up to where its newest image reaches.
-    pub image: u64,
-    /// What it says of clocks that are far off.
-    pub strays: Vec<String>,
+    /// Index of its newest snapshot.
+    pub snapshot: u64,
+    /// Its notices about clock skew.
+    pub clock_notices: Vec<String>,
 }
 
-impl From<GetClusterStatusResponse> for Seen {
-    fn from(answer: GetClusterStatusResponse) -> Self {
-        let (meta, raft) = (answer.meta.unwrap_or_default(), answer.raft.unwrap_or_default());
+impl From<GetClusterStatusResponse> for ManagerStatus {
+    fn from(response: GetClusterStatusResponse) -> Self {
+        let (meta, raft) = (response.meta.unwrap_or_default(), response.raft.unwrap_or_default());
         Self {
             cluster_id: meta.cluster_id,
             leads: raft.state == i32::from(ManagerState::Leader),
@@ -385,11 +389,11 @@ impl From<GetClusterStatusResponse> for Seen {
             term: raft.term,
             last_log: raft.last_log_index,
             applied: raft.applied_index,
-            nodes_ready: answer.nodes_ready,
-            tasks_running: answer.tasks_running,
-            tasks_pending: answer.tasks_pending,
-            image: raft.image_index,
-            strays: answer
+            nodes_ready: response.nodes_ready,
+            tasks_running: response.tasks_running,
+            tasks_pending: response.tasks_pending,
+            snapshot: raft.image_index,
+            clock_notices: response
                 .notices
                 .into_iter()
                 .filter(|notice| notice.topic() == NoticeTopic::Clock)
@@ -409,12 +413,12 @@ pub fn create_request(spec: JobSpec, id: &RequestId) -> ApplyJobRequest {
     }
 }
 
-/// Reads a job, as fresh as the cluster's last acknowledged write.
+/// A linearizable read of a job.
 pub fn get_request(namespace: &str, name: &str) -> GetJobRequest {
     GetJobRequest { namespace: namespace.to_owned(), name: name.to_owned(), read: fresh() }
 }
 
-/// Stops a job and has it forgotten.
+/// Stops and purges a job.
 pub fn delete_request(namespace: &str, name: &str, id: &RequestId) -> DeleteJobRequest {
     DeleteJobRequest {
         namespace: namespace.to_owned(),
@@ -435,16 +439,16 @@ fn with_deadline<T>(message: T, deadline: Duration) -> Request<T> {
     request
 }
 
-/// The caller's own watch beside the deadline that the manager keeps: a dead connection keeps none.
+/// Enforces the deadline on the client too, because a dead connection does not.
 async fn bounded(
     deadline: Duration,
     call: impl Future<Output = Result<Ack, Status>>,
 ) -> Result<Ack, Refused> {
     match tokio::time::timeout(deadline, call).await {
-        Ok(answer) => answer.map_err(|status| Refused::of(&status)),
+        Ok(response) => response.map_err(|status| Refused::of(&status)),
         Err(_) => Err(Refused {
             outcome: Outcome::Unknown,
-            error: format!("no answer within {} ms", deadline.as_millis()),
+            error: format!("no response within {} ms", deadline.as_millis()),
         }),
     }
 }

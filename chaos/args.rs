@@ -1,4 +1,4 @@
-//! What may be typed.
+//! Command-line arguments.
 
 use std::path::PathBuf;
 
@@ -6,17 +6,17 @@ use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use quorate_chaos::bench;
 use quorate_chaos::demo::runtime::Choice;
 use quorate_chaos::drills::faults::Kind;
-use quorate_chaos::queue::Fate;
+use quorate_chaos::queue::Impairment;
 
-/// Real clusters of real processes: demo, drills, benchmarks.
+/// Run the demo, fault drills and benchmarks against a real local cluster.
 #[derive(Debug, Parser)]
 #[command(name = "chaos", version)]
 pub(crate) struct Cli {
     /// The executable under test.
     #[arg(long, value_name = "FILE", default_value = "target/release/quorate")]
     pub(crate) quorate: PathBuf,
-    /// Folder of the sources.
-    #[arg(long, value_name = "FOLDER", default_value = ".")]
+    /// Root of the source tree.
+    #[arg(long, value_name = "DIR", default_value = ".")]
     pub(crate) root: PathBuf,
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -24,43 +24,45 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// A job outlives the leader of three managers, step by step.
+    /// Show a job surviving the loss of the leader.
     Demo(DemoArgs),
-    /// SIGKILL on the leader, again and again, under concurrent submits; then the check of the whole history.
+    /// Repeatedly kill the leader under writes, then check the history.
     KillLeader(KillLeaderArgs),
-    /// SIGKILL on agents, a task that crashes while all managers are dead, agents killed, paused and cut off under load.
+    /// Kill, pause and disconnect agents, and crash a task while all managers are down.
     KillAgents(KillAgentsArgs),
-    /// Watchers on different managers over many kills of the leader: no gap, no duplicate, the right order.
+    /// Check that watches miss, repeat and reorder nothing across leader kills.
     Watch(WatchArgs),
-    /// Two of three managers are lost with their disks; the runbook is followed, command by command.
+    /// Destroy managers and their disks, then execute the recovery runbooks.
     Recover(RecoverArgs),
-    /// A client in Python and curl against every manager, through the loss of the leader.
+    /// Upgrade a cluster of the last release, one process at a time, under writes (needs Docker).
+    Upgrade(UpgradeArgs),
+    /// Test the API with grpcio, connect-python and curl, across a leader kill.
     Foreign(ForeignArgs),
-    /// The shipped HAProxy and nginx before three managers that are restarted one after the other.
+    /// Restart managers one by one behind the shipped HAProxy and nginx configurations.
     Balance(BalanceArgs),
-    /// Managers are frozen and thawed (SIGSTOP, SIGCONT).
+    /// Pause and resume managers (SIGSTOP, SIGCONT).
     Pause(FaultArgs),
-    /// Packets between five managers are lost, both ways or one.
+    /// Partition five managers, symmetrically and one way.
     Partition(FaultArgs),
-    /// Packets between managers come late, in another order, or never.
+    /// Delay, reorder and drop packets between managers.
     Weather(FaultArgs),
-    /// Disks of managers lose power, fail, fill up, slow down, are damaged.
+    /// Inject power loss, sync failures, full and slow disks, and corruption.
     Disk(FaultArgs),
-    /// Clocks of managers jump, and run too fast or too slowly.
+    /// Make manager clocks jump, and run fast or slow.
     Clock(FaultArgs),
-    /// The same faults for our managers and for etcd: each acknowledged write has to be there in the end.
+    /// Run the same faults against Quorate and etcd, to validate the harness.
     Control(ControlArgs),
-    /// All drills in turn, until the time is up; a table in the end.
+    /// Run the fault drills in rotation until a time limit, then print a summary.
     All(AllArgs),
-    /// Deals with the packets of one network. For the drills.
+    /// Delay and drop packets in one network namespace (internal).
     #[command(hide = true)]
-    Queue(Fate),
-    /// Prints how fast things are.
+    Queue(Impairment),
+    /// Run the benchmarks.
     Bench(BenchArgs),
 }
 
 impl Command {
-    /// What it does to managers, where all that is one drill.
+    /// The kind of fault, if this is one of the manager fault drills.
     pub(crate) const fn faults(&self) -> Option<Kind> {
         match self {
             Self::Pause(_) => Some(Kind::Pause),
@@ -72,18 +74,18 @@ impl Command {
         }
     }
 
-    /// Whether it needs a network and mounts that nobody else sees.
-    pub(crate) fn takes_a_world(&self) -> bool {
-        matches!(self, Self::Control(_)) || self.faults().is_some_and(Kind::takes_a_world)
+    /// Whether it needs private network and mount namespaces.
+    pub(crate) fn needs_namespaces(&self) -> bool {
+        matches!(self, Self::Control(_)) || self.faults().is_some_and(Kind::needs_namespaces)
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoArgs {
-    /// End by itself, instead of leaving the cluster up until Ctrl-C.
+    /// Exit at the end instead of leaving the cluster up until Ctrl-C.
     #[arg(long)]
     pub(crate) exit: bool,
-    /// What the job runs on.
+    /// Runtime of the demo job.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) runtime: Choice,
     /// Keep logs, configuration and data afterwards.
@@ -93,25 +95,25 @@ pub(crate) struct DemoArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct KillLeaderArgs {
-    /// Kills.
+    /// Number of kills.
     #[arg(long, default_value_t = 20)]
     pub(crate) rounds: u32,
-    /// What the tasks that must not be touched run on.
+    /// Runtime of the long-running tasks that must survive the drill.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) runtime: Choice,
-    /// How many there are.
+    /// Number of long-running tasks.
     #[arg(long, default_value_t = 6)]
     pub(crate) standing: u32,
-    /// Clients that submit jobs meanwhile.
+    /// Number of concurrent writers.
     #[arg(long, default_value_t = 8)]
     pub(crate) writers: usize,
-    /// Rest of a client between two jobs, in milliseconds.
+    /// Pause between a writer's jobs, in milliseconds.
     #[arg(long, default_value_t = 20)]
     pub(crate) rest: u64,
     /// Share of the writes that are sent twice under one request id, to different managers.
     #[arg(long, default_value_t = 0.3)]
     pub(crate) again: f64,
-    /// Decides what clients do; drawn when absent, and printed.
+    /// Seed of the workload (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// Keep logs, configuration and data afterwards.
@@ -121,19 +123,19 @@ pub(crate) struct KillLeaderArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct KillAgentsArgs {
-    /// Kills, of one agent after the other.
+    /// Number of agent kills.
     #[arg(long, default_value_t = 6)]
     pub(crate) rounds: usize,
-    /// Rounds of kills, pauses and cuts under load; after 7 every kind has had its turn.
+    /// Rounds of kills, pauses and disconnections under load; 7 cover every kind.
     #[arg(long, default_value_t = 7)]
     pub(crate) faults: usize,
-    /// Decides what the load does; drawn when absent, and printed.
+    /// Seed of the workload (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,
-    /// What the tasks that must not be touched run on.
+    /// Runtime of the long-running tasks that must survive the drill.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) runtime: Choice,
-    /// How many there are.
+    /// Number of long-running tasks.
     #[arg(long, default_value_t = 6)]
     pub(crate) standing: u32,
     /// Keep logs, configuration and data afterwards.
@@ -143,16 +145,16 @@ pub(crate) struct KillAgentsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Kills of the leader.
+    /// Number of leader kills.
     #[arg(long, default_value_t = 100)]
     pub(crate) rounds: u32,
-    /// Watchers from the begin; as many again come on the way.
+    /// Initial number of watchers; as many more join during the drill.
     #[arg(long, default_value_t = 6)]
     pub(crate) watchers: usize,
-    /// Clients that write meanwhile.
+    /// Number of concurrent writers.
     #[arg(long, default_value_t = 4)]
     pub(crate) writers: usize,
-    /// Decides what clients do; drawn when absent, and printed.
+    /// Seed of the workload (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// Keep logs, configuration and data afterwards.
@@ -162,10 +164,10 @@ pub(crate) struct WatchArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// What the tasks that must not be touched run on.
+    /// Runtime of the long-running tasks that must survive the drill.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) runtime: Choice,
-    /// How many there are.
+    /// Number of long-running tasks.
     #[arg(long, default_value_t = 6)]
     pub(crate) standing: u32,
     /// Keep logs, configuration and data afterwards.
@@ -174,8 +176,21 @@ pub(crate) struct RecoverArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct UpgradeArgs {
+    /// The released executable to upgrade from (chaos/upgrade.sh builds it).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) from: PathBuf,
+    /// Seed of the workload (default: random; always printed).
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    /// Keep logs, configuration and data afterwards.
+    #[arg(long)]
+    pub(crate) keep: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct ForeignArgs {
-    /// Python with the packages of gRPC (chaos/foreign.sh makes one).
+    /// Python interpreter with the client packages (chaos/foreign.sh creates one).
     #[arg(long, value_name = "FILE")]
     pub(crate) python: PathBuf,
     /// Keep logs, configuration and data afterwards.
@@ -185,10 +200,10 @@ pub(crate) struct ForeignArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct FaultArgs {
-    /// Faults; the kinds take turns.
+    /// Number of faults; the kinds rotate.
     #[arg(long, default_value_t = 9)]
     pub(crate) rounds: usize,
-    /// Decides how long each lasts, and what clients do; drawn when absent, and printed.
+    /// Seed of fault durations and the workload (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// Keep logs, configuration and data afterwards.
@@ -198,27 +213,27 @@ pub(crate) struct FaultArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ControlArgs {
-    /// Faults of each cluster; the kinds take turns.
+    /// Number of faults per cluster; the kinds rotate.
     #[arg(long, default_value_t = 10)]
     pub(crate) rounds: usize,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AllArgs {
-    /// No drill begins later than that.
+    /// Start no further drill after this time.
     #[arg(long, default_value_t = 30)]
     pub(crate) minutes: u64,
-    /// Decides with which drill it begins, and the seed of each; drawn when absent, and printed.
+    /// Selects the first drill and the seed of each (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BalanceArgs {
-    /// Restarts of all managers.
+    /// Number of rolling restarts.
     #[arg(long, default_value_t = 1)]
     pub(crate) laps: u32,
-    /// Decides what clients do; drawn when absent, and printed.
+    /// Seed of the workload (default: random; always printed).
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// Keep logs, configuration and data afterwards.
@@ -246,22 +261,22 @@ pub(crate) struct BenchArgs {
     /// Watchers of one writer.
     #[arg(long, default_value_t = 1_000)]
     pub(crate) watchers: usize,
-    /// Losses of the leader, of each kind.
+    /// Number of leader failures of each kind.
     #[arg(long, default_value_t = 50)]
     pub(crate) kills: u32,
-    /// Tasks, and keys of etcd, that a member has when it is started again.
+    /// Number of tasks (keys, for etcd) in the restart benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
-    /// Fake agents of the fleet; each needs an open file of two processes (ulimit -n).
+    /// Fake agents in the fleet benchmark; each needs a file descriptor in two processes (ulimit -n).
     #[arg(long, default_value_t = 5_000)]
     pub(crate) fleet: u32,
     /// Tasks that run on the fleet and are listed.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tasks: u32,
-    /// Seconds of nothing but heartbeats.
+    /// Seconds for which idle heartbeats are measured.
     #[arg(long, default_value_t = 10)]
     pub(crate) window: u64,
-    /// Seconds in which other work takes all processors, and nobody is to be elected.
+    /// Seconds of full CPU load in the elections benchmark.
     #[arg(long, default_value_t = 60)]
     pub(crate) busy: u64,
     /// What to measure.

@@ -1,7 +1,7 @@
-//! Benchmarks on a real cluster, against etcd in the same run where it does the same: printed, never asserted.
+//! Benchmarks on a real cluster, compared with etcd where possible. Results are printed, never asserted.
 
-pub mod comeback;
-pub mod duel;
+pub mod catch_up;
+pub mod comparison;
 pub mod elections;
 pub mod failover;
 pub mod fleet;
@@ -24,15 +24,15 @@ use clap::ValueEnum;
 
 use crate::bench::machine::{cores, flushes};
 use crate::bench::pair::Pair;
-use crate::cluster::homes::Homes;
+use crate::cluster::hosts::Hosts;
 use crate::cluster::{Cluster, Plan as ClusterPlan};
 use crate::drills::Run;
 use crate::report::{Spans, millis};
 use crate::term::Term;
 
-/// Bound of the start.
+/// Start-up timeout.
 const LIMIT: Duration = Duration::from_secs(120);
-/// How long what comes first is not counted: connections, caches, memory.
+/// Warm-up time for connections, caches and memory.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// What to measure.
@@ -44,62 +44,60 @@ pub struct Plan {
     pub rounds: u32,
     /// Replicas of the job that is placed.
     pub replicas: u32,
-    /// Agents with nothing but the fake runtime.
+    /// Number of agents, which use the fake runtime.
     pub agents: u32,
     /// Numbers of clients that write or read at once.
     pub clients: Vec<usize>,
-    /// How long each round of them lasts, and each of the writer that is watched.
+    /// Duration of each round of writes, reads or watches.
     pub span: Duration,
     /// Watchers of one writer.
     pub watchers: usize,
-    /// Losses of the leader, of each kind.
+    /// Number of leader failures of each kind.
     pub kills: u32,
-    /// Tasks and keys that a member has when it is started again.
+    /// Number of tasks or keys in the restart benchmark.
     pub objects: u32,
     /// Fake agents of the fleet.
     pub fleet: u32,
     /// Tasks that run on it.
     pub tasks: u32,
-    /// How long nothing but heartbeats is watched.
+    /// How long idle heartbeats are measured.
     pub window: Duration,
-    /// How long other work takes all processors.
+    /// Duration of full CPU load in the elections benchmark.
     pub busy: Duration,
     /// What to measure.
     pub parts: Vec<Part>,
 }
 
-/// What can be measured by itself.
+/// A benchmark that can be selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Part {
     /// One job of many replicas.
     Placement,
-    /// Durable writes, by us and by etcd.
+    /// Durable writes, compared with etcd.
     Writes,
-    /// What a quorum's disks have when a write is acknowledged, by us and by etcd.
+    /// Disk flushes before each acknowledgement, compared with etcd.
     Syncs,
-    /// Reads through all members, by us and by etcd.
+    /// Reads through all members, compared with etcd.
     Reads,
-    /// Many watchers of one writer, of us and of etcd.
+    /// Many watchers of one writer, compared with etcd.
     Watches,
-    /// The loss of the leader, by us and by etcd.
+    /// Leader failover, compared with etcd.
     Failover,
-    /// Elections that nothing calls for, ours and etcd's, while other work takes all processors.
+    /// Spurious elections under full CPU load, compared with etcd.
     Elections,
-    /// The return of a member with a million objects, ours and etcd's.
+    /// Restart of a member with a million objects, compared with etcd.
     Restart,
-    /// Thousands of agents: heartbeats, lists, and their way to a new leader.
+    /// Thousands of agents: heartbeats, listings and reconnection to a new leader.
     Fleet,
 }
 
-/// Measures and prints all that was asked for.
+/// Runs the selected benchmarks and prints the results.
 ///
 /// # Errors
-/// When a cluster does not do its work within the bounds.
+/// A cluster fails or times out.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     if cfg!(debug_assertions) {
-        term.cross(
-            "built without optimisation: the figures say nothing; `make bench` builds what is measured",
-        );
+        term.cross("this is an unoptimised build, so the figures are meaningless; use `make bench`");
     }
     let asked = |part| plan.parts.contains(&part);
     if asked(Part::Placement) {
@@ -123,9 +121,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     Ok(())
 }
 
-/// What etcd does as well.
+/// The benchmarks that compare with etcd.
 async fn beside_etcd(plan: &Plan, term: &Term) -> Result<()> {
-    let mut pair = Pair::lay_out(&plan.quorate, &Homes::default())?;
+    let mut pair = Pair::configure(&plan.quorate, &Hosts::default())?;
     pair.start(term).await?;
     pair.introduce(term)?;
     let asked = |part| plan.parts.contains(&part);
@@ -147,26 +145,26 @@ async fn beside_etcd(plan: &Plan, term: &Term) -> Result<()> {
     if asked(Part::Elections) {
         Box::pin(elections::print(plan, &mut pair, term)).await?;
     }
-    // Last: nothing else is to be measured beside so much state.
+    // Last, because its large state would distort the other results.
     if asked(Part::Restart) {
         Box::pin(restart::print(plan, &mut pair, term)).await?;
     }
     pair.stop().await
 }
 
-/// What is measured on a small cluster.
+/// The benchmarks on a small cluster.
 async fn few_agents(plan: &Plan, term: &Term) -> Result<()> {
-    let mut cluster = Cluster::lay_out(ClusterPlan {
+    let mut cluster = Cluster::configure(ClusterPlan {
         quorate: plan.quorate.clone(),
         managers: 3,
         agents: usize::try_from(plan.agents)?,
         runtimes: vec!["fake"],
         lease: Duration::from_secs(5),
         documented_ports: false,
-        wired: false,
+        proxied: false,
     })?;
     let run = Run::begin(&cluster)?;
-    let disk = flushes(cluster.folder(), 1)?;
+    let disk = flushes(cluster.directory(), 1)?;
     term.say(&format!(
         "This machine: {} cores · 4 KiB write + fdatasync {}",
         cores(),
@@ -179,12 +177,12 @@ async fn few_agents(plan: &Plan, term: &Term) -> Result<()> {
             Ok((cluster.ready(LIMIT, &note).await?, String::new()))
         })
         .await?;
-    let leader = cluster.apis().into_iter().nth(leader.index).context("the leader is no manager")?;
+    let leader = cluster.apis().into_iter().nth(leader.index).context("the leader is not a known manager")?;
     placement::print(plan, &leader, &run, term).await?;
     cluster.stop().await
 }
 
-/// Writes per second, in whole ones.
+/// Writes per second, rounded.
 fn rate(count: usize, span: Duration) -> String {
     format!("{:.0}/s", f64::from(u32::try_from(count).unwrap_or(u32::MAX)) / span.as_secs_f64())
 }

@@ -1,4 +1,4 @@
-//! Generates the client of etcd, the peer of the benchmarks. Its definition is not ours, so it lies outside `proto`.
+//! Generates the etcd client for the benchmarks. Its definition is not part of Quorate's API, so it is not in `proto`.
 
 use std::env;
 use std::error::Error;

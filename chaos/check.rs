@@ -1,8 +1,8 @@
-//! Checkers: pure functions from what was recorded to what was violated.
+//! Checkers: pure functions from a recorded history to invariant violations.
 //!
-//! Each has tests on records that are wrong on purpose, one per rule: a checker that cannot fail proves nothing.
+//! Each rule has a test with a deliberately incorrect history, to show that the checker can fail.
 
-pub mod ghosts;
+pub mod orphans;
 pub mod requests;
 pub mod tasks;
 pub mod watches;
@@ -10,74 +10,74 @@ pub mod writes;
 
 use std::fmt;
 
-/// A promise that was broken.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Violation {
-    /// Which promise.
+    /// The invariant.
     pub rule: Rule,
-    /// What shows it.
+    /// The evidence.
     pub detail: String,
 }
 
-/// The promises.
+/// The invariants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
-    /// An acknowledged write is there.
-    AcknowledgedIsThere,
-    /// A write is done once, however often it was tried.
+    /// No acknowledged write is lost.
+    NoLostWrites,
+    /// A write is applied once, however often it is retried.
     DoneOnce,
-    /// Every try of a request gets the first answer.
-    SameAnswer,
-    /// A refused write was not done.
-    RefusedIsNotThere,
-    /// Nothing is there that nobody asked for.
-    NothingUnasked,
+    /// Every retry of a request gets the original response.
+    SameResponse,
+    /// A rejected write has no effect.
+    RejectedHasNoEffect,
+    /// Every change was requested by a client.
+    NoUnrequestedChanges,
     /// A write that began after another was acknowledged has a revision that is not lower.
     RevisionsFollowTime,
     /// No task on a healthy agent was restarted, moved or lost.
     TasksUntouched,
     /// The runtime still runs the same containers and processes.
     InstancesUntouched,
-    /// After the end of every fault the managers know how each task stands.
+    /// After each fault, the managers know the state of every task.
     NoStatusLost,
-    /// Nothing runs that nobody wants.
-    NoGhost,
+    /// Every running instance belongs to a task.
+    NoOrphans,
     /// A watch has no gap and no duplicate, in the order of revisions.
-    WatchesAreWhole,
+    WatchesAreComplete,
     /// No call of the client crate fails while a quorum works.
     NoCallFails,
     /// A linearizable read sees every write that was acknowledged before.
     ReadsAreFresh,
-    /// A manager that returns changes nothing, and gives no orders before it leads again.
-    NobodyDisturbs,
-    /// Whoever is ready answers a share of the calls.
+    /// A rejoining manager causes no election and sends no assignments unless it leads.
+    NoDisruption,
+    /// Every ready manager serves a share of the calls.
     ReadsAreSpread,
-    /// The way to the leader leads to the leader.
+    /// The balancer's leader port reaches the leader.
     LeaderIsFound,
-    /// A client in another language sees what the API promises.
-    OthersSeeTheSame,
+    /// Third-party clients see the documented behaviour.
+    ThirdPartyClientsWork,
 }
 
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::AcknowledgedIsThere => "an acknowledged write is there",
-            Self::DoneOnce => "a write is done once",
-            Self::SameAnswer => "every try of a request gets the first answer",
-            Self::RefusedIsNotThere => "a refused write was not done",
-            Self::NothingUnasked => "nothing is there that nobody asked for",
+            Self::NoLostWrites => "no acknowledged write is lost",
+            Self::DoneOnce => "a write is applied once",
+            Self::SameResponse => "every retry gets the original response",
+            Self::RejectedHasNoEffect => "a rejected write has no effect",
+            Self::NoUnrequestedChanges => "every change was requested",
             Self::RevisionsFollowTime => "revisions follow real time",
             Self::TasksUntouched => "no task was restarted, moved or lost",
             Self::InstancesUntouched => "the same containers and processes run",
             Self::NoStatusLost => "no status is lost",
-            Self::NoGhost => "nothing runs that nobody wants",
-            Self::WatchesAreWhole => "a watch has no gap, no duplicate and the right order",
+            Self::NoOrphans => "every running instance belongs to a task",
+            Self::WatchesAreComplete => "a watch has no gap, no duplicate and the right order",
             Self::NoCallFails => "no call of the client crate fails",
             Self::ReadsAreFresh => "a linearizable read sees every acknowledged write",
-            Self::NobodyDisturbs => "a manager that returns does not disturb",
-            Self::ReadsAreSpread => "every ready manager answers its share",
-            Self::LeaderIsFound => "the way to the leader leads to the leader",
-            Self::OthersSeeTheSame => "clients in other languages see what the API promises",
+            Self::NoDisruption => "a rejoining manager causes no disruption",
+            Self::ReadsAreSpread => "every ready manager serves a share of reads",
+            Self::LeaderIsFound => "the leader port reaches the leader",
+            Self::ThirdPartyClientsWork => "third-party clients see the documented behaviour",
         })
     }
 }

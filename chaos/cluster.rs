@@ -1,40 +1,39 @@
-//! A real cluster: managers and agents as processes on free loopback ports, with data directories of their own.
+//! A local cluster of manager and agent processes, each with its own ports and data directory.
 
 pub mod balancer;
 pub mod config;
 pub mod disk;
 pub mod etcd;
-pub mod homes;
+pub mod hosts;
 pub mod net;
 pub mod ports;
 pub mod process;
+pub mod proxies;
 pub mod scratch;
 pub mod sweep;
 pub mod usage;
-pub mod wires;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::Signal;
+use quorate_base::Clock;
 use quorate_base::time::Mono;
-use quorate_base::{Clock, Rng};
 
-use crate::api::{Api, Seen};
+use crate::api::{Api, ManagerStatus};
 use crate::cluster::config::{AgentFiles, ManagerFiles};
 use crate::cluster::disk::Disk;
-use crate::cluster::homes::Homes;
-use crate::cluster::ports::Ports;
+use crate::cluster::hosts::Hosts;
 use crate::cluster::process::Process;
+use crate::cluster::proxies::{End, Proxies};
 use crate::cluster::scratch::Scratch;
-use crate::cluster::wires::{End, Wires};
 use crate::term::Note;
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 
-/// How long a process may take to end by itself once it is asked to.
+/// Timeout of a graceful shutdown.
 const STOP: Duration = Duration::from_secs(20);
-/// How long a killed process may take to be gone.
+/// Timeout for a killed process to exit.
 const DIE: Duration = Duration::from_secs(10);
 
 /// What to start.
@@ -46,14 +45,14 @@ pub struct Plan {
     pub managers: usize,
     /// Agents.
     pub agents: usize,
-    /// What the agents may run containers with.
+    /// The agents' runtimes.
     pub runtimes: Vec<&'static str>,
     /// After how long a silent node counts as down.
     pub lease: Duration,
-    /// Whether to take the documented ports where they are free, so that a user can type less.
+    /// Whether to use the default ports if they are free.
     pub documented_ports: bool,
-    /// Whether agents reach managers over wires that can be cut. Needs an asynchronous runtime.
-    pub wired: bool,
+    /// Whether agents connect through proxies that can cut the connection. Needs an async runtime.
+    pub proxied: bool,
 }
 
 /// One manager.
@@ -76,7 +75,7 @@ pub struct Agent {
     pub process: Process,
 }
 
-/// Processes that end with this value, whatever happens.
+/// The cluster's processes. Dropping it kills them.
 #[derive(Debug)]
 pub struct Cluster {
     /// What it was built from.
@@ -85,55 +84,54 @@ pub struct Cluster {
     pub managers: Vec<Manager>,
     /// The agents.
     pub agents: Vec<Agent>,
-    /// What agents reach managers by, where that can be cut.
-    pub wires: Option<Wires>,
-    /// What managers keep their data on, where that can fail.
+    /// The proxies between agents and managers, if enabled.
+    pub proxies: Option<Proxies>,
+    /// The managers' fault-injecting disks, if mounted.
     pub disks: Vec<Disk>,
     clock: Clock,
-    // Last: it sweeps what the processes above left.
+    // Dropped last: it cleans up after the processes above.
     scratch: Scratch,
 }
 
-/// A manager that leads, as it says itself.
+/// The manager that reports itself as leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
-    /// Which one of [`Cluster::managers`].
+    /// Index into [`Cluster::managers`].
     pub index: usize,
-    /// What it says.
-    pub seen: Seen,
+    /// Its status.
+    pub seen: ManagerStatus,
 }
 
 impl Cluster {
-    /// Lays out folders, ports and configuration; starts nothing.
+    /// Creates directories, ports and configuration without starting anything.
     ///
     /// # Errors
-    /// When the disk or the ports refuse.
-    pub fn lay_out(plan: Plan) -> Result<Self> {
-        Self::lay_out_in(plan, &Homes::default())
+    /// Files or ports cannot be set up.
+    pub fn configure(plan: Plan) -> Result<Self> {
+        Self::configure_on(plan, &Hosts::default())
     }
 
-    /// The same with surroundings of the managers' own.
+    /// Like [`Cluster::configure`], with the managers on the given hosts.
     ///
     /// # Errors
-    /// As [`Cluster::lay_out`].
-    pub fn lay_out_in(plan: Plan, homes: &Homes) -> Result<Self> {
+    /// As [`Cluster::configure`].
+    pub fn configure_on(plan: Plan, hosts: &Hosts) -> Result<Self> {
         if !plan.quorate.is_file() {
             bail!(
-                "there is no program {}; build it with `cargo build --release -p quorate`",
+                "{} does not exist; build it with `cargo build --release -p quorate`",
                 plan.quorate.display()
             );
         }
         let scratch = Scratch::create()?;
-        let mut ports = Ports::new(Rng::from_entropy());
-        let files = config::managers(&plan, homes, scratch.path(), &mut ports)?;
-        let agents = config::agents(&plan, homes, scratch.path(), &files)?;
-        let wires = plan.wired.then(|| wired(&files, &agents)).transpose()?;
+        let files = config::managers(&plan, hosts, scratch.path())?;
+        let agents = config::agents(&plan, hosts, scratch.path(), &files)?;
+        let proxies = plan.proxied.then(|| proxied(&files, &agents)).transpose()?;
         let managers = files
             .into_iter()
             .enumerate()
             .map(|(index, files)| {
                 let api = Api::new(&files.name, &files.api)?;
-                let process = Process::new(homes.program(index, files.program(&plan.quorate)));
+                let process = Process::new(hosts.program(index, files.program(&plan.quorate)));
                 Ok(Manager { process, api, files })
             })
             .collect::<Result<_>>()?;
@@ -141,30 +139,30 @@ impl Cluster {
             .into_iter()
             .map(|files| Agent { process: Process::new(files.program(&plan.quorate)), files })
             .collect();
-        Ok(Self { plan, managers, agents, wires, disks: Vec::new(), clock: Clock::system(), scratch })
+        Ok(Self { plan, managers, agents, proxies, disks: Vec::new(), clock: Clock::system(), scratch })
     }
 
     /// Where logs, configuration and data are.
-    pub fn folder(&self) -> &Path {
+    pub fn directory(&self) -> &Path {
         self.scratch.path()
     }
 
-    /// Keeps the folder after the end.
-    pub fn keep_folder(&mut self) {
+    /// Keeps the directory after the run.
+    pub fn keep_directory(&mut self) {
         self.scratch.keep();
     }
 
     /// Gives each manager a disk that can fail, before it starts for the first time.
     ///
     /// # Errors
-    /// When disks cannot be made here.
+    /// The disks cannot be mounted.
     pub fn mount_disks(&mut self) -> Result<()> {
         let data = self.managers.iter().map(|manager| &manager.files.data);
         self.disks = data.map(|at| Disk::mount(at)).collect::<Result<_>>()?;
         Ok(())
     }
 
-    /// Starts all processes, without waiting for what they do.
+    /// Starts all processes without waiting for readiness.
     ///
     /// # Errors
     /// When one cannot be started.
@@ -185,15 +183,15 @@ impl Cluster {
         self.managers.iter().map(|manager| manager.files.api.clone()).collect()
     }
 
-    /// The same as the command line takes them.
+    /// The API addresses, comma-separated for the CLI.
     pub fn addresses(&self) -> String {
         self.api_addresses().join(",")
     }
 
-    /// Every process that ought to run runs.
+    /// Checks that no process has exited unexpectedly.
     ///
     /// # Errors
-    /// When one has ended by itself, with the end of its log.
+    /// A process has exited. The error includes the end of its log.
     pub fn must_run(&mut self) -> Result<()> {
         self.processes().try_for_each(Process::must_run)
     }
@@ -201,17 +199,17 @@ impl Cluster {
     /// Waits until one manager leads, all others follow it, and every agent is ready.
     ///
     /// # Errors
-    /// When that is not so within `limit`, or a process ends.
+    /// `limit` expires, or a process exits.
     pub async fn ready(&mut self, limit: Duration, note: &Note) -> Result<Leader> {
         let wanted = u32::try_from(self.agents.len())?;
-        let leader = until("a cluster that is ready", limit, async || {
+        let leader = until("the cluster to be ready", limit, async || {
             self.must_run()?;
             let look = match self.agreed_leader().await {
-                Err(missing) => Look::NotYet(missing),
+                Err(missing) => Poll::NotYet(missing),
                 Ok(leader) if leader.seen.nodes_ready < wanted => {
-                    Look::NotYet(format!("{} of {wanted} agents are ready", leader.seen.nodes_ready))
+                    Poll::NotYet(format!("{} of {wanted} agents are ready", leader.seen.nodes_ready))
                 }
-                Ok(leader) => Look::Done(leader),
+                Ok(leader) => Poll::Done(leader),
             };
             Ok(look.noted(note))
         })
@@ -220,18 +218,18 @@ impl Cluster {
         Ok(leader)
     }
 
-    /// The manager that leads by its own word, with every other running one following it.
+    /// The leader, if all running managers agree on it.
     ///
     /// # Errors
-    /// What is missing, in words.
+    /// A description of why there is no agreed leader.
     pub async fn agreed_leader(&self) -> Result<Leader, String> {
         self.leader_of(|_| true).await
     }
 
-    /// The same of some of the managers, by their place.
+    /// Like [`Cluster::agreed_leader`], for the managers whose index `asked` accepts.
     ///
     /// # Errors
-    /// What is missing, in words.
+    /// A description of why there is no agreed leader.
     pub async fn leader_of(&self, asked: impl Fn(usize) -> bool) -> Result<Leader, String> {
         let mut seen = Vec::new();
         for (index, manager) in self.managers.iter().enumerate() {
@@ -240,15 +238,15 @@ impl Cluster {
                     .api
                     .status()
                     .await
-                    .map_err(|_| format!("{} does not answer", manager.api.name))?;
+                    .map_err(|_| format!("{} does not respond", manager.api.name))?;
                 seen.push((index, status));
             }
         }
         let leads = seen.iter().filter(|(_, status)| status.leads).max_by_key(|(_, status)| status.term);
-        let (index, status) = leads.cloned().ok_or_else(|| "no manager leads".to_owned())?;
+        let (index, status) = leads.cloned().ok_or_else(|| "there is no leader".to_owned())?;
         let name = self.managers.get(index).map_or("", |manager| manager.api.name.as_str());
-        let astray = seen.iter().find(|(_, other)| other.leader != name || other.term != status.term);
-        match astray.and_then(|(other, _)| self.managers.get(*other)) {
+        let dissenter = seen.iter().find(|(_, other)| other.leader != name || other.term != status.term);
+        match dissenter.and_then(|(other, _)| self.managers.get(*other)) {
             Some(other) => Err(format!("{} does not follow {name} yet", other.api.name)),
             None => Ok(Leader { index, seen: status }),
         }
@@ -278,34 +276,34 @@ impl Cluster {
     /// Waits until a manager has applied the log up to `target` and follows a leader.
     ///
     /// # Errors
-    /// When it has not within `limit`, or a process ends.
+    /// `limit` expires, or a process exits.
     pub async fn caught_up(
         &mut self,
         index: usize,
         target: u64,
         limit: Duration,
         note: &Note,
-    ) -> Result<Seen> {
+    ) -> Result<ManagerStatus> {
         let api = self.managers.get(index).context("no such manager")?.api.clone();
         until(&format!("{} to catch up", api.name), limit, async || {
             self.must_run()?;
             let look = match api.status().await {
-                Err(_) => Look::NotYet("it does not answer yet".to_owned()),
+                Err(_) => Poll::NotYet("not responding yet".to_owned()),
                 Ok(seen) if seen.applied < target => {
-                    Look::NotYet(format!("revision {} of {target}", seen.applied))
+                    Poll::NotYet(format!("revision {} of {target}", seen.applied))
                 }
-                Ok(seen) if seen.leader.is_empty() => Look::NotYet("it knows no leader yet".to_owned()),
-                Ok(seen) => Look::Done(seen),
+                Ok(seen) if seen.leader.is_empty() => Poll::NotYet("it knows no leader yet".to_owned()),
+                Ok(seen) => Poll::Done(seen),
             };
             Ok(look.noted(note))
         })
         .await
     }
 
-    /// Ends all processes in good order: agents, then managers.
+    /// Gracefully stops the agents, then the managers.
     ///
     /// # Errors
-    /// When one cannot be ended.
+    /// A process cannot be stopped.
     pub async fn stop(&mut self) -> Result<()> {
         stop_all(self.agents.iter_mut().map(|agent| &mut agent.process).collect()).await?;
         // Together: the last one would wait for a quorum to hand its leadership to.
@@ -318,24 +316,24 @@ impl Cluster {
     }
 }
 
-/// Wires from each agent to each manager.
-fn wired(managers: &[ManagerFiles], agents: &[AgentFiles]) -> Result<Wires> {
+/// Starts a proxy for agents in front of each manager.
+fn proxied(managers: &[ManagerFiles], agents: &[AgentFiles]) -> Result<Proxies> {
     let end = |files: &AgentFiles| End {
         name: files.name.clone(),
         argument: files.config.to_string_lossy().into_owned(),
     };
-    let wires = Wires::new(agents.iter().map(end).collect());
-    managers.iter().try_for_each(|files| wires.lead(&files.agents_told, &files.agents))?;
-    Ok(wires)
+    let proxies = Proxies::new(agents.iter().map(end).collect());
+    managers.iter().try_for_each(|files| proxies.lead(&files.agents_advertised, &files.agents))?;
+    Ok(proxies)
 }
 
-/// Asks all to end, then waits for each; one that does not end in time is killed.
+/// Sends SIGTERM to all, then waits for each and kills any that times out.
 async fn stop_all(processes: Vec<&mut Process>) -> Result<()> {
     for process in processes.iter().filter(|process| process.pid().is_some()) {
         process.signal(Signal::SIGTERM)?;
     }
     for process in processes {
-        // Asked once: a second time means at once.
+        // No second SIGTERM: it would force an immediate exit.
         process.stopped(STOP).await?;
     }
     Ok(())

@@ -1,6 +1,6 @@
-//! The demo: a job on three managers and three agents outlives the leader, shown step by step.
+//! The demo: a job on three managers and three agents survives the loss of the leader.
 //!
-//! Every claim that it prints was measured in this very run; one that does not hold ends it with an error.
+//! Everything it prints is measured in the run, and a failed check ends it with an error.
 
 pub mod cli;
 pub mod runtime;
@@ -18,10 +18,10 @@ use crate::drills::{Run, Standing, check_history, settled, watch_over_a_lease};
 use crate::probe::{Prober, Recorded};
 use crate::report::{columns, millis};
 use crate::term::{Note, Term};
-use crate::wait::{Look, until};
-use crate::workload::{NAMESPACE, On, Plan as WritePlan, Writers};
+use crate::wait::{Poll, until};
+use crate::workload::{NAMESPACE, Plan as WritePlan, TaskRuntime, Writers};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
 /// How long writers write before the kill, and after the next acknowledged write.
 const CALM: Duration = Duration::from_secs(1);
@@ -31,51 +31,52 @@ const JOB: (&str, &str) = ("default", "web");
 /// What to show.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Folder of the sources: the job files are there.
+    /// Root of the source tree, which has the job files.
     pub root: PathBuf,
-    /// What the job runs on.
+    /// Runtime of the demo job.
     pub chosen: Chosen,
     /// How clients write while the leader is killed.
     pub writes: WritePlan,
 }
 
-/// Shows the story up to the point where the cluster is whole again.
+/// Runs the demo until the killed manager has rejoined.
 ///
 /// # Errors
-/// When anything that it claims does not hold.
+/// A step or check fails.
 pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Run> {
     let run = Run::begin(cluster)?;
     term.say(&format!("Runtime: {} ({})", plan.chosen.on.name(), plan.chosen.why));
-    term.say(&format!("Logs, configuration and data: {}", cluster.folder().display()));
+    term.say(&format!("Logs, configuration and data: {}", cluster.directory().display()));
 
-    term.heading("Three managers and three agents");
+    term.heading("Start three managers and three agents");
     let leader = start(cluster, term).await?;
 
-    term.heading("A job");
+    term.heading("Run a job");
     let api = api_of(cluster, &leader)?;
     let file = job_file(plan.chosen.on);
     cli::quorate(cluster, &plan.root, &["run", file], term).await?;
     let standing = term
-        .step("All replicas run", async |note| {
+        .step("All replicas are running", async |note| {
             settled(&api, JOB.0, JOB.1, LIMIT, &note).await?;
             let standing = Standing::look(&api, JOB.0).await?;
-            let told = format!("{} tasks, each known to {}", standing.tasks.len(), teller(plan.chosen.on));
-            Ok((standing, told))
+            let summary =
+                format!("{} tasks, each confirmed by {}", standing.tasks.len(), confirmed_by(plan.chosen.on));
+            Ok((standing, summary))
         })
         .await?;
     cli::quorate(cluster, &plan.root, &["ps", JOB.1], term).await?;
     cli::quorate(cluster, &plan.root, &["cluster", "status"], term).await?;
 
-    term.heading("The leader dies");
+    term.heading("Kill the leader");
     let fallen = lose_the_leader(cluster, plan, &run, term).await?;
     clear_away(cluster, &run, term).await?;
 
-    term.heading("The tasks");
+    term.heading("Check the tasks");
     let new_leader = agreed(cluster).await?;
     let api = api_of(cluster, &new_leader)?;
     prove_untouched(cluster, &api, &standing, term).await?;
 
-    term.heading("The dead manager returns");
+    term.heading("Restart the killed manager");
     bring_back(cluster, &fallen, term).await?;
     cli::quorate(cluster, &plan.root, &["cluster", "status"], term).await?;
     Ok(run)
@@ -86,7 +87,7 @@ pub fn suggest(cluster: &Cluster, plan: &Plan, term: &Term) {
     let quorate = cluster.plan.quorate.display();
     let second = cluster.managers.get(1).and_then(|manager| manager.process.pid()).unwrap_or_default();
     let admin = cluster.managers.first().map_or("", |manager| manager.files.admin.as_str());
-    term.heading("The cluster stays up. Try, in another terminal:");
+    term.heading("The cluster is still running. Try these in another terminal:");
     let lines = [
         format!("export QUORATE_MANAGERS={}", cluster.addresses()),
         format!("alias quorate={quorate}"),
@@ -99,7 +100,7 @@ pub fn suggest(cluster: &Cluster, plan: &Plan, term: &Term) {
         format!("quorate stop {}", JOB.1),
     ];
     lines.iter().for_each(|line| term.command(line));
-    term.say("\nCtrl-C stops everything that was started.");
+    term.say("\nPress Ctrl-C to stop the cluster.");
 }
 
 async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
@@ -107,8 +108,8 @@ async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
         .step("Starting six processes", async |note| {
             cluster.start()?;
             let leader = cluster.ready(LIMIT, &note).await?;
-            let told = format!("{} leads in term {}", name_of(cluster, &leader), leader.seen.term);
-            Ok((leader, told))
+            let summary = format!("{} is the leader in term {}", name_of(cluster, &leader), leader.seen.term);
+            Ok((leader, summary))
         })
         .await?;
     let mut rows = Vec::new();
@@ -131,7 +132,7 @@ async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
     Ok(leader)
 }
 
-/// Kills the leader under load. Returns it as it was.
+/// Kills the leader under load and returns its last status.
 async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Result<Leader> {
     let clock = Clock::system();
     let leader = agreed(cluster).await?;
@@ -139,7 +140,7 @@ async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &T
     let pid =
         cluster.managers.get(leader.index).and_then(|manager| manager.process.pid()).unwrap_or_default();
     let writers = Writers::start(&plan.writes, &cluster.apis(), &run.history, &run.ids, &run.group)?;
-    let title = format!("{} clients submit jobs, each with a name of its own", plan.writes.writers);
+    let title = format!("{} clients are submitting jobs", plan.writes.writers);
     term.step(&title, async |_| {
         clock.sleep(CALM).await;
         Ok(((), format!("{} calls so far", run.history.calls()?.len())))
@@ -154,34 +155,34 @@ async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &T
             let survivors = Recorded::all(cluster.apis().into_iter().filter(|api| api.name != name), run);
             let prober = Prober { members: &survivors, group: &run.group };
             let recovery = prober.next_acknowledged("demo", at, LIMIT).await?;
-            let told = format!(
+            let summary = format!(
                 "the next write was acknowledged {} after the kill, by {}",
                 millis(recovery.after),
                 recovery.ack.manager
             );
-            Ok((recovery, told))
+            Ok((recovery, summary))
         })
         .await?;
 
     let (tally, violations) = term
-        .step("Checking every call against the jobs that are there", async |note| {
+        .step("Checking every write against the stored jobs", async |note| {
             clock.sleep(CALM).await;
-            note.set("waiting for the calls under way");
+            note.set("waiting for calls in flight");
             writers.stop().await;
             let next = agreed(cluster).await?;
             if next.seen.term <= leader.seen.term {
                 bail!("term {} follows term {}: the leader was not lost", next.seen.term, leader.seen.term);
             }
             let (tally, violations) = check_history(&api_of(cluster, &next)?, run).await?;
-            let told = format!(
-                "{} acknowledged, none lost, none doubled; {} refused, {} unknown",
+            let summary = format!(
+                "{} acknowledged, none lost, none duplicated; {} rejected, {} unknown",
                 tally.acknowledged, tally.refused, tally.unknown
             );
             if violations.is_empty() {
-                Ok(((tally, violations), told))
+                Ok(((tally, violations), summary))
             } else {
                 violations.iter().for_each(|violation| term.cross(&violation.to_string()));
-                bail!("{} promises were broken", violations.len())
+                bail!("{} invariant violations", violations.len())
             }
         })
         .await?;
@@ -195,11 +196,11 @@ async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &T
     Ok(leader)
 }
 
-/// Has the jobs of the clients forgotten: who tries the cluster afterwards should not trip over them.
+/// Purges the writers' jobs, to leave a tidy cluster for the user.
 async fn clear_away(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<()> {
     let leader = agreed(cluster).await?;
     let api = api_of(cluster, &leader)?;
-    term.step("Deleting the clients' jobs again", async |note| {
+    term.step("Deleting the clients' jobs", async |note| {
         let jobs = api.jobs(NAMESPACE).await?;
         for (number, job) in jobs.iter().enumerate() {
             note.set(format!("{number} of {}", jobs.len()));
@@ -207,12 +208,12 @@ async fn clear_away(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<()>
                 .await
                 .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
         }
-        until("all to be forgotten", LIMIT, async || {
+        until("the jobs to be deleted", LIMIT, async || {
             let left = api.jobs(NAMESPACE).await?.len();
-            Ok(if left == 0 { Look::Done(()) } else { Look::NotYet(format!("{left} are left")) }.noted(&note))
+            Ok(if left == 0 { Poll::Done(()) } else { Poll::NotYet(format!("{left} are left")) }.noted(&note))
         })
         .await?;
-        Ok(((), format!("all {} are forgotten", jobs.len())))
+        Ok(((), format!("{} deleted", jobs.len())))
     })
     .await
 }
@@ -224,9 +225,9 @@ async fn prove_untouched(cluster: &mut Cluster, api: &Api, standing: &Standing, 
         let violations = watch_over_a_lease(cluster, api, JOB.0, standing, &note).await?;
         if !violations.is_empty() {
             violations.iter().for_each(|violation| term.cross(&violation.to_string()));
-            bail!("{} tasks were touched", violations.len());
+            bail!("{} tasks were disrupted", violations.len());
         }
-        Ok(((), "none was restarted, moved or lost; the same instances run".to_owned()))
+        Ok(((), "none was restarted, moved or lost".to_owned()))
     })
     .await?;
     let mut rows = vec![["TASK", "JOB", "NODE", "INSTANCE", "RESTARTS", ""].map(ToOwned::to_owned).to_vec()];
@@ -247,19 +248,18 @@ async fn prove_untouched(cluster: &mut Cluster, api: &Api, standing: &Standing, 
 async fn bring_back(cluster: &mut Cluster, fallen: &Leader, term: &Term) -> Result<()> {
     let name = name_of(cluster, fallen);
     let target = agreed(cluster).await?.seen.applied;
-    let title =
-        format!("Starting {name} again, {} revisions behind", target.saturating_sub(fallen.seen.applied));
+    let title = format!("Restarting {name}, {} revisions behind", target.saturating_sub(fallen.seen.applied));
     term.step(&title, async |note: Note| {
         let pid = cluster.start_manager(fallen.index)?;
         let seen = cluster.caught_up(fallen.index, target, LIMIT, &note).await?;
         let leader = cluster.ready(LIMIT, &note).await?;
-        let told = format!(
+        let summary = format!(
             "pid {pid} is at revision {} and follows {} in term {}",
             seen.applied,
             name_of(cluster, &leader),
             seen.term
         );
-        Ok(((), told))
+        Ok(((), summary))
     })
     .await
 }
@@ -268,31 +268,31 @@ async fn agreed(cluster: &mut Cluster) -> Result<Leader> {
     until("a leader that all agree on", LIMIT, async || {
         cluster.must_run()?;
         Ok(match cluster.agreed_leader().await {
-            Ok(leader) => Look::Done(leader),
-            Err(missing) => Look::NotYet(missing),
+            Ok(leader) => Poll::Done(leader),
+            Err(missing) => Poll::NotYet(missing),
         })
     })
     .await
 }
 
 fn api_of(cluster: &Cluster, leader: &Leader) -> Result<Api> {
-    cluster.apis().into_iter().nth(leader.index).context("the leader is none of the managers")
+    cluster.apis().into_iter().nth(leader.index).context("the leader is not a known manager")
 }
 
 fn name_of(cluster: &Cluster, leader: &Leader) -> String {
     cluster.managers.get(leader.index).map_or_else(String::new, |manager| manager.files.name.clone())
 }
 
-const fn job_file(on: On) -> &'static str {
+const fn job_file(on: TaskRuntime) -> &'static str {
     match on {
-        On::Docker => "config/jobs/web.yaml",
-        On::Process | On::Fake => "config/jobs/web-process.yaml",
+        TaskRuntime::Docker => "config/jobs/web.yaml",
+        TaskRuntime::Process | TaskRuntime::Fake => "config/jobs/web-process.yaml",
     }
 }
 
-const fn teller(on: On) -> &'static str {
+const fn confirmed_by(on: TaskRuntime) -> &'static str {
     match on {
-        On::Docker => "the Docker engine by its container id",
-        On::Process | On::Fake => "the kernel by its pid and start time",
+        TaskRuntime::Docker => "the Docker engine (container id)",
+        TaskRuntime::Process | TaskRuntime::Fake => "the kernel (pid and start time)",
     }
 }

@@ -1,4 +1,4 @@
-//! Drills: faults against a real cluster under load, and the check of what was recorded.
+//! Drills: inject faults into a real cluster under load, then check the recorded history.
 
 pub mod agent_faults;
 pub mod balance;
@@ -8,6 +8,7 @@ pub mod foreign;
 pub mod kill_agents;
 pub mod kill_leader;
 pub mod recover;
+pub mod upgrade;
 pub mod watch;
 
 use std::sync::Arc;
@@ -24,39 +25,39 @@ use crate::cluster::Cluster;
 use crate::history::History;
 use crate::term::Note;
 use crate::truth;
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 use crate::workload::NAMESPACE;
 
 /// What the clients of one run share.
 #[derive(Clone, Debug)]
 pub struct Run {
-    /// Everything that was called.
+    /// The recorded calls and faults.
     pub history: Arc<History>,
-    /// Where request ids come from.
+    /// Generator of request ids.
     pub ids: Arc<RequestIds>,
-    /// What the clients run under.
+    /// The clients' task group.
     pub group: TaskGroup,
 }
 
 impl Run {
-    /// A run that writes its history into the cluster's folder.
+    /// A run that writes its history into the cluster's directory.
     ///
     /// # Errors
     /// When the file cannot be created.
     pub fn begin(cluster: &Cluster) -> Result<Self> {
-        let history = Arc::new(History::create(Some(&cluster.folder().join("history.jsonl")))?);
-        // Not from the seed: a request id that an earlier run used would be answered from memory.
+        let history = Arc::new(History::create(Some(&cluster.directory().join("history.jsonl")))?);
+        // Not seeded: a request id from an earlier run would be deduplicated.
         let ids = Arc::new(RequestIds::new(Clock::system(), Rng::from_entropy()));
         Ok(Self { history, ids, group: crate::task_group("chaos") })
     }
 }
 
-/// Tasks that must not be touched, and what ran them at the time.
+/// Long-running tasks that must survive a drill, as they were before it.
 #[derive(Clone, Debug)]
 pub struct Standing {
-    /// The tasks as the managers tell them.
+    /// The tasks as the managers report them.
     pub tasks: Vec<TaskFact>,
-    /// What runs them, asked of who runs it.
+    /// Their instances as the engine or the kernel reports them.
     pub instances: std::collections::BTreeMap<String, InstanceFact>,
 }
 
@@ -64,14 +65,14 @@ impl Standing {
     /// The tasks of `namespace` now.
     ///
     /// # Errors
-    /// When the manager or the engine does not answer.
+    /// When the manager or the engine does not respond.
     pub async fn look(api: &Api, namespace: &str) -> Result<Self> {
         let tasks: Vec<TaskFact> = api.tasks(namespace).await?.iter().map(truth::fact).collect();
         let instances = truth::instances(&tasks).await?;
         Ok(Self { tasks, instances })
     }
 
-    /// The same without the tasks of one node.
+    /// Excludes the tasks of one node.
     #[must_use]
     pub fn without(mut self, node: &str) -> Self {
         self.tasks.retain(|task| task.node != node);
@@ -79,14 +80,14 @@ impl Standing {
         self
     }
 
-    /// What was touched since.
+    /// Reports tasks that have since been restarted, moved or lost.
     ///
     /// # Errors
-    /// When the manager or the engine does not answer.
+    /// When the manager or the engine does not respond.
     pub async fn violations(&self, api: &Api, namespace: &str) -> Result<Vec<Violation>> {
         let after: Vec<TaskFact> = api.tasks(namespace).await?.iter().map(truth::fact).collect();
         let mut found = untouched(&self.tasks, &after);
-        // Asked for by the instances of before: whether the managers still name them was compared above.
+        // Inspect the original instances; the managers' view of them was compared above.
         found.extend(same_instances(&self.instances, &truth::instances(&self.tasks).await?));
         Ok(found)
     }
@@ -114,24 +115,24 @@ pub async fn submit_and_settle(
 /// Waits until all tasks of a job run.
 ///
 /// # Errors
-/// When they do not within `limit`, with what holds them up.
+/// `limit` expires first.
 pub async fn settled(api: &Api, namespace: &str, name: &str, limit: Duration, note: &Note) -> Result<()> {
     until(&format!("all tasks of {name} to run"), limit, async || {
         let counts = api.job(namespace, name).await?.counts.unwrap_or_default();
         let look = if counts.running >= counts.desired && counts.desired > 0 {
-            Look::Done(())
+            Poll::Done(())
         } else {
-            Look::NotYet(format!("{} of {} run", counts.running, counts.desired))
+            Poll::NotYet(format!("{} of {} run", counts.running, counts.desired))
         };
         Ok(look.noted(note))
     })
     .await
 }
 
-/// Compares the whole history with the jobs that are there in the end.
+/// Checks the history against the stored jobs.
 ///
 /// # Errors
-/// When the manager does not answer or the history cannot be written.
+/// When the manager does not respond or the history cannot be written.
 pub async fn check_history(api: &Api, run: &Run) -> Result<(writes::Tally, Vec<Violation>)> {
     let ending = [JobStatus::Stopped, JobStatus::Purging].map(i32::from);
     let jobs = api.jobs(NAMESPACE).await?;
@@ -147,7 +148,7 @@ pub async fn check_history(api: &Api, run: &Run) -> Result<(writes::Tally, Vec<V
     Ok((writes::tally(&calls), writes::check(&calls, &facts)))
 }
 
-/// Has every job forgotten and waits until no task is left. Best effort: what stays is swept with the cluster's folder.
+/// Purges every job that has tasks and waits for them to stop. Anything left is removed when the cluster is dropped.
 ///
 /// # Errors
 /// When tasks are left after `limit`.
@@ -161,7 +162,7 @@ pub async fn delete_all(api: &Api, ids: &RequestIds, limit: Duration, note: &Not
     }
     until("all tasks to end", limit, async || {
         let left = api.tasks("").await?.len();
-        Ok(if left == 0 { Look::Done(()) } else { Look::NotYet(format!("{left} are left")) }.noted(note))
+        Ok(if left == 0 { Poll::Done(()) } else { Poll::NotYet(format!("{left} are left")) }.noted(note))
     })
     .await
 }
@@ -186,10 +187,10 @@ pub async fn watch_over_a_lease(
         let violations = standing.violations(api, namespace).await?;
         let left = end.since(clock.monotonic());
         if !violations.is_empty() || left.is_zero() {
-            return Ok(Look::Done(violations));
+            return Ok(Poll::Done(violations));
         }
         clock.sleep(Duration::from_millis(200).min(left)).await;
-        Ok(Look::NotYet(format!("{} s left", left.as_secs() + 1)).noted(note))
+        Ok(Poll::NotYet(format!("{} s left", left.as_secs() + 1)).noted(note))
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! One member of etcd as a plain client sees it: one connection with the settings of ours, no retries.
+//! A client for one etcd member: one connection with Quorate's settings, and no retries.
 
 use std::time::Duration;
 
@@ -28,8 +28,8 @@ pub mod pb {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Deadline of calls that only ask.
-const ASK: Duration = Duration::from_secs(5);
+/// Deadline of read-only calls.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to one member.
 #[derive(Clone, Debug)]
@@ -41,9 +41,9 @@ pub struct Etcd {
     channel: Channel,
 }
 
-/// What a member says of itself and of the cluster.
+/// The status that a member reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct MemberStatus {
     /// Its version.
     pub version: String,
     /// Its own id.
@@ -54,62 +54,62 @@ pub struct Seen {
     pub term: u64,
 }
 
-/// A watch that was asked for.
+/// A watch stream.
 #[derive(Debug)]
 pub struct Watching {
     stream: Streaming<pb::WatchResponse>,
-    // Its end would be the watch's.
+    // Dropping the sender would end the watch.
     _requests: mpsc::Sender<pb::WatchRequest>,
 }
 
 impl Watching {
-    /// The next message; the first one says that the watch is on.
+    /// The next message; the first confirms that the watch is established.
     ///
     /// # Errors
     /// When the member ends it.
     pub async fn message(&mut self) -> Result<pb::WatchResponse, Status> {
         let message = self.stream.message().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
         if message.canceled {
-            return Err(Status::aborted(format!("etcd gave the watch up: {}", message.cancel_reason)));
+            return Err(Status::aborted(format!("etcd cancelled the watch: {}", message.cancel_reason)));
         }
         Ok(message)
     }
 }
 
 impl Etcd {
-    /// A connection that is opened at the first call, and again after it broke.
+    /// Creates a client that connects lazily and reconnects.
     ///
     /// # Errors
-    /// When the address is none.
+    /// The address is invalid.
     pub fn new(name: &str, address: &str) -> Result<Self> {
         Self::through(name, address, |endpoint| endpoint)
     }
 
-    /// The same with settings of its own.
+    /// Like [`Self::new`], with custom endpoint settings.
     ///
     /// # Errors
-    /// When the address is none.
+    /// The address is invalid.
     pub fn through(name: &str, address: &str, tune: impl FnOnce(Endpoint) -> Endpoint) -> Result<Self> {
         let endpoint = tune(SECURITY.endpoint(Profile::Api, address)?);
         Ok(Self { name: name.to_owned(), address: address.to_owned(), channel: endpoint.connect_lazy() })
     }
 
-    /// What the member knows; needs no leader.
+    /// The member's status. Works without a leader.
     ///
     /// # Errors
-    /// When it does not answer.
-    pub async fn status(&self) -> Result<Seen> {
+    /// It does not respond.
+    pub async fn status(&self) -> Result<MemberStatus> {
         let mut client = MaintenanceClient::new(self.channel.clone());
-        let answer = client
-            .status(with_deadline(pb::StatusRequest {}, ASK))
+        let response = client
+            .status(with_deadline(pb::StatusRequest {}, REQUEST_TIMEOUT))
             .await
             .with_context(|| format!("cannot ask {} ({}) for its status", self.name, self.address))?
             .into_inner();
-        Ok(Seen {
-            version: answer.version,
-            member: answer.header.unwrap_or_default().member_id,
-            leader: answer.leader,
-            term: answer.raft_term,
+        Ok(MemberStatus {
+            version: response.version,
+            member: response.header.unwrap_or_default().member_id,
+            leader: response.leader,
+            term: response.raft_term,
         })
     }
 
@@ -121,19 +121,19 @@ impl Etcd {
         let request = with_deadline(pb::PutRequest { key: key.into(), value }, deadline);
         let mut client = KvClient::new(self.channel.clone());
         let call = tokio::time::timeout(deadline, client.put(request)).await;
-        let answer = call.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner();
-        Ok(answer.header.unwrap_or_default().revision)
+        let response = call.map_err(|_| Status::deadline_exceeded("timed out"))??.into_inner();
+        Ok(response.header.unwrap_or_default().revision)
     }
 
-    /// Reads one key: as fresh as the last acknowledged write, or as the member has it (`serializable`).
+    /// Reads one key, linearizably or from local state (`serializable`).
     ///
     /// # Errors
-    /// When the member does not answer.
+    /// When the member does not respond.
     pub async fn get(&self, key: &str, serializable: bool) -> Result<Option<Vec<u8>>, Status> {
         let request = pb::RangeRequest { key: key.into(), range_end: Vec::new(), serializable };
         let mut client = KvClient::new(self.channel.clone());
-        let answer = client.range(with_deadline(request, ASK)).await?.into_inner();
-        Ok(answer.kvs.into_iter().next().map(|pair| pair.value))
+        let response = client.range(with_deadline(request, REQUEST_TIMEOUT)).await?.into_inner();
+        Ok(response.kvs.into_iter().next().map(|pair| pair.value))
     }
 
     /// Watches all keys that begin with `prefix` from now on.
@@ -146,13 +146,13 @@ impl Etcd {
         let first = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         requests.send(first).await.map_err(|_| Status::internal("the queue of requests is gone"))?;
         let mut client = WatchClient::new(self.channel.clone());
-        let opened = tokio::time::timeout(ASK, client.watch(ReceiverStream::new(queue))).await;
-        let stream = opened.map_err(|_| Status::deadline_exceeded("no answer in time"))??.into_inner();
+        let opened = tokio::time::timeout(REQUEST_TIMEOUT, client.watch(ReceiverStream::new(queue))).await;
+        let stream = opened.map_err(|_| Status::deadline_exceeded("timed out"))??.into_inner();
         Ok(Watching { stream, _requests: requests })
     }
 }
 
-/// The first key behind all that begin with `prefix`; one zero byte, which stands for no end, when there is none.
+/// The end of the key range with `prefix`, or a zero byte (unbounded) if there is none.
 fn behind(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -1,4 +1,4 @@
-//! What happened: every call with its outcome, every fault, in one file of JSON lines.
+//! The history of a run: every call with its outcome, and every fault, as JSON lines.
 
 use std::fs::File;
 use std::io::{BufWriter, Write as _};
@@ -22,12 +22,12 @@ pub enum Outcome {
     Ok,
     /// Refused: it took no effect.
     Fail,
-    /// Nobody said: it may have taken effect, or may still.
+    /// No definite response: it may have taken effect, or may still.
     Unknown,
 }
 
 impl Outcome {
-    /// What is known once the same request was sent again: it has one effect, so one acknowledgement is enough.
+    /// Combines the outcomes of two attempts of one request. One acknowledgement is enough.
     pub fn with(self, again: Self) -> Self {
         match (self, again) {
             (Self::Ok, _) | (_, Self::Ok) => Self::Ok,
@@ -37,13 +37,13 @@ impl Outcome {
     }
 }
 
-/// What a call asks for.
+/// The operation of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Op {
-    /// A job that must not exist yet.
+    /// Create a job that does not exist yet.
     Create,
-    /// The end of a job, and that it is forgotten.
+    /// Stop and purge a job.
     Delete,
 }
 
@@ -52,17 +52,17 @@ pub enum Op {
 pub struct Call {
     /// Number in the history.
     pub id: u64,
-    /// Who called.
+    /// The client's name.
     pub client: String,
-    /// What for.
+    /// The operation.
     pub op: Op,
     /// The job's name.
     pub key: String,
-    /// Kept over all tries.
+    /// The same for all attempts.
     pub request_id: String,
-    /// When the first try began.
+    /// Start of the first attempt.
     pub invoke: u64,
-    /// When the last answer came.
+    /// Time of the last response.
     #[serde(rename = "return")]
     pub returned: u64,
     /// What is known of its effect.
@@ -75,12 +75,12 @@ pub struct Call {
     pub error: Option<String>,
 }
 
-/// A fault of our own making.
+/// An injected fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// What, e.g. kill or start.
+    /// Its kind, such as kill or start.
     pub fault: String,
-    /// To whom.
+    /// The affected process.
     pub target: String,
     /// When, in microseconds since the start of the run.
     pub at: u64,
@@ -91,11 +91,11 @@ pub struct Fault {
 pub struct History {
     clock: Clock,
     start: Mono,
-    book: Mutex<Book>,
+    records: Mutex<Records>,
 }
 
 #[derive(Debug)]
-struct Book {
+struct Records {
     calls: Vec<Call>,
     next_id: u64,
     file: Option<BufWriter<File>>,
@@ -118,8 +118,8 @@ impl History {
             None => None,
         };
         let start = clock.monotonic();
-        let book = Book { calls: Vec::new(), next_id: 0, file, broken: None };
-        Ok(Self { clock, start, book: Mutex::new(book) })
+        let records = Records { calls: Vec::new(), next_id: 0, file, broken: None };
+        Ok(Self { clock, start, records: Mutex::new(records) })
     }
 
     /// Microseconds since the start of the run.
@@ -127,39 +127,39 @@ impl History {
         micros(self.clock.monotonic().since(self.start))
     }
 
-    /// Records a call that has ended; its number is given here.
+    /// Records a finished call and assigns its id.
     pub fn record(&self, call: Call) {
-        let mut book = lock(&self.book);
-        let call = Call { id: book.next_id, ..call };
-        book.next_id += 1;
-        book.write(&call);
-        book.calls.push(call);
+        let mut records = lock(&self.records);
+        let call = Call { id: records.next_id, ..call };
+        records.next_id += 1;
+        records.write(&call);
+        records.calls.push(call);
     }
 
     /// Records a fault, and returns when it was.
     pub fn fault(&self, fault: &str, target: &str) -> u64 {
         let at = self.now();
-        lock(&self.book).write(&Fault { fault: fault.to_owned(), target: target.to_owned(), at });
+        lock(&self.records).write(&Fault { fault: fault.to_owned(), target: target.to_owned(), at });
         at
     }
 
-    /// Every call so far, in the order of their ends; the file holds them too from here on.
+    /// Flushes the file and returns all calls in order of completion.
     ///
     /// # Errors
     /// When the file cannot be written.
     pub fn calls(&self) -> Result<Vec<Call>> {
-        let mut book = lock(&self.book);
-        if let Some(error) = book.broken.take() {
+        let mut records = lock(&self.records);
+        if let Some(error) = records.broken.take() {
             return Err(error).context("cannot write the history");
         }
-        if let Some(file) = book.file.as_mut() {
+        if let Some(file) = records.file.as_mut() {
             file.flush().context("cannot write the history")?;
         }
-        Ok(book.calls.clone())
+        Ok(records.calls.clone())
     }
 }
 
-impl Book {
+impl Records {
     fn write(&mut self, line: &impl Serialize) {
         let Some(file) = self.file.as_mut() else { return };
         let written = serde_json::to_writer(&mut *file, line).map_err(std::io::Error::from);
@@ -175,9 +175,9 @@ pub fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// A call that has begun.
+/// A call in flight.
 #[derive(Debug)]
-pub struct Begun {
+pub struct PendingCall {
     client: String,
     op: Op,
     key: String,
@@ -185,13 +185,13 @@ pub struct Begun {
     invoke: u64,
 }
 
-impl Begun {
-    /// Notes the begin of a call.
+impl PendingCall {
+    /// Records the start of a call.
     pub fn now(history: &History, client: &str, op: Op, key: &str, request_id: RequestId) -> Self {
         Self { client: client.to_owned(), op, key: key.to_owned(), request_id, invoke: history.now() }
     }
 
-    /// Notes its end.
+    /// Records its result.
     pub fn end(self, history: &History, end: End) {
         history.record(Call {
             id: 0,
@@ -223,9 +223,9 @@ pub struct End {
 }
 
 impl End {
-    /// What one manager answered.
-    pub fn of(manager: &Api, answer: &Result<Ack, Refused>) -> Self {
-        match answer {
+    /// The result of a call to one manager.
+    pub fn of(manager: &Api, response: &Result<Ack, Refused>) -> Self {
+        match response {
             Ok(ack) => Self::acknowledged(ack.revision, ack.manager.clone()),
             Err(refused) => Self {
                 outcome: refused.outcome,
@@ -249,11 +249,11 @@ mod tests {
 
     #[test]
     fn the_file_holds_each_call_and_fault_as_one_line() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("history.jsonl");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("history.jsonl");
         let history = History::create(Some(&path)).unwrap();
         let id = RequestId::generate(Timestamp::EPOCH, &mut Rng::seeded(1));
-        let begun = Begun::now(&history, "w1", Op::Create, "job-1", id);
+        let begun = PendingCall::now(&history, "w1", Op::Create, "job-1", id);
         let killed_at = history.fault("kill", "m1");
         let error = Some("no leader".to_owned());
         begun.end(&history, End { outcome: Outcome::Unknown, revision: None, manager: None, error });
@@ -272,8 +272,8 @@ mod tests {
         let history = History::create(None).unwrap();
         let ids = quorate_base::RequestIds::new(Clock::system(), Rng::seeded(1));
         let end = End { outcome: Outcome::Ok, revision: Some(1), manager: None, error: None };
-        let first = Begun::now(&history, "a", Op::Create, "x", ids.generate());
-        let second = Begun::now(&history, "b", Op::Create, "y", ids.generate());
+        let first = PendingCall::now(&history, "a", Op::Create, "x", ids.generate());
+        let second = PendingCall::now(&history, "b", Op::Create, "y", ids.generate());
         second.end(&history, end.clone());
         first.end(&history, end);
         let seen: Vec<(u64, String)> =

@@ -1,4 +1,4 @@
-//! Plain HTTP/1.1, as a scraper or a script sends it.
+//! A minimal HTTP/1.1 client.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use anyhow::{Context as _, Result};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Deadline of one question.
-const ASK: Duration = Duration::from_secs(5);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Gets what is at `path`: the status and the body.
+/// Sends a GET request and returns the status and body.
 ///
 /// # Errors
-/// When there is no whole answer in time.
+/// No complete response arrives in time.
 pub async fn get(address: &str, path: &str) -> Result<(u16, String)> {
     ask(address, format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")).await
 }
@@ -20,7 +20,7 @@ pub async fn get(address: &str, path: &str) -> Result<(u16, String)> {
 /// Sends JSON to `path`: the status and the body.
 ///
 /// # Errors
-/// When there is no whole answer in time.
+/// No complete response arrives in time.
 pub async fn post(address: &str, path: &str, json: &str) -> Result<(u16, String)> {
     let head = format!("POST {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
     let body = format!("Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{json}", json.len());
@@ -28,19 +28,19 @@ pub async fn post(address: &str, path: &str, json: &str) -> Result<(u16, String)
 }
 
 async fn ask(address: &str, request: String) -> Result<(u16, String)> {
-    let answer = async {
+    let response = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(String::from_utf8_lossy(&answer).into_owned())
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).await?;
+        Ok::<_, std::io::Error>(String::from_utf8_lossy(&response).into_owned())
     };
-    let answer = tokio::time::timeout(ASK, answer).await.context("no answer in time")??;
-    parse(&answer).with_context(|| format!("{address} does not answer by HTTP/1.1: {answer:?}"))
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await.context("timed out")??;
+    parse(&response).with_context(|| format!("invalid HTTP/1.1 response from {address}: {response:?}"))
 }
 
-fn parse(answer: &str) -> Option<(u16, String)> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+fn parse(response: &str) -> Option<(u16, String)> {
+    let (head, body) = response.split_once("\r\n\r\n")?;
     Some((head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?, body.to_owned()))
 }
 
@@ -50,8 +50,8 @@ mod tests {
 
     #[test]
     fn an_answer_has_a_status_and_a_body() {
-        let answer = "HTTP/1.1 404 Not Found\r\nserver: x\r\n\r\n{}";
-        assert_eq!(parse(answer), Some((404, "{}".to_owned())));
+        let response = "HTTP/1.1 404 Not Found\r\nserver: x\r\n\r\n{}";
+        assert_eq!(parse(response), Some((404, "{}".to_owned())));
         assert_eq!(parse("PRI * HTTP/2.0\r\n\r\n"), None);
     }
 }

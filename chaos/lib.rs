@@ -1,8 +1,7 @@
-//! Real clusters of real processes: the demo, fault drills, history checkers and benchmarks.
+//! End-to-end tests on real processes: the demo, fault drills, history checkers and benchmarks.
 //!
-//! Everything here sees the product from outside: its executable, its API, its signals, and what the operating system
-//! and the Docker engine say about the containers. Checkers are pure functions on what was recorded, so that each has
-//! tests on histories that are wrong on purpose.
+//! The harness treats Quorate as a black box. It uses the executable, the API and signals, and asks the kernel and the
+//! Docker engine what is running.
 
 pub mod all;
 pub mod api;
@@ -15,6 +14,7 @@ pub mod etcd;
 pub mod history;
 pub mod http;
 pub mod metrics;
+pub mod namespaces;
 pub mod probe;
 pub mod queue;
 pub mod readers;
@@ -24,11 +24,10 @@ pub mod truth;
 pub mod wait;
 pub mod watcher;
 pub mod workload;
-pub mod world;
 
 use quorate_base::TaskGroup;
 
-/// The root of everything that a command of the harness spawns. Failures go to standard error.
+/// The root task group of a harness command. Failures go to standard error.
 pub fn task_group(name: &str) -> TaskGroup {
     TaskGroup::new(name, |failure| eprintln!("{failure}"))
 }

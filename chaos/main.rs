@@ -12,32 +12,32 @@ use clap::Parser as _;
 use quorate_base::{Clock, RequestIds, Rng};
 use quorate_chaos::check::Violation;
 use quorate_chaos::cluster::{Cluster, Plan as ClusterPlan, scratch};
-use quorate_chaos::demo::runtime::choose;
+use quorate_chaos::demo::runtime::{Choice, choose};
 use quorate_chaos::drills::faults::{self, Kind};
-use quorate_chaos::drills::{balance, control, foreign, kill_agents, kill_leader, recover, watch};
+use quorate_chaos::drills::{balance, control, foreign, kill_agents, kill_leader, recover, upgrade, watch};
 use quorate_chaos::queue;
 use quorate_chaos::term::Term;
-use quorate_chaos::workload::{On, Plan as WritePlan};
-use quorate_chaos::{all, bench, demo, drills, world};
+use quorate_chaos::workload::{Plan as WritePlan, TaskRuntime};
+use quorate_chaos::{all, bench, demo, drills, namespaces};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{
     BalanceArgs, Cli, Command, DemoArgs, FaultArgs, ForeignArgs, KillAgentsArgs, KillLeaderArgs, RecoverArgs,
-    WatchArgs,
+    UpgradeArgs, WatchArgs,
 };
 
 /// How a command ended.
-enum Ended {
-    Held,
-    Broken,
+enum Verdict {
+    Passed,
+    Failed,
     Interrupted,
 }
 
 fn main() -> ExitCode {
     match begin(Cli::parse()) {
-        Ok(Ended::Held) => ExitCode::SUCCESS,
-        Ok(Ended::Broken) => ExitCode::FAILURE,
-        Ok(Ended::Interrupted) => ExitCode::from(130),
+        Ok(Verdict::Passed) => ExitCode::SUCCESS,
+        Ok(Verdict::Failed) => ExitCode::FAILURE,
+        Ok(Verdict::Interrupted) => ExitCode::from(130),
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
@@ -45,26 +45,26 @@ fn main() -> ExitCode {
     }
 }
 
-fn begin(cli: Cli) -> Result<Ended> {
-    if let Command::Queue(fate) = cli.command {
-        return queue::serve(fate).map(|()| Ended::Held);
+fn begin(cli: Cli) -> Result<Verdict> {
+    if let Command::Queue(impairment) = cli.command {
+        return queue::serve(impairment).map(|()| Verdict::Passed);
     }
-    if cli.command.takes_a_world() {
-        world::enter()?;
+    if cli.command.needs_namespaces() {
+        namespaces::enter()?;
     }
-    // One thread: it starts the processes, which the kernel kills when it ends.
+    // Single-threaded: the kernel kills child processes when the thread that started them exits.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start")?.block_on(run(cli))
 }
 
-async fn run(cli: Cli) -> Result<Ended> {
+async fn run(cli: Cli) -> Result<Verdict> {
     let term = Term::stdout();
     let swept = scratch::sweep_leftovers();
     if swept > 0 {
-        term.say(&format!("swept what {swept} killed runs had left behind"));
+        term.say(&format!("cleaned up after {swept} killed runs"));
     }
     let quorate = cli.quorate.canonicalize().unwrap_or(cli.quorate);
-    let root = cli.root.canonicalize().context("there is no such folder of sources")?;
+    let root = cli.root.canonicalize().context("--root does not exist")?;
     let faults = cli.command.faults();
     match cli.command {
         Command::Pause(args)
@@ -72,15 +72,15 @@ async fn run(cli: Cli) -> Result<Ended> {
         | Command::Weather(args)
         | Command::Disk(args)
         | Command::Clock(args) => {
-            let kind = faults.context("no such faults")?;
+            let kind = faults.context("not a fault drill")?;
             Box::pin(run_faults(quorate, kind, args, &term)).await
         }
         Command::All(args) => {
             let seed = seed(args.seed);
             term.say(&format!("seed {seed}"));
             let plan = all::Plan { quorate, root, time: Duration::from_secs(60 * args.minutes), seed };
-            let held = all::run(&plan, &term, interrupted()).await?;
-            Ok(if held { Ended::Held } else { Ended::Broken })
+            let passed = all::run(&plan, &term, interrupted()).await?;
+            Ok(if passed { Verdict::Passed } else { Verdict::Failed })
         }
         Command::Control(args) => {
             guarded(Box::pin(async {
@@ -90,12 +90,13 @@ async fn run(cli: Cli) -> Result<Ended> {
             }))
             .await
         }
-        Command::Queue(_) => bail!("this is for drills alone"),
+        Command::Queue(_) => bail!("this command is internal"),
         Command::Demo(args) => run_demo(quorate, root, args, &term).await,
         Command::KillLeader(args) => Box::pin(run_kill_leader(quorate, args, &term)).await,
         Command::KillAgents(args) => Box::pin(run_kill_agents(quorate, args, &term)).await,
         Command::Watch(args) => Box::pin(run_watch(quorate, args, &term)).await,
         Command::Recover(args) => Box::pin(run_recover(quorate, root, args, &term)).await,
+        Command::Upgrade(args) => Box::pin(run_upgrade(quorate, args, &term)).await,
         Command::Foreign(args) => Box::pin(run_foreign(quorate, root, args, &term)).await,
         Command::Balance(args) => Box::pin(run_balance(quorate, root, args, &term)).await,
         Command::Bench(args) => {
@@ -115,30 +116,30 @@ async fn run(cli: Cli) -> Result<Ended> {
                 busy: Duration::from_secs(args.busy),
                 parts: args.parts,
             };
-            guarded(Box::pin(async { bench::print(&plan, &term).await.map(|()| Ended::Held) })).await
+            guarded(Box::pin(async { bench::print(&plan, &term).await.map(|()| Verdict::Passed) })).await
         }
     }
 }
 
-async fn run_demo(quorate: PathBuf, root: PathBuf, args: DemoArgs, term: &Term) -> Result<Ended> {
+async fn run_demo(quorate: PathBuf, root: PathBuf, args: DemoArgs, term: &Term) -> Result<Verdict> {
     let chosen = choose(args.runtime).await?;
     let writes =
         WritePlan { writers: 4, rest: Duration::from_millis(25), seed: 1, task_every: 0, again: 0.0 };
-    let mut cluster = Cluster::lay_out(three_by_three(quorate, chosen.on, true))?;
+    let mut cluster = Cluster::configure(three_by_three(quorate, chosen.on, true))?;
     let plan = demo::Plan { root, chosen, writes };
     let shown = guarded(Box::pin(async {
         demo::show(&mut cluster, &plan, term).await?;
         if args.exit {
-            return Ok(Ended::Held);
+            return Ok(Verdict::Passed);
         }
         demo::suggest(&cluster, &plan, term);
-        interrupted().await.map(|()| Ended::Held)
+        interrupted().await.map(|()| Verdict::Passed)
     }))
     .await;
     finish(cluster, shown, args.keep, term).await
 }
 
-async fn run_kill_leader(quorate: PathBuf, args: KillLeaderArgs, term: &Term) -> Result<Ended> {
+async fn run_kill_leader(quorate: PathBuf, args: KillLeaderArgs, term: &Term) -> Result<Verdict> {
     let chosen = choose(args.runtime).await?;
     let seed = seed(args.seed);
     let writes = WritePlan {
@@ -155,71 +156,88 @@ async fn run_kill_leader(quorate: PathBuf, args: KillLeaderArgs, term: &Term) ->
         chosen.why,
         args.writers
     ));
-    let mut cluster = Cluster::lay_out(three_by_three(quorate, chosen.on, false))?;
-    term.say(&format!("Logs, history and data: {}", cluster.folder().display()));
+    let mut cluster = Cluster::configure(three_by_three(quorate, chosen.on, false))?;
+    term.say(&format!("Logs, history and data: {}", cluster.directory().display()));
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&kill_leader::drill(&mut cluster, &plan, term).await?, term)) }))
             .await;
     finish(cluster, drilled, args.keep, term).await
 }
 
-async fn run_kill_agents(quorate: PathBuf, args: KillAgentsArgs, term: &Term) -> Result<Ended> {
+async fn run_kill_agents(quorate: PathBuf, args: KillAgentsArgs, term: &Term) -> Result<Verdict> {
     let chosen = choose(args.runtime).await?;
     let seed = seed(args.seed);
     let (rounds, standing, faults) = (args.rounds, args.standing, args.faults);
     let plan = kill_agents::Plan { rounds, on: chosen.on, standing, faults, seed };
     term.say(&format!("Runtime: {} ({}) · seed {seed}", chosen.on.name(), chosen.why));
     let mut cluster =
-        Cluster::lay_out(ClusterPlan { wired: true, ..three_by_three(quorate, chosen.on, false) })?;
-    term.say(&format!("Logs, history and data: {}", cluster.folder().display()));
+        Cluster::configure(ClusterPlan { proxied: true, ..three_by_three(quorate, chosen.on, false) })?;
+    term.say(&format!("Logs, history and data: {}", cluster.directory().display()));
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&kill_agents::drill(&mut cluster, &plan, term).await?, term)) }))
             .await;
     finish(cluster, drilled, args.keep, term).await
 }
 
-async fn run_watch(quorate: PathBuf, args: WatchArgs, term: &Term) -> Result<Ended> {
+async fn run_watch(quorate: PathBuf, args: WatchArgs, term: &Term) -> Result<Verdict> {
     let seed = seed(args.seed);
     let rest = Duration::from_millis(20);
     let writes = WritePlan { writers: args.writers, rest, seed, task_every: 4, again: 0.3 };
     let plan = watch::Plan { rounds: args.rounds, watchers: args.watchers, writes };
-    let mut cluster = Cluster::lay_out(three_by_three(quorate, On::Fake, false))?;
-    term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.folder().display()));
+    let mut cluster = Cluster::configure(three_by_three(quorate, TaskRuntime::Fake, false))?;
+    term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.directory().display()));
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&watch::drill(&mut cluster, &plan, term).await?, term)) })).await;
     finish(cluster, drilled, args.keep, term).await
 }
 
-async fn run_recover(quorate: PathBuf, root: PathBuf, args: RecoverArgs, term: &Term) -> Result<Ended> {
+async fn run_recover(quorate: PathBuf, root: PathBuf, args: RecoverArgs, term: &Term) -> Result<Verdict> {
     let chosen = choose(args.runtime).await?;
     let writes =
         WritePlan { writers: 4, rest: Duration::from_millis(10), seed: 1, task_every: 0, again: 0.0 };
     let plan = recover::Plan { root, on: chosen.on, standing: args.standing, writes };
     term.say(&format!("Runtime: {} ({})", chosen.on.name(), chosen.why));
-    // Managers that start and join on a busy machine must not cost a node its tasks: that is another drill's subject.
+    // A long lease, so that slow manager starts on a busy machine do not mark nodes down.
     let lease = Duration::from_secs(15);
-    let mut cluster = Cluster::lay_out(ClusterPlan { lease, ..three_by_three(quorate, chosen.on, false) })?;
-    term.say(&format!("Logs, history and data: {}", cluster.folder().display()));
+    let mut cluster = Cluster::configure(ClusterPlan { lease, ..three_by_three(quorate, chosen.on, false) })?;
+    term.say(&format!("Logs, history and data: {}", cluster.directory().display()));
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&recover::drill(&mut cluster, &plan, term).await?, term)) }))
             .await;
     finish(cluster, drilled, args.keep, term).await
 }
 
-async fn run_foreign(quorate: PathBuf, root: PathBuf, args: ForeignArgs, term: &Term) -> Result<Ended> {
+async fn run_upgrade(quorate: PathBuf, args: UpgradeArgs, term: &Term) -> Result<Verdict> {
+    let chosen = choose(Choice::Docker).await?;
+    let old = args.from.canonicalize().with_context(|| format!("--from {}", args.from.display()))?;
+    let seed = seed(args.seed);
+    let writes = WritePlan { writers: 3, rest: Duration::from_millis(50), seed, task_every: 32, again: 0.3 };
+    let plan = upgrade::Plan { new: quorate, writes };
+    // Long enough for an agent to restart on a busy machine.
+    let lease = Duration::from_secs(15);
+    let mut cluster = Cluster::configure(ClusterPlan { lease, ..three_by_three(old, chosen.on, false) })?;
+    term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.directory().display()));
+    let drilled =
+        guarded(Box::pin(async { Ok(verdict(&upgrade::drill(&mut cluster, &plan, term).await?, term)) }))
+            .await;
+    finish(cluster, drilled, args.keep, term).await
+}
+
+async fn run_foreign(quorate: PathBuf, root: PathBuf, args: ForeignArgs, term: &Term) -> Result<Verdict> {
     let plan = foreign::Plan { python: args.python, root };
-    let mut cluster = Cluster::lay_out(three_by_three(quorate, On::Fake, false))?;
-    term.say(&format!("Logs and data: {}", cluster.folder().display()));
+    let mut cluster = Cluster::configure(three_by_three(quorate, TaskRuntime::Fake, false))?;
+    term.say(&format!("Logs and data: {}", cluster.directory().display()));
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&foreign::drill(&mut cluster, &plan, term).await?, term)) }))
             .await;
     finish(cluster, drilled, args.keep, term).await
 }
 
-async fn run_faults(quorate: PathBuf, kind: Kind, args: FaultArgs, term: &Term) -> Result<Ended> {
+async fn run_faults(quorate: PathBuf, kind: Kind, args: FaultArgs, term: &Term) -> Result<Verdict> {
     let plan = faults::Plan { kind, rounds: args.rounds, seed: seed(args.seed) };
-    let (mut cluster, mut means) = faults::lay_out(three_by_three(quorate, On::Process, false), kind)?;
-    term.say(&format!("seed {} · Logs, history and data: {}", plan.seed, cluster.folder().display()));
+    let (mut cluster, mut means) =
+        faults::configure(three_by_three(quorate, TaskRuntime::Process, false), kind)?;
+    term.say(&format!("seed {} · Logs, history and data: {}", plan.seed, cluster.directory().display()));
     let drilled = guarded(Box::pin(async {
         Ok(verdict(&faults::drill(&mut cluster, &mut means, &plan, term).await?, term))
     }))
@@ -227,16 +245,17 @@ async fn run_faults(quorate: PathBuf, kind: Kind, args: FaultArgs, term: &Term) 
     finish(cluster, drilled, args.keep, term).await
 }
 
-/// The given one, or one that is drawn.
+/// The given seed, or a random one.
 fn seed(given: Option<u64>) -> u64 {
     given.unwrap_or_else(|| Rng::from_entropy().below(1_000_000))
 }
 
-async fn run_balance(quorate: PathBuf, root: PathBuf, args: BalanceArgs, term: &Term) -> Result<Ended> {
+async fn run_balance(quorate: PathBuf, root: PathBuf, args: BalanceArgs, term: &Term) -> Result<Verdict> {
     let seed = seed(args.seed);
     let plan = balance::Plan { laps: args.laps, root, seed };
-    let (mut cluster, mut balancers) = balance::lay_out(three_by_three(quorate, On::Fake, false), &plan)?;
-    term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.folder().display()));
+    let (mut cluster, mut balancers) =
+        balance::configure(three_by_three(quorate, TaskRuntime::Fake, false), &plan)?;
+    term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.directory().display()));
     let drilled = guarded(Box::pin(async {
         Ok(verdict(&balance::drill(&mut cluster, &mut balancers, &plan, term).await?, term))
     }))
@@ -245,19 +264,19 @@ async fn run_balance(quorate: PathBuf, root: PathBuf, args: BalanceArgs, term: &
     finish(cluster, drilled, args.keep, term).await
 }
 
-fn verdict(violations: &[Violation], term: &Term) -> Ended {
+fn verdict(violations: &[Violation], term: &Term) -> Verdict {
     if violations.is_empty() {
-        term.tick("every promise held");
-        return Ended::Held;
+        term.tick("all checks passed");
+        return Verdict::Passed;
     }
     term.cross(&format!("{} violations", violations.len()));
-    Ended::Broken
+    Verdict::Failed
 }
 
-fn three_by_three(quorate: PathBuf, on: On, documented_ports: bool) -> ClusterPlan {
+fn three_by_three(quorate: PathBuf, on: TaskRuntime, documented_ports: bool) -> ClusterPlan {
     let runtimes = match on {
-        On::Docker => vec!["docker", "process", "fake"],
-        On::Process | On::Fake => vec!["process", "fake"],
+        TaskRuntime::Docker => vec!["docker", "process", "fake"],
+        TaskRuntime::Process | TaskRuntime::Fake => vec!["process", "fake"],
     };
     ClusterPlan {
         quorate,
@@ -266,45 +285,45 @@ fn three_by_three(quorate: PathBuf, on: On, documented_ports: bool) -> ClusterPl
         runtimes,
         lease: Duration::from_secs(5),
         documented_ports,
-        wired: false,
+        proxied: false,
     }
 }
 
-/// The work, unless somebody asks for its end before.
-async fn guarded(work: Pin<Box<dyn Future<Output = Result<Ended>> + '_>>) -> Result<Ended> {
+/// Runs `work` until it finishes or is interrupted.
+async fn guarded(work: Pin<Box<dyn Future<Output = Result<Verdict>> + '_>>) -> Result<Verdict> {
     tokio::select! {
         ended = work => ended,
-        asked = interrupted() => asked.map(|()| Ended::Interrupted),
+        asked = interrupted() => asked.map(|()| Verdict::Interrupted),
     }
 }
 
 async fn interrupted() -> Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
-        asked = tokio::signal::ctrl_c() => asked.context("cannot hear Ctrl-C"),
+        asked = tokio::signal::ctrl_c() => asked.context("cannot install the Ctrl-C handler"),
         _ = terminate.recv() => Ok(()),
     }
 }
 
-/// Ends the cluster in good order, however the work went; what resists is killed with the value.
-async fn finish(mut cluster: Cluster, ended: Result<Ended>, keep: bool, term: &Term) -> Result<Ended> {
-    let held = matches!(ended, Ok(Ended::Held | Ended::Interrupted));
-    if keep || !held {
-        cluster.keep_folder();
-        term.say(&format!("\nLogs, history and data are kept in {}", cluster.folder().display()));
+/// Stops the cluster gracefully, whatever the result. Dropping it kills anything that remains.
+async fn finish(mut cluster: Cluster, ended: Result<Verdict>, keep: bool, term: &Term) -> Result<Verdict> {
+    let passed = matches!(ended, Ok(Verdict::Passed | Verdict::Interrupted));
+    if keep || !passed {
+        cluster.keep_directory();
+        term.say(&format!("\nLogs, history and data are kept in {}", cluster.directory().display()));
     }
-    term.heading("The end");
+    term.heading("Clean up");
     let ids = RequestIds::new(Clock::system(), Rng::from_entropy());
     let stopped = term
-        .step("Stopping everything that was started", async |note| {
+        .step("Stopping the cluster", async |note| {
             if let Ok(leader) = cluster.agreed_leader().await
                 && let Some(api) = cluster.apis().get(leader.index)
             {
                 drills::delete_all(api, &ids, Duration::from_secs(30), &note).await?;
             }
-            note.set("ending the processes");
+            note.set("stopping the processes");
             cluster.stop().await?;
-            Ok(((), "no task, no process is left".to_owned()))
+            Ok(((), "all tasks and processes stopped".to_owned()))
         })
         .await;
     let ended = ended?;

@@ -1,4 +1,4 @@
-//! Metrics of a manager, as a scraper sees them.
+//! Scrapes a manager's metrics.
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -7,7 +7,7 @@ use crate::http;
 /// The value of a metric without labels at a manager's admin address; `None` when it was never set.
 ///
 /// # Errors
-/// When the manager does not answer.
+/// The manager does not respond.
 pub async fn value(admin: &str, name: &str) -> Result<Option<f64>> {
     Ok(find(&scrape(admin).await?, name))
 }
@@ -15,15 +15,15 @@ pub async fn value(admin: &str, name: &str) -> Result<Option<f64>> {
 /// The sum over all labels of a metric; 0 when it was never set.
 ///
 /// # Errors
-/// When the manager does not answer.
+/// The manager does not respond.
 pub async fn sum(admin: &str, name: &str) -> Result<f64> {
     Ok(add(&scrape(admin).await?, name))
 }
 
 async fn scrape(admin: &str) -> Result<String> {
-    let answer = http::get(admin, "/metrics").await;
-    let (status, text) = answer.with_context(|| format!("cannot ask {admin} for its metrics"))?;
-    ensure!(status == 200, "{admin} answers {status} to a question for its metrics");
+    let response = http::get(admin, "/metrics").await;
+    let (status, text) = response.with_context(|| format!("cannot scrape {admin}"))?;
+    ensure!(status == 200, "scraping {admin} returned status {status}");
     Ok(text)
 }
 

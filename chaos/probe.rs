@@ -1,4 +1,4 @@
-//! How long until a write is acknowledged again, of whatever takes writes.
+//! Measures write unavailability after a fault.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,30 +11,29 @@ use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::api::{Ack, Api};
 use crate::drills::Run;
-use crate::history::{Begun, End, History, Op};
-use crate::workload::{NAMESPACE, On, idle_service};
+use crate::history::{End, History, Op, PendingCall};
+use crate::workload::{NAMESPACE, TaskRuntime, idle_service};
 
-/// Between two writes to one member.
+/// Interval between writes to one member.
 const EVERY: Duration = Duration::from_millis(5);
 /// Deadline of one write.
 const TRY: Duration = Duration::from_secs(1);
-/// Most writes under way at one member. As many as are begun within the deadline: those that hang never hide that the
-/// next one would be taken.
-const UNDER_WAY: usize = 200;
+/// Maximum writes in flight per member. It covers a whole deadline, so hung writes never block the next probe.
+const MAX_IN_FLIGHT: usize = 200;
 
 /// A connection to a member of a cluster that takes writes.
 pub trait Writes: Clone + Send + Sync + 'static {
-    /// What an acknowledgement says.
+    /// The content of an acknowledgement.
     type Ack: Send + 'static;
 
     /// The member's name.
     fn name(&self) -> &str;
 
-    /// Writes `key`, which is new. Fails with why there was no acknowledgement within `deadline`.
+    /// Writes the new key `key`, or returns why it was not acknowledged within `deadline`.
     fn write(&self, key: &str, deadline: Duration) -> impl Future<Output = Result<Self::Ack, String>> + Send;
 }
 
-/// A manager whose every write is recorded: each is checked in the end like any other.
+/// A manager whose probe writes are recorded in the history and checked.
 #[derive(Clone, Debug)]
 pub struct Recorded {
     api: Api,
@@ -60,10 +59,11 @@ impl Writes for Recorded {
     async fn write(&self, key: &str, deadline: Duration) -> Result<Ack, String> {
         let id = self.ids.generate();
         let client = format!("probe-{}", self.api.name);
-        let begun = Begun::now(&self.history, &client, Op::Create, key, id.clone());
-        let answer = self.api.create(idle_service(NAMESPACE, key, On::Fake, 0), &id, deadline).await;
-        begun.end(&self.history, End::of(&self.api, &answer));
-        answer.map_err(|refused| refused.error)
+        let begun = PendingCall::now(&self.history, &client, Op::Create, key, id.clone());
+        let response =
+            self.api.create(idle_service(NAMESPACE, key, TaskRuntime::Fake, 0), &id, deadline).await;
+        begun.end(&self.history, End::of(&self.api, &response));
+        response.map_err(|refused| refused.error)
     }
 }
 
@@ -72,16 +72,16 @@ impl Writes for Recorded {
 pub struct Recovery<A> {
     /// Time from the fault to the acknowledgement.
     pub after: Duration,
-    /// What it says.
+    /// Its status.
     pub ack: A,
 }
 
 /// Writes to each member every few milliseconds.
 #[derive(Debug)]
 pub struct Prober<'a, M> {
-    /// Where to.
+    /// The members to probe.
     pub members: &'a [M],
-    /// What the writes run under.
+    /// The probes' task group.
     pub group: &'a TaskGroup,
 }
 
@@ -96,10 +96,10 @@ impl<M: Writes> Prober<'_, M> {
         fault: Mono,
         limit: Duration,
     ) -> Result<Recovery<M::Ack>> {
-        let (told, mut first) = mpsc::channel(1);
+        let (summary, mut first) = mpsc::channel(1);
         let group = self.start(label, move |ack, at| {
             // Full or closed: another write was first.
-            drop(told.try_send((ack, at)));
+            drop(summary.try_send((ack, at)));
         });
         let heard = tokio::time::timeout(limit, first.recv()).await;
         first.close();
@@ -113,7 +113,7 @@ impl<M: Writes> Prober<'_, M> {
     /// after it.
     ///
     /// # Errors
-    /// What `work` gives up with, and when no write is acknowledged within `limit` before it or after.
+    /// `work` fails, or no write is acknowledged within `limit` before or after it.
     pub async fn longest_gap(
         &self,
         label: &str,
@@ -138,7 +138,7 @@ impl<M: Writes> Prober<'_, M> {
         measured
     }
 
-    /// Writes until the group that is returned is cancelled; `heard` is told of each acknowledgement.
+    /// Writes until the returned group is cancelled, calling `heard` for each acknowledgement.
     fn start(&self, label: &str, heard: impl Fn(M::Ack, Mono) + Clone + Send + Sync + 'static) -> TaskGroup {
         let group = self.group.child("prober");
         for member in self.members {
@@ -156,15 +156,15 @@ async fn stream<M: Writes>(
     heard: impl Fn(M::Ack, Mono) + Clone + Send + Sync + 'static,
     group: TaskGroup,
 ) -> Result<(), std::convert::Infallible> {
-    let (clock, room) = (Clock::system(), Arc::new(Semaphore::new(UNDER_WAY)));
+    let (clock, room) = (Clock::system(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
     for number in 0_u64.. {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { break };
         let (member, heard) = (member.clone(), heard.clone());
         let key = format!("{prefix}-{number}");
         group.spawn(TaskKind::best_effort("write").drains(), async move {
-            let answer = member.write(&key, TRY).await;
+            let response = member.write(&key, TRY).await;
             let at = Clock::system().monotonic();
-            if let Ok(ack) = answer {
+            if let Ok(ack) = response {
                 heard(ack, at);
             }
             drop(permit);
@@ -175,7 +175,7 @@ async fn stream<M: Writes>(
     Ok(())
 }
 
-/// The streams end; what is under way comes to its end, so that each outcome is known.
+/// Stops probing and waits for writes in flight, so that each outcome is recorded.
 async fn end(group: &TaskGroup) {
     group.shutdown(TRY + Duration::from_secs(1)).await;
 }
@@ -192,7 +192,7 @@ async fn more(count: &watch::Sender<usize>, limit: Duration) -> Result<()> {
         .with_context(|| format!("no write was acknowledged within {} s", limit.as_secs()))
 }
 
-/// The longest time between two of `at` that follow each other, from the last of the first `before` on.
+/// The longest gap between consecutive times in `at`, starting at the last of the first `before`.
 fn longest(at: &[Mono], before: usize) -> Duration {
     let since = at.get(before.saturating_sub(1)..).unwrap_or_default();
     let gaps = since.iter().zip(since.iter().skip(1)).map(|(early, late)| late.since(*early));
@@ -208,9 +208,9 @@ mod tests {
 
     /// Takes writes while it is open; hangs otherwise, as a member without a leader does.
     #[derive(Clone)]
-    struct Door(watch::Sender<bool>);
+    struct FakeMember(watch::Sender<bool>);
 
-    impl Writes for Door {
+    impl Writes for FakeMember {
         type Ack = ();
 
         fn name(&self) -> &str {
@@ -218,7 +218,7 @@ mod tests {
         }
 
         async fn write(&self, _: &str, deadline: Duration) -> Result<(), String> {
-            // Decided when the write begins: what hangs is never done.
+            // Decided at the start of the write: a hung write never completes.
             if *self.0.borrow() {
                 return Ok(());
             }
@@ -233,7 +233,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_that_hang_do_not_hide_the_first_one_that_is_taken() {
-        let (door, group) = (Door(watch::Sender::new(false)), group());
+        let (door, group) = (FakeMember(watch::Sender::new(false)), group());
         let opens = door.clone();
         group.spawn(TaskKind::best_effort("opens"), async move {
             Clock::system().sleep(Duration::from_millis(1_502)).await;
@@ -248,7 +248,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_longest_gap_is_that_of_the_fault() {
-        let (door, group) = (Door(watch::Sender::new(true)), group());
+        let (door, group) = (FakeMember(watch::Sender::new(true)), group());
         let prober = Prober { members: std::slice::from_ref(&door), group: &group };
         let gap = prober
             .longest_gap("x", LIMIT, async || {
@@ -264,7 +264,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nobody_who_takes_writes_is_an_error() {
-        let (door, group) = (Door(watch::Sender::new(false)), group());
+        let (door, group) = (FakeMember(watch::Sender::new(false)), group());
         let prober = Prober { members: &[door], group: &group };
         let error = prober.next_acknowledged("x", Clock::system().monotonic(), LIMIT).await.unwrap_err();
         assert_eq!(error.to_string(), "no write was acknowledged within 10 s after the fault");

@@ -1,5 +1,5 @@
-//! Reads at every manager, also at those that are frozen or cut off: each must see whatever was acknowledged before it
-//! began, or fail.
+//! Linearizable reads at every manager, including paused and partitioned ones. Each must see all earlier acknowledged
+//! writes or fail.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,32 +12,32 @@ use tokio::sync::{Semaphore, watch};
 use crate::api::Api;
 use crate::check::{Rule, Violation};
 use crate::history::Outcome;
-use crate::workload::{Again, Client, NAMESPACE, On, Write, idle_service};
+use crate::workload::{Client, NAMESPACE, Resend, TaskRuntime, Write, idle_service};
 
-/// Between two reads at one manager. They do not wait for each other: what is sent to a frozen one arrives when it thaws.
+/// Interval between reads at one manager. They overlap, so reads queue up at a paused manager.
 const EVERY: Duration = Duration::from_millis(40);
-/// Bound of one read.
+/// Timeout of one read.
 const READ: Duration = Duration::from_secs(10);
-/// Most reads under way at one manager.
-const UNDER_WAY: usize = 250;
-/// Rest between two writes.
+/// Maximum reads in flight per manager.
+const MAX_IN_FLIGHT: usize = 250;
+/// Pause between writes.
 const REST: Duration = Duration::from_millis(10);
 
 /// What the reads saw so far.
 #[derive(Clone, Debug, Default)]
-pub struct Readers(Arc<Mutex<Seen>>);
+pub struct Readers(Arc<Mutex<Results>>);
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Results {
     answered: BTreeMap<String, u64>,
     stale: Vec<Violation>,
 }
 
 impl Readers {
-    /// Starts a writer, by `pen`, and readers at each manager, below `group`.
-    pub fn start(pen: Client, managers: &[Api], group: &TaskGroup) -> Self {
+    /// Starts a writer that uses `writer_client`, and a reader for each manager, in `group`.
+    pub fn start(writer_client: Client, managers: &[Api], group: &TaskGroup) -> Self {
         let (newest, known) = watch::channel(String::new());
-        group.spawn(TaskKind::critical("pen").drains(), write(pen, newest, group.clone()));
+        group.spawn(TaskKind::critical("pen").drains(), write(writer_client, newest, group.clone()));
         let readers = Self::default();
         for api in managers {
             let reader = readers.clone().read(api.clone(), known.clone(), group.clone());
@@ -51,7 +51,7 @@ impl Readers {
         lock(&self.0).answered.clone()
     }
 
-    /// Reads that did not see what they had to.
+    /// The stale reads.
     pub fn violations(&self) -> Vec<Violation> {
         lock(&self.0).stale.clone()
     }
@@ -62,7 +62,7 @@ impl Readers {
         mut known: watch::Receiver<String>,
         group: TaskGroup,
     ) -> Result<(), std::convert::Infallible> {
-        let room = Arc::new(Semaphore::new(UNDER_WAY));
+        let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         // Closed without a write: there is nothing to read.
         let Ok(_) = known.wait_for(|newest| !newest.is_empty()).await else { return Ok(()) };
         loop {
@@ -79,8 +79,8 @@ impl Readers {
     }
 }
 
-impl Seen {
-    /// Takes down the answer of `manager` to a read of `job`, which was acknowledged; `None` = it gave none.
+impl Results {
+    /// Records whether `manager` found the acknowledged `job`; `None` if the read failed.
     fn note(&mut self, manager: &str, job: &str, sees: Option<bool>) {
         let Some(sees) = sees else { return };
         *self.answered.entry(manager.to_owned()).or_default() += 1;
@@ -94,7 +94,7 @@ impl Seen {
 
 /// Creates one job after the other; the last acknowledged one is the newest.
 async fn write(
-    pen: Client,
+    writer_client: Client,
     newest: watch::Sender<String>,
     group: TaskGroup,
 ) -> Result<(), std::convert::Infallible> {
@@ -104,8 +104,8 @@ async fn write(
             break;
         }
         let job = format!("page-{number}");
-        let write = Write::Create(Box::new(idle_service(NAMESPACE, &job, On::Fake, 0)));
-        if Box::pin(pen.write(&write, Again::Never, &mut rng)).await == Outcome::Ok {
+        let write = Write::Create(Box::new(idle_service(NAMESPACE, &job, TaskRuntime::Fake, 0)));
+        if Box::pin(writer_client.write(&write, Resend::Never, &mut rng)).await == Outcome::Ok {
             newest.send_replace(job);
         }
         Clock::system().sleep(REST).await;
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn a_read_without_an_acknowledged_job_is_found_and_one_without_an_answer_is_none() {
-        let mut seen = Seen::default();
+        let mut seen = Results::default();
         for (manager, sees) in [("m1", Some(true)), ("m2", None), ("m3", Some(false))] {
             seen.note(manager, "page-1", sees);
         }

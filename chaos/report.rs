@@ -1,8 +1,8 @@
-//! Numbers for people.
+//! Formatting of measurements.
 
 use std::time::Duration;
 
-/// Measured spans.
+/// Measured durations, sorted.
 #[derive(Clone, Debug, Default)]
 pub struct Spans(Vec<Duration>);
 
@@ -13,7 +13,7 @@ impl Spans {
         self.0.insert(at, span);
     }
 
-    /// How many there are.
+    /// The number of samples.
     pub const fn len(&self) -> usize {
         self.0.len()
     }
@@ -34,7 +34,7 @@ impl Spans {
         self.summary_of("rounds")
     }
 
-    /// The same of whatever was counted.
+    /// Like [`Self::summary`], with another name for the samples.
     pub fn summary_of(&self, what: &str) -> String {
         format!(
             "p50 {} · p99 {} · max {} ({} {what})",

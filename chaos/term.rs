@@ -1,4 +1,4 @@
-//! What the harness shows: steps with ticks, and a sign of life for whatever takes longer than a second.
+//! Terminal output: steps with their results, and progress while they run.
 
 use std::cell::{Cell, RefCell};
 use std::env;
@@ -10,10 +10,10 @@ use anyhow::Result;
 use quorate_base::{Clock, format_duration};
 
 const FRAMES: [char; 8] = ['⠋', '⠙', '⠹', '⠸', '⠴', '⠦', '⠧', '⠇'];
-/// Between two pictures of a running step on a terminal.
+/// Redraw interval on a terminal.
 const REDRAW: Duration = Duration::from_millis(100);
-/// Between two lines of a running step elsewhere.
-const SIGN_OF_LIFE: Duration = Duration::from_secs(2);
+/// Interval between progress lines when output is not a terminal.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Standard output, as a terminal or as a file.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub struct Term {
     colour: bool,
 }
 
-/// What a running step is at.
+/// The progress text of a running step.
 #[derive(Clone, Debug, Default)]
 pub struct Note(Rc<RefCell<String>>);
 
@@ -54,12 +54,12 @@ impl Term {
         Self { clock: Clock::system(), live: tty, colour: tty && env::var_os("NO_COLOR").is_none() }
     }
 
-    /// A line.
+    /// Prints a line.
     pub fn say(&self, text: &str) {
         put(&format!("{text}\n"));
     }
 
-    /// A line that begins a part.
+    /// Prints a section heading.
     pub fn heading(&self, text: &str) {
         self.say(&format!("\n{}", self.paint(Style::Bold, text)));
     }
@@ -69,7 +69,7 @@ impl Term {
         self.say(&format!("    {}", self.paint(Style::Dim, text)));
     }
 
-    /// Text as it came, below a step.
+    /// Prints text verbatim, indented below a step.
     pub fn quote(&self, text: &str) {
         text.lines().for_each(|line| self.say(&format!("    {line}")));
     }
@@ -79,21 +79,20 @@ impl Term {
         self.say(&format!("  {} {}", self.paint(Style::Dim, "$"), self.paint(Style::Bold, text)));
     }
 
-    /// Something that holds.
+    /// Prints a success.
     pub fn tick(&self, text: &str) {
         self.say(&format!("  {} {text}", self.paint(Style::Good, "✔")));
     }
 
-    /// Something that does not hold.
+    /// Prints a failure.
     pub fn cross(&self, text: &str) {
         self.say(&format!("  {} {text}", self.paint(Style::Bad, "✘")));
     }
 
-    /// Runs one step: shown while it runs, and with a tick or a cross and its time when it has ended. The step's own
-    /// answer says how it is told.
+    /// Runs one step, showing its progress and then its result and duration. `work` returns a value and a summary.
     ///
     /// # Errors
-    /// What the step gives up with.
+    /// The error of `work`.
     pub async fn step<T>(
         &self,
         title: &str,
@@ -106,7 +105,7 @@ impl Term {
             let mut work = std::pin::pin!(work);
             let frame = Cell::new(0_usize);
             loop {
-                let pause = if self.live { REDRAW } else { SIGN_OF_LIFE };
+                let pause = if self.live { REDRAW } else { PROGRESS_INTERVAL };
                 tokio::select! {
                     biased;
                     ended = &mut work => break ended,
@@ -121,8 +120,8 @@ impl Term {
         self.wipe();
         let took = self.paint(Style::Dim, &format!("({})", rounded(self.clock.monotonic().since(started))));
         match ended {
-            Ok((value, told)) => {
-                self.tick(&format!("{title}{}{told} {took}", if told.is_empty() { "" } else { ": " }));
+            Ok((value, summary)) => {
+                self.tick(&format!("{title}{}{summary} {took}", if summary.is_empty() { "" } else { ": " }));
                 Ok(value)
             }
             Err(error) => {
@@ -163,7 +162,7 @@ impl Term {
     }
 }
 
-/// One terminal line; a longer one would not be wiped whole.
+/// Truncates to one terminal line, so that it can be erased.
 fn cut(line: &str) -> String {
     line.chars().take(100).collect()
 }
@@ -177,7 +176,7 @@ fn rounded(span: Duration) -> String {
 
 fn put(text: &str) {
     let mut out = io::stdout().lock();
-    // Nobody reads any more (a closed pipe): the work goes on, its exit status still tells.
+    // Ignore a closed pipe: the exit status still reports the result.
     drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }
 

@@ -1,4 +1,4 @@
-//! What really runs, by the word of the operating system and of the Docker engine, not of the product.
+//! Ground truth: what is running according to the kernel and the Docker engine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,20 +15,20 @@ use crate::check::tasks::{InstanceFact, TaskFact};
 use crate::cluster::scratch::began;
 use crate::cluster::sweep::container_prefix;
 
-/// Deadline of a question to the engine.
-const ASK: Duration = Duration::from_secs(20);
+/// Timeout of a Docker command.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The environment variable of marked processes: the folder of the run.
+/// Environment variable that tags a process with its run directory.
 const MARK: &str = "CHAOS_RUN";
 
-/// What runs a task, as tasks tell it.
+/// A task's parsed `instance` field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Instance<'a> {
-    /// A process: its pid, and its begin in clock ticks since the machine's.
+    /// A process: its pid and its start time in clock ticks since boot.
     Process(u32, &'a str),
     /// A container's id.
     Container(&'a str),
-    /// Nothing real.
+    /// A simulated task.
     Fake,
 }
 
@@ -60,10 +60,10 @@ pub fn fact(task: &Task) -> TaskFact {
     }
 }
 
-/// What runs the tasks, asked of who runs it. Fake instances are left out.
+/// Looks up the tasks' instances in the kernel or the engine, skipping fake ones.
 ///
 /// # Errors
-/// When the engine does not answer, or a running task names no instance that could be asked for.
+/// The engine does not respond, or a running task has no valid instance.
 pub async fn instances(tasks: &[TaskFact]) -> Result<BTreeMap<String, InstanceFact>> {
     let mut facts = BTreeMap::new();
     let mut containers = Vec::new();
@@ -91,21 +91,20 @@ pub async fn instances(tasks: &[TaskFact]) -> Result<BTreeMap<String, InstanceFa
     Ok(facts)
 }
 
-/// Marks the processes of a job, so that each of them is found, whoever started it and whoever forgot it.
+/// Tags a job's processes so that orphans can be found too.
 #[must_use]
-pub fn marked(mut spec: JobSpec, folder: &Path) -> JobSpec {
+pub fn marked(mut spec: JobSpec, directory: &Path) -> JobSpec {
     let processes = spec.containers.values_mut().filter(|c| c.runtime == i32::from(Runtime::Process));
-    processes.for_each(|c| drop(c.env.insert(MARK.to_owned(), folder.to_string_lossy().into_owned())));
+    processes.for_each(|c| drop(c.env.insert(MARK.to_owned(), directory.to_string_lossy().into_owned())));
     spec
 }
 
-/// All that runs, as instances: the marked processes of the run in `folder`, and the containers of the cluster where it
-/// has an engine.
+/// All running instances: the tagged processes of the run in `directory`, and the containers of cluster `engine_of`.
 ///
 /// # Errors
-/// When the engine does not answer.
-pub async fn running(folder: &Path, engine_of: Option<&str>) -> Result<BTreeSet<String>> {
-    let mark = format!("{MARK}={}", folder.display());
+/// When the engine does not respond.
+pub async fn running(directory: &Path, engine_of: Option<&str>) -> Result<BTreeSet<String>> {
+    let mark = format!("{MARK}={}", directory.display());
     let entries = fs::read_dir("/proc")?.flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     let is_marked = |pid: &u32| {
@@ -136,10 +135,18 @@ async fn inspect(ids: &[&str]) -> Result<BTreeMap<String, InstanceFact>> {
     Ok(facts)
 }
 
+/// The host name that the engine gave a container.
+///
+/// # Errors
+/// The engine does not respond.
+pub async fn hostname(container: &str) -> Result<String> {
+    Ok(docker(&["inspect", "--format", "{{.Config.Hostname}}", container]).await?.trim().to_owned())
+}
+
 /// The engine's version.
 ///
 /// # Errors
-/// When none answers.
+/// No engine responds.
 pub async fn engine_version() -> Result<String> {
     Ok(docker(&["version", "--format", "{{.Server.Version}}"]).await?.trim().to_owned())
 }
@@ -149,17 +156,17 @@ pub async fn has_image(image: &str) -> bool {
     docker(&["image", "inspect", "--format", "{{.Id}}", image]).await.is_ok_and(|id| !id.trim().is_empty())
 }
 
-/// What the client prints. An id that the engine does not know is no failure: it is missing in the output.
+/// Runs `docker` and returns its output. Unknown ids are omitted from the output and are not an error.
 async fn docker(args: &[&str]) -> Result<String> {
     let mut command = Command::new("docker");
     command.args(args).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(ASK, command.output())
+    let output = tokio::time::timeout(REQUEST_TIMEOUT, command.output())
         .await
-        .context("the Docker engine does not answer")?
-        .context("there is no docker client")?;
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    if !output.status.success() && !told.contains("No such object") {
-        bail!("docker {}: {}", args.first().copied().unwrap_or_default(), told.trim());
+        .context("the Docker engine does not respond")?
+        .context("cannot run docker")?;
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    if !output.status.success() && !stderr.contains("No such object") {
+        bail!("docker {}: {}", args.first().copied().unwrap_or_default(), stderr.trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -167,7 +174,7 @@ async fn docker(args: &[&str]) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::{On, idle_service};
+    use crate::workload::{TaskRuntime, idle_service};
 
     fn task_as(instance: &str) -> TaskFact {
         TaskFact {
@@ -190,8 +197,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_marked_process_is_found_and_no_other() {
-        let folder = tempfile::tempdir().unwrap();
-        let spec = marked(idle_service("test", "job", On::Process, 1), folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let spec = marked(idle_service("test", "job", TaskRuntime::Process, 1), directory.path());
         let container = spec.containers.values().next().unwrap();
         let start = |mark: bool| {
             let mut command = std::process::Command::new("sleep");
@@ -200,7 +207,7 @@ mod tests {
         };
         let (mut ours, mut other) = (start(true), start(false));
         let expected = format!("{}:{}", ours.id(), began(ours.id()).unwrap());
-        let found = running(folder.path(), None).await.unwrap();
+        let found = running(directory.path(), None).await.unwrap();
         for child in [&mut ours, &mut other] {
             child.kill().unwrap();
             child.wait().unwrap();

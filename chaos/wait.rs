@@ -1,4 +1,4 @@
-//! Waiting on conditions, with a bound and a reason.
+//! Polling for a condition, with a timeout.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use quorate_base::{Clock, format_duration};
 
 use crate::term::Note;
 
-/// How long to rest between two looks at a condition.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+/// Poll interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// What one look at a condition saw.
-pub enum Look<T> {
+/// The result of one poll.
+pub enum Poll<T> {
     /// It holds.
     Done(T),
     /// Not yet; the text says what is missing and is part of the error when time runs out.
     NotYet(String),
 }
 
-impl<T> Look<T> {
-    /// The same look, with what is missing shown beside the running step.
+impl<T> Poll<T> {
+    /// Shows what is missing as the running step's progress.
     pub fn noted(self, note: &Note) -> Self {
         if let Self::NotYet(missing) = &self {
             note.set(missing.as_str());
@@ -28,26 +28,26 @@ impl<T> Look<T> {
     }
 }
 
-/// Looks until the condition holds.
+/// Polls until the condition holds.
 ///
 /// # Errors
-/// When it does not hold within `limit`, with what was missing at the last look; and what `look` itself gives up with.
+/// `look` fails, or `limit` expires. A timeout includes what was missing at the last poll.
 pub async fn until<T>(
     what: &str,
     limit: Duration,
-    mut look: impl AsyncFnMut() -> Result<Look<T>>,
+    mut look: impl AsyncFnMut() -> Result<Poll<T>>,
 ) -> Result<T> {
     let clock = Clock::system();
     let deadline = clock.monotonic().saturating_add(limit);
     loop {
         let missing = match look().await? {
-            Look::Done(value) => return Ok(value),
-            Look::NotYet(missing) => missing,
+            Poll::Done(value) => return Ok(value),
+            Poll::NotYet(missing) => missing,
         };
         if clock.monotonic() >= deadline {
-            bail!("{what}: not within {}: {missing}", format_duration(limit));
+            bail!("timed out waiting for {what} after {}: {missing}", format_duration(limit));
         }
-        clock.sleep(LOOK_AGAIN).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -60,7 +60,7 @@ mod tests {
         let mut looks = 0;
         let seen = until("third look", Duration::from_secs(1), async || {
             looks += 1;
-            Ok(if looks < 3 { Look::NotYet("too early".to_owned()) } else { Look::Done(looks) })
+            Ok(if looks < 3 { Poll::NotYet("too early".to_owned()) } else { Poll::Done(looks) })
         })
         .await;
         assert_eq!(seen.unwrap(), 3);
@@ -69,8 +69,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn gives_up_with_what_was_missing() {
         let seen: Result<()> =
-            until("a leader", Duration::from_secs(2), async || Ok(Look::NotYet("m1 knows none".to_owned())))
+            until("a leader", Duration::from_secs(2), async || Ok(Poll::NotYet("m1 knows none".to_owned())))
                 .await;
-        assert_eq!(seen.unwrap_err().to_string(), "a leader: not within 2s: m1 knows none");
+        assert_eq!(seen.unwrap_err().to_string(), "timed out waiting for a leader after 2s: m1 knows none");
     }
 }

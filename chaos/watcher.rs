@@ -1,5 +1,5 @@
-//! Watchers. One goes by the words of the protocol alone: when its stream breaks, it goes on at the next manager after the
-//! last revision that it has whole. Another leaves that to the client crate.
+//! Watch clients. One uses plain gRPC and resumes at the next manager from its last complete revision; the other uses
+//! the client crate.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tonic::Status;
 use crate::api::Api;
 use crate::check::watches::{Event, Kind, Watched};
 
-/// Rest after a stream that ended or was refused.
+/// Pause before reconnecting.
 const REST: Duration = Duration::from_millis(20);
 
 /// What a watcher saw so far.
@@ -34,16 +34,16 @@ impl Watcher {
         let seen = Arc::new(Mutex::new(Watched { name: name.to_owned(), ..Watched::default() }));
         let (reach, reached) = watch::channel(0);
         let broken = Arc::default();
-        let mut book = Book { seen: Arc::clone(&seen), reach, whole: false, pending: Vec::new() };
+        let mut progress = Progress { seen: Arc::clone(&seen), reach, whole: false, pending: Vec::new() };
         let (managers, asked, breaks) = (managers.to_vec(), asked(namespace), Arc::clone(&broken));
         group.spawn(TaskKind::critical("watcher"), async move {
             for index in first.. {
                 let Some(api) = managers.get(index % managers.len()) else { break };
-                let resumed = book.whole;
-                let ended = book.follow(api, asked.clone()).await;
-                // A manager that is dead or not caught up refuses; the next one may not. What is wrong for good is not.
+                let resumed = progress.whole;
+                let ended = progress.follow(api, asked.clone()).await;
+                // A dead or lagging manager fails the call, so try the next. A protocol violation is not retried.
                 if let Err(Fault::Wrong(text)) = ended {
-                    return Err(format!("{} at {}: {text}", book.name(), api.name));
+                    return Err(format!("{} at {}: {text}", progress.name(), api.name));
                 }
                 *lock(&breaks) += u64::from(resumed);
                 Clock::system().sleep(REST).await;
@@ -53,17 +53,17 @@ impl Watcher {
         Self { seen, broken, reached }
     }
 
-    /// The same by the client crate, which resumes by itself.
+    /// Like [`Self::start`], using the client crate, which resumes by itself.
     pub fn through(client: &quorate_client::Client, name: &str, namespace: &str, group: &TaskGroup) -> Self {
         let seen = Arc::new(Mutex::new(Watched { name: name.to_owned(), ..Watched::default() }));
         let (reach, reached) = watch::channel(0);
         let broken = Arc::default();
         let mut watch = client.watch(asked(namespace));
-        let (book, breaks) = (Arc::clone(&seen), Arc::clone(&broken));
+        let (progress, breaks) = (Arc::clone(&seen), Arc::clone(&broken));
         group.spawn(TaskKind::critical("watcher"), async move {
             loop {
                 let event = watch.next().await.map_err(|error| error.to_string())?;
-                let mut seen = lock(&book);
+                let mut seen = lock(&progress);
                 let at = match event {
                     WatchEvent::Snapshot { revision, changes } => {
                         let objects = changes.iter().map(described).collect::<Result<_, _>>()?;
@@ -82,7 +82,7 @@ impl Watcher {
                         continue;
                     }
                     WatchEvent::Restarted { reason } => {
-                        return Err::<(), _>(format!("{} has to begin again: {reason}", seen.name));
+                        return Err::<(), _>(format!("{} had to restart its watch: {reason}", seen.name));
                     }
                 };
                 reach.send_replace(at);
@@ -94,14 +94,14 @@ impl Watcher {
     /// Waits until it has seen everything up to a revision.
     ///
     /// # Errors
-    /// When it has not within `limit`.
+    /// `limit` expires first.
     pub async fn reached(&mut self, revision: u64, limit: Duration) -> Result<()> {
         let waited = self.reached.wait_for(|at| *at >= revision);
         let ended = tokio::time::timeout(limit, waited).await.map(|ended| ended.is_ok());
         let (at, name) = (*self.reached.borrow(), self.seen().name);
         match ended {
             Ok(true) => Ok(()),
-            Ok(false) => bail!("{name} broke off"),
+            Ok(false) => bail!("{name} failed"),
             Err(_) => bail!("{name} is at revision {at} of {revision}"),
         }
     }
@@ -119,9 +119,9 @@ impl Watcher {
 
 /// Why a stream ended.
 enum Fault {
-    /// It broke: go on elsewhere.
+    /// The stream broke; resume at another manager.
     Broken,
-    /// The manager said what it must not say.
+    /// The manager violated the protocol.
     Wrong(String),
 }
 
@@ -131,7 +131,7 @@ impl From<Status> for Fault {
     }
 }
 
-struct Book {
+struct Progress {
     seen: Arc<Mutex<Watched>>,
     reach: watch::Sender<u64>,
     /// The snapshot is complete.
@@ -140,7 +140,7 @@ struct Book {
     pending: Vec<Event>,
 }
 
-impl Book {
+impl Progress {
     fn name(&self) -> String {
         lock(&self.seen).name.clone()
     }
@@ -239,9 +239,9 @@ pub fn of_task(task: &Task) -> (String, String) {
 mod tests {
     use super::*;
 
-    fn book() -> Book {
+    fn progress() -> Progress {
         let seen = Arc::new(Mutex::new(Watched::default()));
-        Book { seen, reach: watch::Sender::new(0), whole: false, pending: Vec::new() }
+        Progress { seen, reach: watch::Sender::new(0), whole: false, pending: Vec::new() }
     }
 
     fn message(revision: u64, kind: ChangeKind, names: &[&str]) -> WatchResponse {
@@ -263,26 +263,29 @@ mod tests {
 
     #[test]
     fn a_snapshot_ends_with_its_bookmark_and_changes_with_their_revision() {
-        let mut book = book();
+        let mut progress = progress();
         for said in [snapshot(5, &["a"]), snapshot(5, &["b"]), bookmark(5)] {
-            book.note(said).unwrap();
+            progress.note(said).unwrap();
         }
         let more = WatchResponse { partial: true, ..message(6, ChangeKind::Created, &["c"]) };
-        book.note(more).unwrap();
-        assert_eq!((*book.reach.borrow(), lock(&book.seen).events.len()), (5, 0), "not whole yet");
-        book.note(message(6, ChangeKind::Updated, &["a"])).unwrap();
-        book.note(bookmark(9)).unwrap();
-        let seen = lock(&book.seen).clone();
-        assert_eq!((*book.reach.borrow(), seen.since, seen.snapshot.len(), seen.events.len()), (9, 5, 2, 2));
+        progress.note(more).unwrap();
+        assert_eq!((*progress.reach.borrow(), lock(&progress.seen).events.len()), (5, 0), "not whole yet");
+        progress.note(message(6, ChangeKind::Updated, &["a"])).unwrap();
+        progress.note(bookmark(9)).unwrap();
+        let seen = lock(&progress.seen).clone();
+        assert_eq!(
+            (*progress.reach.borrow(), seen.since, seen.snapshot.len(), seen.events.len()),
+            (9, 5, 2, 2)
+        );
     }
 
     #[test]
     fn what_a_manager_must_not_say_is_found() {
         let begun = || {
-            let mut book = book();
-            book.note(snapshot(5, &["a"])).unwrap();
-            book.note(bookmark(5)).unwrap();
-            book
+            let mut progress = progress();
+            progress.note(snapshot(5, &["a"])).unwrap();
+            progress.note(bookmark(5)).unwrap();
+            progress
         };
         for wrong in [
             snapshot(6, &["b"]),
@@ -292,7 +295,7 @@ mod tests {
         ] {
             assert!(begun().note(wrong.clone()).is_err(), "{wrong:?}");
         }
-        let mut twice = book();
+        let mut twice = progress();
         twice.note(snapshot(5, &["a"])).unwrap();
         assert!(twice.note(snapshot(5, &["a"])).is_err());
     }

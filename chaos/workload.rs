@@ -1,4 +1,4 @@
-//! Concurrent submits: seeded, each job with a name of its own, each call with one request id over all its tries.
+//! A seeded write workload. Every job has a unique name, and every call keeps its request id across retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,33 +11,33 @@ use quorate_wire::api::{JobSpec, ServiceSpec, job_spec::Kind};
 use quorate_wire::common::{ContainerSpec, PullPolicy, Runtime, StopPolicy};
 
 use crate::api::{self, Api, Refused, SECURITY};
-use crate::history::{Begun, End, History, Op, Outcome};
+use crate::history::{End, History, Op, Outcome, PendingCall};
 
 /// Namespace of the jobs that writers create.
 pub const NAMESPACE: &str = "chaos";
 /// The image of jobs on Docker, built by `chaos/images.sh`.
 pub const IMAGE: &str = "quorate-test/busybox:1";
 
-/// Deadline of a call with all its tries.
+/// Deadline of a call, including retries.
 const CALL: Duration = Duration::from_secs(20);
 /// Deadline of a write that is sent to one manager, once.
 const TRY: Duration = Duration::from_secs(5);
-/// How long a stopping writer may take for the call that it is in.
+/// Time allowed for a stopping writer to finish its call.
 const STOP: Duration = Duration::from_secs(30);
 
-/// What the jobs run on.
+/// The runtime of the jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum On {
+pub enum TaskRuntime {
     /// Containers of the test image.
     Docker,
     /// Processes.
     Process,
-    /// Nothing real.
+    /// A simulated task.
     Fake,
 }
 
-impl On {
-    /// The name that agents and people use.
+impl TaskRuntime {
+    /// The runtime's name in job files and configuration.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Docker => "docker",
@@ -48,12 +48,12 @@ impl On {
 }
 
 /// A service whose tasks do nothing but run.
-pub fn idle_service(namespace: &str, name: &str, on: On, replicas: u32) -> JobSpec {
+pub fn idle_service(namespace: &str, name: &str, on: TaskRuntime, replicas: u32) -> JobSpec {
     let sleep = || vec!["/bin/sh".to_owned(), "-c".to_owned(), "exec sleep 1000000".to_owned()];
     let (runtime, image, command) = match on {
-        On::Docker => (Runtime::Docker, IMAGE.to_owned(), sleep()),
-        On::Process => (Runtime::Process, String::new(), sleep()),
-        On::Fake => (Runtime::Fake, String::new(), Vec::new()),
+        TaskRuntime::Docker => (Runtime::Docker, IMAGE.to_owned(), sleep()),
+        TaskRuntime::Process => (Runtime::Process, String::new(), sleep()),
+        TaskRuntime::Fake => (Runtime::Fake, String::new(), Vec::new()),
     };
     let container = ContainerSpec {
         runtime: runtime.into(),
@@ -76,9 +76,9 @@ pub fn idle_service(namespace: &str, name: &str, on: On, replicas: u32) -> JobSp
 /// A write that clients send, once or again.
 #[derive(Clone, Debug)]
 pub enum Write {
-    /// Of a job that must not exist.
+    /// Create a job that does not exist yet.
     Create(Box<JobSpec>),
-    /// The end of a job, and that it is forgotten.
+    /// Stop and purge a job.
     Delete {
         /// The job's namespace.
         namespace: String,
@@ -105,16 +105,16 @@ impl Write {
 
 /// Whether a write is sent a second time under the same request id, to another manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Again {
-    /// Not by us; the client tries again by itself while it has no answer.
+pub enum Resend {
+    /// No duplicate; the client crate still retries by itself.
     Never,
-    /// While the first is under way.
+    /// While the first is in flight.
     Meanwhile,
-    /// Once the first was acknowledged, or nobody knows.
+    /// After the first is acknowledged or ends with an unknown outcome.
     Afterwards,
 }
 
-impl Again {
+impl Resend {
     fn draw(rng: &mut Rng, share: f64) -> Self {
         match (rng.chance(share), rng.chance(0.5)) {
             (false, _) => Self::Never,
@@ -124,7 +124,7 @@ impl Again {
     }
 }
 
-/// A client of the whole cluster, as users have it: every call is recorded.
+/// A leader-aware client that records every call.
 #[derive(Clone)]
 pub struct Client {
     name: String,
@@ -138,7 +138,7 @@ impl Client {
     /// A client of these managers.
     ///
     /// # Errors
-    /// When one has no address.
+    /// An address is invalid.
     pub fn new(
         name: &str,
         managers: &[Api],
@@ -150,7 +150,7 @@ impl Client {
         Self::with(name, managers, options, rng, history, ids)
     }
 
-    /// The same with chosen options.
+    /// Like [`Client::new`], with custom options.
     ///
     /// # Errors
     /// As [`Client::new`].
@@ -164,23 +164,23 @@ impl Client {
     ) -> Result<Self> {
         let addresses: Vec<String> = managers.iter().map(|api| api.address.clone()).collect();
         let client = quorate_client::Client::with(&addresses, options, Clock::system(), rng)?;
-        // Connections of its own: a dead one must not be mended by another client's call.
+        // Separate connections, so that another client's call cannot reconnect a dead one.
         let managers = managers.iter().map(|api| Api::new(&api.name, &api.address)).collect::<Result<_>>()?;
         let (history, ids) = (Arc::clone(history), Arc::clone(ids));
         Ok(Self { name: name.to_owned(), client, managers, history, ids })
     }
 
-    /// Writes under a new request id; what is known of the effect after all that was sent.
-    pub async fn write(&self, write: &Write, again: Again, rng: &mut Rng) -> Outcome {
+    /// Writes under a new request id and returns the combined outcome of all attempts.
+    pub async fn write(&self, write: &Write, again: Resend, rng: &mut Rng) -> Outcome {
         let id = self.ids.generate();
         match again {
-            Again::Never => self.send(write, &id).await.outcome,
-            Again::Meanwhile => {
+            Resend::Never => self.send(write, &id).await.outcome,
+            Resend::Meanwhile => {
                 let (first, second) =
                     tokio::join!(self.send(write, &id), self.send_to(self.another(None, rng), write, &id));
                 first.outcome.with(second)
             }
-            Again::Afterwards => {
+            Resend::Afterwards => {
                 let first = self.send(write, &id).await;
                 if first.outcome == Outcome::Fail {
                     return first.outcome;
@@ -191,10 +191,10 @@ impl Client {
         }
     }
 
-    /// Reads a job, as fresh as the cluster's last acknowledged write.
+    /// A linearizable read of a job.
     ///
     /// # Errors
-    /// Those of the client.
+    /// The call fails.
     pub async fn read(&self, namespace: &str, name: &str) -> Result<(), ClientError> {
         self.client.get_job(api::get_request(namespace, name)).await.map(drop)
     }
@@ -205,20 +205,20 @@ impl Client {
         rng.pick(&others).copied()
     }
 
-    /// Sends it as users do: to whoever leads, until there is an answer.
+    /// Sends it through the client crate, which finds the leader and retries.
     async fn send(&self, write: &Write, id: &RequestId) -> End {
-        let begun = Begun::now(&self.history, &self.name, write.op(), write.key(), id.clone());
-        let answer = match write {
+        let begun = PendingCall::now(&self.history, &self.name, write.op(), write.key(), id.clone());
+        let response = match write {
             Write::Create(spec) => {
                 let request = api::create_request((**spec).clone(), id);
-                self.client.apply_job(request).await.map(|answer| (answer.revision, answer.meta))
+                self.client.apply_job(request).await.map(|response| (response.revision, response.meta))
             }
             Write::Delete { namespace, name } => {
                 let request = api::delete_request(namespace, name, id);
-                self.client.delete_job(request).await.map(|answer| (answer.revision, answer.meta))
+                self.client.delete_job(request).await.map(|response| (response.revision, response.meta))
             }
         };
-        let end = match answer {
+        let end = match response {
             Ok((revision, meta)) => End::acknowledged(revision, meta.unwrap_or_default().manager),
             Err(error) => {
                 let Refused { outcome, error } = judge(&error);
@@ -232,19 +232,19 @@ impl Client {
     /// Sends it to one manager, once.
     async fn send_to(&self, manager: Option<&Api>, write: &Write, id: &RequestId) -> Outcome {
         let Some(manager) = manager else { return Outcome::Fail };
-        let begun = Begun::now(&self.history, &self.name, write.op(), write.key(), id.clone());
-        let answer = match write {
+        let begun = PendingCall::now(&self.history, &self.name, write.op(), write.key(), id.clone());
+        let response = match write {
             Write::Create(spec) => manager.create((**spec).clone(), id, TRY).await,
             Write::Delete { namespace, name } => manager.delete(namespace, name, id, TRY).await,
         };
-        let end = End::of(manager, &answer);
+        let end = End::of(manager, &response);
         let outcome = end.outcome;
         begun.end(&self.history, end);
         outcome
     }
 }
 
-/// What the client crate says of the effect of a call that failed. Its word is held to: "not done" is checked.
+/// Classifies a client error. If the client claims that the write had no effect, the checker verifies that.
 fn judge(error: &ClientError) -> Refused {
     match error {
         ClientError::Api { error, .. } => Refused::by(error),
@@ -252,28 +252,28 @@ fn judge(error: &ClientError) -> Refused {
         | ClientError::Unreachable { .. }
         | ClientError::Address(_)
         | ClientError::NoManagers
-        | ClientError::RequestId(_) => Refused { outcome: Outcome::Fail, error: told(error) },
+        | ClientError::RequestId(_) => Refused { outcome: Outcome::Fail, error: summary(error) },
         ClientError::Deadline { .. } | ClientError::Foreign { .. } => {
-            Refused { outcome: Outcome::Unknown, error: told(error) }
+            Refused { outcome: Outcome::Unknown, error: summary(error) }
         }
     }
 }
 
-fn told(error: &ClientError) -> String {
+fn summary(error: &ClientError) -> String {
     let tries: Vec<String> = error.tries().iter().map(ToString::to_string).collect();
     format!("{error} [{}]", tries.join("; "))
 }
 
-/// How writers write.
+/// Parameters of the write load.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// How many at once.
+    /// Number of concurrent writers.
     pub writers: usize,
-    /// Rest of a writer between two jobs.
+    /// Pause between a writer's jobs.
     pub rest: Duration,
-    /// Decides which jobs are deleted again, and where writers begin.
+    /// Selects the jobs to delete and each writer's first manager.
     pub seed: u64,
-    /// Every how many-th job has a task, on the fake runtime.
+    /// Every nth job has one task on the fake runtime; 0 for none.
     pub task_every: u64,
     /// Share of the writes that are sent twice.
     pub again: f64,
@@ -287,7 +287,7 @@ impl Writers {
     /// Starts them below `group`.
     ///
     /// # Errors
-    /// When a manager has no address.
+    /// An address is invalid.
     pub fn start(
         plan: &Plan,
         managers: &[Api],
@@ -307,7 +307,7 @@ impl Writers {
         Ok(Self(group))
     }
 
-    /// Stops them; calls under way come to their end.
+    /// Stops them, letting calls in flight finish.
     pub async fn stop(self) {
         self.0.shutdown(STOP).await;
     }
@@ -326,12 +326,12 @@ async fn write(
         number += 1;
         let job = format!("{name}-{number}");
         let with_task = plan.task_every > 0 && number.is_multiple_of(plan.task_every);
-        let spec = idle_service(NAMESPACE, &job, On::Fake, u32::from(with_task));
-        let again = Again::draw(&mut rng, plan.again);
+        let spec = idle_service(NAMESPACE, &job, TaskRuntime::Fake, u32::from(with_task));
+        let again = Resend::draw(&mut rng, plan.again);
         let outcome = Box::pin(client.write(&Write::Create(Box::new(spec)), again, &mut rng)).await;
         if outcome == Outcome::Ok && (with_task || rng.chance(0.2)) {
             let end = Write::Delete { namespace: NAMESPACE.to_owned(), name: job };
-            let again = Again::draw(&mut rng, plan.again);
+            let again = Resend::draw(&mut rng, plan.again);
             Box::pin(client.write(&end, again, &mut rng)).await;
         }
         tokio::select! {

@@ -1,4 +1,4 @@
-//! Elections that nothing calls for, while other work takes all processors: a leader that is late is not a dead one.
+//! Counts spurious elections while other work saturates the CPUs.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use crate::bench::target::Member;
 use crate::report::{Spans, columns, millis};
 use crate::term::Term;
 
-/// Between two writes: one client notices a change of leaders, and leaves the processors to the others.
+/// Pause between writes: short enough to notice a leader change, long enough to add no load.
 const REST: Duration = Duration::from_millis(100);
 
-/// What one client met meanwhile.
+/// What one client observed.
 #[derive(Clone, Debug, Default)]
-struct Met {
+struct Observed {
     /// How long each write took, those that failed included.
     writes: Spans,
     failed: usize,
@@ -31,21 +31,21 @@ struct Met {
 /// When a cluster has no leader, or threads cannot be started.
 pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     let (busy, cores) = (pair.ours.group.child("busy"), cores());
-    let title = format!("{cores} threads that never rest, for {} s", plan.busy.as_secs());
+    let title = format!("{cores} busy threads for {} s", plan.busy.as_secs());
     let rows = term
         .step(&title, async |note| {
             let (etcd, ours) = pair.leaders(&note).await?;
             let before = [term_of(&etcd).await?, term_of(&ours).await?];
             (0..cores).try_for_each(|_| keep_busy(&busy))?;
-            let met = tokio::join!(write(&etcd, plan.busy), write(&ours, plan.busy));
+            let observed = tokio::join!(write(&etcd, plan.busy), write(&ours, plan.busy));
             busy.shutdown(TRY).await;
             let after = [term_of(&etcd).await?, term_of(&ours).await?];
             let terms = |side: usize| after[side].saturating_sub(before[side]);
-            Ok(([row("etcd", terms(0), &met.0), row("quorate", terms(1), &met.1)], String::new()))
+            Ok(([row("etcd", terms(0), &observed.0), row("quorate", terms(1), &observed.1)], String::new()))
         })
         .await?;
     let head = ["", "NEW TERMS", "WRITES", "FAILED", "P50", "P99", "MAX"].map(ToOwned::to_owned).to_vec();
-    term.heading(&format!("{} s with all processors taken by others", plan.busy.as_secs()));
+    term.heading(&format!("{} s of full CPU load", plan.busy.as_secs()));
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
     columns(&rows).iter().for_each(|line| term.quote(line));
     Ok(())
@@ -68,7 +68,7 @@ fn keep_busy(group: &TaskGroup) -> Result<()> {
 }
 
 /// Writes now and then for `span`.
-async fn write<M: Member>(leader: &M, span: Duration) -> Met {
+async fn write<M: Member>(leader: &M, span: Duration) -> Observed {
     let clock = Clock::system();
     let end = clock.monotonic().saturating_add(span);
     let (mut writes, mut failed) = (Vec::new(), 0);
@@ -79,11 +79,11 @@ async fn write<M: Member>(leader: &M, span: Duration) -> Met {
         failed += usize::from(written.is_err());
         clock.sleep(REST).await;
     }
-    Met { writes: writes.into_iter().collect(), failed }
+    Observed { writes: writes.into_iter().collect(), failed }
 }
 
-fn row(side: &str, terms: u64, met: &Met) -> Vec<String> {
-    let counts = [terms.to_string(), met.writes.len().to_string(), met.failed.to_string()];
-    let spans = [50, 99, 100].map(|percent| millis(met.writes.percentile(percent)));
+fn row(side: &str, terms: u64, observed: &Observed) -> Vec<String> {
+    let counts = [terms.to_string(), observed.writes.len().to_string(), observed.failed.to_string()];
+    let spans = [50, 99, 100].map(|percent| millis(observed.writes.percentile(percent)));
     std::iter::once(side.to_owned()).chain(counts).chain(spans).collect()
 }

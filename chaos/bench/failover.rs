@@ -1,4 +1,4 @@
-//! The leader lost, in three ways: how long until a write is acknowledged again, by us and by etcd with two settings.
+//! Time from a leader failure to the next acknowledged write, for Quorate and two etcd configurations.
 
 use std::fs;
 use std::time::Duration;
@@ -11,24 +11,24 @@ use crate::bench::Plan;
 use crate::bench::pair::Pair;
 use crate::bench::target::Target;
 use crate::cluster::etcd::{EtcdCluster, Timing};
-use crate::cluster::homes::Homes;
+use crate::cluster::hosts::Hosts;
 use crate::probe::Prober;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Between two looks at a process that was signalled.
-const LOOK: Duration = Duration::from_millis(1);
+/// Poll interval for a signalled process.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     /// Its process dies.
     Kill,
-    /// Its process stands still, with all connections open.
+    /// Its process is paused, with all connections open.
     Freeze,
-    /// It is asked to end.
+    /// It shuts down gracefully.
     Stop,
 }
 
@@ -43,7 +43,7 @@ impl Fault {
         }
     }
 
-    const fn told(self) -> &'static str {
+    const fn summary(self) -> &'static str {
         match self {
             Self::Kill => "SIGKILL → next write",
             Self::Freeze => "SIGSTOP → next write",
@@ -55,11 +55,11 @@ impl Fault {
 /// Measures and prints.
 ///
 /// # Errors
-/// When a cluster does not come back within the bounds.
+/// A cluster does not recover in time.
 pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     let group = pair.ours.group.clone();
-    let folder = pair.ours.cluster.folder().join("etcd-tuned");
-    let mut tuned = EtcdCluster::lay_out(&folder, Timing::Tuned, &Homes::default())?;
+    let directory = pair.ours.cluster.directory().join("etcd-tuned");
+    let mut tuned = EtcdCluster::configure(&directory, Timing::Tuned, &Hosts::default())?;
     term.step("Starting 3 members of etcd with our timers", async |note| {
         tuned.start()?;
         Ok((tuned.ready(LIMIT, &note).await?, tuned.title()))
@@ -98,7 +98,7 @@ fn table(fault: Fault, spans: [Spans; 3]) -> Vec<Vec<String>> {
     let ours = spans.last().map_or(Duration::ZERO, |ours| ours.percentile(50));
     let sides = ["etcd, defaults", "etcd, our timers", "quorate"];
     let rows = sides.into_iter().zip(spans).enumerate().map(|(number, (side, spans))| {
-        let label = if number == 0 { fault.told() } else { "" };
+        let label = if number == 0 { fault.summary() } else { "" };
         let by = spans.percentile(50).as_secs_f64() / ours.as_secs_f64().max(f64::EPSILON);
         let [p50, p99, max] = [50, 99, 100].map(|percent| millis(spans.percentile(percent)));
         vec![label.to_owned(), side.to_owned(), p50, p99, max, format!("{by:.1}")]
@@ -106,8 +106,7 @@ fn table(fault: Fault, spans: [Spans; 3]) -> Vec<Vec<String>> {
     rows.collect()
 }
 
-/// One loss of the leader, and the cluster made whole again: a member that still starts would take the processors from
-/// whoever comes next.
+/// Fails the leader once, then waits for full recovery so that a starting member does not slow the next round.
 async fn round<T: Target>(
     target: &mut T,
     fault: Fault,
@@ -148,15 +147,15 @@ async fn round<T: Target>(
     Ok(span)
 }
 
-/// Waits until nothing of a process runs any more: what is acknowledged then, it had no part in.
+/// Waits until no thread of a process runs, so that it has no part in any later acknowledgement.
 async fn still(pid: u32) -> Result<()> {
     let clock = Clock::system();
     let deadline = clock.monotonic().saturating_add(LIMIT);
     while runs(pid) {
         if clock.monotonic() >= deadline {
-            anyhow::bail!("process {pid} runs on though it was signalled");
+            anyhow::bail!("process {pid} is still running after the signal");
         }
-        clock.sleep(LOOK).await;
+        clock.sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -175,7 +174,7 @@ fn runs(pid: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wait::{Look, until};
+    use crate::wait::{Poll, until};
     use nix::sys::signal::kill;
     use nix::unistd::Pid;
 
@@ -188,7 +187,7 @@ mod tests {
         still(child.id()).await.unwrap();
         kill(pid, Signal::SIGCONT).unwrap();
         until("the process to run on", LIMIT, async || {
-            Ok(if runs(child.id()) { Look::Done(()) } else { Look::NotYet("it stands still".to_owned()) })
+            Ok(if runs(child.id()) { Poll::Done(()) } else { Poll::NotYet("it stands still".to_owned()) })
         })
         .await
         .unwrap();

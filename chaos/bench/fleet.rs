@@ -1,5 +1,4 @@
-//! Thousands of fake agents: what their heartbeats cost, how long a list of their tasks takes, how managers with so many tasks
-//! come back, and how fast the agents are back under a new leader.
+//! Thousands of fake agents: heartbeat cost, task listings, manager catch-up and reconnection to a new leader.
 
 use std::time::Duration;
 
@@ -7,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use quorate_base::Clock;
 
 use crate::api::Api;
-use crate::bench::{Plan, comeback, rate};
+use crate::bench::{Plan, catch_up, rate};
 use crate::check::tasks::{TaskFact, untouched};
 use crate::cluster::process::{Process, Program};
 use crate::cluster::usage::Usage;
@@ -17,25 +16,25 @@ use crate::metrics;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
 use crate::truth;
-use crate::wait::{Look, until};
-use crate::workload::{On, idle_service};
+use crate::wait::{Poll, until};
+use crate::workload::{TaskRuntime, idle_service};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(300);
 /// The job's namespace.
 const NAMESPACE: &str = "fleet";
 /// Five heartbeats per lease: one a second.
 const LEASE: Duration = Duration::from_secs(5);
-/// Agents with a session on a manager, by its own metrics.
+/// Metric: agent sessions on a manager.
 const SESSIONS: &str = "quorate_agent_sessions";
-/// Agents of which a manager that does not lead holds a stream, by its own metrics.
+/// Metric: standby streams on a follower.
 const STANDBYS: &str = "quorate_agent_standbys";
-/// Between two looks at a busy manager's metrics: each costs it some milliseconds.
+/// Scrape interval. Each scrape costs the manager a few milliseconds.
 const SCRAPES: Duration = Duration::from_millis(100);
 /// How long sessions may settle before what they cost is measured.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// A cluster with nothing but managers, and a process with all the agents.
+/// A cluster of managers, and one process that simulates all agents.
 struct Bench {
     cluster: Cluster,
     leader: usize,
@@ -47,16 +46,16 @@ struct Bench {
 /// Measures and prints.
 ///
 /// # Errors
-/// When the cluster does not do its work within the bounds.
+/// The cluster fails or times out.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
-    let mut cluster = Cluster::lay_out(ClusterPlan {
+    let mut cluster = Cluster::configure(ClusterPlan {
         quorate: plan.quorate.clone(),
         managers: 3,
         agents: 0,
         runtimes: Vec::new(),
         lease: LEASE,
         documented_ports: false,
-        wired: false,
+        proxied: false,
     })?;
     let run = Run::begin(&cluster)?;
     let leader = term
@@ -74,7 +73,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     bench.row("memory of the leader per connected agent", format!("{:.1} KiB", kib(each)));
     bench.place(plan, &run, term).await?;
     bench.list(plan, term).await?;
-    let rows = comeback::measure(&mut bench.cluster, bench.leader, &run.ids, term).await?;
+    let rows = catch_up::measure(&mut bench.cluster, bench.leader, &run.ids, term).await?;
     bench.rows.extend(rows.into_iter().map(Vec::from));
     bench.fail_over(term).await?;
     term.heading(&format!(
@@ -91,29 +90,29 @@ fn program(plan: &Plan, cluster: &Cluster) -> Program {
     let managers: Vec<&str> = cluster.managers.iter().map(|m| m.files.agents.as_str()).collect();
     let words = ["agent", "fleet", "--count", &plan.fleet.to_string(), "--managers", &managers.join(",")]
         .map(std::ffi::OsString::from);
-    let (name, log) = ("fleet".to_owned(), cluster.folder().join("fleet.log"));
+    let (name, log) = ("fleet".to_owned(), cluster.directory().join("fleet.log"));
     Program { name, path: plan.quorate.clone(), args: words.to_vec(), log }
 }
 
 impl Bench {
     fn api(&self) -> Result<Api> {
-        self.cluster.apis().into_iter().nth(self.leader).context("the leader is no manager")
+        self.cluster.apis().into_iter().nth(self.leader).context("the leader is not a known manager")
     }
 
     fn usage(&self) -> Result<Usage> {
-        let leader = self.cluster.managers.get(self.leader).context("the leader is no manager")?;
+        let leader = self.cluster.managers.get(self.leader).context("the leader is not a known manager")?;
         Usage::of(leader.process.pid().context("the leader does not run")?)
     }
 
-    fn row(&mut self, what: &str, told: String) {
-        self.rows.push(vec![what.to_owned(), told]);
+    fn row(&mut self, what: &str, summary: String) {
+        self.rows.push(vec![what.to_owned(), summary]);
     }
 
-    /// What the leader does while nothing changes. Returns what it holds in the end.
+    /// Measures the idle leader and returns its final resource usage.
     async fn heartbeats(&mut self, plan: &Plan, with: &str, term: &Term) -> Result<Usage> {
         let (clock, api) = (Clock::system(), self.api()?);
-        let title = format!("{with}: nothing but heartbeats for {} s", plan.window.as_secs());
-        let (told, last) = term
+        let title = format!("{with}: idle heartbeats for {} s", plan.window.as_secs());
+        let (summary, last) = term
             .step(&title, async |note| {
                 note.set("settling");
                 clock.sleep(SETTLE).await;
@@ -122,7 +121,7 @@ impl Bench {
                 clock.sleep(plan.window).await;
                 let (after, span) = (self.usage()?, clock.monotonic().since(start));
                 let entries = api.status().await?.last_log - log;
-                let mut told = format!(
+                let mut summary = format!(
                     "leader {:.1} % of a core, {} log entries, {} bytes written to its disk, {:.1} MiB of memory",
                     after.percent_since(&before, span),
                     entries,
@@ -131,12 +130,12 @@ impl Bench {
                 );
                 if let (Some(before), Some(pid)) = (fleet, self.fleet.pid()) {
                     let share = Usage::of(pid)?.percent_since(&before, span);
-                    told += &format!(" (the fleet itself: {share:.1} %)");
+                    summary += &format!(" (the fleet itself: {share:.1} %)");
                 }
-                Ok(((told.clone(), after), told))
+                Ok(((summary.clone(), after), summary))
             })
             .await?;
-        self.row(&format!("heartbeats of {with}"), told);
+        self.row(&format!("heartbeats of {with}"), summary);
         Ok(last)
     }
 
@@ -152,7 +151,7 @@ impl Bench {
                 until("all nodes to be ready", LIMIT, async || {
                     let ready = api.status().await?.nodes_ready;
                     let all = ready >= self.agents;
-                    Ok(if all { Look::Done(()) } else { Look::NotYet(format!("{ready} are ready")) }
+                    Ok(if all { Poll::Done(()) } else { Poll::NotYet(format!("{ready} are ready")) }
                         .noted(&note))
                 })
                 .await?;
@@ -164,11 +163,11 @@ impl Bench {
         self.reserve(term).await
     }
 
-    /// Waits until the other managers hold a stream of each agent, too: so it is minutes after any start.
+    /// Waits for the steady state, in which every follower has a standby stream from each agent.
     async fn reserve(&self, term: &Term) -> Result<()> {
         let followers = self.cluster.managers.iter().enumerate().filter(|(index, _)| *index != self.leader);
         let admins: Vec<&str> = followers.map(|(_, manager)| manager.files.admin.as_str()).collect();
-        let title = "Waiting until the followers hold streams in reserve";
+        let title = "Waiting for standby streams on the followers";
         term.step(title, async |note| {
             until("a stream of each agent with each follower", LIMIT, async || {
                 Clock::system().sleep(SCRAPES).await;
@@ -177,7 +176,7 @@ impl Bench {
                     held.push(metrics::value(admin, STANDBYS).await?.unwrap_or_default());
                 }
                 let all = held.iter().all(|held| *held >= f64::from(self.agents));
-                let look = if all { Look::Done(()) } else { Look::NotYet(format!("{held:?}")) };
+                let look = if all { Poll::Done(()) } else { Poll::NotYet(format!("{held:?}")) };
                 Ok(look.noted(&note))
             })
             .await?;
@@ -188,7 +187,7 @@ impl Bench {
 
     /// Waits until all agents have a session on the leader.
     async fn connected(&mut self, note: &Note) -> Result<()> {
-        let leader = self.cluster.managers.get(self.leader).context("the leader is no manager")?;
+        let leader = self.cluster.managers.get(self.leader).context("the leader is not a known manager")?;
         let admin = leader.files.admin.clone();
         until("a session of each agent", LIMIT, async || {
             self.cluster.must_run()?;
@@ -199,7 +198,7 @@ impl Bench {
                 Clock::system().sleep(SCRAPES).await;
             }
             let look =
-                if all { Look::Done(()) } else { Look::NotYet(format!("{sessions} of {}", self.agents)) };
+                if all { Poll::Done(()) } else { Poll::NotYet(format!("{sessions} of {}", self.agents)) };
             Ok(look.noted(note))
         })
         .await
@@ -212,7 +211,7 @@ impl Bench {
         let took = term
             .step(&title, async |note| {
                 let start = clock.monotonic();
-                let spec = idle_service(NAMESPACE, "fleet", On::Fake, plan.tasks);
+                let spec = idle_service(NAMESPACE, "fleet", TaskRuntime::Fake, plan.tasks);
                 api.create(spec, &run.ids.generate(), Duration::from_secs(30))
                     .await
                     .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
@@ -220,7 +219,7 @@ impl Bench {
                     // A machine without a core to spare may have no quorum for a moment.
                     let job = match api.job(NAMESPACE, "fleet").await {
                         Ok(job) => job,
-                        Err(error) => return Ok(Look::NotYet(format!("{error:#}")).noted(&note)),
+                        Err(error) => return Ok(Poll::NotYet(format!("{error:#}")).noted(&note)),
                     };
                     let counts = job.counts.unwrap_or_default();
                     let look = format!("{} of {} run", counts.running, plan.tasks);
@@ -228,7 +227,7 @@ impl Bench {
                         // Counting costs the manager some milliseconds, too.
                         clock.sleep(SCRAPES).await;
                     }
-                    Ok(if counts.running >= plan.tasks { Look::Done(()) } else { Look::NotYet(look) }
+                    Ok(if counts.running >= plan.tasks { Poll::Done(()) } else { Poll::NotYet(look) }
                         .noted(&note))
                 })
                 .await?;
@@ -239,8 +238,8 @@ impl Bench {
                 ))
             })
             .await?;
-        let told = format!("{} ({})", millis(took), rate(plan.tasks as usize, took));
-        self.row(&format!("create → {} tasks running", plan.tasks), told);
+        let summary = format!("{} ({})", millis(took), rate(plan.tasks as usize, took));
+        self.row(&format!("create → {} tasks running", plan.tasks), summary);
         Ok(())
     }
 
@@ -249,27 +248,27 @@ impl Bench {
         for (index, api) in self.cluster.apis().into_iter().enumerate() {
             let place = if index == self.leader { "the leader" } else { "a follower" };
             let title = format!("Listing {} tasks at {place}", plan.tasks);
-            let told = term
+            let summary = term
                 .step(&title, async |_| {
-                    let told = list(&api, plan.tasks).await?;
-                    Ok((told.clone(), told))
+                    let summary = list(&api, plan.tasks).await?;
+                    Ok((summary.clone(), summary))
                 })
                 .await?;
-            self.row(&format!("list of {} tasks at {place} ({})", plan.tasks, api.name), told);
+            self.row(&format!("list of {} tasks at {place} ({})", plan.tasks, api.name), summary);
         }
         Ok(())
     }
 
-    /// The loss of the leader: all agents are back at the next one, and no task was touched.
+    /// Kills the leader and checks that all agents reconnect with their tasks unchanged.
     async fn fail_over(&mut self, term: &Term) -> Result<()> {
         let clock = Clock::system();
         self.reserve(term).await?;
         let before = facts(&self.api()?).await?;
-        let told = term
+        let summary = term
             .step("Killing the leader", async |note| {
                 let at = self.cluster.kill_manager(self.leader).await?;
                 let next = until("a leader that the survivors agree on", LIMIT, async || {
-                    Ok(self.cluster.agreed_leader().await.map_or_else(Look::NotYet, Look::Done))
+                    Ok(self.cluster.agreed_leader().await.map_or_else(Poll::NotYet, Poll::Done))
                 })
                 .await?;
                 let elected = clock.monotonic().since(at);
@@ -279,17 +278,17 @@ impl Bench {
                 note.set("comparing the tasks");
                 let touched = untouched(&before, &facts(&self.api()?).await?);
                 let first = touched.first().map(|first| format!(" ({first})")).unwrap_or_default();
-                let told = format!(
+                let summary = format!(
                     "{} (a new leader known after {}), {} of {} tasks touched{first}",
                     millis(back),
                     millis(elected),
                     touched.len(),
                     before.len()
                 );
-                Ok((told.clone(), told))
+                Ok((summary.clone(), summary))
             })
             .await?;
-        self.row("SIGKILL of the leader → every agent has a session again", told);
+        self.row("SIGKILL of the leader → every agent has a session again", summary);
         Ok(())
     }
 }
@@ -321,7 +320,7 @@ async fn list(api: &Api, tasks: u32) -> Result<String> {
     Ok(format!("{} ({}), {} pages: p50 {p50} · p99 {p99}", millis(took), rate(listed, took), pages.len()))
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a figure for people")]
+#[allow(clippy::cast_precision_loss, reason = "only displayed")]
 fn kib(bytes: u64) -> f64 {
     bytes as f64 / 1_024.0
 }

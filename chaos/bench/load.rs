@@ -1,4 +1,4 @@
-//! Clients that call again as soon as they have an answer.
+//! Closed-loop clients: each calls again as soon as it has a response.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,20 +12,20 @@ use crate::report::Spans;
 
 /// Clients that share one connection: our managers take at most 200 calls at once on each.
 pub const PER_CONNECTION: usize = 64;
-/// Bound of one call.
+/// Timeout of one call.
 pub const TRY: Duration = Duration::from_secs(10);
 
-/// Connections for so many clients: as few as they can share, as many to each member.
+/// Opens the fewest connections that the clients can share, spread evenly over the members.
 ///
 /// # Errors
-/// When an address is none.
+/// An address is invalid.
 pub fn connections<M: Member>(members: &[M], clients: usize) -> Result<Vec<M>> {
     let wanted = clients.div_ceil(PER_CONNECTION).next_multiple_of(members.len().max(1));
     members.iter().cycle().take(wanted).map(Member::again).collect()
 }
 
-/// Lets `clients` clients call for `span`, spread over the members. A call is told its connection, its client's number
-/// and its own.
+/// Runs `clients` clients for `span`, spread over the members. Each call gets its connection, client number and
+/// sequence number.
 ///
 /// # Errors
 /// When a call fails.
@@ -67,7 +67,7 @@ pub async fn run<M: Member, F: Future<Output = Result<(), String>> + Send>(
     Ok(spans)
 }
 
-/// The connections of one client: one that others share, or several by turns where there are more than clients.
+/// A client's connections: one shared, or several in rotation if there are more connections than clients.
 fn share<T: Clone>(connections: &[T], clients: usize, number: usize) -> Vec<T> {
     let first = number % connections.len().max(1);
     connections.iter().skip(first).step_by(clients.max(1)).cloned().collect()

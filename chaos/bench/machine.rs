@@ -1,4 +1,4 @@
-//! What everything is measured on and with: the disk, the processor's time, the programs.
+//! Probes of the machine: disk and network latency, CPU time and program versions.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -20,7 +20,7 @@ use crate::report::Spans;
 const FLUSHES: usize = 200;
 /// Messages of the network probe.
 const MESSAGES: usize = 2_000;
-/// Bytes that a narrow connection takes in before they are read.
+/// Flow-control window of a narrow connection, in bytes.
 const NARROW: u32 = 4 << 10;
 
 /// How many processors there are.
@@ -28,22 +28,22 @@ pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Processes that wait for a processor or a disk, over the last minute: what else this machine does.
+/// The one-minute load average.
 pub fn load_average() -> String {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split_whitespace().next().unwrap_or("unknown").to_owned()
 }
 
-/// What a durable write costs at the least where the managers keep their data: 4 KiB and fdatasync, with so many writers
-/// at once, each on a file of its own.
+/// The minimum cost of a durable write on the managers' disk: 4 KiB and fdatasync, by concurrent writers on separate
+/// files.
 ///
 /// # Errors
-/// When the disk refuses.
-pub fn flushes(folder: &Path, writers: usize) -> Result<Spans> {
+/// An I/O error occurs.
+pub fn flushes(directory: &Path, writers: usize) -> Result<Spans> {
     let begin = Arc::new(std::sync::Barrier::new(writers));
     let threads: Vec<_> = (0..writers)
         .map(|number| {
-            let (path, begin) = (folder.join(format!("flush-probe-{number}")), Arc::clone(&begin));
+            let (path, begin) = (directory.join(format!("flush-probe-{number}")), Arc::clone(&begin));
             spawn_thread("flush-probe", move || {
                 begin.wait();
                 flush(&path)
@@ -73,10 +73,10 @@ fn flush(path: &Path) -> Result<Vec<Duration>> {
     Ok(spans)
 }
 
-/// What a message and its answer cost at the least between two members here: a byte each way, over TCP on loopback.
+/// The minimum round-trip time between members: one byte each way over loopback TCP.
 ///
 /// # Errors
-/// When the network refuses.
+/// A socket operation fails.
 pub fn round_trips() -> Result<Spans> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let address = listener.local_addr()?;
@@ -106,7 +106,7 @@ pub fn round_trips() -> Result<Spans> {
     Ok(spans.into_iter().collect())
 }
 
-/// What a program says of its version.
+/// A program's `--version` output.
 ///
 /// # Errors
 /// When it cannot be run.
@@ -120,12 +120,12 @@ pub fn version(program: &Path) -> Result<String> {
     Ok(text.lines().next().unwrap_or_default().trim().to_owned())
 }
 
-/// Windows so small that a reader who does not read is felt at once.
+/// Sets flow-control windows so small that a stalled reader causes backpressure at once.
 pub fn narrow(endpoint: Endpoint) -> Endpoint {
     endpoint.initial_stream_window_size(NARROW)
 }
 
-/// Time on a processor of these processes together, so far.
+/// Total CPU time of these processes so far.
 ///
 /// # Errors
 /// When one does not run.
@@ -139,9 +139,9 @@ mod tests {
 
     #[test]
     fn every_writer_of_the_probe_flushes() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(flushes(folder.path(), 3).unwrap().len(), 3 * FLUSHES);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(flushes(directory.path(), 3).unwrap().len(), 3 * FLUSHES);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]

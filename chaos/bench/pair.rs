@@ -9,7 +9,7 @@ use crate::bench::LIMIT;
 use crate::bench::machine::{cores, flushes, load_average, version};
 use crate::bench::target::{Member, Ours, Target};
 use crate::cluster::etcd::{EtcdCluster, Timing};
-use crate::cluster::homes::Homes;
+use crate::cluster::hosts::Hosts;
 use crate::cluster::{Cluster, Plan as ClusterPlan};
 use crate::drills::Run;
 use crate::term::{Note, Term};
@@ -17,18 +17,18 @@ use crate::term::{Note, Term};
 /// Three of each.
 #[derive(Debug)]
 pub struct Pair {
-    /// Etcd. First: it lives in the folder that goes with ours.
+    /// Etcd. Dropped first, because its data is inside the Quorate cluster's directory.
     pub etcd: EtcdCluster,
     /// Our managers.
     pub ours: Ours,
 }
 
 impl Pair {
-    /// Lays out both in the same surroundings; starts nothing.
+    /// Configures both on the same hosts, without starting them.
     ///
     /// # Errors
-    /// When a program is missing, or the disk or the ports refuse.
-    pub fn lay_out(quorate: &Path, homes: &Homes) -> Result<Self> {
+    /// A program is missing, or files or ports cannot be set up.
+    pub fn configure(quorate: &Path, hosts: &Hosts) -> Result<Self> {
         let plan = ClusterPlan {
             quorate: quorate.to_owned(),
             managers: 3,
@@ -36,10 +36,10 @@ impl Pair {
             runtimes: Vec::new(),
             lease: Duration::from_secs(5),
             documented_ports: false,
-            wired: false,
+            proxied: false,
         };
-        let cluster = Cluster::lay_out_in(plan, homes)?;
-        let etcd = EtcdCluster::lay_out(&cluster.folder().join("etcd"), Timing::Defaults, homes)?;
+        let cluster = Cluster::configure_on(plan, hosts)?;
+        let etcd = EtcdCluster::configure(&cluster.directory().join("etcd"), Timing::Defaults, hosts)?;
         let run = Run::begin(&cluster)?;
         let ours = Ours { version: version(quorate)?, cluster, ids: run.ids, group: run.group };
         Ok(Self { etcd, ours })
@@ -48,7 +48,7 @@ impl Pair {
     /// Starts both.
     ///
     /// # Errors
-    /// When one cannot be started, or has no leader within the bounds.
+    /// A cluster fails to start or to elect a leader in time.
     pub async fn start(&mut self, term: &Term) -> Result<()> {
         term.step("Starting 3 managers and 3 members of etcd", async |note| {
             self.ours.cluster.start()?;
@@ -59,20 +59,19 @@ impl Pair {
         .await
     }
 
-    /// Says what they are, and what they run on.
+    /// Prints the versions and the machine's properties.
     ///
     /// # Errors
     /// When the disk cannot be measured.
     pub fn introduce(&self, term: &Term) -> Result<()> {
-        let folder = self.ours.cluster.folder();
+        let directory = self.ours.cluster.directory();
         let lines = [
             format!("A  {}", self.etcd.title()),
             format!("B  {}", self.ours.title()),
-            "each with 3 members and plain text on loopback; clients with the same gRPC library, all here"
-                .to_owned(),
-            format!("{} cores, load {} of what else runs; 4 KiB write + fdatasync:", cores(), load_average()),
-            format!("  1 writer   {}", flushes(folder, 1)?.summary_of("flushes")),
-            format!("  3 writers  {}", flushes(folder, 3)?.summary_of("flushes")),
+            "3 members each, plaintext on loopback, local clients with the same gRPC library".to_owned(),
+            format!("{} cores, load average {}; 4 KiB write + fdatasync:", cores(), load_average()),
+            format!("  1 writer   {}", flushes(directory, 1)?.summary_of("flushes")),
+            format!("  3 writers  {}", flushes(directory, 3)?.summary_of("flushes")),
         ];
         term.quote(&lines.join("\n"));
         Ok(())
@@ -87,15 +86,15 @@ impl Pair {
     /// A connection to each leader.
     ///
     /// # Errors
-    /// When there is none within the bounds.
+    /// No leader is elected in time.
     pub async fn leaders(&mut self, note: &Note) -> Result<(EtcdLeader, OurLeader)> {
         Ok((leader(&mut self.etcd, note).await?, leader(&mut self.ours, note).await?))
     }
 
-    /// Ends both.
+    /// Stops both clusters.
     ///
     /// # Errors
-    /// When a process cannot be ended.
+    /// A process cannot be stopped.
     pub async fn stop(mut self) -> Result<()> {
         self.etcd.stop().await?;
         self.ours.cluster.stop().await
@@ -108,5 +107,5 @@ type OurLeader = <Ours as Target>::Member;
 async fn leader<T: Target>(target: &mut T, note: &Note) -> Result<T::Member> {
     let index = target.leader(note).await?;
     let member = target.members().into_iter().nth(index);
-    member.ok_or_else(|| anyhow::anyhow!("the leader is no member"))?.again()
+    member.ok_or_else(|| anyhow::anyhow!("the leader is not a known member"))?.again()
 }

@@ -10,10 +10,10 @@ use crate::bench::Plan;
 use crate::drills::Run;
 use crate::report::{Spans, columns, millis};
 use crate::term::Term;
-use crate::wait::{Look, until};
-use crate::workload::{On, idle_service};
+use crate::wait::{Poll, until};
+use crate::workload::{TaskRuntime, idle_service};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(120);
 /// The job's namespace.
 const NAMESPACE: &str = "bench";
@@ -28,7 +28,7 @@ struct Round {
 /// Measures and prints.
 ///
 /// # Errors
-/// When the cluster does not do its work within the bounds.
+/// The cluster fails or times out.
 pub async fn print(plan: &Plan, api: &Api, run: &Run, term: &Term) -> Result<()> {
     let mut rounds = Vec::new();
     for number in 0..=plan.rounds {
@@ -37,8 +37,8 @@ pub async fn print(plan: &Plan, api: &Api, run: &Run, term: &Term) -> Result<()>
         let round = term
             .step(&title, async |_| {
                 let round = place(api, run, plan.replicas, number).await?;
-                let told = format!("all assigned after {}", millis(round.assigned));
-                Ok((round, told))
+                let summary = format!("all assigned after {}", millis(round.assigned));
+                Ok((round, summary))
             })
             .await?;
         if number > 0 {
@@ -62,18 +62,18 @@ pub async fn print(plan: &Plan, api: &Api, run: &Run, term: &Term) -> Result<()>
     Ok(())
 }
 
-/// Submits one job, waits for its tasks, and has it forgotten again.
+/// Submits one job, waits for its tasks, and purges it.
 async fn place(api: &Api, run: &Run, replicas: u32, number: u32) -> Result<Round> {
     let clock = Clock::system();
     let name = format!("round-{number}");
-    let spec = idle_service(NAMESPACE, &name, On::Fake, replicas);
+    let spec = idle_service(NAMESPACE, &name, TaskRuntime::Fake, replicas);
     let start = clock.monotonic();
     api.create(spec, &run.ids.generate(), Duration::from_secs(10))
         .await
         .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
     let acknowledged = clock.monotonic().since(start);
     let counts = async || Ok::<_, anyhow::Error>(api.job(NAMESPACE, &name).await?.counts.unwrap_or_default());
-    // Asked for again at once: the answer is a handful of bytes, and a rest would be measured too.
+    // Poll without a pause: the response is tiny, and a pause would be part of the measurement.
     let assigned = loop {
         let counts = counts().await?;
         if counts.running + counts.starting >= replicas {
@@ -89,7 +89,7 @@ async fn place(api: &Api, run: &Run, replicas: u32, number: u32) -> Result<Round
     };
     until("all tasks to run", LIMIT, async || {
         let counts = counts().await?;
-        Ok(if counts.running >= replicas { Look::Done(()) } else { Look::NotYet(format!("{counts:?}")) })
+        Ok(if counts.running >= replicas { Poll::Done(()) } else { Poll::NotYet(format!("{counts:?}")) })
     })
     .await?;
     let running = clock.monotonic().since(start);
@@ -98,7 +98,7 @@ async fn place(api: &Api, run: &Run, replicas: u32, number: u32) -> Result<Round
         .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
     until("all tasks to be gone", LIMIT, async || {
         let left = api.tasks(NAMESPACE).await?.len();
-        Ok(if left == 0 { Look::Done(()) } else { Look::NotYet(format!("{left} are left")) })
+        Ok(if left == 0 { Poll::Done(()) } else { Poll::NotYet(format!("{left} are left")) })
     })
     .await?;
     Ok(Round { acknowledged, assigned, running })

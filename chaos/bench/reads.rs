@@ -1,11 +1,11 @@
-//! Reads of one object through all members: as fresh as the last acknowledged write, and as each member has it.
+//! Linearizable and stale reads of single objects through all members.
 
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use quorate_base::TaskGroup;
 
-use crate::bench::duel::{self, Sample, duel};
+use crate::bench::comparison::{self, Sample, compare};
 use crate::bench::load::{TRY, run};
 use crate::bench::pair::Pair;
 use crate::bench::target::{Freshness, Member, PAYLOAD, Target};
@@ -15,7 +15,7 @@ use crate::term::{Note, Term};
 
 /// Objects that are read.
 const KEYS: usize = 1_000;
-/// Clients that read at followers alone.
+/// Clients that read only from followers.
 const AT_FOLLOWERS: usize = 16;
 
 /// Measures and prints.
@@ -37,10 +37,10 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
         (Freshness::Linearizable, "Linearizable", "GetJob, against Range"),
         (Freshness::Stale, "Stale", "GetJob (STALE), against Range (serializable)"),
     ] {
-        let mut duels = Vec::new();
+        let mut comparisons = Vec::new();
         for &clients in &plan.clients {
             let title = format!("{clients} clients read ({})", name.to_lowercase());
-            let measured = duel(
+            let measured = compare(
                 term,
                 &title,
                 &clients.to_string(),
@@ -49,11 +49,11 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
                 async |_, _| Box::pin(read(&pair.ours, None, clients, plan.span, freshness, &group)).await,
             )
             .await?;
-            duels.push(measured);
+            comparisons.push(measured);
         }
-        // Whoever reads there does not burden the leader with more than a share of a round.
+        // Follower reads cost the leader only a shared read-index round.
         let (etcd, ours) = pair.leaders(&Note::default()).await?;
-        let measured = duel(
+        let measured = compare(
             term,
             &format!("{AT_FOLLOWERS} clients read at followers ({})", name.to_lowercase()),
             &format!("{AT_FOLLOWERS}, followers only"),
@@ -68,9 +68,9 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             },
         )
         .await?;
-        duels.push(measured);
+        comparisons.push(measured);
         let heading = format!("{name} reads, {PAYLOAD} B, through all members where none are named: {calls}");
-        duel::print(term, &heading, "CLIENTS", "READS/S", &duels);
+        comparison::print(term, &heading, "CLIENTS", "READS/S", &comparisons);
     }
     Ok(())
 }
@@ -98,7 +98,7 @@ async fn read<T: Target>(
     let mut members = target.members();
     members.retain(|member| Some(member.name()) != except);
     let work = run(&members, clients, span, group, move |member, client, number| {
-        // Clients far from each other, so that not all read the same.
+        // Offset the clients so that they read different objects.
         let key = key(client * 7 + number);
         async move { member.read(&key, freshness).await }
     });

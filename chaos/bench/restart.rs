@@ -1,4 +1,4 @@
-//! A member with very much state dies: how soon does it serve reads again, ours and etcd's?
+//! Time until a restarted member with a large state serves reads, for Quorate and etcd.
 
 use std::time::Duration;
 
@@ -8,29 +8,29 @@ use quorate_base::Clock;
 
 use crate::bench::pair::Pair;
 use crate::bench::target::{Freshness, Member as _, Target};
-use crate::bench::{Plan, comeback, load};
+use crate::bench::{Plan, catch_up, load};
 use crate::cluster::usage::Usage;
 use crate::probe::Writes as _;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
-use crate::wait::{Look, until};
-use crate::workload::{On, idle_service};
+use crate::wait::{Poll, until};
+use crate::workload::{TaskRuntime, idle_service};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(600);
 /// Replicas of each job that fills our managers.
 const REPLICAS: u32 = 100_000;
 /// Clients that fill etcd.
 const CLIENTS: usize = 256;
-/// What is read, on either.
+/// The key that is read from both.
 const KEY: &str = "restart/read";
-/// Between two looks at whether an image is built.
-const LOOK: Duration = Duration::from_millis(500);
+/// Poll interval while a snapshot is built.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Measures and prints.
 ///
 /// # Errors
-/// When a cluster does not take the state, or a member does not come back within the bounds.
+/// A cluster rejects the data, or a member does not restart in time.
 pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     let title = format!("Filling both with {} objects", plan.objects);
     term.step(&title, async |note| {
@@ -51,7 +51,7 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     })
     .await?;
     let leader = pair.ours.leader(&Note::default()).await?;
-    let beside = comeback::measure(&mut pair.ours.cluster, leader, &pair.ours.ids, term).await?;
+    let beside = catch_up::measure(&mut pair.ours.cluster, leader, &pair.ours.ids, term).await?;
     let memory = |pids: Vec<u32>| -> Result<String> {
         let most = pids.into_iter().map(Usage::of).map(|usage| usage.map(|usage| usage.memory));
         let most = most.collect::<Result<Vec<_>>>()?.into_iter().max().unwrap_or_default();
@@ -81,33 +81,33 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     Ok(())
 }
 
-/// Tasks that no node takes, and an image of them: as a manager has it at any time but the first minutes.
+/// Creates pending tasks and waits for a snapshot of them, as a long-running manager would have.
 async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duration> {
     let (clock, index) = (Clock::system(), pair.ours.leader(note).await?);
-    let api = pair.ours.cluster.apis().into_iter().nth(index).context("the leader is no manager")?;
+    let api = pair.ours.cluster.apis().into_iter().nth(index).context("the leader is not a known manager")?;
     let start = clock.monotonic();
     let names = (0..objects.div_ceil(REPLICAS)).map(|number| format!("full-{number}"));
     let names: Vec<String> = names.chain(["read".to_owned()]).collect();
     for (number, name) in (0..).zip(&names) {
         let left = objects.saturating_sub(number * REPLICAS).min(REPLICAS);
-        let spec = idle_service("restart", name, On::Fake, left);
+        let spec = idle_service("restart", name, TaskRuntime::Fake, left);
         let made = api.create(spec, &pair.ours.ids.generate(), LIMIT).await;
         made.map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
     }
     until("all tasks", LIMIT, async || {
-        clock.sleep(LOOK).await;
+        clock.sleep(POLL_INTERVAL).await;
         let seen = api.status().await.unwrap_or_default();
         let there = format!("{} of {objects} tasks", seen.tasks_pending);
-        Ok(if seen.tasks_pending >= objects { Look::Done(()) } else { Look::NotYet(there) }.noted(note))
+        Ok(if seen.tasks_pending >= objects { Poll::Done(()) } else { Poll::NotYet(there) }.noted(note))
     })
     .await?;
     let took = clock.monotonic().since(start);
     for api in pair.ours.cluster.apis() {
-        until("an image of most of it", LIMIT, async || {
-            clock.sleep(LOOK).await;
+        until("a snapshot of most tasks", LIMIT, async || {
+            clock.sleep(POLL_INTERVAL).await;
             let seen = api.status().await.unwrap_or_default();
-            let most = seen.image * 10 > seen.applied * 9;
-            Ok(if most { Look::Done(()) } else { Look::NotYet(format!("{seen:?}")) }.noted(note))
+            let most = seen.snapshot * 10 > seen.applied * 9;
+            Ok(if most { Poll::Done(()) } else { Poll::NotYet(format!("{seen:?}")) }.noted(note))
         })
         .await?;
     }
@@ -131,14 +131,14 @@ async fn fill_etcd(pair: &mut Pair, objects: u32) -> Result<Duration> {
     }
     group.shutdown(LIMIT).await;
     if let Some(failure) = group.failure() {
-        bail!("etcd did not take a key: {failure}");
+        bail!("etcd rejected a key: {failure}");
     }
     let member = members.first().context("etcd has no member")?;
     member.write(KEY, load::TRY).await.map_err(anyhow::Error::msg)?;
     Ok(clock.monotonic().since(start))
 }
 
-/// A follower dies and starts again; until it answers a linearizable read.
+/// Kills and restarts a follower, and measures the time to its first linearizable read.
 async fn round<T: Target>(target: &mut T, note: &Note) -> Result<Duration> {
     let (clock, leader) = (Clock::system(), target.leader(note).await?);
     let follower = (leader + 1) % target.members().len().max(1);
@@ -151,7 +151,7 @@ async fn round<T: Target>(target: &mut T, note: &Note) -> Result<Duration> {
         let members = target.members();
         let member = members.get(follower).context("no such member")?.again()?;
         let read = member.read(KEY, Freshness::Linearizable).await;
-        Ok(read.map_or_else(Look::NotYet, Look::Done).noted(note))
+        Ok(read.map_or_else(Poll::NotYet, Poll::Done).noted(note))
     })
     .await?;
     Ok(clock.monotonic().since(start))

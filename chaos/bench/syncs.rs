@@ -1,4 +1,4 @@
-//! What a quorum's disks had when a write was acknowledged, by the system calls of all members.
+//! Uses strace to count the members that flushed a write before it was acknowledged.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,15 +16,15 @@ use crate::cluster::process::{Process, Program};
 use crate::probe::Writes as _;
 use crate::report::columns;
 use crate::term::Term;
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 
-/// Writes, one after the other: what is flushed meanwhile is flushed for them.
+/// Number of writes. They are sequential, so each flush belongs to one write.
 const WRITES: usize = 200;
-/// Between two of them: longer than a flush takes.
+/// Pause between writes; longer than a flush.
 const REST: Duration = Duration::from_millis(30);
-/// Bound of strace's coming and going.
+/// Timeout for strace to attach and detach.
 const LIMIT: Duration = Duration::from_secs(20);
-/// Calls after which the device has what was written.
+/// System calls that make data durable.
 const CALLS: &str = "trace=fsync,fdatasync";
 
 /// Since the Unix epoch.
@@ -34,21 +34,21 @@ type Span = (Moment, Moment);
 /// Counts and prints.
 ///
 /// # Errors
-/// When a write is refused, or strace cannot look.
+/// A write is rejected, or strace cannot attach.
 pub async fn print(pair: &mut Pair, term: &Term) -> Result<()> {
-    let folder = pair.ours.cluster.folder().join("traces");
-    fs::create_dir_all(&folder)?;
+    let directory = pair.ours.cluster.directory().join("traces");
+    fs::create_dir_all(&directory)?;
     let title = format!("{WRITES} writes under strace");
     let rows = term
         .step(&title, async |note| {
             let (etcd, ours) = pair.leaders(&note).await?;
-            let etcd = Box::pin(traced(&pair.etcd, &etcd, &folder.join("etcd"))).await?;
-            let ours = Box::pin(traced(&pair.ours, &ours, &folder.join("quorate"))).await?;
+            let etcd = Box::pin(traced(&pair.etcd, &etcd, &directory.join("etcd"))).await?;
+            let ours = Box::pin(traced(&pair.ours, &ours, &directory.join("quorate"))).await?;
             Ok((vec![row("etcd", &etcd), row("quorate", &ours)], String::new()))
         })
         .await?;
     term.heading(&format!(
-        "Flushes of all members between the begin of a write and its answer, {WRITES} writes"
+        "Flushes of all members between the start of a write and its response, {WRITES} writes"
     ));
     let head = ["", "FLUSHES PER WRITE", "ON A QUORUM"].map(ToOwned::to_owned).to_vec();
     let rows: Vec<_> = std::iter::once(head).chain(rows).collect();
@@ -68,7 +68,7 @@ fn row(side: &str, writes: &Counts) -> Vec<String> {
     vec![side.to_owned(), format!("{each:.1}"), format!("{held} of {}", writes.len())]
 }
 
-/// Writes one key after the other while strace looks at every member.
+/// Writes keys sequentially while strace traces every member.
 async fn traced<T: Target>(target: &T, leader: &T::Member, trace: &Path) -> Result<Counts> {
     let mut looking = Vec::new();
     for (number, pid) in target.pids().into_iter().enumerate() {
@@ -81,12 +81,12 @@ async fn traced<T: Target>(target: &T, leader: &T::Member, trace: &Path) -> Resu
             log: trace.with_extension("log"),
         });
         strace.start().context("strace is missing: install Debian's strace")?;
-        until("strace's look at a member", LIMIT, async || {
+        until("strace to attach to a member", LIMIT, async || {
             strace.must_run()?;
             Ok(if is_traced(pid)? {
-                Look::Done(())
+                Poll::Done(())
             } else {
-                Look::NotYet("a thread is not traced".to_owned())
+                Poll::NotYet("a thread is not traced".to_owned())
             })
         })
         .await?;
@@ -98,7 +98,7 @@ async fn traced<T: Target>(target: &T, leader: &T::Member, trace: &Path) -> Resu
         let written = leader.write(&format!("syncs/w-{number}"), TRY).await;
         written.map_err(anyhow::Error::msg)?;
         writes.push((begun, now()?));
-        // What is flushed only after the answer must not count for the next one.
+        // A flush after the response must not count for the next write.
         Clock::system().sleep(REST).await;
     }
     let mut flushes = Vec::new();
@@ -116,7 +116,7 @@ async fn traced<T: Target>(target: &T, leader: &T::Member, trace: &Path) -> Resu
 /// Whether all threads of a process are traced.
 fn is_traced(pid: u32) -> Result<bool> {
     for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
-        // One that has ended meanwhile needs nobody.
+        // A thread that has exited needs no tracer.
         let Ok(status) = fs::read_to_string(thread?.path().join("status")) else { continue };
         if status.lines().any(|line| line.split_whitespace().eq(["TracerPid:", "0"])) {
             return Ok(false);
@@ -125,18 +125,18 @@ fn is_traced(pid: u32) -> Result<bool> {
     Ok(true)
 }
 
-#[expect(clippy::disallowed_methods, reason = "strace has microseconds of this clock, and no other")]
+#[expect(clippy::disallowed_methods, reason = "strace reports wall-clock microseconds")]
 fn now() -> Result<Moment> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?)
 }
 
-/// From when to when each call ran that succeeded, as strace tells it with `-f -ttt -T`.
+/// Parses the start and end of each successful call from the output of `strace -f -ttt -T`.
 fn read(trace: &str) -> Result<Vec<Span>> {
     let (mut calls, mut open) = (Vec::new(), BTreeMap::new());
     for line in trace.lines() {
         let mut words = line.split_whitespace();
         let (Some(thread), Some(at), Some(call)) = (words.next(), words.next(), words.next()) else {
-            bail!("strace said {line:?}");
+            bail!("unexpected strace output {line:?}");
         };
         if ["+++", "---"].contains(&call) {
             continue;
@@ -151,7 +151,7 @@ fn read(trace: &str) -> Result<Vec<Span>> {
             continue;
         }
         let took = Duration::try_from_secs_f64(took.parse()?)?;
-        // One that was interrupted by others is told again when it ends.
+        // An interrupted call is printed again when it resumes.
         calls.push(if call == "<..." { (open.remove(thread).unwrap_or(at), at) } else { (at, at + took) });
     }
     Ok(calls)

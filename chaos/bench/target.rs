@@ -1,4 +1,4 @@
-//! What is measured, on our managers and on etcd alike.
+//! The common interface through which Quorate and etcd are benchmarked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +19,14 @@ use crate::cluster::process::Process;
 use crate::etcd::{Etcd, Watching};
 use crate::probe::Writes;
 use crate::term::Note;
-use crate::workload::{On, idle_service};
+use crate::workload::{TaskRuntime, idle_service};
 
 /// Bytes of what one write stores: a job's specification, a key's value.
 pub const PAYLOAD: usize = 256;
-/// Bound of a cluster's return after a fault.
+/// Timeout for recovery after a fault.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How fresh a read is.
+/// Read consistency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     /// It reflects every write that was acknowledged before it.
@@ -37,22 +37,22 @@ pub enum Freshness {
 
 /// A connection to one member. Keys are `SCOPE/NAME`: a job in a namespace, a key below a prefix.
 pub trait Member: Writes {
-    /// What a watch gives.
+    /// The watch stream.
     type Events: Events;
 
     /// Another connection to the same member.
     ///
     /// # Errors
-    /// When the address is none.
+    /// The address is invalid.
     fn again(&self) -> Result<Self>;
 
-    /// A connection that takes in next to nothing that is not read.
+    /// A connection with a minimal flow-control window.
     ///
     /// # Errors
-    /// When the address is none.
+    /// The address is invalid.
     fn narrow(&self) -> Result<Self>;
 
-    /// The term in which it is.
+    /// The member's current term.
     fn term(&self) -> impl Future<Output = Result<u64, String>> + Send;
 
     /// Reads a key that exists.
@@ -64,14 +64,14 @@ pub trait Member: Writes {
 
 /// A watch.
 pub trait Events: Send + 'static {
-    /// What happened next.
-    fn next(&mut self) -> impl Future<Output = Result<Told, String>> + Send;
+    /// The next message.
+    fn next(&mut self) -> impl Future<Output = Result<WatchMessage, String>> + Send;
 }
 
 /// One message of a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Told {
-    /// The watch is on: whatever is written from now on is told.
+pub struct WatchMessage {
+    /// The watch is established: all later writes are reported.
     pub on: bool,
     /// Names that were written.
     pub names: Vec<String>,
@@ -84,13 +84,13 @@ pub trait Target {
     /// Its members' connections.
     type Member: Member;
 
-    /// What it is, with the settings that matter.
+    /// The system's name and relevant settings.
     fn title(&self) -> String;
 
     /// A connection to each member, in the order of [`Target::process`].
     fn members(&self) -> Vec<Self::Member>;
 
-    /// Waits until all members that run follow one leader; which one it is.
+    /// Waits until all running members follow one leader, and returns its index.
     fn leader(&mut self, note: &Note) -> impl Future<Output = Result<usize>>;
 
     /// A member's process.
@@ -105,7 +105,7 @@ pub trait Target {
     /// Gives each member a disk that can fail, before it starts for the first time.
     ///
     /// # Errors
-    /// When disks cannot be made here.
+    /// The disks cannot be mounted.
     fn mount(&mut self) -> Result<()>;
 
     /// These disks, in the order of [`Target::process`].
@@ -117,11 +117,11 @@ pub trait Target {
 pub struct Ours {
     /// Their processes.
     pub cluster: Cluster,
-    /// Where request ids come from.
+    /// Generator of request ids.
     pub ids: Arc<RequestIds>,
-    /// What clients run under.
+    /// The clients' task group.
     pub group: TaskGroup,
-    /// The executable's own word.
+    /// The version that the executable reports.
     pub version: String,
 }
 
@@ -172,8 +172,8 @@ impl Writes for Manager {
     }
 
     async fn write(&self, key: &str, deadline: Duration) -> Result<Ack, String> {
-        let answer = self.api.create(job(key), &self.ids.generate(), deadline).await;
-        answer.map_err(|refused| refused.error)
+        let response = self.api.create(job(key), &self.ids.generate(), deadline).await;
+        response.map_err(|refused| refused.error)
     }
 }
 
@@ -209,11 +209,11 @@ impl Member for Manager {
     }
 }
 
-/// What counts of a message: etcd's clients get a value as it was stored, too, and read no more than its key.
+/// A partially decoded message. This is fair, as etcd's clients also decode only the key.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Heard {
+struct PartialResponse {
     #[prost(message, repeated, tag = "2")]
-    changes: Vec<HeardChange>,
+    changes: Vec<PartialChange>,
     #[prost(bool, tag = "4")]
     snapshot: bool,
     #[prost(bool, tag = "5")]
@@ -221,34 +221,34 @@ struct Heard {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct HeardChange {
+struct PartialChange {
     #[prost(message, optional, tag = "10")]
-    job: Option<HeardJob>,
+    job: Option<PartialJob>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct HeardJob {
+struct PartialJob {
     #[prost(string, tag = "2")]
     name: String,
 }
 
 impl Events for Streaming<Bytes> {
-    async fn next(&mut self) -> Result<Told, String> {
+    async fn next(&mut self) -> Result<WatchMessage, String> {
         let message = self.message().await.map_err(|status| status.message().to_owned())?;
         let message = message.ok_or("the stream ended")?;
         let bytes = message.len();
-        let heard = Heard::decode(message).map_err(|error| error.to_string())?;
+        let heard = PartialResponse::decode(message).map_err(|error| error.to_string())?;
         let jobs = heard.changes.into_iter().filter_map(|change| change.job);
         let names = if heard.snapshot { Vec::new() } else { jobs.map(|job| job.name).collect() };
         // The scope was empty: changes follow the first bookmark.
-        Ok(Told { on: heard.bookmark, names, bytes })
+        Ok(WatchMessage { on: heard.bookmark, names, bytes })
     }
 }
 
 /// The smallest job that can be written, padded by an environment variable: no tasks follow from it.
 fn job(key: &str) -> JobSpec {
     let (namespace, name) = split(key);
-    let mut spec = idle_service(namespace, name, On::Fake, 0);
+    let mut spec = idle_service(namespace, name, TaskRuntime::Fake, 0);
     let padded = |spec: &mut JobSpec, pad: usize| {
         if let Some(container) = spec.containers.get_mut("main") {
             container.env.insert("PAD".to_owned(), "x".repeat(pad));
@@ -272,7 +272,7 @@ impl Target for EtcdCluster {
     type Member = EtcdMember;
 
     fn title(&self) -> String {
-        format!("etcd {}, {}", self.version, self.timing.told())
+        format!("etcd {}, {}", self.version, self.timing.summary())
     }
 
     fn members(&self) -> Vec<EtcdMember> {
@@ -352,11 +352,11 @@ impl Member for EtcdMember {
 }
 
 impl Events for Watching {
-    async fn next(&mut self) -> Result<Told, String> {
+    async fn next(&mut self) -> Result<WatchMessage, String> {
         let message = self.message().await.map_err(|status| status.message().to_owned())?;
         let keys = message.events.iter().filter_map(|event| event.kv.as_ref());
         let names = keys.map(|pair| split(&String::from_utf8_lossy(&pair.key)).1.to_owned()).collect();
-        Ok(Told { on: message.created, names, bytes: message.encoded_len() })
+        Ok(WatchMessage { on: message.created, names, bytes: message.encoded_len() })
     }
 }
 
@@ -371,7 +371,7 @@ mod tests {
         let job = Object::Job(Job { namespace: "n".into(), name: "w-1".into(), ..Job::default() });
         let change = Change { kind: ChangeKind::Created.into(), object: Some(job) };
         let message = WatchResponse { changes: vec![change], bookmark: true, ..WatchResponse::default() };
-        let heard = Heard::decode(message.encode_to_vec().as_slice()).unwrap();
+        let heard = PartialResponse::decode(message.encode_to_vec().as_slice()).unwrap();
         assert_eq!(heard.changes[0].job.as_ref().map(|job| job.name.as_str()), Some("w-1"));
         assert!(heard.bookmark && !heard.snapshot);
     }

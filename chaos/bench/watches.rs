@@ -1,4 +1,4 @@
-//! One writer and many watchers of what it writes: as fast as it can, at an even pace, and beside one that does not read.
+//! Watch fan-out from one writer: at full speed, at a fixed rate, and beside a stalled watcher.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use quorate_base::time::Mono;
 use quorate_base::{Clock, Lane, TaskGroup, TaskKind};
 use tokio::sync::{mpsc, watch};
 
-use crate::bench::duel::{self, Sample, duel};
+use crate::bench::comparison::{self, Sample, compare};
 use crate::bench::load::TRY;
 use crate::bench::pair::Pair;
 use crate::bench::target::{Events, Member, Target};
@@ -18,29 +18,30 @@ use crate::term::{Note, Term};
 
 /// Watchers that share one connection: our managers take at most 200 calls at once on each.
 const PER_CONNECTION: usize = 100;
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(120);
-/// Names begin with it.
+/// Prefix of the written names.
 const PREFIX: &str = "w-";
 /// The name of the last write.
 const LAST: &str = "last";
-/// Between two writes at an even pace: light enough that what is measured is delivery, not a queue.
+/// Write interval at the fixed rate: slow enough to measure delivery rather than queueing.
 const PACE: Duration = Duration::from_millis(50);
 
-/// How one round goes.
+/// The scenario of one round.
 #[derive(Clone, Copy)]
 struct Shape {
     label: &'static str,
-    told: &'static str,
+    received: &'static str,
     pace: Duration,
     stalled: bool,
 }
 
-const FLAT_OUT: Shape = Shape { label: "flat out", told: "flat out", pace: Duration::ZERO, stalled: false };
+const FLAT_OUT: Shape =
+    Shape { label: "full speed", received: "full speed", pace: Duration::ZERO, stalled: false };
 const SHAPES: [Shape; 3] = [
     FLAT_OUT,
-    Shape { label: "stalled", told: "flat out, beside one that does not read", stalled: true, ..FLAT_OUT },
-    Shape { label: "20/s", told: "20 writes each second", pace: PACE, ..FLAT_OUT },
+    Shape { label: "stalled", received: "full speed, with a stalled watcher", stalled: true, ..FLAT_OUT },
+    Shape { label: "20/s", received: "20 writes per second", pace: PACE, ..FLAT_OUT },
 ];
 
 /// Measures and prints.
@@ -53,7 +54,7 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
         .step("Warming up with watches", async |note| {
             let (mut etcd, ours) = pair.leaders(&note).await?;
             let wanted = event_bytes(&ours).await?;
-            // What etcd tells beside the value stays as it is: the value makes up the rest.
+            // Etcd's event overhead is fixed, so size the value to make the events equally large.
             let beside = event_bytes(&etcd).await?.saturating_sub(etcd.bytes);
             etcd.bytes = wanted.saturating_sub(beside).max(1);
             let bytes = [event_bytes(&etcd).await?, wanted];
@@ -66,10 +67,10 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             ))
         })
         .await?;
-    let mut duels = Vec::new();
+    let mut comparisons = Vec::new();
     for (number, shape) in SHAPES.into_iter().enumerate() {
-        let title = format!("{} watchers of one writer, {}", plan.watchers, shape.told);
-        let measured = duel(
+        let title = format!("{} watchers of one writer, {}", plan.watchers, shape.received);
+        let measured = compare(
             term,
             &title,
             shape.label,
@@ -84,27 +85,27 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             },
         )
         .await?;
-        duels.push(measured);
+        comparisons.push(measured);
     }
     let heading = format!(
         "{} watchers of one writer, events of {} B (etcd) and {} B; write begun → delivered",
         plan.watchers, bytes[0], bytes[1]
     );
-    duel::print(term, &heading, "WRITER", "EVENTS/S", &duels);
+    comparison::print(term, &heading, "WRITER", "EVENTS/S", &comparisons);
     Ok(())
 }
 
 /// What the watchers of one round share.
-struct Book {
-    /// Names of keys say how long after this moment each was about to be written: nobody has to look anything up.
+struct Shared {
+    /// Key names encode their send time relative to this instant, so watchers need no lookup.
     start: Mono,
-    /// Watches that are on.
+    /// Established watches.
     ready: watch::Sender<usize>,
-    /// From each watcher, once it was told of [`LAST`]: how long each delivery took.
-    told: mpsc::Sender<Vec<Duration>>,
+    /// Each watcher's delivery latencies, sent once it has seen [`LAST`].
+    received: mpsc::Sender<Vec<Duration>>,
 }
 
-impl Book {
+impl Shared {
     fn name(&self, at: Mono) -> String {
         name(at.since(self.start))
     }
@@ -117,7 +118,7 @@ impl Book {
 }
 
 fn name(at: Duration) -> String {
-    // As long for all: so many bytes has an event.
+    // Fixed width, so that all events have the same size.
     format!("{PREFIX}{:015}", at.as_nanos())
 }
 
@@ -130,36 +131,37 @@ async fn measure<T: Target>(
     group: &TaskGroup,
     note: &Note,
 ) -> Result<Sample> {
-    let (tell, mut told) = mpsc::channel(plan.watchers.max(1));
-    let book = Book { start: Clock::system().monotonic(), ready: watch::Sender::default(), told: tell };
-    let (group, book) = (group.child("watches"), Arc::new(book));
+    let (tell, mut received) = mpsc::channel(plan.watchers.max(1));
+    let shared =
+        Shared { start: Clock::system().monotonic(), ready: watch::Sender::default(), received: tell };
+    let (group, shared) = (group.child("watches"), Arc::new(shared));
     let scope = format!("watched-{label}");
     // Never polled: it takes in what the connection's window holds, and no more.
     let idle = if shape.stalled { Some(open(&leader.narrow()?, &scope).await?) } else { None };
     let connections: Vec<T::Member> =
         (0..plan.watchers.div_ceil(PER_CONNECTION)).map(|_| leader.again()).collect::<Result<_>>()?;
     for (_, member) in (0..plan.watchers).zip(connections.iter().cycle()) {
-        let work = follow(member.clone(), scope.clone(), Arc::clone(&book));
+        let work = follow(member.clone(), scope.clone(), Arc::clone(&shared));
         group.spawn(TaskKind::critical("watcher"), work);
     }
     let text = note.text();
     note.set(format!("{text}, waiting for the watchers"));
-    let mut ready = book.ready.subscribe();
+    let mut ready = shared.ready.subscribe();
     within(&group, async { ready.wait_for(|ready| *ready >= plan.watchers).await.map(drop) }).await??;
     note.set(text);
-    // On a thread of its own, as a writer is somewhere else than the watchers: it must not wait for what they do.
+    // The writer has its own thread so that the watchers cannot delay it.
     let writer = Lane::start("writer", 1)?;
     let sample = Sample::of(target, async {
-        let (leader, span, shared) = (leader.clone(), plan.span, Arc::clone(&book));
+        let (leader, span, shared) = (leader.clone(), plan.span, Arc::clone(&shared));
         let writes = async move { write(&leader.again()?, &scope, shape.pace, span, &shared).await };
         let writes = writer.run(writes).await??;
         let mut spans = Vec::with_capacity(writes * plan.watchers);
         for watcher in 1..=plan.watchers {
-            let told = within(&group, told.recv()).await?.unwrap_or_default();
-            if told.len() != writes {
-                bail!("watcher {watcher} was told of {} writes out of {writes}", told.len());
+            let received = within(&group, received.recv()).await?.unwrap_or_default();
+            if received.len() != writes {
+                bail!("watcher {watcher} received {} of {writes} writes", received.len());
             }
-            spans.extend(told);
+            spans.extend(received);
         }
         Ok(spans.into_iter().collect::<Spans>())
     })
@@ -175,7 +177,7 @@ async fn write<M: Member>(
     scope: &str,
     pace: Duration,
     span: Duration,
-    book: &Book,
+    shared: &Shared,
 ) -> Result<usize> {
     let clock = Clock::system();
     let write = async |name: &str| {
@@ -185,7 +187,7 @@ async fn write<M: Member>(
     let mut now = clock.monotonic();
     let (end, mut next, mut writes) = (now.saturating_add(span), now, 0);
     while now < end {
-        write(&book.name(now)).await?;
+        write(&shared.name(now)).await?;
         writes += 1;
         if !pace.is_zero() {
             next = next.saturating_add(pace);
@@ -197,11 +199,11 @@ async fn write<M: Member>(
     Ok(writes)
 }
 
-/// Waits for what the watchers do, as long as they go on and it takes no longer than [`LIMIT`].
+/// Waits up to [`LIMIT`] for the watchers, unless one fails.
 async fn within<T>(group: &TaskGroup, work: impl Future<Output = T>) -> Result<T> {
     tokio::select! {
         done = tokio::time::timeout(LIMIT, work) => done.context("the watchers are not done in time"),
-        failure = group.failed() => bail!("a watcher broke off: {failure}"),
+        failure = group.failed() => bail!("a watcher failed: {failure}"),
     }
 }
 
@@ -209,39 +211,39 @@ async fn open<M: Member>(member: &M, scope: &str) -> Result<M::Events> {
     member.watch(scope).await.map_err(|error| anyhow!("a watch was refused: {error}"))
 }
 
-/// Bytes of the message that tells of one write.
+/// Size of the watch message for one write.
 async fn event_bytes<M: Member>(leader: &M) -> Result<usize> {
     let scope = format!("bytes-{}", Clock::system().now().as_millis());
     let mut events = open(leader, &scope).await?;
-    let lost = |error| anyhow!("a watch broke off: {error}");
+    let lost = |error| anyhow!("a watch failed: {error}");
     while !events.next().await.map_err(lost)?.on {}
     let written = leader.write(&format!("{scope}/{}", name(Duration::ZERO)), TRY).await;
     written.map_err(|error| anyhow!("a write was refused: {error}"))?;
     loop {
-        let told = events.next().await.map_err(lost)?;
-        if !told.names.is_empty() {
-            return Ok(told.bytes);
+        let received = events.next().await.map_err(lost)?;
+        if !received.names.is_empty() {
+            return Ok(received.bytes);
         }
     }
 }
 
-async fn follow<M: Member>(member: M, scope: String, book: Arc<Book>) -> Result<(), String> {
+async fn follow<M: Member>(member: M, scope: String, shared: Arc<Shared>) -> Result<(), String> {
     let clock = Clock::system();
     let mut events = Box::pin(member.watch(&scope)).await?;
     let (mut whole, mut spans) = (false, Vec::new());
     loop {
-        let told = events.next().await?;
-        if told.on && !whole {
+        let received = events.next().await?;
+        if received.on && !whole {
             whole = true;
-            book.ready.send_modify(|ready| *ready += 1);
+            shared.ready.send_modify(|ready| *ready += 1);
         }
-        if told.names.is_empty() {
+        if received.names.is_empty() {
             continue;
         }
         let now = clock.monotonic();
-        spans.extend(told.names.iter().filter_map(|name| book.span(name, now)));
-        if told.names.iter().any(|name| name == LAST) {
-            let _over = book.told.send(spans).await;
+        spans.extend(received.names.iter().filter_map(|name| shared.span(name, now)));
+        if received.names.iter().any(|name| name == LAST) {
+            let _over = shared.received.send(spans).await;
             return Ok(());
         }
     }

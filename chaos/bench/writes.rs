@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_base::TaskGroup;
 
-use crate::bench::duel::{self, Duel, Sample, duel};
+use crate::bench::comparison::{self, Comparison, Sample, compare};
 use crate::bench::load::{TRY, run};
 use crate::bench::machine::{flushes, round_trips};
 use crate::bench::pair::Pair;
@@ -31,10 +31,10 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             Ok(((etcd, ours), String::new()))
         })
         .await?;
-    let mut duels = Vec::new();
+    let mut comparisons = Vec::new();
     for &clients in &plan.clients {
         let title = format!("{clients} clients write");
-        let measured = duel(
+        let measured = compare(
             term,
             &title,
             &clients.to_string(),
@@ -49,22 +49,21 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             },
         )
         .await?;
-        duels.push(measured);
+        comparisons.push(measured);
     }
     let heading = format!(
         "Durable writes at the leader, {PAYLOAD} B: ApplyJob of a new job without tasks, against Put"
     );
-    duel::print(term, &heading, "CLIENTS", "WRITES/S", &duels);
-    if let Some(alone) = duels.first().filter(|_| plan.clients.first() == Some(&1)) {
-        term.quote(&against_the_least(alone, pair.ours.cluster.folder())?);
+    comparison::print(term, &heading, "CLIENTS", "WRITES/S", &comparisons);
+    if let Some(alone) = comparisons.first().filter(|_| plan.clients.first() == Some(&1)) {
+        term.quote(&compare_with_lower_bound(alone, pair.ours.cluster.directory())?);
     }
     Ok(())
 }
 
-/// How one client's writes compare with what no system gets below: two members' flushes at once, and a message there and
-/// back.
-fn against_the_least(alone: &Duel, folder: &Path) -> Result<String> {
-    let (flush, trip) = (flushes(folder, 2)?.percentile(50), round_trips()?.percentile(50));
+/// Compares one client's write latency with the lower bound: two concurrent flushes and a round trip.
+fn compare_with_lower_bound(alone: &Comparison, directory: &Path) -> Result<String> {
+    let (flush, trip) = (flushes(directory, 2)?.percentile(50), round_trips()?.percentile(50));
     let least = flush + trip;
     let times = |samples: &[Sample]| {
         let medians: Spans = samples.iter().map(|sample| sample.spans.percentile(50)).collect();
@@ -73,7 +72,7 @@ fn against_the_least(alone: &Duel, folder: &Path) -> Result<String> {
     let (etcd, ours) = (times(&alone.etcd), times(&alone.ours));
     let parts =
         format!("two flushes at once on this disk ({}) and a round trip ({})", millis(flush), millis(trip));
-    Ok(format!("the only client waits {ours:.1} × as long as {parts}; that of etcd {etcd:.1} ×"))
+    Ok(format!("a single client waits {ours:.1} × as long as {parts}; with etcd, {etcd:.1} ×"))
 }
 
 async fn write<T: Target>(

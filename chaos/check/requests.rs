@@ -1,19 +1,18 @@
-//! Calls under one request id are tries of one write, whoever was asked: one effect, and the first answer for each.
+//! Idempotency: calls with one request id have one effect and get the same response, on any manager.
 
 use std::collections::BTreeMap;
 
 use crate::check::{Rule, Violation};
 use crate::history::{Call, Op};
 
-/// Errors that prove that a try met the effect of another one instead of its answer. Each name is written to by the
-/// tries of one request alone.
+/// Errors that show a retry conflicting with its own earlier attempt. Only one request writes each name.
 const MET_ITSELF: [(Op, &str); 2] = [(Op::Create, "ETAG_MISMATCH"), (Op::Delete, "JOB_NOT_FOUND")];
-/// Nobody sends another body under an id.
+/// The harness never reuses an id for a different request.
 const REUSED: &str = "REQUEST_ID_REUSED";
 
-/// One call for each request, with what is known of it after all tries, in the order in which they began.
+/// Merges the attempts of each request into one call, ordered by start time.
 ///
-/// The write was done after the first try began, and before the first acknowledgement came.
+/// The write took effect between the start of the first attempt and the first acknowledgement.
 pub fn merged(calls: &[Call]) -> Vec<Call> {
     let mut requests: BTreeMap<&str, Call> = BTreeMap::new();
     for call in calls {
@@ -34,12 +33,12 @@ pub fn merged(calls: &[Call]) -> Vec<Call> {
     merged
 }
 
-/// How many calls were further tries of a request that somebody had sent already.
+/// The number of calls that were retries.
 pub fn repeats(calls: &[Call]) -> usize {
     calls.len() - merged(calls).len()
 }
 
-/// Every acknowledged try of a request has the revision of the first one, and none met its own effect.
+/// All acknowledged attempts of a request have the same revision, and none conflicts with its own effect.
 pub fn check(calls: &[Call]) -> Vec<Violation> {
     let mut found = Vec::new();
     let mut answers: BTreeMap<&str, (&Call, u64)> = BTreeMap::new();
@@ -55,7 +54,7 @@ pub fn check(calls: &[Call]) -> Vec<Violation> {
                 named(first),
                 named(call)
             );
-            found.push(Violation { rule: Rule::SameAnswer, detail });
+            found.push(Violation { rule: Rule::SameResponse, detail });
         }
     }
     found
@@ -113,11 +112,11 @@ mod tests {
             call("b", Outcome::Fail, None, (5, 95)),
         ];
         let merged = merged(&calls);
-        let told: Vec<_> = merged
+        let summary: Vec<_> = merged
             .iter()
             .map(|call| (call.request_id.as_str(), call.invoke, call.returned, call.outcome, call.revision))
             .collect();
-        assert_eq!(told, [("b", 5, 95, Outcome::Unknown, None), ("a", 10, 30, Outcome::Ok, Some(7))]);
+        assert_eq!(summary, [("b", 5, 95, Outcome::Unknown, None), ("a", 10, 30, Outcome::Ok, Some(7))]);
         assert_eq!(repeats(&calls), 3);
         assert_eq!(rules(&calls), []);
     }
@@ -129,7 +128,7 @@ mod tests {
             call("b", Outcome::Ok, Some(8), (0, 2)),
             call("a", Outcome::Ok, Some(9), (2, 3)),
         ];
-        assert_eq!(rules(&calls), [Rule::SameAnswer]);
+        assert_eq!(rules(&calls), [Rule::SameResponse]);
     }
 
     #[test]

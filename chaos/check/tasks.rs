@@ -1,15 +1,15 @@
-//! Tasks and what runs them, before and after a fault that concerns no agent.
+//! Compares tasks and their instances before and after a fault that should not affect them.
 
 use std::collections::BTreeMap;
 
 use crate::check::{Rule, Violation};
 
-/// A running task as the managers tell it.
+/// A task as the managers report it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskFact {
     /// Its id.
     pub id: String,
-    /// Its job and slot, for people.
+    /// Its job and slot, for display.
     pub label: String,
     /// Its node.
     pub node: String,
@@ -21,10 +21,10 @@ pub struct TaskFact {
     pub running: bool,
 }
 
-/// What the operating system or the engine says of one instance: unequal when it was started anew.
+/// An instance as the kernel or the engine reports it. A restart changes the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InstanceFact {
-    /// It runs since then, in the teller's own unit.
+    /// Running since this time, in the source's own format.
     RunsSince(String),
     /// It does not run.
     Gone,
@@ -59,7 +59,7 @@ pub fn untouched(before: &[TaskFact], after: &[TaskFact]) -> Vec<Violation> {
     found
 }
 
-/// What ran before still runs, without a new start, by the word of the engine or the operating system.
+/// According to the engine or the kernel, every instance is still running and has not restarted.
 pub fn same_instances(
     before: &BTreeMap<String, InstanceFact>,
     after: &BTreeMap<String, InstanceFact>,

@@ -1,5 +1,5 @@
-//! What several watchers saw of the same objects: the same changes, in the order of their revisions, none missing and
-//! none twice, so that each can rebuild what a list says in the end.
+//! All watchers must see the same changes in revision order, without gaps or duplicates, and arrive at the final
+//! listing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ pub type Objects = BTreeMap<String, String>;
 pub enum Kind {
     /// It is new.
     Created,
-    /// It is not what it was.
+    /// It was modified.
     Updated,
     /// It is gone.
     Deleted,
@@ -28,11 +28,11 @@ pub struct Event {
     pub kind: Kind,
     /// Which object.
     pub key: String,
-    /// What it is since; what it was, when it is gone.
+    /// The new content, or the last content of a deleted object.
     pub content: String,
 }
 
-/// All that one watcher saw, over as many streams as it took.
+/// Everything one watcher received, across reconnections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watched {
     /// The watcher's name.
@@ -45,7 +45,7 @@ pub struct Watched {
     pub events: Vec<Event>,
 }
 
-/// Judges all watchers, each of which saw everything up to the list's revision.
+/// Checks all watchers. Each must have reached the listing's revision.
 pub fn check(watchers: &[Watched], list: &Objects) -> Vec<Violation> {
     let mut found = Vec::new();
     let longest = watchers.iter().min_by_key(|watched| watched.since);
@@ -60,7 +60,7 @@ pub fn check(watchers: &[Watched], list: &Objects) -> Vec<Violation> {
     found
 }
 
-/// The state after all changes, and every change that does not follow from what was there.
+/// Replays the changes, and reports each that is inconsistent with the state before it.
 fn rebuild(watched: &Watched) -> (Objects, Vec<Violation>) {
     let (mut state, mut found) = (watched.snapshot.clone(), Vec::new());
     let (mut last, mut changed) = (watched.since, BTreeSet::new());
@@ -74,7 +74,7 @@ fn rebuild(watched: &Watched) -> (Objects, Vec<Violation>) {
         } else if *revision < last || *revision == watched.since {
             report(&format!("came after revision {last}"));
         }
-        // One revision may change an object several times, but not twice to the same.
+        // One revision may change an object several times, but never to the same value twice.
         if !changed.insert(event) {
             report("came twice");
         }
@@ -92,7 +92,7 @@ fn rebuild(watched: &Watched) -> (Objects, Vec<Violation>) {
     (state, found)
 }
 
-/// One watcher against the one that began first: the same changes since its own begin, on the same state.
+/// Compares a watcher's snapshot and changes with those of the earliest watcher.
 fn same(longest: &Watched, watched: &Watched) -> Vec<Violation> {
     let expected = longest.events.iter().filter(|event| event.revision > watched.since);
     let before = longest.events.iter().filter(|event| event.revision <= watched.since).cloned().collect();
@@ -101,16 +101,16 @@ fn same(longest: &Watched, watched: &Watched) -> Vec<Violation> {
     let mut found: Vec<_> =
         differences(&watched.name, &then, &watched.snapshot, &state).into_iter().collect();
     let mut seen = watched.events.iter();
-    // The first difference says all: what follows is shifted.
+    // Report only the first difference: everything after it is shifted.
     for expected in expected {
         let got = seen.next();
         if got != Some(expected) {
             found.push(violation(format!(
                 "{} saw {} where {} saw {}",
                 watched.name,
-                told(got),
+                summary(got),
                 longest.name,
-                told(Some(expected))
+                summary(Some(expected))
             )));
             return found;
         }
@@ -119,14 +119,14 @@ fn same(longest: &Watched, watched: &Watched) -> Vec<Violation> {
         found.push(violation(format!(
             "{} saw {}, and {} did not",
             watched.name,
-            told(Some(more)),
+            summary(Some(more)),
             longest.name
         )));
     }
     found
 }
 
-fn told(event: Option<&Event>) -> String {
+fn summary(event: Option<&Event>) -> String {
     event.map_or_else(
         || "nothing more".to_owned(),
         |e| format!("{} {:?} at revision {} as {}", e.key, e.kind, e.revision, e.content),
@@ -149,7 +149,7 @@ fn differences(name: &str, other: &str, left: &Objects, right: &Objects) -> Opti
 }
 
 fn violation(detail: String) -> Violation {
-    Violation { rule: Rule::WatchesAreWhole, detail }
+    Violation { rule: Rule::WatchesAreComplete, detail }
 }
 
 #[cfg(test)]
@@ -164,7 +164,7 @@ mod tests {
         pairs.iter().map(|(key, content)| ((*key).to_owned(), (*content).to_owned())).collect()
     }
 
-    /// A watcher from the begin, and one that came at revision 3.
+    /// One watcher from the start, and one that joined at revision 3.
     fn right() -> (Vec<Watched>, Objects) {
         let events = vec![
             event(1, Kind::Created, "a", "1"),
@@ -222,7 +222,7 @@ mod tests {
             let found = wrong(|watchers, _| watchers[0].events.swap(at, at + 1));
             assert!(found.iter().any(|text| text.contains("came after revision")), "{at}: {found:?}");
         }
-        // Within one revision both have to tell the same order.
+        // Both must report the same order within a revision.
         let shown = |watchers: &mut [Watched], _: &mut Objects| {
             (watchers[1].since, watchers[1].snapshot) = (0, Objects::new());
             watchers[1].events = watchers[0].events.clone();

@@ -1,4 +1,4 @@
-//! Writes against the state that is there in the end.
+//! Checks recorded writes against the final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,11 @@ pub struct JobFact {
     pub name: String,
     /// Its version: 1 unless it was written again.
     pub version: u32,
-    /// Whether a user stopped it, so that it goes away or is gone already but for its tasks.
+    /// Whether it is stopped or being purged.
     pub ending: bool,
 }
 
-/// Everything that the calls promise of the jobs. Each name is created by one request at most, and deleted by one.
+/// Checks the jobs against the calls. Each name is created by at most one request and deleted by at most one.
 pub fn check(calls: &[Call], jobs: &[JobFact]) -> Vec<Violation> {
     let mut found = requests::check(calls);
     let calls = requests::merged(calls);
@@ -31,7 +31,7 @@ pub fn check(calls: &[Call], jobs: &[JobFact]) -> Vec<Violation> {
             found.push(violation(Rule::DoneOnce, detail));
         }
         if !fates.contains_key(job.name.as_str()) {
-            found.push(violation(Rule::NothingUnasked, format!("nobody created job {}", job.name)));
+            found.push(violation(Rule::NoUnrequestedChanges, format!("nobody created job {}", job.name)));
         }
     }
     for (name, fate) in &fates {
@@ -43,13 +43,13 @@ pub fn check(calls: &[Call], jobs: &[JobFact]) -> Vec<Violation> {
 
 /// The calls about one job.
 #[derive(Default)]
-struct Fate<'a> {
+struct JobCalls<'a> {
     create: Option<&'a Call>,
     delete: Option<&'a Call>,
 }
 
-fn fates(calls: &[Call]) -> BTreeMap<&str, Fate<'_>> {
-    let mut fates: BTreeMap<&str, Fate<'_>> = BTreeMap::new();
+fn fates(calls: &[Call]) -> BTreeMap<&str, JobCalls<'_>> {
+    let mut fates: BTreeMap<&str, JobCalls<'_>> = BTreeMap::new();
     for call in calls {
         let fate = fates.entry(&call.key).or_default();
         match call.op {
@@ -60,12 +60,12 @@ fn fates(calls: &[Call]) -> BTreeMap<&str, Fate<'_>> {
     fates
 }
 
-impl Fate<'_> {
+impl JobCalls<'_> {
     fn judge(&self, name: &str, job: Option<&JobFact>) -> Option<Violation> {
         let created = self.create.map(|call| call.outcome);
         let deleted = self.delete.map(|call| call.outcome);
         let say = |rule, text: String, call: Option<&Call>| {
-            let told = call.map_or_else(String::new, |call| {
+            let summary = call.map_or_else(String::new, |call| {
                 format!(
                     " (call {}, request {}, answered by {})",
                     call.id,
@@ -73,24 +73,22 @@ impl Fate<'_> {
                     call.manager.as_deref().unwrap_or("nobody")
                 )
             });
-            Some(violation(rule, text + &told))
+            Some(violation(rule, text + &summary))
         };
         match (created, deleted, job) {
-            (Some(Outcome::Ok), None | Some(Outcome::Fail), None) => say(
-                Rule::AcknowledgedIsThere,
-                format!("job {name} was acknowledged and is lost"),
-                self.create,
-            ),
+            (Some(Outcome::Ok), None | Some(Outcome::Fail), None) => {
+                say(Rule::NoLostWrites, format!("job {name} was acknowledged and is lost"), self.create)
+            }
             (Some(Outcome::Ok), None | Some(Outcome::Fail), Some(job)) if job.ending => {
-                say(Rule::AcknowledgedIsThere, format!("job {name} ends and nobody ended it"), self.create)
+                say(Rule::NoLostWrites, format!("job {name} ends and nobody ended it"), self.create)
             }
             (_, Some(Outcome::Ok), Some(job)) if !job.ending => say(
-                Rule::AcknowledgedIsThere,
+                Rule::NoLostWrites,
                 format!("job {name} lives on, and its end was acknowledged"),
                 self.delete,
             ),
             (Some(Outcome::Fail), _, Some(_)) => {
-                say(Rule::RefusedIsNotThere, format!("job {name} was refused and is there"), self.create)
+                say(Rule::RejectedHasNoEffect, format!("job {name} was refused and is there"), self.create)
             }
             _ => None,
         }
@@ -137,9 +135,9 @@ pub struct Tally {
     pub acknowledged: usize,
     /// Refused.
     pub refused: usize,
-    /// Nobody knows.
+    /// Outcome unknown.
     pub unknown: usize,
-    /// Calls that were further tries of a request, sent to another manager.
+    /// Retries sent to another manager.
     pub repeated: usize,
     /// Clients that called.
     pub clients: usize,
@@ -215,7 +213,7 @@ mod tests {
             call(Op::Create, "a", Outcome::Fail),
         ];
         assert_eq!(rules(&calls, &[job("a")]), []);
-        assert_eq!(rules(&calls, &[]), [Rule::AcknowledgedIsThere]);
+        assert_eq!(rules(&calls, &[]), [Rule::NoLostWrites]);
     }
 
     #[test]
@@ -232,19 +230,19 @@ mod tests {
 
     #[test]
     fn an_acknowledged_job_that_is_lost_is_found() {
-        assert_eq!(rules(&[call(Op::Create, "a", Outcome::Ok)], &[]), [Rule::AcknowledgedIsThere]);
+        assert_eq!(rules(&[call(Op::Create, "a", Outcome::Ok)], &[]), [Rule::NoLostWrites]);
     }
 
     #[test]
     fn an_acknowledged_job_that_ends_by_itself_is_found() {
         let ending = JobFact { ending: true, ..job("a") };
-        assert_eq!(rules(&[call(Op::Create, "a", Outcome::Ok)], &[ending]), [Rule::AcknowledgedIsThere]);
+        assert_eq!(rules(&[call(Op::Create, "a", Outcome::Ok)], &[ending]), [Rule::NoLostWrites]);
     }
 
     #[test]
     fn a_job_whose_end_was_acknowledged_and_that_lives_on_is_found() {
         let calls = [call(Op::Create, "a", Outcome::Ok), call(Op::Delete, "a", Outcome::Ok)];
-        assert_eq!(rules(&calls, &[job("a")]), [Rule::AcknowledgedIsThere]);
+        assert_eq!(rules(&calls, &[job("a")]), [Rule::NoLostWrites]);
     }
 
     #[test]
@@ -267,12 +265,12 @@ mod tests {
 
     #[test]
     fn a_refused_job_that_is_there_is_found() {
-        assert_eq!(rules(&[call(Op::Create, "a", Outcome::Fail)], &[job("a")]), [Rule::RefusedIsNotThere]);
+        assert_eq!(rules(&[call(Op::Create, "a", Outcome::Fail)], &[job("a")]), [Rule::RejectedHasNoEffect]);
     }
 
     #[test]
     fn a_job_that_nobody_created_is_found() {
-        assert_eq!(rules(&[], &[job("ghost")]), [Rule::NothingUnasked]);
+        assert_eq!(rules(&[], &[job("ghost")]), [Rule::NoUnrequestedChanges]);
     }
 
     #[test]

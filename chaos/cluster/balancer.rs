@@ -1,4 +1,4 @@
-//! Load balancers before the managers of a cluster, from the files that are shipped: only addresses are changed.
+//! Load balancers in front of the managers, from the shipped configuration with only the addresses changed.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -29,8 +29,8 @@ impl Kind {
         }
     }
 
-    /// The shipped file for managers at `managers`, with ports at `own` alone.
-    fn config(self, shipped: &str, own: Ipv4Addr, managers: &[Ipv4Addr], folder: &Path) -> Result<String> {
+    /// The shipped configuration, rewritten to listen on `own` and forward to `managers`.
+    fn config(self, shipped: &str, own: Ipv4Addr, managers: &[Ipv4Addr], directory: &Path) -> Result<String> {
         let mut text = shipped.to_owned();
         for (from, to) in SHIPPED.iter().zip(managers) {
             ensure!(text.contains(from), "the shipped file of {} does not name {from}", self.name());
@@ -40,55 +40,56 @@ impl Kind {
             Self::Haproxy => text.replace("bind :", &format!("bind {own}:")),
             Self::Nginx => text
                 .replace("listen ", &format!("listen {own}:"))
-                .replace("/var/log/nginx/", &format!("{}/nginx-", folder.display())),
+                .replace("/var/log/nginx/", &format!("{}/nginx-", directory.display())),
         })
     }
 
-    /// What runs it in the foreground.
-    fn args(self, config: &Path, folder: &Path) -> Vec<String> {
+    /// Arguments that run it in the foreground.
+    fn args(self, config: &Path, directory: &Path) -> Vec<String> {
         let config = config.display().to_string();
         match self {
             Self::Haproxy => vec!["-db".to_owned(), "-f".to_owned(), config],
             Self::Nginx => {
-                let more = format!("daemon off; pid {}/nginx.pid;", folder.display());
+                let more = format!("daemon off; pid {}/nginx.pid;", directory.display());
                 vec!["-c".to_owned(), config, "-g".to_owned(), more]
             }
         }
     }
 }
 
-/// A balancer that does not run yet, listening at `own` once it does. Its files are in `folder`, the sources in `root`.
+/// Configures a balancer on `own` without starting it. Its files go in `directory`; `root` is the source tree.
 ///
 /// # Errors
 /// When it is not installed, or its shipped file is not as expected.
-pub fn lay_out(
+pub fn configure(
     kind: Kind,
     own: Ipv4Addr,
     managers: &[Ipv4Addr],
-    (root, folder): (&Path, &Path),
+    (root, directory): (&Path, &Path),
 ) -> Result<Process> {
     let program = find(kind.name())?;
     let file = if kind == Kind::Haproxy { "haproxy.cfg" } else { "nginx.conf" };
     let shipped = root.join("config").join(file);
     let text = fs::read_to_string(&shipped).with_context(|| format!("cannot read {}", shipped.display()))?;
-    let config = folder.join(file);
-    fs::write(&config, kind.config(&text, own, managers, folder)?)?;
-    // In the folder: its processes change user and name, and are swept by where they are.
-    let within = ["--chdir".to_owned(), folder.display().to_string(), program.display().to_string()];
+    let config = directory.join(file);
+    fs::write(&config, kind.config(&text, own, managers, directory)?)?;
+    // Its workers change user and name, so clean-up finds them by their working directory.
+    let within = ["--chdir".to_owned(), directory.display().to_string(), program.display().to_string()];
     Ok(Process::new(Program {
         name: kind.name().to_owned(),
         path: PathBuf::from("/usr/bin/env"),
-        args: within.into_iter().chain(kind.args(&config, folder)).map(Into::into).collect(),
-        log: folder.join(format!("{}.log", kind.name())),
+        args: within.into_iter().chain(kind.args(&config, directory)).map(Into::into).collect(),
+        log: directory.join(format!("{}.log", kind.name())),
     }))
 }
 
 fn find(program: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    folders.map(|folder| folder.join(program)).find(|file| file.is_file()).with_context(|| {
-        format!("there is no {program} here: chaos/drill.sh installs what drills need (Debian's packages)")
-    })
+    let directories = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
+    directories
+        .map(|directory| directory.join(program))
+        .find(|file| file.is_file())
+        .with_context(|| format!("{program} is not installed; chaos/drill.sh installs what the drills need"))
 }
 
 #[cfg(test)]

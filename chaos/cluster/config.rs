@@ -7,11 +7,11 @@ use anyhow::{Context as _, Result};
 use quorate_base::format_duration;
 
 use crate::cluster::Plan;
-use crate::cluster::homes::Homes;
-use crate::cluster::ports::Ports;
+use crate::cluster::hosts::Hosts;
+use crate::cluster::ports;
 use crate::cluster::process::Program;
 
-/// The ports of the first manager in the documentation; the others' lie ten apart.
+/// The default ports, for the first manager. Each further manager adds ten.
 pub(super) const DOCUMENTED: [u16; 4] = [7_420, 7_421, 7_422, 7_480];
 
 /// Where one manager listens and keeps its files.
@@ -23,8 +23,8 @@ pub struct ManagerFiles {
     pub api: String,
     /// Address for agents.
     pub agents: String,
-    /// Address that agents are told: the same, or a wire's end.
-    pub agents_told: String,
+    /// Address advertised to agents: the listener or its proxy.
+    pub agents_advertised: String,
     /// Address for the other managers.
     pub raft: String,
     /// Address of metrics and health.
@@ -76,18 +76,18 @@ fn program(role: &str, name: &str, config: &Path, log: &Path, quorate: &Path) ->
 /// Writes the managers' files.
 ///
 /// # Errors
-/// When the disk or the ports refuse.
-pub fn managers(plan: &Plan, homes: &Homes, folder: &Path, ports: &mut Ports) -> Result<Vec<ManagerFiles>> {
+/// Files or ports cannot be set up.
+pub fn managers(plan: &Plan, hosts: &Hosts, directory: &Path) -> Result<Vec<ManagerFiles>> {
     let mut all = Vec::new();
     for number in 1..=u16::try_from(plan.managers)? {
-        let home = homes.addresses.get(usize::from(number - 1));
+        let home = hosts.addresses.get(usize::from(number - 1));
         let apart = if home.is_some() { 0 } else { 10 };
         let [api, agents, raft, admin] = DOCUMENTED.map(|port| port + apart * (number - 1));
-        let mut at = |wanted: u16| {
+        let at = |wanted: u16| {
             if let Some(home) = home {
                 return Ok(format!("{home}:{wanted}"));
             }
-            let port = if plan.documented_ports { ports.prefer(wanted) } else { ports.any() }?;
+            let port = if plan.documented_ports { ports::prefer(wanted) } else { ports::any() }?;
             Ok::<String, anyhow::Error>(format!("127.0.0.1:{port}"))
         };
         let (name, wire, agents) = (format!("m{number}"), agents + 5, at(agents)?);
@@ -95,16 +95,16 @@ pub fn managers(plan: &Plan, homes: &Homes, folder: &Path, ports: &mut Ports) ->
             api: at(api)?,
             raft: at(raft)?,
             admin: at(admin)?,
-            agents_told: if plan.wired { at(wire)? } else { agents.clone() },
+            agents_advertised: if plan.proxied { at(wire)? } else { agents.clone() },
             agents,
-            config: folder.join(format!("{name}.toml")),
-            data: folder.join(&name),
-            log: folder.join(format!("{name}.log")),
+            config: directory.join(format!("{name}.toml")),
+            data: directory.join(&name),
+            log: directory.join(format!("{name}.log")),
             name,
         });
     }
-    let drain = format_duration(homes.drain);
-    let security = security(homes);
+    let drain = format_duration(hosts.drain);
+    let security = security(hosts);
     let peers: Vec<String> = all.iter().map(|files| format!("{} = {:?}", files.name, files.raft)).collect();
     for files in &all {
         let text = format!(
@@ -120,7 +120,7 @@ pub fn managers(plan: &Plan, homes: &Homes, folder: &Path, ports: &mut Ports) ->
             files.data,
             files.api,
             files.agents,
-            files.agents_told,
+            files.agents_advertised,
             files.admin,
             files.raft,
             peers.join(", "),
@@ -131,25 +131,25 @@ pub fn managers(plan: &Plan, homes: &Homes, folder: &Path, ports: &mut Ports) ->
     Ok(all)
 }
 
-/// Writes the agents' files. Zones go round: a, b, c.
+/// Writes the agents' configuration. Zones rotate through a, b and c.
 ///
 /// # Errors
-/// When the disk refuses.
+/// An I/O error occurs.
 pub fn agents(
     plan: &Plan,
-    homes: &Homes,
-    folder: &Path,
+    hosts: &Hosts,
+    directory: &Path,
     managers: &[ManagerFiles],
 ) -> Result<Vec<AgentFiles>> {
-    let security = security(homes);
-    let addresses: Vec<&str> = managers.iter().map(|files| files.agents_told.as_str()).collect();
+    let security = security(hosts);
+    let addresses: Vec<&str> = managers.iter().map(|files| files.agents_advertised.as_str()).collect();
     let mut all = Vec::new();
     for (number, zone) in (1..=plan.agents).zip(["a", "b", "c"].into_iter().cycle()) {
         let name = format!("n{number}");
         let files = AgentFiles {
-            config: folder.join(format!("{name}.toml")),
-            data: folder.join(&name),
-            log: folder.join(format!("{name}.log")),
+            config: directory.join(format!("{name}.toml")),
+            data: directory.join(&name),
+            log: directory.join(format!("{name}.log")),
             name,
         };
         let text = format!(
@@ -168,8 +168,8 @@ pub fn agents(
     Ok(all)
 }
 
-fn security(homes: &Homes) -> &'static str {
-    if homes.protected_otherwise() { "plaintext-anywhere" } else { "plaintext-loopback" }
+fn security(hosts: &Hosts) -> &'static str {
+    if hosts.beyond_loopback() { "plaintext-anywhere" } else { "plaintext-loopback" }
 }
 
 fn write(path: &Path, text: &str) -> Result<()> {

@@ -1,8 +1,7 @@
-//! A disk in memory that does what disks are feared for: it forgets what was not synced when its power is cut, keeps half
-//! a write, fails, fills up and slows down.
+//! An in-memory disk with injectable faults: lost unsynced data, torn writes, failed or slow syncs, and no space.
 //!
-//! Here is what it holds; `mount` shows it to processes as a file system. Names are durable at once, contents only by
-//! `fsync` or `fdatasync` of their file.
+//! This is the model; `mount` exposes it as a file system. Names are durable at once, contents only after `fsync` or
+//! `fdatasync`.
 
 mod mount;
 
@@ -14,30 +13,30 @@ use quorate_base::Rng;
 
 pub use self::mount::Disk;
 
-/// The root folder.
+/// The root directory.
 const ROOT: u64 = 1;
-/// What a disk writes in one piece, in bytes.
+/// The unit of atomic writes, in bytes.
 const SECTOR: u64 = 512;
 
-/// Why something is refused.
+/// Why an operation failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Refusal {
-    /// There is no such file or folder, or it is the other of both.
+    /// The entry does not exist or has the wrong type.
     Missing,
-    /// There is one already.
+    /// The entry already exists.
     Exists,
-    /// The folder holds something.
+    /// The directory is not empty.
     NotEmpty,
-    /// No room is left.
+    /// No space is left.
     Full,
     /// The device failed.
     Broken,
 }
 
-/// What is wrong with the disk now.
+/// The active faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Trouble {
-    /// Whoever syncs hears of a failure, and what he wrote is lost.
+struct DiskFaults {
+    /// Syncs fail and lose the unsynced data.
     syncs_fail: bool,
     /// Files cannot grow.
     full: bool,
@@ -45,7 +44,7 @@ struct Trouble {
     delay: Duration,
 }
 
-/// What a file was told since its last sync.
+/// An unsynced change to a file.
 #[derive(Clone, Debug)]
 enum Change {
     Write { at: usize, bytes: Vec<u8> },
@@ -68,7 +67,7 @@ impl Change {
         }
     }
 
-    /// What is left of it when the power goes while it is being written.
+    /// The part that survives a power loss during the write.
     fn torn(self, rng: &mut Rng) -> Self {
         match self {
             Self::Write { at, mut bytes } => {
@@ -99,7 +98,7 @@ impl Content {
         self.pending.drain(..).for_each(|change| change.apply(&mut self.durable));
     }
 
-    /// Of what was not synced, some has reached the disk by itself: any of it, in any order, one of it in part.
+    /// Keeps a random subset of the unsynced changes, in any order, one of them torn.
     fn lose_power(&mut self, rng: &mut Rng) {
         let kept = rng.between(0, 100);
         let torn = rng.below(self.pending.len() as u64);
@@ -120,22 +119,22 @@ enum Node {
     File(Content),
 }
 
-/// All that is on a disk. What has lost its name stays: somebody may have it open.
+/// The contents of a disk. Unlinked files are kept, since they may still be open.
 #[derive(Debug)]
-struct Platter {
+struct Contents {
     nodes: BTreeMap<u64, Node>,
-    trouble: Trouble,
-    /// How often there was no room.
+    trouble: DiskFaults,
+    /// Number of operations that failed for lack of space.
     refused: u64,
 }
 
-impl Platter {
+impl Contents {
     fn new() -> Self {
         let nodes = BTreeMap::from([(ROOT, Node::Folder(BTreeMap::new()))]);
-        Self { nodes, trouble: Trouble::default(), refused: 0 }
+        Self { nodes, trouble: DiskFaults::default(), refused: 0 }
     }
 
-    fn folder(&mut self, id: u64) -> Result<&mut BTreeMap<OsString, u64>, Refusal> {
+    fn directory(&mut self, id: u64) -> Result<&mut BTreeMap<OsString, u64>, Refusal> {
         match self.nodes.get_mut(&id) {
             Some(Node::Folder(names)) => Ok(names),
             _ => Err(Refusal::Missing),
@@ -149,14 +148,14 @@ impl Platter {
         }
     }
 
-    fn find(&mut self, folder: u64, name: &OsStr) -> Result<u64, Refusal> {
-        self.folder(folder)?.get(name).copied().ok_or(Refusal::Missing)
+    fn find(&mut self, directory: u64, name: &OsStr) -> Result<u64, Refusal> {
+        self.directory(directory)?.get(name).copied().ok_or(Refusal::Missing)
     }
 
-    fn add(&mut self, folder: u64, name: &OsStr, node: Node) -> Result<u64, Refusal> {
+    fn add(&mut self, directory: u64, name: &OsStr, node: Node) -> Result<u64, Refusal> {
         let id = self.nodes.last_key_value().map_or(ROOT, |(id, _)| *id) + 1;
         let full = self.trouble.full;
-        let names = self.folder(folder)?;
+        let names = self.directory(directory)?;
         if names.contains_key(name) {
             return Err(Refusal::Exists);
         }
@@ -168,22 +167,23 @@ impl Platter {
         Ok(id)
     }
 
-    fn remove(&mut self, folder: u64, name: &OsStr) -> Result<(), Refusal> {
-        let id = self.find(folder, name)?;
-        if self.folder(id).is_ok_and(|names| !names.is_empty()) {
+    fn remove(&mut self, directory: u64, name: &OsStr) -> Result<(), Refusal> {
+        let id = self.find(directory, name)?;
+        if self.directory(id).is_ok_and(|names| !names.is_empty()) {
             return Err(Refusal::NotEmpty);
         }
-        self.folder(folder)?.remove(name);
+        self.directory(directory)?.remove(name);
         Ok(())
     }
 
     fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<(), Refusal> {
         let id = self.find(from.0, from.1)?;
-        if self.find(to.0, to.1).is_ok_and(|there| self.folder(there).is_ok_and(|names| !names.is_empty())) {
+        if self.find(to.0, to.1).is_ok_and(|there| self.directory(there).is_ok_and(|names| !names.is_empty()))
+        {
             return Err(Refusal::NotEmpty);
         }
-        self.folder(to.0)?.insert(to.1.to_owned(), id);
-        self.folder(from.0)?.remove(from.1);
+        self.directory(to.0)?.insert(to.1.to_owned(), id);
+        self.directory(from.0)?.remove(from.1);
         Ok(())
     }
 
@@ -241,7 +241,7 @@ impl Platter {
 mod tests {
     use super::*;
 
-    fn file(disk: &mut Platter, name: &str) -> u64 {
+    fn file(disk: &mut Contents, name: &str) -> u64 {
         disk.add(ROOT, OsStr::new(name), Node::File(Content::default())).unwrap()
     }
 
@@ -249,7 +249,7 @@ mod tests {
     fn a_power_cut_takes_only_what_was_not_synced() {
         let (mut lost, mut kept, mut torn) = (0, 0, 0);
         for seed in 0..200 {
-            let mut disk = Platter::new();
+            let mut disk = Contents::new();
             let id = file(&mut disk, "a");
             disk.write(id, 0, &[1; 1024]).unwrap();
             disk.sync(id).unwrap();
@@ -270,14 +270,14 @@ mod tests {
 
     #[test]
     fn a_failed_sync_is_told_and_loses_the_bytes() {
-        let mut disk = Platter::new();
+        let mut disk = Contents::new();
         let id = file(&mut disk, "a");
         disk.write(id, 0, b"old").unwrap();
         disk.sync(id).unwrap();
         disk.write(id, 0, b"new").unwrap();
         disk.trouble.syncs_fail = true;
         assert_eq!(disk.sync(id), Err(Refusal::Broken));
-        disk.trouble = Trouble::default();
+        disk.trouble = DiskFaults::default();
         disk.sync(id).unwrap();
         disk.lose_power(&mut Rng::seeded(1));
         assert_eq!(disk.read(id, 0, 9).unwrap(), b"old");
@@ -285,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_takes_what_needs_no_room() {
-        let mut disk = Platter::new();
+        let mut disk = Contents::new();
         let id = file(&mut disk, "a");
         disk.write(id, 0, b"four").unwrap();
         disk.trouble.full = true;
@@ -298,13 +298,13 @@ mod tests {
     }
 
     #[test]
-    fn names_move_and_folders_with_something_in_them_stay() {
-        let mut disk = Platter::new();
-        let folder = disk.add(ROOT, OsStr::new("f"), Node::Folder(BTreeMap::new())).unwrap();
+    fn names_move_and_directories_with_something_in_them_stay() {
+        let mut disk = Contents::new();
+        let directory = disk.add(ROOT, OsStr::new("f"), Node::Folder(BTreeMap::new())).unwrap();
         let id = file(&mut disk, "a");
-        disk.rename((ROOT, OsStr::new("a")), (folder, OsStr::new("b"))).unwrap();
+        disk.rename((ROOT, OsStr::new("a")), (directory, OsStr::new("b"))).unwrap();
         assert_eq!(
-            (disk.find(folder, OsStr::new("b")), disk.find(ROOT, OsStr::new("a"))),
+            (disk.find(directory, OsStr::new("b")), disk.find(ROOT, OsStr::new("a"))),
             (Ok(id), Err(Refusal::Missing))
         );
         assert_eq!(disk.remove(ROOT, OsStr::new("f")), Err(Refusal::NotEmpty));

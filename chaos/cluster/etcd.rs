@@ -1,44 +1,43 @@
-//! Three real members of etcd, the peer of the benchmarks: beside our managers, on the same disk and loopback.
+//! A three-member etcd cluster on the same disk and network as the managers, for comparison.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use quorate_base::Rng;
 
 use crate::cluster::disk::Disk;
-use crate::cluster::homes::Homes;
-use crate::cluster::ports::Ports;
+use crate::cluster::hosts::Hosts;
+use crate::cluster::ports;
 use crate::cluster::process::{Process, Program};
 use crate::cluster::stop_all;
-use crate::etcd::{Etcd, Seen};
+use crate::etcd::{Etcd, MemberStatus};
 use crate::term::Note;
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 
 /// Members.
 const MEMBERS: usize = 3;
 /// Ports for clients and for members, where each has an address of its own.
 const DOCUMENTED: [u16; 2] = [2379, 2380];
 
-/// How soon a member counts as dead.
+/// Heartbeat and election timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Timing {
-    /// As etcd comes: heartbeats each 100 ms, election after 1000 ms.
+    /// Etcd's defaults: heartbeat 100 ms, election 1000 ms.
     Defaults,
-    /// Those of our managers, who wait 300 ms at least for a silent leader.
+    /// Matches Quorate, which waits at least 300 ms for a silent leader.
     Tuned,
 }
 
 impl Timing {
-    /// The settings in words.
-    pub const fn told(self) -> &'static str {
+    /// A description of the settings.
+    pub const fn summary(self) -> &'static str {
         match self {
             Self::Defaults => "defaults, heartbeat 100 ms, election 1000 ms",
             Self::Tuned => "tuned as ours: heartbeat 40 ms, election 300 ms",
         }
     }
 
-    /// Nothing at all for the defaults: they are etcd's own.
+    /// Command-line flags; none for the defaults.
     fn flags(self) -> &'static [&'static str] {
         match self {
             Self::Defaults => &[],
@@ -58,34 +57,33 @@ pub struct Member {
     pub data: PathBuf,
 }
 
-/// Processes that end with this value.
+/// The etcd processes. Dropping it kills them.
 #[derive(Debug)]
 pub struct EtcdCluster {
     /// The members.
     pub members: Vec<Member>,
-    /// How soon a member counts as dead.
+    /// Heartbeat and election timeouts.
     pub timing: Timing,
     /// Its version; empty before it was ready for the first time.
     pub version: String,
-    /// What members keep their data on, where that can fail.
+    /// The members' fault-injecting disks, if mounted.
     pub disks: Vec<Disk>,
 }
 
 impl EtcdCluster {
-    /// Lays out folders and ports below `folder`, which the owner removes; starts nothing. The members live at `homes`, as
-    /// our managers do.
+    /// Configures members on `hosts` with data under `directory`, which the caller removes. Starts nothing.
     ///
     /// # Errors
-    /// When there is no etcd here, or the disk or the ports refuse.
-    pub fn lay_out(folder: &Path, timing: Timing, homes: &Homes) -> Result<Self> {
+    /// Etcd is not installed, or files or ports cannot be set up.
+    pub fn configure(directory: &Path, timing: Timing, hosts: &Hosts) -> Result<Self> {
         let program = find()?;
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        let mut ports = Ports::new(Rng::from_entropy());
+        std::fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create {}", directory.display()))?;
         let mut places = Vec::new();
         for index in 0..MEMBERS {
-            let mut url = |port| match homes.addresses.get(index) {
+            let url = |port| match hosts.addresses.get(index) {
                 Some(address) => Ok(format!("http://{address}:{port}")),
-                None => ports.any().map(|port| format!("http://127.0.0.1:{port}")),
+                None => ports::any().map(|port| format!("http://127.0.0.1:{port}")),
             };
             places.push((format!("e{}", index + 1), url(DOCUMENTED[0])?, url(DOCUMENTED[1])?));
         }
@@ -94,7 +92,7 @@ impl EtcdCluster {
             .iter()
             .enumerate()
             .map(|(index, (name, client, peer))| {
-                let data = folder.join(name);
+                let data = directory.join(name);
                 let args = [
                     format!("--name={name}"),
                     format!("--data-dir={}", data.display()),
@@ -108,16 +106,16 @@ impl EtcdCluster {
                     name: format!("etcd {name}"),
                     path: program.clone(),
                     args: args.iter().map(Into::into).chain(timing.flags().iter().map(Into::into)).collect(),
-                    log: folder.join(format!("{name}.log")),
+                    log: directory.join(format!("{name}.log")),
                 };
-                let process = Process::new(homes.program(index, program));
+                let process = Process::new(hosts.program(index, program));
                 Ok(Member { process, api: Etcd::new(name, client)?, data })
             })
             .collect::<Result<_>>()?;
         Ok(Self { members, timing, version: String::new(), disks: Vec::new() })
     }
 
-    /// Starts all members, without waiting for what they do.
+    /// Starts all members without waiting for readiness.
     ///
     /// # Errors
     /// When one cannot be started.
@@ -125,41 +123,41 @@ impl EtcdCluster {
         self.members.iter_mut().try_for_each(|member| member.process.start().map(drop))
     }
 
-    /// Waits until one member leads and all others that run follow it. Returns which, and what it says.
+    /// Waits until all running members follow one leader. Returns its index and status.
     ///
     /// # Errors
-    /// When that is not so within `limit`, or a member has ended by itself.
-    pub async fn ready(&mut self, limit: Duration, note: &Note) -> Result<(usize, Seen)> {
+    /// `limit` expires, or a member exits.
+    pub async fn ready(&mut self, limit: Duration, note: &Note) -> Result<(usize, MemberStatus)> {
         let (index, seen) = until("etcd to be ready", limit, async || {
             self.members.iter_mut().try_for_each(|member| member.process.must_run())?;
-            Ok(self.agreed_leader().await.map_or_else(Look::NotYet, Look::Done).noted(note))
+            Ok(self.agreed_leader().await.map_or_else(Poll::NotYet, Poll::Done).noted(note))
         })
         .await?;
         self.version.clone_from(&seen.version);
         Ok((index, seen))
     }
 
-    async fn agreed_leader(&self) -> Result<(usize, Seen), String> {
+    async fn agreed_leader(&self) -> Result<(usize, MemberStatus), String> {
         let mut seen = Vec::new();
         for (index, member) in self.members.iter().enumerate() {
             if member.process.pid().is_some() {
                 let status = member.api.status().await;
-                seen.push((index, status.map_err(|_| format!("{} does not answer", member.api.name))?));
+                seen.push((index, status.map_err(|_| format!("{} does not respond", member.api.name))?));
             }
         }
         let leads = seen.iter().find(|(_, own)| own.leader == own.member && own.leader != 0);
         let (index, leader) = leads.cloned().ok_or_else(|| "no member leads".to_owned())?;
-        let astray = |other: &Seen| other.leader != leader.member || other.term != leader.term;
-        if seen.iter().any(|(_, other)| astray(other)) {
+        let misrouted = |other: &MemberStatus| other.leader != leader.member || other.term != leader.term;
+        if seen.iter().any(|(_, other)| misrouted(other)) {
             return Err("not all members follow the leader yet".to_owned());
         }
         Ok((index, leader))
     }
 
-    /// Ends all members.
+    /// Stops all members.
     ///
     /// # Errors
-    /// When one cannot be ended.
+    /// A process cannot be stopped.
     pub async fn stop(&mut self) -> Result<()> {
         stop_all(self.members.iter_mut().map(|member| &mut member.process).collect()).await
     }
@@ -168,7 +166,8 @@ impl EtcdCluster {
 /// Where the executable is.
 fn find() -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|folder| folder.join("etcd")).find(|file| file.is_file());
+    let found =
+        std::env::split_paths(&path).map(|directory| directory.join("etcd")).find(|file| file.is_file());
     let Some(found) = found else {
         bail!(
             "there is no etcd on the PATH to measure against; install it (Debian: apt-get install etcd-server), or \

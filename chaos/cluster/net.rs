@@ -1,13 +1,13 @@
-//! Managers in networks of their own, each with a cable to one switch, so that packets between two can be lost.
+//! One network namespace per manager, joined by a bridge, so that traffic between any two can be dropped.
 //!
-//! Agents, clients and the harness are at the switch itself. Needs a [world](crate::world) of its own.
+//! Agents, clients and the harness use the bridge itself. Needs [private namespaces](crate::namespaces).
 
 use std::net::Ipv4Addr;
 
 use anyhow::Result;
 
-use crate::cluster::homes::Homes;
-use crate::world::run;
+use crate::cluster::hosts::Hosts;
+use crate::namespaces::run;
 
 /// The network's name for manager `index`.
 fn name(index: usize) -> String {
@@ -27,10 +27,10 @@ pub struct Net {
 }
 
 impl Net {
-    /// Lays cables for so many managers.
+    /// Creates the namespaces and links.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// A network command fails.
     pub fn lay(managers: usize) -> Result<Self> {
         run(&["ip", "link", "add", "switch", "type", "bridge"])?;
         run(&["ip", "address", "add", "10.77.0.254/24", "dev", "switch"])?;
@@ -48,43 +48,43 @@ impl Net {
         Ok(Self { managers })
     }
 
-    /// How many managers have a cable.
+    /// The number of managers.
     pub const fn managers(&self) -> usize {
         self.managers
     }
 
-    /// Homes of the managers there.
-    pub fn homes(&self) -> Homes {
+    /// The managers' hosts in this network.
+    pub fn hosts(&self) -> Hosts {
         let addresses = (0..self.managers).map(address).collect();
         let within = (0..self.managers).map(Self::inside).collect();
-        Homes { addresses, within, ..Homes::default() }
+        Hosts { addresses, within, ..Hosts::default() }
     }
 
-    /// What starts a program in the network of a manager.
+    /// The command prefix that runs a program in a manager's namespace.
     pub fn inside(index: usize) -> Vec<String> {
         vec!["/usr/bin/nsenter".to_owned(), format!("--net=/run/netns/{}", name(index)), "--".to_owned()]
     }
 
-    /// From now on, what manager `from` sends does not reach manager `to`.
+    /// Drops packets from manager `from` to manager `to`.
     ///
     /// # Errors
-    /// When the kernel refuses.
+    /// A network command fails.
     pub fn lose(&self, from: usize, to: usize) -> Result<()> {
         self.filter(to, &["-A", "INPUT", "-s", &address(from).to_string(), "-j", "DROP"])
     }
 
-    /// Everything arrives again.
+    /// Removes all filters.
     ///
     /// # Errors
-    /// When the kernel refuses.
-    pub fn mend(&self) -> Result<()> {
+    /// A network command fails.
+    pub fn heal(&self) -> Result<()> {
         (0..self.managers).try_for_each(|index| self.filter(index, &["-F"]))
     }
 
-    /// Changes what the kernel does with the packets that reach a manager.
+    /// Changes the iptables rules for a manager's incoming packets.
     ///
     /// # Errors
-    /// When it refuses.
+    /// The command fails.
     pub fn filter(&self, index: usize, rule: &[&str]) -> Result<()> {
         let inside = Self::inside(index);
         let inside: Vec<&str> = inside.iter().map(String::as_str).collect();

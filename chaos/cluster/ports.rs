@@ -1,73 +1,65 @@
-//! Free ports on loopback.
+//! Loopback ports that stay reserved until the harness exits.
+//!
+//! A reservation is a bound socket that does not listen. A server can listen on the port, die and listen again, and the
+//! kernel hands the port to nobody else in between.
 
-use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, TcpListener};
+use std::io;
+use std::net::Ipv4Addr;
 
 use anyhow::{Context as _, Result};
-use quorate_base::Rng;
+use tokio::net::TcpSocket;
 
-/// Below the range from which the system takes the source ports of outgoing connections: a port of a dead manager must
-/// still be free when it starts again.
-const RANGE: (u64, u64) = (20_000, 32_000);
-
-/// Hands out ports that nobody listens on, none twice.
-#[derive(Debug)]
-pub struct Ports {
-    rng: Rng,
-    given: BTreeSet<u16>,
+/// Reserves any free port.
+///
+/// # Errors
+/// No port is free.
+pub fn any() -> Result<u16> {
+    reserve(0).context("cannot reserve a port on 127.0.0.1")
 }
 
-impl Ports {
-    /// Ports in an order drawn from `rng`, so that runs side by side rarely meet.
-    pub const fn new(rng: Rng) -> Self {
-        Self { rng, given: BTreeSet::new() }
-    }
-
-    /// Any free port.
-    ///
-    /// # Errors
-    /// When a thousand tries find none.
-    pub fn any(&mut self) -> Result<u16> {
-        (0..1_000)
-            .map(|_| u16::try_from(self.rng.between(RANGE.0, RANGE.1)).unwrap_or(u16::MAX))
-            .find(|&port| !self.given.contains(&port) && is_free(port))
-            .inspect(|&port| {
-                self.given.insert(port);
-            })
-            .context("no free port on 127.0.0.1 between 20000 and 32000")
-    }
-
-    /// `wanted` when it is free, else any.
-    ///
-    /// # Errors
-    /// As [`Ports::any`].
-    pub fn prefer(&mut self, wanted: u16) -> Result<u16> {
-        if is_free(wanted) && self.given.insert(wanted) { Ok(wanted) } else { self.any() }
-    }
+/// Reserves `wanted` if it is free, and any other port if not.
+///
+/// # Errors
+/// No port is free.
+pub fn prefer(wanted: u16) -> Result<u16> {
+    reserve(wanted).or_else(|_| any())
 }
 
-fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+fn reserve(port: u16) -> io::Result<u16> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    // Set after binding: servers may share the port, but a second reservation of it fails.
+    socket.set_reuseaddr(true)?;
+    Ok(std::mem::ManuallyDrop::new(socket).local_addr()?.port())
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::net::{TcpListener, TcpStream};
+
     use super::*;
 
     #[test]
     fn a_port_in_use_is_not_handed_out() {
-        let mut ports = Ports::new(Rng::seeded(1));
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let taken = listener.local_addr().unwrap().port();
-        assert_ne!(ports.prefer(taken).unwrap(), taken);
+        assert_ne!(prefer(taken).unwrap(), taken);
     }
 
     #[test]
     fn no_port_is_handed_out_twice() {
-        let mut ports = Ports::new(Rng::from_entropy());
-        let first = ports.any().unwrap();
-        assert_ne!(ports.prefer(first).unwrap(), first);
-        let all: BTreeSet<u16> = (0..100).map(|_| ports.any().unwrap()).collect();
+        let all: BTreeSet<u16> = (0..100).map(|_| any().unwrap()).collect();
         assert_eq!(all.len(), 100);
+    }
+
+    #[test]
+    fn a_port_stays_reserved_between_servers() {
+        let port = any().unwrap();
+        for _ in 0..2 {
+            assert_ne!(prefer(port).unwrap(), port);
+            let _server = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).unwrap();
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+        }
     }
 }

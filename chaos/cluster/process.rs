@@ -1,4 +1,4 @@
-//! One process of ours: its own process group, its output in a file, gone when its owner is gone.
+//! A child process with its own process group and log file, killed when its owner exits.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 
 /// How to start a process.
 #[derive(Clone, Debug)]
@@ -44,6 +44,11 @@ impl Process {
         &self.program.name
     }
 
+    /// Sets the executable of the next start.
+    pub fn set_executable(&mut self, path: &Path) {
+        path.clone_into(&mut self.program.path);
+    }
+
     /// Starts it.
     ///
     /// Call it on a thread that lives as long as the harness: the kernel kills the process when that thread ends, so
@@ -54,7 +59,7 @@ impl Process {
     pub fn start(&mut self) -> Result<u32> {
         let program = &self.program;
         if self.child.is_some() {
-            bail!("{} runs already", program.name);
+            bail!("{} is already running", program.name);
         }
         let log = File::options()
             .create(true)
@@ -79,32 +84,32 @@ impl Process {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Sends a signal, without waiting for what it does.
+    /// Sends a signal without waiting.
     ///
     /// # Errors
     /// When it does not run.
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        let pid = self.pid().with_context(|| format!("{} does not run", self.program.name))?;
+        let pid = self.pid().with_context(|| format!("{} is not running", self.program.name))?;
         signal::kill(Pid::from_raw(i32::try_from(pid)?), signal)
             .with_context(|| format!("cannot send {signal} to {}", self.program.name))
     }
 
-    /// Waits until it has ended.
+    /// Waits for it to exit.
     ///
     /// # Errors
-    /// When it does not run, or runs on for longer than `limit`.
+    /// It is not running, or does not exit within `limit`.
     pub async fn ended(&mut self, limit: Duration) -> Result<ExitStatus> {
         let name = self.program.name.clone();
-        let child = self.child.as_mut().with_context(|| format!("{name} does not run"))?;
-        let status = until(&format!("the end of {name}"), limit, async || {
-            Ok(child.try_wait()?.map_or_else(|| Look::NotYet("it still runs".to_owned()), Look::Done))
+        let child = self.child.as_mut().with_context(|| format!("{name} is not running"))?;
+        let status = until(&format!("{name} to exit"), limit, async || {
+            Ok(child.try_wait()?.map_or_else(|| Poll::NotYet("still running".to_owned()), Poll::Done))
         })
         .await?;
         self.child = None;
         Ok(status)
     }
 
-    /// Asks it to end and waits; kills it when it does not end within `limit`.
+    /// Sends SIGTERM and waits; kills it after `limit`.
     ///
     /// # Errors
     /// When it cannot be killed.
@@ -115,7 +120,7 @@ impl Process {
         self.stopped(limit).await
     }
 
-    /// Waits for the end of one that was asked for it; kills it when it does not end within `limit`.
+    /// Waits for a signalled process to exit; kills it after `limit`.
     ///
     /// # Errors
     /// When it cannot be killed.
@@ -127,10 +132,10 @@ impl Process {
         Ok(())
     }
 
-    /// Whether it does not run any more, however it ended.
+    /// Whether it has exited.
     ///
     /// # Errors
-    /// When the system does not say.
+    /// Its status cannot be read.
     pub fn has_ended(&mut self) -> Result<bool> {
         let Some(child) = self.child.as_mut() else { return Ok(true) };
         let ended = child.try_wait()?.is_some();
@@ -140,18 +145,18 @@ impl Process {
         Ok(ended)
     }
 
-    /// The process must run: a dead one is an error with the end of its log.
+    /// Checks that the process has not exited unexpectedly.
     ///
     /// # Errors
-    /// When it has ended by itself.
+    /// It has exited. The error includes the end of its log.
     pub fn must_run(&mut self) -> Result<()> {
         let Some(child) = self.child.as_mut() else { return Ok(()) };
         let Some(status) = child.try_wait()? else { return Ok(()) };
         self.child = None;
         bail!(
-            "{} ended by itself ({}); the end of its log:\n{}",
+            "{} exited unexpectedly ({}); the end of its log:\n{}",
             self.program.name,
-            in_words(status),
+            describe_exit(status),
             self.log_tail(12)
         );
     }
@@ -165,14 +170,14 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if let Some(child) = self.child.as_mut() {
-            // Only a process that is gone already refuses: nothing is left to do then.
+            // These fail only if the process is already gone.
             drop(child.kill());
             drop(child.wait());
         }
     }
 }
 
-/// A command that the kernel kills together with the harness, where `setpriv` (util-linux) is there to ask for it.
+/// A command that dies with the harness, if `setpriv` (util-linux) is available.
 fn die_with_us(path: &Path) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     if setpriv.exists() {
@@ -184,7 +189,7 @@ fn die_with_us(path: &Path) -> Command {
     }
 }
 
-fn in_words(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit code {code}"),
         (None, Some(number)) => format!("signal {number}"),
@@ -207,39 +212,39 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_secs(20);
 
-    fn shell(folder: &TempDir, script: &str) -> Process {
+    fn shell(directory: &TempDir, script: &str) -> Process {
         Process::new(Program {
             name: "shell".to_owned(),
             path: PathBuf::from("/bin/sh"),
             args: vec!["-c".into(), script.into()],
-            log: folder.path().join("log"),
+            log: directory.path().join("log"),
         })
     }
 
     #[tokio::test]
     async fn a_process_that_ends_by_itself_is_reported_with_its_log() {
-        let folder = TempDir::new().unwrap();
-        let mut process = shell(&folder, "echo port in use; exit 3");
+        let directory = TempDir::new().unwrap();
+        let mut process = shell(&directory, "echo port in use; exit 3");
         process.start().unwrap();
         let error = until("the end", LIMIT, async || {
-            Ok(process.must_run().err().map_or(Look::NotYet(String::new()), Look::Done))
+            Ok(process.must_run().err().map_or(Poll::NotYet(String::new()), Poll::Done))
         })
         .await
         .unwrap();
         assert_eq!(
             error.to_string(),
-            "shell ended by itself (exit code 3); the end of its log:\nport in use"
+            "shell exited unexpectedly (exit code 3); the end of its log:\nport in use"
         );
         assert!(process.pid().is_none());
     }
 
     #[tokio::test]
     async fn a_process_that_ignores_the_request_to_end_is_killed() {
-        let folder = TempDir::new().unwrap();
-        let mut process = shell(&folder, "trap '' TERM; echo ready; while :; do sleep 1; done");
+        let directory = TempDir::new().unwrap();
+        let mut process = shell(&directory, "trap '' TERM; echo ready; while :; do sleep 1; done");
         process.start().unwrap();
         until("its start", LIMIT, async || {
-            Ok(if process.log_tail(1) == "ready" { Look::Done(()) } else { Look::NotYet(String::new()) })
+            Ok(if process.log_tail(1) == "ready" { Poll::Done(()) } else { Poll::NotYet(String::new()) })
         })
         .await
         .unwrap();
@@ -249,8 +254,8 @@ mod tests {
 
     #[tokio::test]
     async fn dropping_the_owner_kills_the_process() {
-        let folder = TempDir::new().unwrap();
-        let mut process = shell(&folder, "sleep 1000");
+        let directory = TempDir::new().unwrap();
+        let mut process = shell(&directory, "sleep 1000");
         let pid = process.start().unwrap();
         drop(process);
         assert!(!Path::new(&format!("/proc/{pid}")).exists());
@@ -258,9 +263,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_running_process_is_not_started_twice() {
-        let folder = TempDir::new().unwrap();
-        let mut process = shell(&folder, "sleep 1000");
+        let directory = TempDir::new().unwrap();
+        let mut process = shell(&directory, "sleep 1000");
         process.start().unwrap();
-        assert_eq!(process.start().unwrap_err().to_string(), "shell runs already");
+        assert_eq!(process.start().unwrap_err().to_string(), "shell is already running");
     }
 }

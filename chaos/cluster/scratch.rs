@@ -1,4 +1,4 @@
-//! The folder of one run, and the traces of runs whose harness was killed.
+//! A run's temporary directory, and clean-up after runs that were killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,14 +7,14 @@ use anyhow::{Context as _, Result};
 
 use crate::cluster::sweep;
 
-/// How the folders of all runs are called, in the system's folder for temporary files.
+/// Name prefix of run directories.
 const PREFIX: &str = "quorate-run-";
-/// Says, in a run's folder, which process owns it: its id and when it began.
+/// File with the owner's pid and start time.
 const OWNER: &str = "owner";
-/// Says, in a run's folder, which cluster's containers belong to it.
+/// File with the cluster id, which identifies the run's containers.
 const CLUSTER: &str = "cluster-id";
 
-/// A folder that goes with its run, unless it is kept.
+/// A directory that is removed on drop unless it is kept.
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
@@ -22,7 +22,7 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// A new folder below the system's one for temporary files.
+    /// Creates a directory under the system's temporary directory.
     ///
     /// # Errors
     /// When it cannot be created.
@@ -42,23 +42,23 @@ impl Scratch {
         &self.path
     }
 
-    /// Notes whose containers belong to the run.
+    /// Records the cluster id for container clean-up.
     ///
     /// # Errors
     /// When it cannot be written.
     pub fn note_cluster(&self, cluster_id: &str) -> Result<()> {
-        fs::write(self.path.join(CLUSTER), cluster_id).context("cannot note the cluster's id")
+        fs::write(self.path.join(CLUSTER), cluster_id).context("cannot record the cluster id")
     }
 
-    /// Keeps the folder after the run, for reading its logs.
+    /// Keeps the directory after the run, for reading its logs.
     pub fn keep(&mut self) {
         self.kept = true;
     }
 
-    /// Ends what still runs of it. Removes it unless it is kept.
+    /// Kills the run's processes and containers, and removes the directory unless it is kept.
     fn clear(&self) {
         end(&self.path);
-        // A folder without an owner is left alone by later runs.
+        // A directory without an owner is left alone by later runs.
         let gone =
             if self.kept { fs::remove_file(self.path.join(OWNER)) } else { fs::remove_dir_all(&self.path) };
         drop(gone);
@@ -71,14 +71,14 @@ impl Drop for Scratch {
     }
 }
 
-/// Ends and removes what killed harnesses left behind. Returns how many runs that were.
+/// Cleans up after killed runs and returns their number.
 pub fn sweep_leftovers() -> usize {
     let Ok(entries) = fs::read_dir(std::env::temp_dir()) else { return 0 };
     let runs = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
     runs.filter(|entry| sweep_one(&entry.path())).count()
 }
 
-/// Whether `path` was a run without a living owner; it is gone then.
+/// Removes `path` if its owner is dead, and returns whether it did.
 fn sweep_one(path: &Path) -> bool {
     let Ok(owner) = fs::read_to_string(path.join(OWNER)) else { return false };
     let mut words = owner.split_whitespace();
@@ -99,13 +99,13 @@ fn end(path: &Path) {
     }
 }
 
-/// When a process that still runs began, in clock ticks since the machine did: with its id, it names a process for ever.
+/// A running process's start time in clock ticks since boot. With the pid, it identifies the process.
 pub fn began(pid: u32) -> Option<String> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field, in brackets, may hold spaces. Behind it: state, and as the 22nd of all the begin.
+    // The second field is in brackets and may contain spaces. The state follows it; the start time is field 22.
     let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace();
     let state = fields.next()?;
-    // Ended, and its parent has not heard of it yet.
+    // A zombie counts as exited.
     if state == "Z" { None } else { fields.nth(18).map(ToOwned::to_owned) }
 }
 
@@ -113,8 +113,8 @@ pub fn began(pid: u32) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn left_behind(folder: &Path, owner: &str) -> PathBuf {
-        let run = folder.join("quorate-run-1");
+    fn left_behind(directory: &Path, owner: &str) -> PathBuf {
+        let run = directory.join("quorate-run-1");
         fs::create_dir(&run).unwrap();
         fs::write(run.join(OWNER), owner).unwrap();
         run
@@ -122,18 +122,18 @@ mod tests {
 
     #[test]
     fn a_run_whose_owner_is_gone_is_swept() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let pid = std::process::id();
-        let run = left_behind(folder.path(), &format!("{pid} 1"));
+        let run = left_behind(directory.path(), &format!("{pid} 1"));
         assert!(sweep_one(&run), "an owner with another begin is another process");
         assert!(!run.exists());
     }
 
     #[test]
     fn a_run_whose_owner_lives_is_left_alone() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let pid = std::process::id();
-        let run = left_behind(folder.path(), &format!("{pid} {}", began(pid).unwrap()));
+        let run = left_behind(directory.path(), &format!("{pid} {}", began(pid).unwrap()));
         assert!(!sweep_one(&run));
         assert!(run.exists());
     }
@@ -143,13 +143,13 @@ mod tests {
         let mut child = std::process::Command::new("/bin/sleep").arg("1000").spawn().unwrap();
         assert!(began(child.id()).is_some_and(|ticks| ticks.parse::<u64>().is_ok_and(|ticks| ticks > 0)));
         child.kill().unwrap();
-        // Nobody has waited for it: it stays in the table of processes until somebody does.
+        // It remains a zombie until it is reaped.
         while began(child.id()).is_some() {}
         child.wait().unwrap();
     }
 
     #[test]
-    fn a_kept_folder_stays_and_another_goes() {
+    fn a_kept_directory_stays_and_another_goes() {
         let mut scratch = Scratch::create().unwrap();
         let path = scratch.path().to_owned();
         scratch.keep();

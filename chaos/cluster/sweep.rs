@@ -1,4 +1,4 @@
-//! Finding and ending what belongs to a run: processes by its folder, containers by its cluster.
+//! Clean-up of a run: processes are found by its directory, containers by its cluster id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,14 +8,13 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 
-/// How often to look for survivors: a process may start another while it is being ended.
+/// Maximum number of passes: a process may fork while it is being killed.
 const PASSES: usize = 20;
 
-/// Ends every process that was started from or for `folder`, and all that these started. Never the caller, nor what
-/// the caller was started by.
-pub fn end_processes(folder: &Path) {
+/// Kills every process that refers to `directory`, and their descendants, except the caller and its ancestors.
+pub fn end_processes(directory: &Path) {
     for _ in 0..PASSES {
-        let found = processes_of(folder);
+        let found = processes_of(directory);
         if found.is_empty() {
             return;
         }
@@ -37,7 +36,7 @@ pub fn remove_containers(cluster_id: &str) {
     }
 }
 
-/// How the names of a cluster's containers begin: the end of its id is what tells clusters apart.
+/// The name prefix of a cluster's containers, made from the end of the cluster id.
 pub fn container_prefix(cluster_id: &str) -> String {
     let short = cluster_id.get(cluster_id.len().saturating_sub(8)..).unwrap_or(cluster_id);
     format!("quorate-{}-", short.to_ascii_lowercase())
@@ -55,11 +54,11 @@ fn docker(args: &[&str]) -> String {
     String::from_utf8_lossy(&output).into_owned()
 }
 
-/// The processes whose working folder, arguments or environment name `folder`, and their descendants.
-pub fn processes_of(folder: &Path) -> BTreeSet<i32> {
+/// The processes whose working directory, arguments or environment name `directory`, and their descendants.
+pub fn processes_of(directory: &Path) -> BTreeSet<i32> {
     let parents = parents();
     let ours = ancestors(&parents, i32::try_from(std::process::id()).unwrap_or_default());
-    let named = parents.keys().copied().filter(|&pid| !ours.contains(&pid) && names(pid, folder));
+    let named = parents.keys().copied().filter(|&pid| !ours.contains(&pid) && names(pid, directory));
     let mut found: BTreeSet<i32> = named.collect();
     loop {
         let below: Vec<i32> = parents
@@ -74,7 +73,7 @@ pub fn processes_of(folder: &Path) -> BTreeSet<i32> {
     }
 }
 
-/// Parent by process, without those that have ended and only wait for their parent to hear of it.
+/// Maps each process to its parent, excluding zombies.
 fn parents() -> BTreeMap<i32, i32> {
     let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
     let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -100,13 +99,13 @@ fn ancestors(parents: &BTreeMap<i32, i32>, of: i32) -> BTreeSet<i32> {
     found
 }
 
-fn names(pid: i32, folder: &Path) -> bool {
-    let Some(text) = folder.to_str() else { return false };
+fn names(pid: i32, directory: &Path) -> bool {
+    let Some(text) = directory.to_str() else { return false };
     let file_holds = |file: &str| {
         fs::read(format!("/proc/{pid}/{file}"))
             .is_ok_and(|bytes| bytes.windows(text.len()).any(|window| window == text.as_bytes()))
     };
-    fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(folder))
+    fs::read_link(format!("/proc/{pid}/cwd")).is_ok_and(|cwd| cwd.starts_with(directory))
         || file_holds("cmdline")
         || file_holds("environ")
 }
@@ -116,18 +115,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_in_the_folder_and_what_it_started_are_ended() {
-        let folder = tempfile::tempdir().unwrap();
-        let folder_path = folder.path().canonicalize().unwrap();
+    fn a_process_in_the_directory_and_what_it_started_are_ended() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory_path = directory.path().canonicalize().unwrap();
         let mut parent = Command::new("/bin/sh")
             .args(["-c", "cd / && sleep 1000 & wait"])
-            .current_dir(&folder_path)
-            .env("RUN", &folder_path)
+            .current_dir(&directory_path)
+            .env("RUN", &directory_path)
             .spawn()
             .unwrap();
-        assert!(processes_of(&folder_path).contains(&i32::try_from(parent.id()).unwrap()));
-        end_processes(&folder_path);
-        assert!(processes_of(&folder_path).is_empty());
+        assert!(processes_of(&directory_path).contains(&i32::try_from(parent.id()).unwrap()));
+        end_processes(&directory_path);
+        assert!(processes_of(&directory_path).is_empty());
         assert!(!parent.wait().unwrap().success());
     }
 

@@ -1,37 +1,37 @@
-//! What a process uses, by the word of the kernel.
+//! Resource usage of a process, from `/proc`.
 
 use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-/// Clock ticks per second in what the kernel tells of processes: the same on every Linux.
+/// Clock ticks per second in `/proc`.
 const TICKS: u64 = 100;
 
-/// What a process has used so far, and what it holds.
+/// Resource usage of a process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Time on a processor, in the program and in the kernel for it.
+    /// User and system CPU time.
     pub cpu: Duration,
-    /// Memory that it holds, in bytes.
+    /// Resident memory, in bytes.
     pub memory: u64,
-    /// Bytes that it had written to files.
+    /// Bytes written to files.
     pub written: u64,
 }
 
 impl Usage {
-    /// That of a process now.
+    /// Reads a process's current usage.
     ///
     /// # Errors
     /// When it does not run or belongs to somebody else.
     pub fn of(pid: u32) -> Result<Self> {
         let read = |file: &str| {
             fs::read_to_string(format!("/proc/{pid}/{file}"))
-                .with_context(|| format!("cannot read what process {pid} uses ({file})"))
+                .with_context(|| format!("cannot read the usage of process {pid} ({file})"))
         };
-        let ticks = ticks(&read("stat")?).context("/proc/…/stat is not understood")?;
-        let memory = field(&read("status")?, "VmRSS:").context("/proc/…/status is not understood")?;
-        let written = field(&read("io")?, "write_bytes:").context("/proc/…/io is not understood")?;
+        let ticks = ticks(&read("stat")?).context("cannot parse /proc/PID/stat")?;
+        let memory = field(&read("status")?, "VmRSS:").context("cannot parse /proc/PID/status")?;
+        let written = field(&read("io")?, "write_bytes:").context("cannot parse /proc/PID/io")?;
         let cpu = Duration::from_millis(ticks * 1_000 / TICKS);
         Ok(Self { cpu, memory: memory << 10, written })
     }

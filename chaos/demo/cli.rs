@@ -1,4 +1,4 @@
-//! The product's own command line, as a user would type it, with what it prints.
+//! Runs the `quorate` CLI and echoes the command and its output.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -11,13 +11,13 @@ use tokio::process::Command;
 use crate::cluster::Cluster;
 use crate::term::Term;
 
-/// The bound of one command.
+/// Timeout of one command.
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// Runs `quorate ARGS…` from the folder `root` against the cluster, and shows the command and its output line by line.
+/// Runs `quorate ARGS…` from the directory `root` against the cluster, and shows the command and its output line by line.
 ///
 /// # Errors
-/// When it exits with another status than 0, or not within the bound.
+/// The command fails or times out.
 pub async fn quorate(cluster: &Cluster, root: &Path, args: &[&str], term: &Term) -> Result<()> {
     term.command(&format!("quorate {}", args.join(" ")));
     let mut child = Command::new(&cluster.plan.quorate)
@@ -32,7 +32,7 @@ pub async fn quorate(cluster: &Cluster, root: &Path, args: &[&str], term: &Term)
         .with_context(|| format!("cannot start {}", cluster.plan.quorate.display()))?;
     let mut out = BufReader::new(child.stdout.take().context("no output")?).lines();
     let mut err = BufReader::new(child.stderr.take().context("no output")?).lines();
-    let told = async {
+    let echo = async {
         let (mut out_open, mut err_open) = (true, true);
         while out_open || err_open {
             tokio::select! {
@@ -48,9 +48,9 @@ pub async fn quorate(cluster: &Cluster, root: &Path, args: &[&str], term: &Term)
         }
         Ok::<_, anyhow::Error>(child.wait().await?)
     };
-    let status = tokio::time::timeout(LIMIT, told).await.context("the command does not end")??;
+    let status = tokio::time::timeout(LIMIT, echo).await.context("the command timed out")??;
     if !status.success() {
-        bail!("`quorate {}` ended with {status}", args.join(" "));
+        bail!("`quorate {}` failed with {status}", args.join(" "));
     }
     Ok(())
 }

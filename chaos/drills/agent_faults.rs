@@ -1,6 +1,6 @@
-//! Agents killed, paused and cut off while jobs come and go; after each fault what runs is compared with what is wanted.
+//! Kills, pauses and disconnects agents under job churn, and compares actual with desired state after each fault.
 //!
-//! A fault within a lease touches no task. One that outlasts it costs the tasks of that node, and of no other.
+//! A fault shorter than the lease affects no task. A longer one affects only that node's tasks.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -15,38 +15,38 @@ use quorate_wire::api::{BatchSpec, Job, JobSpec, ServiceSpec, job_spec::Kind};
 use quorate_wire::common::{RestartCondition, RestartPolicy};
 
 use crate::api::Api;
-use crate::check::ghosts::{self, BatchFact};
+use crate::check::orphans::{self, BatchFact};
 use crate::check::{Rule, Violation};
 use crate::cluster::Cluster;
-use crate::cluster::wires::Cut;
+use crate::cluster::proxies::Cut;
 use crate::drills::kill_agents::STANDING;
 use crate::drills::{Run, Standing, check_history};
 use crate::history::Outcome;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
 use crate::truth;
-use crate::wait::{Look, until};
-use crate::workload::{Again, Client, NAMESPACE, On, Write, idle_service};
+use crate::wait::{Poll, until};
+use crate::workload::{Client, NAMESPACE, Resend, TaskRuntime, Write, idle_service};
 
-/// Bound of each wait; what is still wrong then is a violation.
+/// Timeout of each wait; any difference that remains is a violation.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Clients of the load.
 const CLIENTS: u64 = 2;
-/// Rest of a client between two jobs.
+/// Pause between a client's jobs.
 const REST: Duration = Duration::from_millis(200);
 /// Services that one client keeps at most.
 const KEPT: usize = 3;
 /// Successful runs of each batch, of which at most half run at once.
 const COMPLETIONS: u32 = 4;
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Faults, of one agent after the other.
+    /// Number of faults; the agents take turns.
     pub rounds: usize,
-    /// What the load's services run on.
-    pub on: On,
-    /// Decides what the load does.
+    /// Runtime of the workload's services.
+    pub on: TaskRuntime,
+    /// Seed of the workload.
     pub seed: u64,
 }
 
@@ -75,7 +75,7 @@ const FAULTS: [Fault; 7] = [
 ];
 
 impl Fault {
-    fn told(self) -> String {
+    fn summary(self) -> String {
         let what = match self.what {
             What::Kill => "killed",
             What::Pause => "paused",
@@ -102,10 +102,10 @@ struct Round {
     ran: usize,
 }
 
-/// Drills a cluster that runs, with its standing tasks. Returns what was violated.
+/// Runs the drill on a running cluster and returns the violations.
 ///
 /// # Errors
-/// When the cluster does not do its work within the bounds.
+/// The cluster fails or times out.
 pub async fn drill(
     cluster: &mut Cluster,
     plan: &Plan,
@@ -118,18 +118,18 @@ pub async fn drill(
     for (number, fault) in FAULTS.into_iter().cycle().take(plan.rounds).enumerate() {
         let load = Load { seed: plan.seed, number, on: plan.on, batches: Arc::clone(&batches) };
         let agent = number % cluster.agents.len();
-        let title = format!("Fault {} of {}: an agent {}", number + 1, plan.rounds, fault.told());
+        let title = format!("Fault {} of {}: an agent {}", number + 1, plan.rounds, fault.summary());
         let found = term
             .step(&title, async |note| {
                 let (round, found) = round(cluster, &load, (api, run), (fault, agent), &note).await?;
-                let told = format!(
-                    "{}; {} instances run as wanted {} after its end",
+                let summary = format!(
+                    "{}; {} instances converged {} after the fault",
                     round.agent,
                     round.ran,
                     millis(round.mended)
                 );
                 rounds.push(round);
-                Ok((found, told))
+                Ok((found, summary))
             })
             .await?;
         found.iter().for_each(|violation| term.cross(&violation.to_string()));
@@ -158,29 +158,29 @@ async fn round(
     let standing = Standing::look(api, STANDING).await?;
     let standing = if fault.outlasts { standing.without(&agent) } else { standing };
     let clients = load.start(cluster, run)?;
-    // Some of the load first: tasks that begin and end while the fault lasts are what it is about.
+    // Start the load first, so that tasks start and stop during the fault.
     clock.sleep(REST * 3).await;
-    note.set(format!("{agent} is {}", fault.told()));
+    note.set(format!("{agent} is {}", fault.summary()));
     suffer(cluster, index, fault, run).await?;
     let mended = clock.monotonic();
-    note.set(format!("{agent} is well again; the load comes to its end"));
+    note.set(format!("{agent} has recovered; stopping the workload"));
     clients.shutdown(LIMIT).await;
     if let Some(failure) = clients.failure() {
-        anyhow::bail!("the load broke off: {failure}");
+        anyhow::bail!("the workload failed: {failure}");
     }
     let leader = cluster.ready(LIMIT, note).await?;
-    let engine = (load.on == On::Docker).then_some(leader.seen.cluster_id.as_str());
+    let engine = (load.on == TaskRuntime::Docker).then_some(leader.seen.cluster_id.as_str());
     let (mut found, ran) = settle(cluster, load, api, engine, note).await?;
     found.extend(standing.violations(api, STANDING).await?);
     Ok((Round { fault, agent, mended: clock.monotonic().since(mended), ran }, found))
 }
 
-/// The fault, from its begin to its end.
+/// Injects the fault, waits, and heals it.
 async fn suffer(cluster: &mut Cluster, index: usize, fault: Fault, run: &Run) -> Result<()> {
     let (clock, span) = (Clock::system(), fault.span(cluster.plan.lease));
     let agent = cluster.agents.get_mut(index).context("no such agent")?;
-    let (name, told) = (agent.files.name.clone(), fault.told());
-    run.history.fault(&told, &name);
+    let (name, summary) = (agent.files.name.clone(), fault.summary());
+    run.history.fault(&summary, &name);
     match fault.what {
         What::Kill => {
             agent.process.signal(Signal::SIGKILL)?;
@@ -194,17 +194,17 @@ async fn suffer(cluster: &mut Cluster, index: usize, fault: Fault, run: &Run) ->
             agent.process.signal(Signal::SIGCONT)?;
         }
         What::Cut(cut) => {
-            let wires = cluster.wires.as_ref().context("the cluster has no wires to cut")?;
-            wires.cut(&name, cut);
+            let proxies = cluster.proxies.as_ref().context("the cluster has no agent proxies")?;
+            proxies.cut(&name, cut);
             clock.sleep(span).await;
-            wires.mend(&name);
+            proxies.heal(&name);
         }
     }
     run.history.fault("well", &name);
     Ok(())
 }
 
-/// Waits until what runs is what is wanted; what is wrong at the end of the bound is returned.
+/// Waits for actual state to match desired state, and returns the differences that remain at the timeout.
 async fn settle(
     cluster: &mut Cluster,
     load: &Load,
@@ -214,20 +214,20 @@ async fn settle(
 ) -> Result<(Vec<Violation>, usize)> {
     let clock = Clock::system();
     let deadline = clock.monotonic().saturating_add(LIMIT);
-    until("what runs to be what is wanted", LIMIT * 2, async || {
+    until("the tasks to converge", LIMIT * 2, async || {
         cluster.must_run()?;
         let jobs = api.jobs("").await?;
         let tasks: Vec<_> = api.tasks("").await?.iter().map(truth::fact).collect();
-        let running = truth::running(cluster.folder(), engine).await?;
+        let running = truth::running(cluster.directory(), engine).await?;
         let mut found: Vec<Violation> = jobs.iter().filter_map(short).collect();
-        found.extend(ghosts::check(&tasks, &running));
-        found.extend(ghosts::check_batches(&load.batches(&jobs, cluster)));
+        found.extend(orphans::check(&tasks, &running));
+        found.extend(orphans::check_batches(&load.batches(&jobs, cluster)));
         if found.is_empty() || clock.monotonic() >= deadline {
-            return Ok(Look::Done((found, running.len())));
+            return Ok(Poll::Done((found, running.len())));
         }
         let first = found.first().map_or_else(String::new, |violation| violation.detail.clone());
         clock.sleep(REST).await;
-        Ok(Look::NotYet(first).noted(note))
+        Ok(Poll::NotYet(first).noted(note))
     })
     .await
 }
@@ -247,7 +247,7 @@ fn short(job: &Job) -> Option<Violation> {
 struct Load {
     seed: u64,
     number: usize,
-    on: On,
+    on: TaskRuntime,
     /// The batches of all rounds so far.
     batches: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -259,23 +259,23 @@ impl Load {
         for number in 0..CLIENTS {
             let name = format!("l{}-{number}", self.number);
             let client = Client::new(&name, &cluster.apis(), rng.fork("client"), &run.history, &run.ids)?;
-            let (load, folder, rng) = (self.clone(), cluster.folder().to_owned(), rng.fork("load"));
-            let (stop, work) = (group.clone(), Churn { load, name, client, folder, rng });
+            let (load, directory, rng) = (self.clone(), cluster.directory().to_owned(), rng.fork("load"));
+            let (stop, work) = (group.clone(), Churn { load, name, client, directory, rng });
             group.spawn(TaskKind::critical("client").drains(), work.run(stop));
         }
         Ok(group)
     }
 
-    /// What the managers and the runs themselves tell of the batches.
+    /// Batch completions according to the managers and to the runs themselves.
     fn batches(&self, jobs: &[Job], cluster: &Cluster) -> Vec<BatchFact> {
         let named = |name: &String| {
             let job = jobs.iter().find(|job| job.namespace == NAMESPACE && job.name == *name);
-            let told = job.and_then(|job| job.counts).unwrap_or_default().succeeded;
-            let marks = std::fs::read_to_string(marks(cluster.folder(), name)).unwrap_or_default();
+            let reported = job.and_then(|job| job.counts).unwrap_or_default().succeeded;
+            let marks = std::fs::read_to_string(marks(cluster.directory(), name)).unwrap_or_default();
             BatchFact {
                 name: name.clone(),
                 completions: COMPLETIONS as usize,
-                told: told as usize,
+                reported: reported as usize,
                 real: marks.lines().count(),
             }
         };
@@ -284,8 +284,8 @@ impl Load {
 }
 
 /// Where each successful run of a batch leaves a line.
-fn marks(folder: &Path, batch: &str) -> PathBuf {
-    folder.join(format!("ends-{batch}"))
+fn marks(directory: &Path, batch: &str) -> PathBuf {
+    directory.join(format!("ends-{batch}"))
 }
 
 /// One client of the load.
@@ -293,7 +293,7 @@ struct Churn {
     load: Load,
     name: String,
     client: Client,
-    folder: PathBuf,
+    directory: PathBuf,
     rng: Rng,
 }
 
@@ -309,7 +309,7 @@ impl Churn {
             } else {
                 let replicas = 1 + u32::from(self.rng.chance(0.5));
                 let spec = idle_service(NAMESPACE, &name, self.load.on, replicas);
-                self.write(Write::Create(Box::new(truth::marked(spec, &self.folder)))).await?;
+                self.write(Write::Create(Box::new(truth::marked(spec, &self.directory)))).await?;
                 kept.push(name);
             }
             if kept.len() > KEPT {
@@ -330,7 +330,7 @@ impl Churn {
 
     /// No manager fails here: every write is acknowledged.
     async fn write(&mut self, write: Write) -> Result<(), String> {
-        match Box::pin(self.client.write(&write, Again::Never, &mut self.rng)).await {
+        match Box::pin(self.client.write(&write, Resend::Never, &mut self.rng)).await {
             Outcome::Ok => Ok(()),
             other => Err(format!("{write:?} ended as {other:?}")),
         }
@@ -338,8 +338,8 @@ impl Churn {
 
     /// Runs of up to a second, each of which leaves a line at its end.
     fn batch(&mut self, name: &str) -> JobSpec {
-        let mut spec = idle_service(NAMESPACE, name, On::Process, 0);
-        let (length, end) = (self.rng.below(10), marks(&self.folder, name));
+        let mut spec = idle_service(NAMESPACE, name, TaskRuntime::Process, 0);
+        let (length, end) = (self.rng.below(10), marks(&self.directory, name));
         for container in spec.containers.values_mut() {
             let script = format!("sleep 0.{length}; echo end >> {}", end.display());
             container.command = vec!["/bin/sh".to_owned(), "-c".to_owned(), script];
@@ -353,12 +353,12 @@ impl Churn {
 }
 
 fn print(term: &Term, rounds: &[Round], batches: usize, acknowledged: usize) {
-    let head = ["AGENT", "WAS", "INSTANCES", "END OF FAULT → ALL AS WANTED"].map(ToOwned::to_owned).to_vec();
-    let row = |r: &Round| vec![r.agent.clone(), r.fault.told(), r.ran.to_string(), millis(r.mended)];
+    let head = ["AGENT", "WAS", "INSTANCES", "HEALED → CONVERGED"].map(ToOwned::to_owned).to_vec();
+    let row = |r: &Round| vec![r.agent.clone(), r.fault.summary(), r.ran.to_string(), millis(r.mended)];
     let rows: Vec<_> = std::iter::once(head).chain(rounds.iter().map(row)).collect();
     columns(&rows).iter().for_each(|line| term.quote(line));
     let mended: Spans = rounds.iter().map(|round| round.mended).collect();
-    term.quote(&format!("end of fault → all as wanted  {}", mended.summary()));
+    term.quote(&format!("healed → converged  {}", mended.summary()));
     term.quote(&format!(
         "the load: {acknowledged} acknowledged writes, {batches} batches, each with all its runs"
     ));

@@ -1,5 +1,4 @@
-//! The shipped load balancers before three managers that are all restarted, one after the other, under clients of every
-//! kind. The clients know the balancers alone.
+//! A rolling restart of three managers behind the shipped load balancers. Clients know only the balancers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,48 +15,48 @@ use serde_json::json;
 use crate::api::Api;
 use crate::check::{Rule, Violation};
 use crate::cluster::balancer::{self, Kind};
-use crate::cluster::homes::Homes;
+use crate::cluster::hosts::Hosts;
 use crate::cluster::process::Process;
 use crate::cluster::{Cluster, Plan as ClusterPlan};
 use crate::drills::{Run, check_history, submit_and_settle, watch};
-use crate::history::{Begun, End, Op, Outcome};
+use crate::history::{End, Op, Outcome, PendingCall};
 use crate::http;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 use crate::watcher::Watcher;
-use crate::workload::{Again, Client, NAMESPACE, On, Write, idle_service};
+use crate::workload::{Client, NAMESPACE, Resend, TaskRuntime, Write, idle_service};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
-/// How long managers serve on: what the shipped files ask for at least, and a little.
+/// Drain delay: slightly more than the shipped configurations require.
 const DRAIN: Duration = Duration::from_secs(3);
-/// How long a plain client goes on with one write, and how long one try of it may take.
+/// A plain client's timeouts for one write and for one attempt.
 const PLAIN: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(2));
-/// Rest of a client between two calls.
+/// Pause between a client's calls.
 const REST: Duration = Duration::from_millis(20);
-/// Reads that are counted at each door.
+/// Reads counted at each frontend.
 const READS: usize = 60;
-/// How long the way to the leader may lead to another manager: a few checks, on a busy machine.
-const ASTRAY: Duration = Duration::from_secs(2);
-/// HAProxy's ways to ready managers, as it names them in its log.
+/// How long the leader port may reach a follower: a few health checks on a busy machine.
+const MAX_MISROUTED: Duration = Duration::from_secs(2);
+/// HAProxy's backends of ready managers, as named in its log.
 const READY: [&str; 2] = ["'ready'", "'ready_by_connection'"];
 /// The job that is read.
 const READ: (&str, &str) = ("read", "read");
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Restarts of all managers.
+    /// Number of rolling restarts.
     pub laps: u32,
-    /// Folder of the sources, with the shipped files.
+    /// Root of the source tree, which has the shipped configuration.
     pub root: PathBuf,
-    /// Decides what clients do.
+    /// Seed of the workload.
     pub seed: u64,
 }
 
 /// A port of a balancer.
-struct Door {
+struct Frontend {
     api: Api,
     /// Whether a connection stays with one manager.
     by_connection: bool,
@@ -68,40 +67,40 @@ struct Door {
 /// The balancers and their ports.
 pub struct Balancers {
     processes: Vec<Process>,
-    doors: Vec<Door>,
-    /// Where the leader is, and nobody else.
+    frontends: Vec<Frontend>,
+    /// The frontend that routes only to the leader.
     leader: Api,
 }
 
-/// A cluster as on machines of its own, and the balancers before it.
+/// Configures managers on separate addresses, with the balancers in front.
 ///
 /// # Errors
-/// When one is not installed, or the disk or the ports refuse.
-pub fn lay_out(plan: ClusterPlan, drill: &Plan) -> Result<(Cluster, Balancers)> {
-    let (homes, guests) = Homes::apart(3, 2, &mut Rng::from_entropy())?;
-    let cluster = Cluster::lay_out_in(plan, &Homes { drain: DRAIN, ..homes.clone() })?;
-    let (mut processes, mut doors) = (Vec::new(), Vec::new());
+/// A balancer is not installed, or files or ports cannot be set up.
+pub fn configure(plan: ClusterPlan, drill: &Plan) -> Result<(Cluster, Balancers)> {
+    let (hosts, guests) = Hosts::apart(3, 2, &mut Rng::from_entropy())?;
+    let cluster = Cluster::configure_on(plan, &Hosts { drain: DRAIN, ..hosts.clone() })?;
+    let (mut processes, mut frontends) = (Vec::new(), Vec::new());
     let mut leader = None;
     for (kind, own) in [Kind::Haproxy, Kind::Nginx].into_iter().zip(guests) {
-        let folders = (drill.root.as_path(), cluster.folder());
-        processes.push(balancer::lay_out(kind, own, &homes.addresses, folders)?);
-        let door =
+        let directories = (drill.root.as_path(), cluster.directory());
+        processes.push(balancer::configure(kind, own, &hosts.addresses, directories)?);
+        let frontend =
             |port: u16, what: &str| Api::new(&format!("{}{what}", kind.name()), &format!("{own}:{port}"));
         let json = format!("{own}:{}", if kind == Kind::Haproxy { 7_420 } else { 7_428 });
-        doors.push(Door { api: door(7_420, "")?, by_connection: false, json: json.clone() });
-        doors.push(Door { api: door(7_443, " by connection")?, by_connection: true, json });
+        frontends.push(Frontend { api: frontend(7_420, "")?, by_connection: false, json: json.clone() });
+        frontends.push(Frontend { api: frontend(7_443, " by connection")?, by_connection: true, json });
         if kind == Kind::Haproxy {
-            leader = Some(door(7_424, " to the leader")?);
+            leader = Some(frontend(7_424, " to the leader")?);
         }
     }
     let leader = leader.context("no balancer finds the leader")?;
-    Ok((cluster, Balancers { processes, doors, leader }))
+    Ok((cluster, Balancers { processes, frontends, leader }))
 }
 
-/// Drills a cluster that is laid out. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When the cluster does not come back within the bounds, or a watcher is told what it must not be told.
+/// The cluster does not recover in time, or a watcher receives an invalid message.
 pub async fn drill(
     cluster: &mut Cluster,
     balancers: &mut Balancers,
@@ -114,7 +113,8 @@ pub async fn drill(
         cluster.ready(LIMIT, &note).await?;
         balancers.start(&note).await?;
         let api = first(cluster)?;
-        submit_and_settle(&api, &run, idle_service(READ.0, READ.1, On::Fake, 1), LIMIT, &note).await?;
+        submit_and_settle(&api, &run, idle_service(READ.0, READ.1, TaskRuntime::Fake, 1), LIMIT, &note)
+            .await?;
         Ok(((), String::new()))
     })
     .await?;
@@ -128,7 +128,7 @@ pub async fn drill(
     calling.spawn(TaskKind::critical("leader").drains(), leader);
     for lap in 1..=plan.laps {
         for index in 0..cluster.managers.len() {
-            let title = format!("Lap {lap} of {}: restarting m{}", plan.laps, index + 1);
+            let title = format!("Round {lap} of {}: restarting m{}", plan.laps, index + 1);
             term.step(&title, async |note| {
                 restart(cluster, index, &run, &note).await?;
                 balancers.must_run()?;
@@ -142,16 +142,16 @@ pub async fn drill(
     }
     let found = term
         .step("Comparing what all clients saw", async |note| {
-            note.set("waiting for the calls under way");
+            note.set("waiting for calls in flight");
             calling.shutdown(LIMIT).await;
             let found = watch::compare(&first(cluster)?, &run, &mut watchers).await?;
             let (tally, history) = check_history(&first(cluster)?, &run).await?;
-            let told = format!(
-                "{} writes acknowledged, {} tries failed",
+            let summary = format!(
+                "{} writes acknowledged, {} attempts failed",
                 tally.acknowledged,
                 tally.refused + tally.unknown
             );
-            Ok(([found, history].concat(), told))
+            Ok(([found, history].concat(), summary))
         })
         .await?;
     violations.extend(found);
@@ -164,23 +164,23 @@ pub async fn drill(
     Ok(violations)
 }
 
-/// Nobody is ready any more: stale reads go on at each door.
+/// Without a quorum no manager is ready, but stale reads must still work at each frontend.
 async fn lose_two(cluster: &mut Cluster, balancers: &Balancers, term: &Term) -> Result<()> {
-    term.step("Losing two managers: what needs no leader goes on at each door", async |note| {
+    term.step("Killing two managers and checking stale reads at each frontend", async |note| {
         let before = balancers.dead_ends();
         for index in [0, 1] {
             cluster.kill_manager(index).await?;
         }
-        until("HAProxy to see that nobody is ready", LIMIT, async || {
+        until("HAProxy to see that no manager is ready", LIMIT, async || {
             let seen = balancers.dead_ends().iter().zip(before).all(|(now, before)| *now > before);
-            let missing = Look::NotYet("it still counts on the last manager".to_owned());
-            Ok(if seen { Look::Done(()) } else { missing }.noted(&note))
+            let missing = Poll::NotYet("it still considers the last manager ready".to_owned());
+            Ok(if seen { Poll::Done(()) } else { missing }.noted(&note))
         })
         .await?;
-        for Door { api, .. } in &balancers.doors {
+        for Frontend { api, .. } in &balancers.frontends {
             until(&format!("a stale read through {}", api.name), LIMIT, async || {
                 let read = api.stale_job(READ.0, READ.1).await;
-                Ok(read.map_or_else(|e| Look::NotYet(format!("{e:#}")), Look::Done).noted(&note))
+                Ok(read.map_or_else(|e| Poll::NotYet(format!("{e:#}")), Poll::Done).noted(&note))
             })
             .await?;
         }
@@ -192,11 +192,11 @@ async fn lose_two(cluster: &mut Cluster, balancers: &Balancers, term: &Term) -> 
 impl Balancers {
     async fn start(&mut self, note: &Note) -> Result<()> {
         self.processes.iter_mut().try_for_each(|process| process.start().map(drop))?;
-        let doors: Vec<Api> = self.doors.iter().map(|door| door.api.clone()).collect();
-        for api in doors.into_iter().chain([self.leader.clone()]) {
-            until(&format!("a way through {}", api.name), LIMIT, async || {
+        let frontends: Vec<Api> = self.frontends.iter().map(|frontend| frontend.api.clone()).collect();
+        for api in frontends.into_iter().chain([self.leader.clone()]) {
+            until(&format!("a route through {}", api.name), LIMIT, async || {
                 self.must_run()?;
-                let look = api.status().await.map_or_else(|e| Look::NotYet(format!("{e:#}")), Look::Done);
+                let look = api.status().await.map_or_else(|e| Poll::NotYet(format!("{e:#}")), Poll::Done);
                 Ok(look.noted(note))
             })
             .await?;
@@ -204,12 +204,12 @@ impl Balancers {
         Ok(())
     }
 
-    /// How often each way to ready managers has led nowhere.
+    /// How often each backend has run out of ready managers.
     fn dead_ends(&self) -> [usize; 2] {
         let logs: Vec<String> = self.processes.iter().map(|process| process.log_tail(usize::MAX)).collect();
         READY.map(|way| {
-            let told = format!("{way} has no server available");
-            logs.iter().map(|log| log.matches(&told).count()).sum()
+            let summary = format!("{way} has no server available");
+            logs.iter().map(|log| log.matches(&summary).count()).sum()
         })
     }
 
@@ -217,10 +217,10 @@ impl Balancers {
         self.processes.iter_mut().try_for_each(Process::must_run)
     }
 
-    /// Ends both.
+    /// Stops both clusters.
     ///
     /// # Errors
-    /// When one cannot be ended.
+    /// A process cannot be stopped.
     pub async fn stop(&mut self) -> Result<()> {
         for process in &mut self.processes {
             process.stop(LIMIT).await?;
@@ -228,7 +228,7 @@ impl Balancers {
         Ok(())
     }
 
-    /// At each door a client of the crate and a plain one that write.
+    /// Starts two writers per frontend: one with the client crate, one with plain gRPC.
     fn callers(
         &self,
         plan: &Plan,
@@ -237,8 +237,8 @@ impl Balancers {
         failures: &Arc<Mutex<Vec<String>>>,
     ) -> Result<()> {
         let mut rng = Rng::seeded(plan.seed);
-        for (number, door) in self.doors.iter().enumerate() {
-            let own = Api::new(&door.api.name, &door.api.address)?;
+        for (number, frontend) in self.frontends.iter().enumerate() {
+            let own = Api::new(&frontend.api.name, &frontend.api.address)?;
             let (name, rng) = (format!("crate-{number}"), rng.fork("crate"));
             let client =
                 Client::with(&name, std::slice::from_ref(&own), behind(), rng, &run.history, &run.ids)?;
@@ -250,32 +250,38 @@ impl Balancers {
         Ok(())
     }
 
-    /// At each door a watcher of either kind.
+    /// Starts a watcher of each kind per frontend.
     fn watchers(&self, group: &TaskGroup) -> Result<Vec<Watcher>> {
         let mut watchers = Vec::new();
-        for Door { api, .. } in &self.doors {
+        for Frontend { api, .. } in &self.frontends {
             let own = Api::new(&api.name, &api.address)?;
-            watchers.push(Watcher::start(&format!("{} by hand", own.name), &[own], 0, NAMESPACE, group));
+            watchers.push(Watcher::start(
+                &format!("{} by plain gRPC", own.name),
+                &[own],
+                0,
+                NAMESPACE,
+                group,
+            ));
             let client = quorate_client::Client::new(std::slice::from_ref(&api.address), behind())?;
-            let told = format!("{} by the client crate", api.name);
-            watchers.push(Watcher::through(&client, &told, NAMESPACE, group));
+            let summary = format!("{} by the client crate", api.name);
+            watchers.push(Watcher::through(&client, &summary, NAMESPACE, group));
         }
         Ok(watchers)
     }
 }
 
-/// A client that knows no manager.
+/// A client that knows only the balancer.
 fn behind() -> Options {
     Options { deadline: PLAIN.0, learns: false, ..Options::default() }
 }
 
-/// Who answers reads at each door while all managers are ready, and whether each is answered.
+/// Counts which managers serve reads at each frontend while all are ready.
 async fn count_reads(balancers: &Balancers, term: &Term) -> Result<Vec<Violation>> {
     let mut rows = vec![["DOOR", "m1", "m2", "m3"].map(ToOwned::to_owned).to_vec()];
     let mut found = Vec::new();
-    for Door { api, by_connection, .. } in &balancers.doors {
+    for Frontend { api, by_connection, .. } in &balancers.frontends {
         let mut answered = BTreeMap::from(["m1", "m2", "m3"].map(|name| (name.to_owned(), 0_usize)));
-        // They stay open: who has the fewest gets the next.
+        // Keep them open: the balancer picks the manager with the fewest connections.
         let mut connections = vec![Api::new(&api.name, &api.address)?];
         for _ in 0..READS {
             if let Some(last) = connections.last() {
@@ -285,25 +291,25 @@ async fn count_reads(balancers: &Balancers, term: &Term) -> Result<Vec<Violation
                 connections.push(Api::new(&api.name, &api.address)?);
             }
         }
-        // A third each, were nobody else there.
+        // Each would get a third if there were no other clients.
         for (manager, reads) in answered.iter().filter(|(_, reads)| **reads < READS / 6) {
             let detail = format!("{}: {manager} answered {reads} of {READS} reads", api.name);
             found.push(Violation { rule: Rule::ReadsAreSpread, detail });
         }
         rows.push([vec![api.name.clone()], answered.values().map(ToString::to_string).collect()].concat());
     }
-    term.heading("Who answered reads");
+    term.heading("Reads per manager");
     columns(&rows).iter().for_each(|line| term.quote(line));
     found.extend(read_by_turns(balancers).await);
     Ok(found)
 }
 
-/// gRPC and JSON by turns. A balancer keeps connections to the managers for the next call: one of the same protocol.
+/// Alternates gRPC and JSON, to check that a balancer reuses a backend connection only for the same protocol.
 async fn read_by_turns(balancers: &Balancers) -> Vec<Violation> {
     let (path, question) =
         ("/api/quorate.api.v1.JobService/GetJob", json!({"namespace": READ.0, "name": READ.1}));
     let mut found = Vec::new();
-    for Door { api, json, .. } in balancers.doors.iter().filter(|door| !door.by_connection) {
+    for Frontend { api, json, .. } in balancers.frontends.iter().filter(|frontend| !frontend.by_connection) {
         for _ in 0..READS {
             let grpc = api.answered_by(READ.0, READ.1).await.map(drop);
             let plain = http::post(json, path, &question.to_string()).await;
@@ -313,7 +319,7 @@ async fn read_by_turns(balancers: &Balancers) -> Vec<Violation> {
             });
             let failed = [("gRPC", grpc), ("JSON", plain)].into_iter().filter_map(|(how, read)| {
                 let detail = format!("a read by {how} through {}: {:#}", api.name, read.err()?);
-                Some(Violation { rule: Rule::OthersSeeTheSame, detail })
+                Some(Violation { rule: Rule::ThirdPartyClientsWork, detail })
             });
             found.extend(failed);
         }
@@ -321,7 +327,7 @@ async fn read_by_turns(balancers: &Balancers) -> Vec<Violation> {
     found
 }
 
-/// Creates jobs and reads each back. What fails is noted.
+/// Creates jobs, reads each back, and records failures.
 async fn through_crate(
     client: Client,
     name: String,
@@ -334,8 +340,8 @@ async fn through_crate(
             break;
         }
         let job = format!("{name}-{number}");
-        let write = Write::Create(Box::new(idle_service(NAMESPACE, &job, On::Fake, 0)));
-        let written = Box::pin(client.write(&write, Again::Never, &mut rng)).await;
+        let write = Write::Create(Box::new(idle_service(NAMESPACE, &job, TaskRuntime::Fake, 0)));
+        let written = Box::pin(client.write(&write, Resend::Never, &mut rng)).await;
         if written == Outcome::Ok
             && let Err(error) = Box::pin(client.read(NAMESPACE, &job)).await
         {
@@ -346,7 +352,7 @@ async fn through_crate(
     Ok(())
 }
 
-/// Creates jobs as any client can: the same request again, until somebody acknowledges it.
+/// Creates jobs with plain gRPC, retrying each request until it is acknowledged.
 async fn plainly(api: Api, name: String, run: Run, group: TaskGroup) -> Result<(), String> {
     let clock = Clock::system();
     for number in 0_u64.. {
@@ -356,11 +362,12 @@ async fn plainly(api: Api, name: String, run: Run, group: TaskGroup) -> Result<(
         let (job, id) = (format!("{name}-{number}"), run.ids.generate());
         let give_up = clock.monotonic().saturating_add(PLAIN.0);
         loop {
-            let begun = Begun::now(&run.history, &name, Op::Create, &job, id.clone());
-            let answer = api.create(idle_service(NAMESPACE, &job, On::Fake, 0), &id, PLAIN.1).await;
-            begun.end(&run.history, End::of(&api, &answer));
+            let begun = PendingCall::now(&run.history, &name, Op::Create, &job, id.clone());
+            let response =
+                api.create(idle_service(NAMESPACE, &job, TaskRuntime::Fake, 0), &id, PLAIN.1).await;
+            begun.end(&run.history, End::of(&api, &response));
             clock.sleep(REST).await;
-            match answer {
+            match response {
                 Ok(_) => break,
                 Err(refused) if clock.monotonic() > give_up => {
                     return Err(format!("{job} is not acknowledged: {}", refused.error));
@@ -372,11 +379,11 @@ async fn plainly(api: Api, name: String, run: Run, group: TaskGroup) -> Result<(
     Ok(())
 }
 
-/// SIGTERM, as a service manager sends it, and a new start; until the manager is as good as the others.
+/// Restarts a manager with SIGTERM and waits until it has caught up.
 async fn restart(cluster: &mut Cluster, index: usize, run: &Run, note: &Note) -> Result<()> {
     let leader = cluster.ready(LIMIT, note).await?;
     let manager = cluster.managers.get_mut(index).context("no such manager")?;
-    note.set("waiting for its end");
+    note.set("waiting for it to exit");
     manager.process.signal(Signal::SIGTERM)?;
     run.history.fault("stop", &manager.files.name);
     manager.process.ended(LIMIT).await?;
@@ -385,7 +392,7 @@ async fn restart(cluster: &mut Cluster, index: usize, run: &Run, note: &Note) ->
     cluster.ready(LIMIT, note).await.map(drop)
 }
 
-/// When somebody answered at the leader's door, and whether it led.
+/// The time of each response at the leader port, and whether it came from the leader.
 type Answers = Vec<(Duration, bool)>;
 
 async fn ask_for_leader(
@@ -405,23 +412,23 @@ async fn ask_for_leader(
 }
 
 fn leader_found(answers: &Answers, term: &Term) -> Option<Violation> {
-    let astray = astray(answers);
-    let longest = astray.percentile(100);
+    let misrouted = misrouted(answers);
+    let longest = misrouted.percentile(100);
     term.quote(&format!(
-        "the leader's door: {} answers; {} times another one answered for a while, for {} at most",
+        "leader port: {} responses; misrouted {} times, for at most {}",
         answers.len(),
-        astray.len(),
+        misrouted.len(),
         millis(longest)
     ));
     let led = answers.iter().any(|(_, leads)| *leads);
-    (longest > ASTRAY || !led).then(|| Violation {
+    (longest > MAX_MISROUTED || !led).then(|| Violation {
         rule: Rule::LeaderIsFound,
-        detail: format!("for {} another manager answered, or nobody", millis(longest)),
+        detail: format!("the leader was not reached for {}", millis(longest)),
     })
 }
 
-/// How long others than the leader answered, each time.
-fn astray(answers: &Answers) -> Spans {
+/// The duration of each period in which the leader was not reached.
+fn misrouted(answers: &Answers) -> Spans {
     let mut spans = Spans::default();
     let mut since = None;
     for &(at, leads) in answers {
@@ -449,14 +456,14 @@ fn broken_calls(run: &Run, reads: &[String]) -> Result<Vec<Violation>> {
     Ok(all.map(|detail| Violation { rule: Rule::NoCallFails, detail }).collect())
 }
 
-/// A watch is as long as its manager lives.
+/// A watch may break only when its manager restarts.
 fn broken_watches(watchers: &[Watcher], restarts: u32) -> Vec<Violation> {
     let often = watchers.iter().filter(|watcher| watcher.broken() > u64::from(restarts));
     often
         .map(|watcher| {
             let (name, broken) = (watcher.seen().name, watcher.broken());
             let detail = format!("{name} broke {broken} times over {restarts} restarts");
-            Violation { rule: Rule::WatchesAreWhole, detail }
+            Violation { rule: Rule::WatchesAreComplete, detail }
         })
         .collect()
 }
@@ -474,7 +481,7 @@ mod tests {
         let answers = |leads: &[bool]| -> Answers {
             (0..).map(Duration::from_secs).zip(leads.iter().copied()).collect()
         };
-        let longest = |leads: &[bool]| astray(&answers(leads)).percentile(100).as_secs();
+        let longest = |leads: &[bool]| misrouted(&answers(leads)).percentile(100).as_secs();
         assert_eq!(longest(&[true, true]), 0);
         assert_eq!(longest(&[true, false, true, false, false, true]), 2);
         assert_eq!(longest(&[true, false, false, false]), 2, "it never came back");

@@ -1,7 +1,6 @@
-//! The control: the same clients, faults and question for our managers and for etcd.
+//! A control experiment: the same clients, faults and check for Quorate and etcd.
 //!
-//! A drill that finds nothing may be blind, and one that finds something may be wrong. Etcd is known to keep what it
-//! acknowledges: what is said of it here is said of the drill.
+//! Etcd is known to keep acknowledged writes, so a violation reported for it points to a bug in the harness.
 
 use std::ops::Range;
 use std::path::Path;
@@ -21,7 +20,7 @@ use crate::cluster::net::Net;
 use crate::probe::Writes as _;
 use crate::term::{Note, Term};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Deadline of one write.
 const TRY: Duration = Duration::from_secs(1);
@@ -32,7 +31,7 @@ const BETWEEN: Duration = Duration::from_millis(500);
 /// How long a leader is frozen or cut off: longer than any election.
 const AWAY: Duration = Duration::from_secs(3);
 
-/// What happens, in turns.
+/// The faults, in rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     LeaderIsCutOff,
@@ -46,10 +45,10 @@ impl Fault {
     const ALL: [Self; 5] =
         [Self::LeaderIsCutOff, Self::AllLosePower, Self::LeaderDies, Self::LeaderIsFrozen, Self::LeaderEnds];
 
-    const fn told(self) -> &'static str {
+    const fn summary(self) -> &'static str {
         match self {
             Self::LeaderIsCutOff => "The leader is cut off from the others, and not from clients",
-            Self::AllLosePower => "All members lose power, and what was not synced",
+            Self::AllLosePower => "All members lose power and unsynced data",
             Self::LeaderDies => "SIGKILL to the leader",
             Self::LeaderIsFrozen => "SIGSTOP to the leader, and SIGCONT",
             Self::LeaderEnds => "SIGTERM to the leader",
@@ -57,13 +56,13 @@ impl Fault {
     }
 }
 
-/// Drills both, one after the other. Needs a [world](crate::world) of its own.
+/// Runs the drill on each system in turn. Needs [private namespaces](crate::namespaces).
 ///
 /// # Errors
-/// When something is not installed or not allowed here, or a cluster does not come back within the bounds.
+/// A tool or privilege is missing, or a cluster does not recover in time.
 pub async fn run(quorate: &Path, rounds: usize, term: &Term) -> Result<Vec<Violation>> {
     let net = Net::lay(3)?;
-    let mut pair = Pair::lay_out(quorate, &net.homes())?;
+    let mut pair = Pair::configure(quorate, &net.hosts())?;
     pair.etcd.mount()?;
     pair.ours.mount()?;
     pair.start(term).await?;
@@ -74,10 +73,10 @@ pub async fn run(quorate: &Path, rounds: usize, term: &Term) -> Result<Vec<Viola
     Ok(violations)
 }
 
-/// Drills a cluster that runs, and asks every member for every acknowledged write in the end.
+/// Injects the faults, then reads every acknowledged write from every member.
 ///
 /// # Errors
-/// When the cluster does not come back within the bounds, or no write was acknowledged.
+/// The cluster does not recover in time, or no write was acknowledged.
 async fn drill<T: Target>(
     target: &mut T,
     net: Net,
@@ -105,7 +104,7 @@ async fn drill<T: Target>(
     }
     for fault in Fault::ALL.into_iter().cycle().take(rounds) {
         let before = lock(&acknowledged).len();
-        term.step(fault.told(), async |note| {
+        term.step(fault.summary(), async |note| {
             Clock::system().sleep(BETWEEN).await;
             happen(target, net, fault, &note).await?;
             Ok(((), format!("{} writes were acknowledged meanwhile", lock(&acknowledged).len() - before)))
@@ -122,8 +121,8 @@ async fn drill<T: Target>(
     term.step(&title, async |note| {
         target.leader(&note).await?;
         let missing = missing(&target.members(), &keys).await;
-        let told = if missing.is_empty() { "all are there" } else { "some are missing" };
-        Ok((missing, told.to_owned()))
+        let summary = if missing.is_empty() { "all found" } else { "some are missing" };
+        Ok((missing, summary.to_owned()))
     })
     .await
 }
@@ -138,7 +137,7 @@ async fn happen<T: Target>(target: &mut T, net: Net, fault: Fault, note: &Note) 
                 net.lose(other, leader)?;
             }
             Clock::system().sleep(AWAY).await;
-            net.mend()?;
+            net.heal()?;
         }
         Fault::LeaderIsFrozen => {
             target.process(leader)?.signal(Signal::SIGSTOP)?;
@@ -160,7 +159,7 @@ async fn happen<T: Target>(target: &mut T, net: Net, fault: Fault, note: &Note) 
     target.leader(note).await.map(drop)
 }
 
-/// Together: the last one would otherwise go on for a while.
+/// Stops all members together; the last one would otherwise linger.
 async fn end<T: Target>(target: &mut T, members: Range<usize>, signal: Signal) -> Result<()> {
     for index in members.clone() {
         target.process(index)?.signal(signal)?;
@@ -175,14 +174,14 @@ fn start<T: Target>(target: &mut T, mut members: Range<usize>) -> Result<()> {
     members.try_for_each(|index| target.process(index)?.start().map(drop))
 }
 
-/// What a member does not have, though it was acknowledged.
+/// The acknowledged writes that a member lacks.
 async fn missing<M: Member>(members: &[M], keys: &[String]) -> Vec<Violation> {
     let mut found = Vec::new();
     for member in members {
         for key in keys {
             if let Err(error) = member.read(key, Freshness::Linearizable).await {
                 let detail = format!("{key} was acknowledged, and {} says: {error}", member.name());
-                found.push(Violation { rule: Rule::AcknowledgedIsThere, detail });
+                found.push(Violation { rule: Rule::NoLostWrites, detail });
             }
         }
     }

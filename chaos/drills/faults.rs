@@ -1,7 +1,7 @@
-//! Faults of managers under load, one after the other: each is inflicted, lasts for a while, and is healed.
+//! Injects and heals manager faults under load, one at a time.
 //!
-//! All the while clients write through changing managers, read at every one of them, and watch. After each fault the
-//! tasks that run have to be the same, and a manager that returns has to leave the others alone.
+//! Clients write, read and watch through all managers throughout. After each fault the same tasks must be running, and
+//! a rejoining manager must not disrupt the others.
 
 mod clock;
 mod disk;
@@ -21,7 +21,7 @@ use self::disk::Disks;
 use self::weather::Weather;
 use crate::api::{Api, SECURITY};
 use crate::check::{Rule, Violation};
-use crate::cluster::homes::Homes;
+use crate::cluster::hosts::Hosts;
 use crate::cluster::net::Net;
 use crate::cluster::{Cluster, Leader, Plan as ClusterPlan};
 use crate::drills::{Run, Standing, check_history, submit_and_settle, watch, watch_over_a_lease};
@@ -30,24 +30,24 @@ use crate::readers::Readers;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
 use crate::watcher::Watcher;
-use crate::workload::{Client, NAMESPACE, On, Plan as WritePlan, Writers, idle_service};
+use crate::workload::{Client, NAMESPACE, Plan as WritePlan, TaskRuntime, Writers, idle_service};
 
-/// Namespace of the tasks that must not be touched.
+/// Namespace of the tasks that must survive the drill.
 const STANDING: &str = "standing";
-/// How many there are.
+/// Number of long-running tasks.
 const TASKS: u32 = 6;
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(90);
 /// Writes under a leader before the next fault: one of an idle cluster proves little.
 const WRITES: u64 = 50;
 
-/// Faults that are shorter end before others could take over.
+/// Shorter faults end before an election can happen.
 const BRIEF: Duration = Duration::from_millis(500);
 
 /// What happens to the managers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// They are frozen and thawed.
+    /// They are paused and resumed.
     Pause,
     /// Packets between them are lost, both ways or one.
     Partition,
@@ -60,30 +60,30 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// How many managers it takes: in a ring of five each sees a majority, and no two the same.
+    /// The cluster size. In a ring of five, each manager sees a different majority.
     const fn managers(self) -> usize {
         if matches!(self, Self::Partition) { 5 } else { 3 }
     }
 
-    /// Whether it needs a [world](crate::world) of its own.
-    pub const fn takes_a_world(self) -> bool {
+    /// Whether it needs [private namespaces](crate::namespaces).
+    pub const fn needs_namespaces(self) -> bool {
         matches!(self, Self::Partition | Self::Weather | Self::Disk)
     }
 }
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What happens.
+    /// The kind of fault.
     pub kind: Kind,
-    /// How often.
+    /// The number of faults.
     pub rounds: usize,
-    /// Decides which fault comes when, how long it lasts, and what clients do.
+    /// Seed of the faults' order and duration, and of the workload.
     pub seed: u64,
 }
 
-/// What faults are inflicted with.
-pub struct Means(Tools);
+/// The fault injector.
+pub struct Injector(Tools);
 
 enum Tools {
     Pause,
@@ -93,11 +93,11 @@ enum Tools {
     Clock(Clocks),
 }
 
-/// A fault that is there.
-struct Blow {
-    /// In words.
-    told: String,
-    /// Managers that cannot do their work. The others are a majority, unless these are all.
+/// An active fault.
+struct ActiveFault {
+    /// Its description.
+    summary: String,
+    /// The affected managers: a minority, or all.
     victims: BTreeSet<usize>,
     /// How long it lasts.
     span: Duration,
@@ -105,82 +105,82 @@ struct Blow {
 
 /// One round.
 struct Round {
-    told: String,
+    summary: String,
     recovery: Duration,
     whole: Duration,
-    /// Somebody else led, or a new term had begun, once all managers were back.
+    /// The leader or term changed when the managers rejoined.
     disturbed: bool,
 }
 
-/// A cluster as the faults need it, and what they are inflicted with.
+/// Configures a cluster and an injector for this kind of fault.
 ///
 /// # Errors
-/// When something is not installed or not allowed here.
-pub fn lay_out(plan: ClusterPlan, kind: Kind) -> Result<(Cluster, Means)> {
+/// A tool or privilege is missing.
+pub fn configure(plan: ClusterPlan, kind: Kind) -> Result<(Cluster, Injector)> {
     let managers = kind.managers();
     let net = matches!(kind, Kind::Partition | Kind::Weather).then(|| Net::lay(managers)).transpose()?;
-    let homes = match (kind, &net) {
-        (_, Some(net)) => net.homes(),
-        (Kind::Clock, None) => Homes { within: vec![clock::within(); managers], ..Homes::default() },
-        _ => Homes::default(),
+    let hosts = match (kind, &net) {
+        (_, Some(net)) => net.hosts(),
+        (Kind::Clock, None) => Hosts { within: vec![clock::within(); managers], ..Hosts::default() },
+        _ => Hosts::default(),
     };
-    let mut cluster = Cluster::lay_out_in(ClusterPlan { managers, ..plan }, &homes)?;
+    let mut cluster = Cluster::configure_on(ClusterPlan { managers, ..plan }, &hosts)?;
     let tools = match (kind, net) {
         (Kind::Partition, Some(net)) => Tools::Partition(net),
-        (Kind::Weather, Some(net)) => Tools::Weather(Weather::new(net, cluster.folder())),
+        (Kind::Weather, Some(net)) => Tools::Weather(Weather::new(net, cluster.directory())),
         (Kind::Disk, _) => Tools::Disk(Box::new(Disks::mount(&mut cluster)?)),
         (Kind::Clock, _) => Tools::Clock(Clocks::new(&cluster)?),
         _ => Tools::Pause,
     };
-    Ok((cluster, Means(tools)))
+    Ok((cluster, Injector(tools)))
 }
 
-impl Means {
-    async fn inflict(
+impl Injector {
+    async fn inject(
         &mut self,
         cluster: &mut Cluster,
         leader: usize,
         number: usize,
         rng: &mut Rng,
-    ) -> Result<Blow> {
+    ) -> Result<ActiveFault> {
         match &mut self.0 {
-            Tools::Pause => pause::inflict(cluster, leader, number, rng),
-            Tools::Partition(net) => partition::inflict(*net, leader, number, rng),
-            Tools::Weather(weather) => weather.inflict(leader, number, rng),
-            Tools::Disk(disks) => disks.inflict(cluster, leader, number, rng).await,
-            Tools::Clock(clocks) => clocks.inflict(cluster, leader, number, rng).await,
+            Tools::Pause => pause::inject(cluster, leader, number, rng),
+            Tools::Partition(net) => partition::inject(*net, leader, number, rng),
+            Tools::Weather(weather) => weather.inject(leader, number, rng),
+            Tools::Disk(disks) => disks.inject(cluster, leader, number, rng).await,
+            Tools::Clock(clocks) => clocks.inject(cluster, leader, number, rng).await,
         }
     }
 
-    async fn heal(&mut self, cluster: &mut Cluster, blow: &Blow) -> Result<Vec<Violation>> {
+    async fn heal(&mut self, cluster: &mut Cluster, active: &ActiveFault) -> Result<Vec<Violation>> {
         match &mut self.0 {
-            Tools::Pause => return pause::heal(cluster, blow).await,
-            Tools::Partition(net) => net.mend()?,
+            Tools::Pause => return pause::heal(cluster, active).await,
+            Tools::Partition(net) => net.heal()?,
             Tools::Weather(weather) => weather.heal().await?,
-            Tools::Disk(disks) => disks.heal(cluster, blow).await?,
-            Tools::Clock(clocks) => clocks.heal(cluster, blow).await?,
+            Tools::Disk(disks) => disks.heal(cluster, active).await?,
+            Tools::Clock(clocks) => clocks.heal(cluster, active).await?,
         }
         Ok(Vec::new())
     }
 }
 
-/// Drills a cluster that is laid out. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When the cluster does not come back within the bounds.
+/// The cluster does not recover in time.
 pub async fn drill(
     cluster: &mut Cluster,
-    means: &mut Means,
+    means: &mut Injector,
     plan: &Plan,
     term: &Term,
 ) -> Result<Vec<Violation>> {
     let run = Run::begin(cluster)?;
     let mut rng = Rng::seeded(plan.seed);
-    let standing = term.step("Starting a cluster, and tasks that must not be touched", async |note| {
+    let standing = term.step("Starting a cluster with long-running tasks", async |note| {
         cluster.start()?;
         let leader = cluster.ready(LIMIT, &note).await?;
-        let api = cluster.apis().get(leader.index).cloned().context("the leader is no manager")?;
-        let spec = idle_service(STANDING, "standing", On::Process, TASKS);
+        let api = cluster.apis().get(leader.index).cloned().context("the leader is not a known manager")?;
+        let spec = idle_service(STANDING, "standing", TaskRuntime::Process, TASKS);
         submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
         Ok((Standing::look(&api, STANDING).await?, format!("{} managers", cluster.managers.len())))
     });
@@ -193,11 +193,11 @@ pub async fn drill(
             .step(&title, async |note| {
                 let (round, mut found) = round(cluster, means, &run, number, &mut rng, &note).await?;
                 load.must_run()?;
-                note.set("looking at the tasks");
+                note.set("checking the tasks");
                 found.extend(standing.violations(&first(cluster)?, STANDING).await?);
-                let told = format!("{}; next write after {}", round.told, millis(round.recovery));
+                let summary = format!("{}; next write after {}", round.summary, millis(round.recovery));
                 rounds.push(round);
-                Ok((found, told))
+                Ok((found, summary))
             })
             .await?;
         found.iter().for_each(|violation| term.cross(&violation.to_string()));
@@ -207,10 +207,10 @@ pub async fn drill(
         .step(
             "Comparing what all clients saw, and watching the tasks for longer than a lease",
             async |note| {
-                let (mut found, told) = load.end(cluster, &run, &note).await?;
+                let (mut found, summary) = load.end(cluster, &run, &note).await?;
                 let api = first(cluster)?;
                 found.extend(watch_over_a_lease(cluster, &api, STANDING, &standing, &note).await?);
-                Ok((found, told))
+                Ok((found, summary))
             },
         )
         .await?;
@@ -243,7 +243,7 @@ impl Load {
         let options = Options { security: SECURITY, ..Options::default() };
         let client = quorate_client::Client::with(&addresses, options, Clock::system(), rng.fork("watcher"))?;
         let watchers = vec![
-            Watcher::start("by hand", &apis, 0, NAMESPACE, &watching),
+            Watcher::start("by plain gRPC", &apis, 0, NAMESPACE, &watching),
             Watcher::through(&client, "by the client crate", NAMESPACE, &watching),
         ];
         Ok(Self { writers, readers, reading, watchers, watching })
@@ -256,9 +256,9 @@ impl Load {
         }
     }
 
-    /// Ends it, and judges all that was seen.
+    /// Stops the clients and checks what they observed.
     async fn end(mut self, cluster: &Cluster, run: &Run, note: &Note) -> Result<(Vec<Violation>, String)> {
-        note.set("waiting for the calls under way");
+        note.set("waiting for calls in flight");
         self.writers.stop().await;
         self.reading.shutdown(LIMIT).await;
         note.set("comparing");
@@ -271,55 +271,55 @@ impl Load {
         }
         let answered = self.readers.answered();
         if let Some(mute) = cluster.apis().iter().find(|api| !answered.contains_key(&api.name)) {
-            bail!("no read at {} was answered: the drill proves nothing of it", mute.name);
+            bail!("no read at {} succeeded, so its reads were not checked", mute.name);
         }
         let reads: u64 = answered.values().sum();
-        let told = format!(
+        let summary = format!(
             "{} writes acknowledged, {} refused, {} unknown; {reads} reads answered",
             tally.acknowledged, tally.refused, tally.unknown
         );
-        Ok((found, told))
+        Ok((found, summary))
     }
 }
 
-/// One fault, from a whole cluster to a whole one.
+/// Injects one fault into a healthy cluster and waits for recovery.
 async fn round(
     cluster: &mut Cluster,
-    means: &mut Means,
+    means: &mut Injector,
     run: &Run,
     number: usize,
     rng: &mut Rng,
     note: &Note,
 ) -> Result<(Round, Vec<Violation>)> {
     let clock = Clock::system();
-    note.set("waiting for a whole cluster");
+    note.set("waiting for a healthy cluster");
     let leader = cluster.ready(LIMIT, note).await?;
     cluster.caught_up(leader.index, leader.seen.applied + WRITES, LIMIT, note).await?;
 
     let at = clock.monotonic();
-    let blow = means.inflict(cluster, leader.index, number, rng).await?;
-    run.history.fault("begin", &blow.told);
-    note.set(format!("{}; waiting for an acknowledged write", blow.told));
-    let all_hit = blow.victims.len() == cluster.managers.len();
-    let well = |index: &usize| all_hit || !blow.victims.contains(index);
+    let active = means.inject(cluster, leader.index, number, rng).await?;
+    run.history.fault("begin", &active.summary);
+    note.set(format!("{}; waiting for an acknowledged write", active.summary));
+    let all_hit = active.victims.len() == cluster.managers.len();
+    let well = |index: &usize| all_hit || !active.victims.contains(index);
     let apis = cluster.apis().into_iter().enumerate().filter(|(index, _)| well(index)).map(|(_, api)| api);
     let members = Recorded::all(apis, run);
     let prober = Prober { members: &members, group: &run.group };
-    // Where nobody is well, writes have to wait for the end of the fault. A brief one does not wait for a new leader.
-    let waits = all_hit || blow.span < BRIEF;
+    // If all managers are affected, writes resume only after healing. A brief fault does not wait for a new leader.
+    let waits = all_hit || active.span < BRIEF;
     let label = number.to_string();
     let acknowledged = || prober.next_acknowledged(&label, at, LIMIT);
     let early = if waits { None } else { Some(acknowledged().await?) };
-    note.set(format!("{}; it lasts", blow.told));
-    clock.sleep(blow.span.saturating_sub(clock.monotonic().since(at))).await;
+    note.set(format!("{}; fault active", active.summary));
+    clock.sleep(active.span.saturating_sub(clock.monotonic().since(at))).await;
     let kept = if waits { None } else { cluster.leader_of(|index| well(&index)).await.ok() };
 
     let healed = clock.monotonic();
     let (found, recovery) = match early {
-        Some(early) => (means.heal(cluster, &blow).await?, early),
-        None => tokio::try_join!(means.heal(cluster, &blow), acknowledged())?,
+        Some(early) => (means.heal(cluster, &active).await?, early),
+        None => tokio::try_join!(means.heal(cluster, &active), acknowledged())?,
     };
-    run.history.fault("end", &blow.told);
+    run.history.fault("end", &active.summary);
     note.set("waiting for all managers");
     let now = whole(cluster, note).await?;
     let same = |kept: &Leader| (kept.index, kept.seen.term) == (now.index, now.seen.term);
@@ -327,12 +327,12 @@ async fn round(
         recovery: recovery.after,
         whole: clock.monotonic().since(healed),
         disturbed: !kept.as_ref().is_none_or(same),
-        told: blow.told,
+        summary: active.summary,
     };
     Ok((round, found))
 }
 
-/// Waits until every manager has what the leader had.
+/// Waits until every manager has caught up with the leader.
 async fn whole(cluster: &mut Cluster, note: &Note) -> Result<Leader> {
     let leader = cluster.ready(LIMIT, note).await?;
     for index in 0..cluster.managers.len() {
@@ -341,11 +341,11 @@ async fn whole(cluster: &mut Cluster, note: &Note) -> Result<Leader> {
     cluster.ready(LIMIT, note).await
 }
 
-/// A busy machine may cost a leader its office now and then; who disturbs does it most of the time.
+/// A busy machine causes an occasional election; a disruptive manager causes one in most rounds.
 fn disturbed(rounds: &[Round]) -> Option<Violation> {
     let often = rounds.iter().filter(|round| round.disturbed).count();
     (often > 1 && often * 3 > rounds.len()).then(|| Violation {
-        rule: Rule::NobodyDisturbs,
+        rule: Rule::NoDisruption,
         detail: format!(
             "in {often} of {} rounds the leader or its term changed when all were back",
             rounds.len()
@@ -362,7 +362,7 @@ fn print(term: &Term, rounds: &[Round]) {
         vec![["FAULT", "FAULT → WRITE", "END → ALL BACK", "LEADER KEPT"].map(ToOwned::to_owned).to_vec()];
     for round in rounds {
         let kept = if round.disturbed { "no" } else { "yes" };
-        rows.push(vec![round.told.clone(), millis(round.recovery), millis(round.whole), kept.to_owned()]);
+        rows.push(vec![round.summary.clone(), millis(round.recovery), millis(round.whole), kept.to_owned()]);
     }
     term.heading("Rounds");
     columns(&rows).iter().for_each(|line| term.quote(line));
@@ -377,8 +377,8 @@ mod tests {
     #[test]
     fn one_change_of_leaders_is_chance_and_many_are_not() {
         let round = |disturbed| {
-            let told = String::new();
-            Round { told, recovery: Duration::ZERO, whole: Duration::ZERO, disturbed }
+            let summary = String::new();
+            Round { summary, recovery: Duration::ZERO, whole: Duration::ZERO, disturbed }
         };
         let found = |rounds: &[bool]| {
             let rounds: Vec<Round> = rounds.iter().copied().map(round).collect();

@@ -1,7 +1,7 @@
-//! A client in another language, on a real cluster: the program checks what it sees, and asks for kills.
+//! Runs the Python client checks against a real cluster.
 //!
-//! It says one JSON object per line (`chaos/foreign/harness.py`): what holds, what does not, and which manager is to be
-//! killed or started; each of these is answered when it is done.
+//! The client prints one JSON object per line (`chaos/foreign/harness.py`): a check result, or a request to kill or
+//! start a manager, which is acknowledged when done.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -16,50 +16,50 @@ use crate::check::{Rule, Violation};
 use crate::cluster::Cluster;
 use crate::term::{Note, Term};
 
-/// Bound of each wait for the cluster.
+/// Timeout of each wait for the cluster.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Bound of the whole program.
+/// Timeout of the whole client.
 const PROGRAM: Duration = Duration::from_secs(300);
 
 /// What to run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Python with the packages of gRPC.
+    /// A Python interpreter with the client packages.
     pub python: PathBuf,
-    /// Folder of the sources.
+    /// Root of the source tree.
     pub root: PathBuf,
 }
 
-/// What the program says.
+/// A message from the client.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
-enum Word {
-    Says(String),
-    Held(String),
-    Broken(String),
+enum Message {
+    Progress(String),
+    Passed(String),
+    Failed(String),
     Done(bool),
     #[serde(untagged)]
-    Do(Order),
+    Do(Request),
 }
 
-/// What it asks for.
+/// A request from the client.
 #[derive(Debug, Deserialize)]
-struct Order {
+struct Request {
     #[serde(rename = "do")]
     what: String,
     manager: String,
 }
 
 #[derive(Serialize)]
-struct Answer {
+struct Response {
     ok: bool,
     error: String,
 }
 
-/// Drills a cluster that is laid out. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When the cluster or the program does not do its work within the bounds.
+/// The cluster or the client fails or times out.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
     term.step("Starting a cluster", async |note| {
         cluster.start()?;
@@ -67,16 +67,16 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         Ok(((), "three managers and three agents".to_owned()))
     })
     .await?;
-    let log = cluster.folder().join("foreign.log");
+    let log = cluster.directory().join("foreign.log");
     let mut child = program(cluster, plan, &log)?;
-    let told = tokio::time::timeout(PROGRAM, listen(cluster, &mut child, term)).await;
-    let violations = match told {
-        Ok(told) => told?,
-        Err(_) => bail!("the client does not end; what it said beside: {}", tail(&log)),
+    let result = tokio::time::timeout(PROGRAM, listen(cluster, &mut child, term)).await;
+    let violations = match result {
+        Ok(result) => result?,
+        Err(_) => bail!("the client timed out; its standard error: {}", tail(&log)),
     };
     let status = child.wait().await?;
     let Some(violations) = violations.filter(|_| status.success()) else {
-        bail!("the client broke off ({status}): {}", tail(&log));
+        bail!("the client aborted ({status}): {}", tail(&log));
     };
     Ok(violations)
 }
@@ -90,9 +90,9 @@ fn program(cluster: &Cluster, plan: &Plan, log: &Path) -> Result<Child> {
         .arg("--root")
         .arg(&plan.root)
         .args(managers)
-        // Swept with the cluster, should the harness be killed: its folder is named here.
-        .env("TMPDIR", cluster.folder())
-        .current_dir(cluster.folder())
+        // Naming the run directory lets clean-up find the process if the harness is killed.
+        .env("TMPDIR", cluster.directory())
+        .current_dir(cluster.directory())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(std::fs::File::create(log)?)
@@ -101,52 +101,54 @@ fn program(cluster: &Cluster, plan: &Plan, log: &Path) -> Result<Child> {
         .with_context(|| format!("cannot start {}", plan.python.display()))
 }
 
-/// Follows the program to its end. `None` when it did not say that it is done.
+/// Handles the client's messages until it exits. Returns `None` if it did not report completion.
 async fn listen(cluster: &mut Cluster, child: &mut Child, term: &Term) -> Result<Option<Vec<Violation>>> {
     let mut orders = child.stdin.take().context("no input")?;
     let mut words = BufReader::new(child.stdout.take().context("no output")?).lines();
-    let (mut violations, mut held, mut done) = (Vec::new(), 0, false);
+    let (mut violations, mut passed, mut done) = (Vec::new(), 0, false);
     let mut doing = "Starting the client".to_owned();
     loop {
-        // Until the next thing is said, what was said last is being done.
+        // The last progress message describes the current step.
         let Some(line) = words.next_line().await? else { break };
-        match serde_json::from_str(&line).with_context(|| format!("the client said {line:?}"))? {
-            Word::Says(text) => doing = text,
-            Word::Held(text) => {
-                held += 1;
+        match serde_json::from_str(&line).with_context(|| format!("unexpected client output {line:?}"))? {
+            Message::Progress(text) => doing = text,
+            Message::Passed(text) => {
+                passed += 1;
                 term.tick(&text);
             }
-            Word::Broken(text) => {
-                let found = Violation { rule: Rule::OthersSeeTheSame, detail: text };
+            Message::Failed(text) => {
+                let found = Violation { rule: Rule::ThirdPartyClientsWork, detail: text };
                 term.cross(&found.to_string());
                 violations.push(found);
             }
-            Word::Done(said) => done = said,
-            Word::Do(order) => obey(cluster, &order, &mut orders).await.with_context(|| doing.clone())?,
+            Message::Done(said) => done = said,
+            Message::Do(request) => {
+                handle(cluster, &request, &mut orders).await.with_context(|| doing.clone())?
+            }
         }
     }
-    term.say(&format!("{held} of {} claims hold", held + violations.len()));
+    term.say(&format!("{passed} of {} checks passed", passed + violations.len()));
     Ok(done.then_some(violations))
 }
 
-async fn obey(cluster: &mut Cluster, order: &Order, answers: &mut ChildStdin) -> Result<()> {
-    let done = carry_out(cluster, order).await;
+async fn handle(cluster: &mut Cluster, request: &Request, answers: &mut ChildStdin) -> Result<()> {
+    let done = execute(cluster, request).await;
     let error = done.err().map(|error| format!("{error:#}")).unwrap_or_default();
-    let mut line = serde_json::to_string(&Answer { ok: error.is_empty(), error })?;
+    let mut line = serde_json::to_string(&Response { ok: error.is_empty(), error })?;
     line.push('\n');
-    answers.write_all(line.as_bytes()).await.context("the client does not listen")
+    answers.write_all(line.as_bytes()).await.context("cannot write to the client")
 }
 
-async fn carry_out(cluster: &mut Cluster, order: &Order) -> Result<()> {
-    let named = |order: &Order| cluster.managers.iter().position(|m| m.files.name == order.manager);
-    match order.what.as_str() {
+async fn execute(cluster: &mut Cluster, request: &Request) -> Result<()> {
+    let named = |request: &Request| cluster.managers.iter().position(|m| m.files.name == request.manager);
+    match request.what.as_str() {
         "settle" => cluster.ready(LIMIT, &Note::default()).await.map(drop),
         what => {
-            let index = named(order).with_context(|| format!("there is no manager {}", order.manager))?;
+            let index = named(request).with_context(|| format!("there is no manager {}", request.manager))?;
             match what {
                 "kill" => cluster.kill_manager(index).await.map(drop),
                 "start" => cluster.start_manager(index).map(drop),
-                other => bail!("{other:?} is no order"),
+                other => bail!("unknown request {other:?}"),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! SIGKILL on agents, and a task that crashes while no manager lives.
+//! Kills agents, and crashes a task while all managers are down.
 //!
 //! A task must outlive its agent, the agent must adopt it, and restarts in place must need no manager.
 
@@ -19,35 +19,35 @@ use crate::drills::{Run, Standing, agent_faults, submit_and_settle};
 use crate::report::columns;
 use crate::term::{Note, Term};
 use crate::truth;
-use crate::wait::{Look, until};
-use crate::workload::{On, idle_service};
+use crate::wait::{Poll, until};
+use crate::workload::{TaskRuntime, idle_service};
 
-/// Namespace of the tasks that must not be touched.
+/// Namespace of the tasks that must survive the drill.
 pub(super) const STANDING: &str = "standing";
 /// Namespace of the jobs that show that an agent works.
 const PROOF: &str = "proof";
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Kills, of one agent after the other.
+    /// Number of agent kills.
     pub rounds: usize,
-    /// What the standing tasks run on.
-    pub on: On,
-    /// How many there are.
+    /// Runtime of the long-running tasks.
+    pub on: TaskRuntime,
+    /// Number of long-running tasks.
     pub standing: u32,
     /// Rounds of kills, pauses and cuts under load.
     pub faults: usize,
-    /// Decides what the load does.
+    /// Seed of the workload.
     pub seed: u64,
 }
 
-/// Drills a cluster that runs. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When the cluster does not do its work within the bounds.
+/// The cluster fails or times out.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
     let run = Run::begin(cluster)?;
     let (api, standing) = term
@@ -56,12 +56,16 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             async |note| {
                 cluster.start()?;
                 let leader = cluster.ready(LIMIT, &note).await?;
-                let api = cluster.apis().into_iter().nth(leader.index).context("the leader is no manager")?;
+                let api = cluster
+                    .apis()
+                    .into_iter()
+                    .nth(leader.index)
+                    .context("the leader is not a known manager")?;
                 let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
-                let spec = truth::marked(spec, cluster.folder());
+                let spec = truth::marked(spec, cluster.directory());
                 submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
                 let standing = Standing::look(&api, STANDING).await?;
-                Ok(((api, standing), "all run".to_owned()))
+                Ok(((api, standing), "all running".to_owned()))
             },
         )
         .await?;
@@ -73,13 +77,13 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         let found = term
             .step(&title, async |note| {
                 let found = round(cluster, &api, &run, &standing, (index, number), &note).await?;
-                Ok((found, "its tasks ran on, and it adopted them".to_owned()))
+                Ok((found, "its tasks kept running, and it adopted them".to_owned()))
             })
             .await?;
         found.iter().for_each(|violation| term.cross(&violation.to_string()));
         violations.extend(found);
     }
-    let starts = cluster.folder().join("starts");
+    let starts = cluster.directory().join("starts");
     crash_without_managers(cluster, &api, &run, &starts, term).await?;
     let found = term
         .step("Comparing all tasks with what ran before", async |_| {
@@ -107,19 +111,19 @@ async fn round(
     agent.process.signal(Signal::SIGKILL)?;
     agent.process.ended(LIMIT).await?;
     run.history.fault("kill", &name);
-    note.set("looking at its tasks without it");
+    note.set("checking its tasks while it is down");
     let mut found = same_instances(&standing.instances, &truth::instances(&standing.tasks).await?);
     agent.process.start()?;
     run.history.fault("start", &name);
     note.set("waiting for it to take work again");
-    let proof = on_node(idle_service(PROOF, &format!("proof-{number}"), On::Process, 1), &name);
-    let proof = truth::marked(proof, cluster.folder());
+    let proof = on_node(idle_service(PROOF, &format!("proof-{number}"), TaskRuntime::Process, 1), &name);
+    let proof = truth::marked(proof, cluster.directory());
     submit_and_settle(api, run, proof, LIMIT, note).await?;
     found.extend(standing.violations(api, STANDING).await?);
     Ok(found)
 }
 
-/// A task that notes each of its starts crashes while all managers are dead: its agent starts it again.
+/// Crashes a task while all managers are down, and checks that its agent restarts it.
 async fn crash_without_managers(
     cluster: &mut Cluster,
     api: &Api,
@@ -129,23 +133,23 @@ async fn crash_without_managers(
 ) -> Result<()> {
     let title = "A task crashes while all managers are dead";
     term.step(title, async |note| {
-        let mut spec = idle_service(PROOF, "crash", On::Process, 1);
+        let mut spec = idle_service(PROOF, "crash", TaskRuntime::Process, 1);
         for container in spec.containers.values_mut() {
             let script = format!("echo $$ >> {}; exec sleep 1000000", starts.display());
             container.command = vec!["/bin/sh".to_owned(), "-c".to_owned(), script];
         }
-        let spec = truth::marked(spec, cluster.folder());
+        let spec = truth::marked(spec, cluster.directory());
         submit_and_settle(api, run, spec, LIMIT, &note).await?;
-        let pid = *pids(starts).first().context("the task did not note its start")?;
+        let pid = *pids(starts).first().context("the task did not record its start")?;
         for index in 0..cluster.managers.len() {
             cluster.kill_manager(index).await?;
         }
         run.history.fault("kill", "all managers");
         signal::kill(Pid::from_raw(pid), Signal::SIGKILL).context("cannot kill the task")?;
         note.set("all managers are dead, and so is the task");
-        until("the task to be started again", LIMIT, async || {
+        until("the task to restart", LIMIT, async || {
             let known = pids(starts);
-            Ok(if known.len() > 1 { Look::Done(()) } else { Look::NotYet("it was not".to_owned()) })
+            Ok(if known.len() > 1 { Poll::Done(()) } else { Poll::NotYet("not restarted yet".to_owned()) })
         })
         .await?;
         note.set("starting the managers again");
@@ -153,13 +157,13 @@ async fn crash_without_managers(
             cluster.start_manager(index)?;
         }
         cluster.ready(LIMIT, &note).await?;
-        until("the managers to hear of the restart", LIMIT, async || {
+        until("the restart to be reported", LIMIT, async || {
             let tasks = api.tasks(PROOF).await?;
             let task = tasks.iter().find(|task| task.job == "crash").context("the task is lost")?;
             Ok(if task.restarts > 0 {
-                Look::Done(())
+                Poll::Done(())
             } else {
-                Look::NotYet(format!("it is {}", task.reason))
+                Poll::NotYet(format!("it is {}", task.reason))
             }
             .noted(&note))
         })
@@ -168,7 +172,7 @@ async fn crash_without_managers(
         if known != 2 {
             bail!("the task was started {known} times, and crashed once");
         }
-        Ok(((), "its agent started it again, and told the managers when they were back".to_owned()))
+        Ok(((), "its agent restarted it, and reported that when the managers returned".to_owned()))
     })
     .await
 }

@@ -1,4 +1,4 @@
-//! SIGKILL on the leader, again and again, while clients submit jobs.
+//! Repeatedly kills the leader while clients submit jobs.
 
 use std::time::Duration;
 
@@ -11,23 +11,23 @@ use crate::drills::{Run, Standing, check_history, submit_and_settle, watch_over_
 use crate::probe::{Prober, Recorded, Recovery};
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
-use crate::workload::{On, Plan as WritePlan, Writers, idle_service};
+use crate::workload::{Plan as WritePlan, TaskRuntime, Writers, idle_service};
 
-/// Namespace of the tasks that must not be touched.
+/// Namespace of the tasks that must survive the drill.
 const STANDING: &str = "standing";
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Kills.
+    /// Number of kills.
     pub rounds: u32,
-    /// How clients write meanwhile.
+    /// The write load.
     pub writes: WritePlan,
-    /// What the standing tasks run on.
-    pub on: On,
-    /// How many there are.
+    /// Runtime of the long-running tasks.
+    pub on: TaskRuntime,
+    /// Number of long-running tasks.
     pub standing: u32,
 }
 
@@ -42,10 +42,10 @@ pub(super) struct Round {
     behind: u64,
 }
 
-/// Drills a cluster that runs. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When the cluster does not come back within the bounds.
+/// The cluster does not recover in time.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
     let run = Run::begin(cluster)?;
     let title = format!("Starting {} managers and {} agents", cluster.managers.len(), cluster.agents.len());
@@ -53,18 +53,19 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         .step(&title, async |note| {
             cluster.start()?;
             let leader = cluster.ready(LIMIT, &note).await?;
-            let told = format!("{} leads in term {}", leader_name(cluster, &leader), leader.seen.term);
-            Ok((leader, told))
+            let summary =
+                format!("{} is the leader in term {}", leader_name(cluster, &leader), leader.seen.term);
+            Ok((leader, summary))
         })
         .await?;
-    let api = cluster.apis().get(leader.index).cloned().context("the leader is no manager")?;
+    let api = cluster.apis().get(leader.index).cloned().context("the leader is not a known manager")?;
     let (count, runtime) = (plan.standing, plan.on.name());
-    let title = format!("Starting {count} tasks on the {runtime} runtime that must not be touched");
+    let title = format!("Starting {count} long-running tasks on the {runtime} runtime");
     let standing = term
         .step(&title, async |note| {
             let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
             submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
-            Ok((Standing::look(&api, STANDING).await?, "all run".to_owned()))
+            Ok((Standing::look(&api, STANDING).await?, "all running".to_owned()))
         })
         .await?;
 
@@ -77,14 +78,14 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             .step(&title, async |note| {
                 let round = round(cluster, &run, number, &note).await?;
                 let touched = standing.violations(&any_api(cluster)?, STANDING).await?;
-                let told = format!(
+                let summary = format!(
                     "{} killed, next acknowledged write after {} ({} leads in term {})",
                     round.killed,
                     millis(round.recovery),
                     round.leader,
                     round.term
                 );
-                Ok(((round, touched), told))
+                Ok(((round, touched), summary))
             })
             .await?;
         touched.iter().for_each(|violation| term.cross(&violation.to_string()));
@@ -98,15 +99,15 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
 
     let (tally, found) = term
         .step("Checking the history", async |note| {
-            note.set("waiting for the calls under way");
+            note.set("waiting for calls in flight");
             writers.stop().await;
-            note.set("comparing with the jobs that are there");
+            note.set("comparing with the stored jobs");
             let (tally, found) = check_history(&any_api(cluster)?, &run).await?;
-            let told = format!(
+            let summary = format!(
                 "{} acknowledged, {} refused, {} unknown, {} of them sent again elsewhere, by {} clients",
                 tally.acknowledged, tally.refused, tally.unknown, tally.repeated, tally.clients
             );
-            Ok(((tally, found), told))
+            Ok(((tally, found), summary))
         })
         .await?;
     found.iter().for_each(|violation| term.cross(&violation.to_string()));
@@ -120,19 +121,20 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
 
 /// After the last kill: the standing tasks for longer than a lease.
 async fn watch(cluster: &mut Cluster, standing: &Standing, term: &Term) -> Result<Vec<Violation>> {
-    term.step("Watching the standing tasks for longer than a lease", async |note| {
+    term.step("Watching the long-running tasks for longer than a lease", async |note| {
         let api = any_api(cluster)?;
         let touched = watch_over_a_lease(cluster, &api, STANDING, standing, &note).await?;
-        let told = if touched.is_empty() { "none was restarted, moved or lost" } else { "some were touched" };
-        Ok((touched, told.to_owned()))
+        let summary =
+            if touched.is_empty() { "none was restarted, moved or lost" } else { "some were disrupted" };
+        Ok((touched, summary.to_owned()))
     })
     .await
 }
 
-/// SIGKILL on the leader, until all is well again.
+/// Kills the leader, restarts it and waits until it has caught up.
 pub(super) async fn round(cluster: &mut Cluster, run: &Run, number: u32, note: &Note) -> Result<Round> {
     let clock = Clock::system();
-    note.set("waiting for a whole cluster");
+    note.set("waiting for a healthy cluster");
     let leader = cluster.ready(LIMIT, note).await?;
     let killed = leader_name(cluster, &leader);
     // Some writes under this leader first: a kill of an idle one proves little.
@@ -151,14 +153,14 @@ pub(super) async fn round(cluster: &mut Cluster, run: &Run, number: u32, note: &
     let next = crate::wait::until("a leader that the survivors agree on", LIMIT, async || {
         cluster.must_run()?;
         Ok(match cluster.agreed_leader().await {
-            Ok(leader) => crate::wait::Look::Done(leader),
-            Err(missing) => crate::wait::Look::NotYet(missing),
+            Ok(leader) => crate::wait::Poll::Done(leader),
+            Err(missing) => crate::wait::Poll::NotYet(missing),
         })
     })
     .await?;
     if next.seen.term <= leader.seen.term {
         bail!(
-            "{killed} was killed as leader of term {} and term {} has none newer",
+            "{killed} was killed as leader of term {}, but the term is now {}",
             leader.seen.term,
             next.seen.term
         );

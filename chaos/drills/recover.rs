@@ -1,4 +1,4 @@
-//! A majority of the managers is lost with its disks, then all of them; somebody follows the runbooks, word for word.
+//! Destroys a majority of the managers, then all of them, and executes the runbooks' commands.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,49 +14,49 @@ use crate::check::Violation;
 use crate::cluster::Cluster;
 use crate::drills::{Run, Standing, check_history, submit_and_settle, watch_over_a_lease};
 use crate::term::Term;
-use crate::wait::{Look, until};
-use crate::workload::{On, Plan as WritePlan, Writers, idle_service};
+use crate::wait::{Poll, until};
+use crate::workload::{Plan as WritePlan, TaskRuntime, Writers, idle_service};
 
-/// What is followed after the loss of two of three.
-const QUORUM_LOST: &str = "src/docs/runbooks/quorum-lost.md";
-/// What is followed before and after the loss of all.
-const RESTORE: &str = "src/docs/runbooks/restore.md";
-/// What the runbook calls the data directory, as the shipped configuration does.
+/// The runbook for the loss of a majority.
+const QUORUM_LOST: &str = "docs/runbooks/quorum-lost.md";
+/// The runbook for backup and restore.
+const RESTORE: &str = "docs/runbooks/restore.md";
+/// The data directory in the runbooks.
 const DATA: &str = "/var/lib/quorate/manager";
-/// What they call the configuration, and the folder of backups.
+/// The configuration file and the backup directory in the runbooks.
 const CONFIG: &str = "/etc/quorate/manager.toml";
 const BACKUPS: &str = "/backup";
-/// Namespace of the tasks that must not be touched.
+/// Namespace of the tasks that must survive the drill.
 const STANDING: &str = "standing";
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(90);
 /// Writes before the loss.
 const WRITES: u64 = 200;
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Folder of the sources.
+    /// Root of the source tree.
     pub root: PathBuf,
-    /// What the standing tasks run on.
-    pub on: On,
-    /// How many there are.
+    /// Runtime of the long-running tasks.
+    pub on: TaskRuntime,
+    /// Number of long-running tasks.
     pub standing: u32,
     /// How clients write before the loss.
     pub writes: WritePlan,
 }
 
-/// A command of the runbook: on which machine, and what is typed.
+/// A runbook command and the machine it runs on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Step {
     machine: usize,
     command: String,
 }
 
-/// Drills a cluster that is laid out. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When a command of the runbook fails, or the cluster does not come back within the bounds.
+/// A runbook command fails, or the cluster does not recover in time.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
     let (quorum_lost, restore) = (steps(&plan.root, QUORUM_LOST)?, steps(&plan.root, RESTORE)?);
     let run = Run::begin(cluster)?;
@@ -97,7 +97,7 @@ async fn begin(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Re
             let api = first(cluster)?;
             let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
             submit_and_settle(&api, run, spec, LIMIT, &note).await?;
-            Ok((Standing::look(&api, STANDING).await?, "all run".to_owned()))
+            Ok((Standing::look(&api, STANDING).await?, "all running".to_owned()))
         })
         .await?;
     term.step("Writing", async |note| {
@@ -113,7 +113,7 @@ async fn begin(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Re
     Ok(standing)
 }
 
-/// SIGKILL on two of three, at the same moment; their disks are gone. Returns where the old one of the third is.
+/// Kills two managers at once and removes their data. Returns where the third manager's old data is kept.
 async fn lose(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<PathBuf> {
     term.step("Losing m2 and m3 with their disks", async |_| {
         for lost in &cluster.managers[1..] {
@@ -124,7 +124,7 @@ async fn lose(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<PathBuf> 
             run.history.fault("destroy", &lost.files.name);
         }
         fs::remove_dir_all(&cluster.managers[1].files.data)?;
-        let (data, kept) = (&cluster.managers[2].files.data, cluster.folder().join("old-disk-of-m3"));
+        let (data, kept) = (&cluster.managers[2].files.data, cluster.directory().join("old-disk-of-m3"));
         fs::rename(data, &kept)?;
         Ok((kept, "m1 is left without a quorum".to_owned()))
     })
@@ -144,7 +144,7 @@ async fn lose_all(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<()> {
     .await
 }
 
-/// The third machine returns as it was: it must see by itself that its time is over.
+/// Starts the third manager on its old data. It must detect the recovery and exit.
 async fn returns(cluster: &mut Cluster, kept: &Path, term: &Term) -> Result<()> {
     term.step("m3 comes back with its old disk", async |_| {
         let old = &mut cluster.managers[2];
@@ -153,20 +153,19 @@ async fn returns(cluster: &mut Cluster, kept: &Path, term: &Term) -> Result<()> 
         {
             old.process.start()?;
             let ended = old.process.ended(LIMIT).await?;
-            let told = old.process.log_tail(3);
-            ensure!(!ended.success() && told.contains(expected), "it ended with {ended}:\n{told}");
+            let text = old.process.log_tail(3);
+            ensure!(!ended.success() && text.contains(expected), "it exited with {ended}:\n{text}");
         }
-        Ok(((), "it stopped by itself, and does not start again".to_owned()))
+        Ok(((), "it exited, and refuses to start again".to_owned()))
     })
     .await
 }
 
-/// Does one command of the runbook.
+/// Executes one runbook command.
 async fn follow(cluster: &mut Cluster, step: &Step, recovered: bool, term: &Term) -> Result<()> {
     let Step { machine, command } = step;
     term.command(&format!("m{}$ {command}", machine + 1));
-    let manager =
-        cluster.managers.get_mut(*machine).context("the runbook names a machine that is not there")?;
+    let manager = cluster.managers.get_mut(*machine).context("the runbook names an unknown machine")?;
     match command.as_str() {
         "systemctl stop quorate-manager" => manager.process.stop(LIMIT).await,
         "systemctl start quorate-manager" => manager.process.start().map(drop),
@@ -176,7 +175,7 @@ async fn follow(cluster: &mut Cluster, step: &Step, recovered: bool, term: &Term
                 cluster.must_run()?;
                 let (code, out) = shell(cluster, step).await?;
                 let done = code == 0 && out.matches(" voter ").count() == cluster.managers.len();
-                Ok(if done { Look::Done(out) } else { Look::NotYet(format!("status {code}:\n{out}")) })
+                Ok(if done { Poll::Done(out) } else { Poll::NotYet(format!("status {code}:\n{out}")) })
             })
             .await
             .map(|out| out.lines().for_each(|line| term.quote(line)))
@@ -187,7 +186,7 @@ async fn follow(cluster: &mut Cluster, step: &Step, recovered: bool, term: &Term
             // Before the recovery it says that there is no quorum.
             let expected = if command == "quorate cluster status" { 9 } else { 0 };
             if code != expected {
-                bail!("`{command}` ended with {code}, not {expected}");
+                bail!("`{command}` exited with {code}, expected {expected}");
             }
             Ok(())
         }
@@ -197,13 +196,13 @@ async fn follow(cluster: &mut Cluster, step: &Step, recovered: bool, term: &Term
 /// Runs a command in a shell, with the paths and the executable of this cluster: its exit code and all that it printed.
 async fn shell(cluster: &Cluster, step: &Step) -> Result<(i32, String)> {
     let manager = &cluster.managers[step.machine];
-    let quorate = cluster.plan.quorate.parent().context("the executable has no folder")?;
+    let quorate = cluster.plan.quorate.parent().context("the executable has no directory")?;
     let path = std::env::var("PATH").unwrap_or_default();
     let files = &manager.files;
-    let here = [(DATA, files.data.as_path()), (CONFIG, &files.config), (BACKUPS, cluster.folder())];
+    let here = [(DATA, files.data.as_path()), (CONFIG, &files.config), (BACKUPS, cluster.directory())];
     let command = here
         .iter()
-        .fold(step.command.clone(), |command, (told, path)| command.replace(told, &path.to_string_lossy()));
+        .fold(step.command.clone(), |command, (text, path)| command.replace(text, &path.to_string_lossy()));
     let output = Command::new("/bin/sh")
         .args(["-c", &command])
         .env("PATH", format!("{}:{path}", quorate.display()))
@@ -211,28 +210,28 @@ async fn shell(cluster: &Cluster, step: &Step) -> Result<(i32, String)> {
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(LIMIT, output).await.context("it does not end")??;
+    let output = tokio::time::timeout(LIMIT, output).await.context("the command timed out")??;
     let text = [output.stdout, output.stderr].concat();
     Ok((output.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).into_owned()))
 }
 
-/// What became of tasks and writes.
+/// Checks the tasks and the write history.
 async fn judge(cluster: &mut Cluster, run: &Run, standing: &Standing, term: &Term) -> Result<Vec<Violation>> {
     let mut violations = term
-        .step("Watching the standing tasks for longer than a lease", async |note| {
+        .step("Watching the long-running tasks for longer than a lease", async |note| {
             cluster.ready(LIMIT, &note).await?;
             let api = first(cluster)?;
             let touched = watch_over_a_lease(cluster, &api, STANDING, standing, &note).await?;
-            let told =
-                if touched.is_empty() { "none was restarted, moved or lost" } else { "some were touched" };
-            Ok((touched, told.to_owned()))
+            let text =
+                if touched.is_empty() { "none was restarted, moved or lost" } else { "some were disrupted" };
+            Ok((touched, text.to_owned()))
         })
         .await?;
     let found = term
         .step("Checking the history", async |_| {
             let (tally, found) = check_history(&first(cluster)?, run).await?;
             ensure!(tally.acknowledged > 0, "no write was acknowledged: the drill proves nothing");
-            Ok((found, format!("all of {} acknowledged writes are judged", tally.acknowledged)))
+            Ok((found, format!("checked {} acknowledged writes", tally.acknowledged)))
         })
         .await?;
     violations.extend(found);

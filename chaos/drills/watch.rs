@@ -1,4 +1,4 @@
-//! Watchers on different managers, over many losses of the leader, while clients write.
+//! Checks watches on different managers across repeated leader kills, under writes.
 
 use std::time::Duration;
 
@@ -14,28 +14,28 @@ use crate::drills::{Run, check_history, kill_leader};
 use crate::report::{columns, millis};
 use crate::term::Term;
 use crate::watcher::{Watcher, of_job, of_task};
-use crate::workload::{NAMESPACE, On, Plan as WritePlan, Writers, idle_service};
+use crate::workload::{NAMESPACE, Plan as WritePlan, TaskRuntime, Writers, idle_service};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
-/// Lists that are compared with at most: a task may change between the list and what was seen before it.
+/// Maximum number of comparisons: a task may change between the last watched revision and the listing.
 const LISTS: usize = 5;
 
-/// How to drill.
+/// Parameters of the drill.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Kills of the leader.
+    /// Number of leader kills.
     pub rounds: u32,
-    /// Watchers from the begin; as many again come on the way.
+    /// Initial number of watchers; as many more join during the drill.
     pub watchers: usize,
-    /// How clients write meanwhile.
+    /// The write load.
     pub writes: WritePlan,
 }
 
-/// Drills a cluster that is laid out. Returns what was violated.
+/// Starts the cluster, runs the drill and returns the violations.
 ///
 /// # Errors
-/// When the cluster does not come back within the bounds, or a watcher is told what it must not be told.
+/// The cluster does not recover in time, or a watcher receives an invalid message.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
     let run = Run::begin(cluster)?;
     term.step("Starting a cluster", async |note| {
@@ -48,7 +48,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     let watching = run.group.child("watchers");
     let watch = |number: usize| watcher(number, &apis, &watching);
     let mut watchers: Vec<Watcher> = (0..plan.watchers).map(watch).collect::<Result<_>>()?;
-    // One whose manager dies before it has begun goes elsewhere, perhaps to the one that is never killed.
+    // A watcher whose manager dies before it connects moves on, possibly to the one that is never killed.
     for watcher in &mut watchers {
         watcher.reached(1, LIMIT).await?;
     }
@@ -60,8 +60,8 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             if let Some(failure) = watching.failure() {
                 bail!("{failure}");
             }
-            let told = format!("{} killed, next write after {}", round.killed, millis(round.recovery));
-            Ok(((), told))
+            let summary = format!("{} killed, next write after {}", round.killed, millis(round.recovery));
+            Ok(((), summary))
         })
         .await?;
         if watchers.len() < 2 * plan.watchers && number * 2 >= plan.rounds {
@@ -70,7 +70,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     }
     let violations = term
         .step("Comparing what the watchers saw", async |note| {
-            note.set("waiting for the calls under way");
+            note.set("waiting for calls in flight");
             writers.stop().await;
             note.set("waiting for the watchers");
             let api = apis.first().context("the cluster has no manager")?;
@@ -88,11 +88,11 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     Ok(violations)
 }
 
-/// Every second one by hand; they begin at different managers.
+/// Starts a watcher. Every second one uses plain gRPC, and they start at different managers.
 fn watcher(number: usize, apis: &[Api], group: &TaskGroup) -> Result<Watcher> {
     let first = number / 2;
     if number.is_multiple_of(2) {
-        return Ok(Watcher::start(&format!("{number} by hand"), apis, first, NAMESPACE, group));
+        return Ok(Watcher::start(&format!("{number} by plain gRPC"), apis, first, NAMESPACE, group));
     }
     let mut addresses: Vec<String> = apis.iter().map(|api| api.address.clone()).collect();
     addresses.rotate_left(first % apis.len().max(1));
@@ -101,12 +101,12 @@ fn watcher(number: usize, apis: &[Api], group: &TaskGroup) -> Result<Watcher> {
     Ok(Watcher::through(&client, &format!("{number} by the client crate"), NAMESPACE, group))
 }
 
-/// Once every watcher has seen a last write: what each saw, against the others and a list.
+/// Waits until every watcher has seen a final write, then compares them with each other and with a listing.
 pub(super) async fn compare(api: &Api, run: &Run, watchers: &mut [Watcher]) -> Result<Vec<Violation>> {
     let mut found = Vec::new();
     for number in 0..LISTS {
         let id: RequestId = run.ids.generate();
-        let spec = idle_service("last", &format!("last-{number}"), On::Fake, 0);
+        let spec = idle_service("last", &format!("last-{number}"), TaskRuntime::Fake, 0);
         let last = api.create(spec, &id, Duration::from_secs(10)).await;
         let last = last.map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
         for watcher in watchers.iter_mut() {
@@ -116,7 +116,7 @@ pub(super) async fn compare(api: &Api, run: &Run, watchers: &mut [Watcher]) -> R
         let jobs = api.jobs(NAMESPACE).await?;
         let tasks = api.all_tasks(NAMESPACE).await?;
         let list: Objects = jobs.iter().map(of_job).chain(tasks.iter().map(of_task)).collect();
-        // What is wrong for good is wrong in the next comparison too.
+        // A real violation also shows in the next comparison.
         found = watches::check(&seen, &list);
         if found.is_empty() {
             break;

@@ -88,7 +88,7 @@ def get(name, stale=False):
 
 
 def until(what, limit, look):
-    """Looks until there is an answer that is true; with a bound of seconds."""
+    """Polls until `look` returns a true value, for at most `limit` seconds."""
     end = time.monotonic() + limit
     while True:
         answer = look()

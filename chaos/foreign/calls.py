@@ -21,11 +21,11 @@ def check_writes(managers, follower):
             read = manager.jobs.GetJob(get("python"), timeout=DEADLINE)
             same(read.job.etag, answers[0].job.etag, f"the etag on {manager.name}")
             same(read.meta.manager, manager.name, "who answered")
-    with claim("the same request id through every manager is one write with one answer"):
+    with claim("the same request id through every manager is one write with one response"):
         for manager in managers:
             answers.append(manager.jobs.ApplyJob(request, timeout=DEADLINE))
         same({(a.created, a.revision, a.job.version) for a in answers}, {(True, answers[0].revision, 1)}, "the answers")
-    with claim("its tasks come to run"):
+    with claim("its tasks start"):
         running = lambda: follower.jobs.GetJob(get("python"), timeout=DEADLINE).job.counts.running == 3
         until("three running tasks", 30, running)
 
@@ -33,25 +33,25 @@ def check_writes(managers, follower):
 def check_errors(manager):
     """Reasons, violations and metadata, decoded from the status."""
     apply = lambda **fields: refused(lambda: manager.jobs.ApplyJob(job_pb2.ApplyJobRequest(**fields), timeout=DEADLINE))
-    with claim("JOB_INVALID names the fields that break rules"):
+    with claim("JOB_INVALID names the invalid fields"):
         bad = spec("python")
         bad.priority = 101
         failure = apply(spec=bad)
         same((failure.code, failure.reason), (grpc.StatusCode.INVALID_ARGUMENT, "JOB_INVALID"), "the error")
         same([v.field for v in failure.bad_request.field_violations], ["priority"], "the fields")
-    with claim("ETAG_MISMATCH tells what is stored"):
+    with claim("ETAG_MISMATCH reports the stored etag"):
         old = manager.jobs.GetJob(get("python"), timeout=DEADLINE).job.etag
         stored = manager.jobs.ApplyJob(job_pb2.ApplyJobRequest(spec=spec("python", 4)), timeout=DEADLINE).job.etag
         failure = apply(spec=spec("python", 5), etag=old)
         same((failure.code, failure.reason), (grpc.StatusCode.ABORTED, "ETAG_MISMATCH"), "the error")
         assert failure.info.metadata["stored"] in stored, str(failure.info.metadata)
-    with claim("JOB_EXISTS refuses what must be new"):
+    with claim("JOB_EXISTS rejects a second create"):
         failure = apply(spec=spec("python"), etag="0")
         same((failure.code, failure.reason), (grpc.StatusCode.ALREADY_EXISTS, "JOB_EXISTS"), "the error")
     with claim("REQUEST_ID_REUSED refuses another body under the same id"):
         failure = apply(spec=spec("python", 9), request_id="01JDZKPYTH0N0000000000000A")
         same((failure.code, failure.reason), (grpc.StatusCode.INVALID_ARGUMENT, "REQUEST_ID_REUSED"), "the error")
-    with claim("JOB_NOT_FOUND tells which"):
+    with claim("JOB_NOT_FOUND names the job"):
         failure = refused(lambda: manager.jobs.GetJob(get("gone"), timeout=DEADLINE))
         same((failure.code, failure.reason), (grpc.StatusCode.NOT_FOUND, "JOB_NOT_FOUND"), "the error")
         same(failure.info.metadata["job"], "default/gone", "the job")
@@ -60,7 +60,7 @@ def check_errors(manager):
 def check_without_quorum(managers, probe):
     """Two of three are killed: what the last one says, over gRPC and (`probe`) over HTTP."""
     last, others = managers[0], managers[1:]
-    with claim("without a quorum: stale reads go on, health says so, writes get NO_LEADER with RetryInfo"):
+    with claim("without a quorum: stale reads work, health reports it, writes get NO_LEADER with RetryInfo"):
         for manager in others:
             kill(manager.name)
         until("health to tell", 20, lambda: health(last, "") == NOT_SERVING)
@@ -74,7 +74,7 @@ def check_without_quorum(managers, probe):
         assert 0 < wait <= 1, f"RetryInfo says {wait} s"
         same(int(failure.trailers["grpc-retry-pushback-ms"]), int(wait * 1000), "the pushback")
         probe(last)
-    with claim("they come back, and nothing of the refused write is there"):
+    with claim("the quorum returns, and the rejected write had no effect"):
         for manager in others:
             start(manager.name)
         settle()
@@ -96,10 +96,10 @@ def check_service_config(managers, path, leader):
     )
     with grpc.insecure_channel(target, options) as channel:
         stub = job_pb2_grpc.JobServiceStub(channel)
-        with claim("config/clients/service_config.json: calls go round all managers"):
+        with claim("config/clients/service_config.json: calls are spread over all managers"):
             seen = lambda: {stub.GetJob(get("python", stale=True), timeout=DEADLINE).meta.manager for _ in range(9)}
             until("answers from all", 20, lambda: len(seen()) == len(managers))
-        with claim("config/clients/service_config.json: a plain client's writes go on while the leader is killed"):
+        with claim("config/clients/service_config.json: a plain client's writes continue while the leader is killed"):
             for number in range(5):
                 apply(stub, number)
             kill(leader)

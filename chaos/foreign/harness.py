@@ -1,6 +1,6 @@
 """The line protocol with the drill that started us: one JSON object per line, on standard output and input.
 
-The drill owns the processes: it kills and starts managers on demand. What holds and what does not is told as it is seen.
+The drill owns the processes: it kills and starts managers on demand. Results are reported as they occur.
 """
 
 import json
@@ -10,32 +10,32 @@ from contextlib import contextmanager
 import grpc
 
 
-def _tell(**line):
+def _send(**line):
     print(json.dumps(line), flush=True)
 
 
 def says(text):
-    """What is being done; shown while it lasts."""
-    _tell(says=text)
+    """Reports the current step."""
+    _send(progress=text)
 
 
 @contextmanager
 def claim(text):
-    """A claim that holds if the block under it ends, and is a violation if it fails. Gives a list for figures."""
+    """A check that passes unless its block raises. Yields a list for measurements to report."""
     says(text)
     figures = []
     try:
         yield figures
     except grpc.RpcError as error:
-        _tell(broken=f"{text}: {error.code().name}: {error.details()}")
+        _send(failed=f"{text}: {error.code().name}: {error.details()}")
     except Exception as error:  # pylint: disable=broad-except
-        _tell(broken=f"{text}: {type(error).__name__}: {error}")
+        _send(failed=f"{text}: {type(error).__name__}: {error}")
     else:
-        _tell(held=": ".join([text, *figures]))
+        _send(passed=": ".join([text, *figures]))
 
 
 def _ask(what, manager):
-    _tell(do=what, manager=manager)
+    _send(do=what, manager=manager)
     answer = json.loads(sys.stdin.readline())
     if not answer["ok"]:
         raise RuntimeError(f"the drill could not {what} {manager}: {answer['error']}")
@@ -57,8 +57,8 @@ def settle():
 
 
 def done():
-    """The last word: without it the run counts as broken off."""
-    _tell(done=True)
+    """Reports completion. Without it the run counts as aborted."""
+    _send(done=True)
 
 
 def same(got, wanted, what):

@@ -20,6 +20,8 @@ def generate(root, out):
     files = sorted(str(f) for part in ["api", "common"] for f in (protos / "quorate" / part).rglob("*.proto"))
     included = pathlib.Path(protoc.__file__).parent / "_proto"
     args = ["protoc", f"-I{protos}", f"-I{included}", f"--python_out={out}", f"--grpc_python_out={out}", *files]
+    plugin = pathlib.Path(sys.executable).with_name("protoc-gen-connect-python")
+    args += [f"--plugin={plugin}", f"--connect-python_out={out}"]
     if protoc.main(args) != 0:
         raise SystemExit("the protos do not compile")
     sys.path.insert(0, str(out))
@@ -40,6 +42,7 @@ def described():
 def run(root, addresses):
     """Every check, against the managers at `addresses` (name=host:port)."""
     import calls
+    import connect
     import over_http
     import standard
     import watching
@@ -56,6 +59,7 @@ def run(root, addresses):
     calls.check_errors(follower)
     over_http.check_json(managers, follower)
     over_http.check_grpc_web(follower)
+    connect.check(follower.address)
     watching.check_replays(managers)
     watching.check_refusals(follower)
     over_http.check_events(managers)
@@ -69,7 +73,7 @@ def run(root, addresses):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--root", required=True, help="folder of the sources")
+    parser.add_argument("--root", required=True, help="root of the source tree")
     parser.add_argument("managers", nargs="+", help="NAME=HOST:PORT")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as out:

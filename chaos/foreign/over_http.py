@@ -1,4 +1,4 @@
-"""The other ways in, by curl: JSON over HTTP/1.1 and HTTP/2, gRPC-Web, errors in JSON."""
+"""The HTTP protocols, with curl: JSON over HTTP/1.1 and HTTP/2, gRPC-Web, errors in JSON."""
 
 import json
 import struct
@@ -129,7 +129,7 @@ def check_events(managers):
         same([name for _, name, _ in events][:2], ["snapshot", "bookmark"], "the first events")
         same(events[0][2]["changes"][0]["job"]["name"], "curl", "the job")
         reached = events[-1][0]
-    with claim("curl: Last-Event-ID resumes on another manager, with what was changed meanwhile alone"):
+    with claim("curl: Last-Event-ID resumes on another manager, with only the later changes"):
         status, _, answer = post(managers[1], "ScaleJob", {"name": "curl", "replicas": 1})
         same(status, 200, "the status")
         events = _events(managers[2], query, ["--header", f"last-event-id: {reached}"])

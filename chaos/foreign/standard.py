@@ -43,7 +43,7 @@ def _reflect(manager, version, **request):
 
 
 def check_reflection(manager, services):
-    """Both versions tell the public services, and no others."""
+    """Both versions list the public services, and no others."""
     for version in ["v1", "v1alpha"]:
         with claim(f"reflection {version}: lists the public services, and can describe each"):
             listed = _reflect(manager, version, list_services="").list_services_response.service

@@ -44,7 +44,7 @@ def facts(change):
 
 
 class Copy:
-    """The objects as the changes tell them."""
+    """The objects as rebuilt from the changes."""
 
     def __init__(self):
         self.objects = {}
@@ -114,7 +114,7 @@ class Watcher(threading.Thread):
                         messages = []
             except grpc.RpcError as error:
                 lost = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
-                # A manager that has just started knows no changes from before its newest image: another does.
+                # A manager that has just started knows no changes from before its newest snapshot: another does.
                 young = error.code() == grpc.StatusCode.OUT_OF_RANGE
                 young = young and Failure(error).reason == "REVISION_COMPACTED"
                 assert young or error.code() in lost, f"{manager.name}: {error.code()}: {error.details()}"
@@ -244,11 +244,15 @@ def check_through_kills(managers, rounds=3):
 
 def _kill_round(managers, watcher, writer):
     leader = leader_of(managers)
-    # The watcher follows the leader when it dies.
-    if watcher.at != leader:
-        watcher.begin = [m.name for m in managers].index(leader) - 1
-        watcher.call.cancel()
-        until("the watcher to follow the leader", 20, lambda: watcher.at == leader or watcher.broken)
+
+    def at_leader() -> bool:
+        """Moves the watcher to the next manager until it is connected to the one about to be killed."""
+        call, at = watcher.call, watcher.at
+        if call and at not in (None, leader):
+            call.cancel()
+        return at == leader or watcher.broken is not None
+
+    until("the watcher to follow the leader", 20, at_leader)
     watcher.must_fit()
     seen, written = watcher.copy.changes, writer.written
     kill(leader)
@@ -263,8 +267,8 @@ def _kill_round(managers, watcher, writer):
 
 
 def check_replays(managers):
-    """From one revision, every manager tells the same changes in the same order."""
-    with claim("from one revision every manager tells the same changes in the same order"):
+    """From one revision, every manager sends the same changes in the same order."""
+    with claim("from one revision every manager sends the same changes in the same order"):
         before = managers[0].status().meta.applied_revision
         job = spec("replayed", 3)
         job.namespace = NAMESPACE
@@ -298,7 +302,7 @@ def _changes(manager, after, upto):
 
 def check_refusals(manager):
     """Revisions that cannot be served have errors of their own."""
-    with claim("a watch from the future is refused by name"):
+    with claim("a watch from a future revision is rejected with its own reason"):
         call = lambda: next(
             watch_pb2_grpc.WatchServiceStub(manager.channel).Watch(request(1 << 40), timeout=DEADLINE)
         )

@@ -1,5 +1,4 @@
-//! Shows a disk to processes, through FUSE. Whoever opens a file gets past the kernel's cache: it would keep what a power
-//! cut takes.
+//! Mounts the disk through FUSE. Files use direct I/O, because the page cache would survive a simulated power loss.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -18,23 +17,23 @@ use fuser::{
 use quorate_base::Rng;
 use quorate_base::sync::lock;
 
-use super::{Content, Node, Platter, Refusal, Trouble};
+use super::{Content, Contents, DiskFaults, Node, Refusal};
 
-/// The kernel remembers nothing: contents change behind its back.
+/// Disables the kernel's attribute cache: contents change without its knowledge.
 const FORGET: Duration = Duration::ZERO;
-/// Size that is told, in blocks.
+/// Reported size, in blocks.
 const BLOCKS: u64 = 1 << 28;
 /// Bytes of a block.
 const BLOCK: u32 = 4096;
 
 #[derive(Debug)]
 struct Shared {
-    platter: Mutex<Platter>,
-    /// Wakes whoever waits for a slow disk.
+    platter: Mutex<Contents>,
+    /// Wakes threads that wait for a slow sync.
     trouble: Condvar,
 }
 
-/// A mounted disk; it goes with this value.
+/// A mounted disk. Dropping it unmounts it.
 #[derive(Debug)]
 pub struct Disk {
     shared: Arc<Shared>,
@@ -42,52 +41,52 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// An empty disk at the folder `at`, which is made.
+    /// Creates the directory `at` and mounts an empty disk on it.
     ///
     /// # Errors
-    /// When there is no FUSE here, or it is not allowed.
+    /// FUSE is unavailable or not permitted.
     pub fn mount(at: &Path) -> Result<Self> {
         std::fs::create_dir_all(at)?;
-        let shared = Arc::new(Shared { platter: Mutex::new(Platter::new()), trouble: Condvar::new() });
+        let shared = Arc::new(Shared { platter: Mutex::new(Contents::new()), trouble: Condvar::new() });
         let mut config = Config::default();
         config.mount_options = vec![MountOption::FSName("chaos".to_owned())];
-        let session = fuser::spawn_mount(Shown(Arc::clone(&shared)), at, &config).with_context(|| {
-            format!("cannot mount a disk at {}: this takes root and /dev/fuse", at.display())
+        let session = fuser::spawn_mount(FuseDisk(Arc::clone(&shared)), at, &config).with_context(|| {
+            format!("cannot mount a disk at {}: root and /dev/fuse are required", at.display())
         })?;
         Ok(Self { shared, _session: session })
     }
 
-    /// Cuts its power. Whoever uses it has to be dead.
+    /// Simulates a power loss. Kill the disk's users first.
     pub fn lose_power(&self, rng: &mut Rng) {
         lock(&self.shared.platter).lose_power(rng);
     }
 
     /// From now on every sync fails.
     pub fn fail_syncs(&self) {
-        self.set(Trouble { syncs_fail: true, ..Trouble::default() });
+        self.set(DiskFaults { syncs_fail: true, ..DiskFaults::default() });
     }
 
     /// From now on nothing can grow.
     pub fn fill(&self) {
-        self.set(Trouble { full: true, ..Trouble::default() });
+        self.set(DiskFaults { full: true, ..DiskFaults::default() });
     }
 
-    /// How often it had no room since it was filled.
+    /// Number of operations that failed for lack of space since it was filled.
     pub fn refused(&self) -> u64 {
         lock(&self.shared.platter).refused
     }
 
-    /// From now on each sync takes so long.
+    /// Delays every later sync.
     pub fn slow_down(&self, delay: Duration) {
-        self.set(Trouble { delay, ..Trouble::default() });
+        self.set(DiskFaults { delay, ..DiskFaults::default() });
     }
 
-    /// Nothing is wrong any more.
+    /// Clears all faults.
     pub fn heal(&self) {
-        self.set(Trouble::default());
+        self.set(DiskFaults::default());
     }
 
-    fn set(&self, trouble: Trouble) {
+    fn set(&self, trouble: DiskFaults) {
         let mut platter = lock(&self.shared.platter);
         (platter.trouble, platter.refused) = (trouble, 0);
         drop(platter);
@@ -95,7 +94,7 @@ impl Disk {
     }
 }
 
-struct Shown(Arc<Shared>);
+struct FuseDisk(Arc<Shared>);
 
 impl From<Refusal> for Errno {
     fn from(refusal: Refusal) -> Self {
@@ -109,7 +108,7 @@ impl From<Refusal> for Errno {
     }
 }
 
-impl Platter {
+impl Contents {
     fn attributes(&self, id: u64) -> Result<FileAttr, Refusal> {
         let (kind, size, perm) = match self.nodes.get(&id) {
             Some(Node::Folder(_)) => (FileType::Directory, 0, 0o755),
@@ -137,47 +136,47 @@ impl Platter {
     }
 }
 
-impl Shown {
-    /// Does something to what is on the disk.
-    fn with<T>(&self, work: impl FnOnce(&mut Platter) -> Result<T, Refusal>) -> Result<T, Errno> {
+impl FuseDisk {
+    /// Runs a closure on the disk's contents.
+    fn with<T>(&self, work: impl FnOnce(&mut Contents) -> Result<T, Refusal>) -> Result<T, Errno> {
         let mut platter = lock(&self.0.platter);
         let done = work(&mut platter);
         platter.refused += u64::from(matches!(done, Err(Refusal::Full)));
         done.map_err(Errno::from)
     }
 
-    fn entry(&self, work: impl FnOnce(&mut Platter) -> Result<u64, Refusal>, reply: ReplyEntry) {
+    fn entry(&self, work: impl FnOnce(&mut Contents) -> Result<u64, Refusal>, reply: ReplyEntry) {
         match self.with(|disk| work(disk).and_then(|id| disk.attributes(id))) {
             Ok(attributes) => reply.entry(&FORGET, &attributes, Generation(0)),
             Err(error) => reply.error(error),
         }
     }
 
-    fn done(&self, work: impl FnOnce(&mut Platter) -> Result<(), Refusal>, reply: ReplyEmpty) {
+    fn done(&self, work: impl FnOnce(&mut Contents) -> Result<(), Refusal>, reply: ReplyEmpty) {
         match self.with(work) {
             Ok(()) => reply.ok(),
             Err(error) => reply.error(error),
         }
     }
 
-    /// Waits as long as a sync takes, or until the disk is well again.
+    /// Waits for the sync delay, or until the fault is cleared.
     fn be_slow(&self) {
         let platter = lock(&self.0.platter);
         let delay = platter.trouble.delay;
         if !delay.is_zero() {
-            let slow = |disk: &mut Platter| disk.trouble.delay == delay;
+            let slow = |disk: &mut Contents| disk.trouble.delay == delay;
             let waited = self.0.trouble.wait_timeout_while(platter, delay, slow);
             drop(waited.unwrap_or_else(PoisonError::into_inner));
         }
     }
 }
 
-impl Filesystem for Shown {
+impl Filesystem for FuseDisk {
     /// Etcd reads its store through a mapping.
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let mapped = config.add_capabilities(InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP);
         mapped.map_err(|_| {
-            io::Error::new(io::ErrorKind::Unsupported, "this kernel maps no files past its cache")
+            io::Error::new(io::ErrorKind::Unsupported, "this kernel does not support mmap with direct I/O")
         })
     }
 
@@ -314,7 +313,7 @@ impl Filesystem for Shown {
 
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
         let listed = self.with(|disk| {
-            let names: Vec<_> = disk.folder(ino.0)?.iter().map(|(name, id)| (name.clone(), *id)).collect();
+            let names: Vec<_> = disk.directory(ino.0)?.iter().map(|(name, id)| (name.clone(), *id)).collect();
             names
                 .into_iter()
                 .map(|(name, id)| Ok((name, disk.attributes(id)?)))

@@ -7,20 +7,20 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use quorate_base::Rng;
 
-use super::{Blow, LIMIT};
+use super::{ActiveFault, LIMIT};
 use crate::cluster::Cluster;
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 
 /// How long a fault lasts, in milliseconds.
 const SPAN: (u64, u64) = (2_000, 4_000);
-/// Faults whose clock jumps by itself, and not with all others: managers see it.
+/// Timeout for the managers to report clock skew.
 const SEEN: Duration = Duration::from_secs(30);
-/// The clock of everybody else.
+/// The setting of a correct clock.
 const RIGHT: &str = "+0";
 
-/// Whose clock it is, what is wrong with it, and whether timers feel it: those of a process do from its start alone.
+/// A clock fault: the affected managers, the setting, and whether it affects timers, which requires a restart.
 struct Fault {
-    told: &'static str,
+    summary: &'static str,
     clock: &'static str,
     leader: bool,
     followers: bool,
@@ -29,49 +29,49 @@ struct Fault {
 
 const FAULTS: [Fault; 7] = [
     Fault {
-        told: "the leader's clock jumps an hour ahead",
+        summary: "the leader's clock jumps an hour ahead",
         clock: "+3600",
         leader: true,
         followers: false,
         timers: false,
     },
     Fault {
-        told: "the followers' clocks run three times too fast",
+        summary: "the followers' clocks run three times too fast",
         clock: "+0 x3.0",
         leader: false,
         followers: true,
         timers: true,
     },
     Fault {
-        told: "the leader's clock jumps an hour back",
+        summary: "the leader's clock jumps an hour back",
         clock: "-3600",
         leader: true,
         followers: false,
         timers: false,
     },
     Fault {
-        told: "the followers' clocks jump a day ahead",
+        summary: "the followers' clocks jump a day ahead",
         clock: "+86400",
         leader: false,
         followers: true,
         timers: false,
     },
     Fault {
-        told: "the followers' clocks run at half speed",
+        summary: "the followers' clocks run at half speed",
         clock: "+0 x0.5",
         leader: false,
         followers: true,
         timers: true,
     },
     Fault {
-        told: "the followers' clocks jump an hour back",
+        summary: "the followers' clocks jump an hour back",
         clock: "-3600",
         leader: false,
         followers: true,
         timers: false,
     },
     Fault {
-        told: "all clocks jump ten minutes ahead",
+        summary: "all clocks jump ten minutes ahead",
         clock: "+600",
         leader: true,
         followers: true,
@@ -79,7 +79,7 @@ const FAULTS: [Fault; 7] = [
     },
 ];
 
-/// What starts a manager with a clock that can be set.
+/// The wrapper command that gives a manager an adjustable clock.
 pub(super) fn within() -> Vec<String> {
     ["/bin/sh", "-c", ". '{home}.clock'; exec \"$0\" \"$@\""].map(ToOwned::to_owned).to_vec()
 }
@@ -87,30 +87,28 @@ pub(super) fn within() -> Vec<String> {
 /// The clocks, by the managers' data directories.
 pub(super) struct Clocks {
     library: PathBuf,
-    homes: Vec<PathBuf>,
+    hosts: Vec<PathBuf>,
     restarted: bool,
-    /// Whether the clocks of some are far off those of others.
+    /// Whether the clocks are skewed relative to each other.
     apart: bool,
 }
 
 impl Clocks {
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
-        let homes = cluster.managers.iter().map(|manager| manager.files.data.clone()).collect();
+        let hosts = cluster.managers.iter().map(|manager| manager.files.data.clone()).collect();
         let libraries = fs::read_dir("/usr/lib")?.flatten();
         let library = libraries
-            .map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"))
+            .map(|directory| directory.path().join("faketime/libfaketimeMT.so.1"))
             .find(|path| path.is_file())
-            .context(
-                "there is no libfaketime here: chaos/drill.sh installs what drills need (Debian's packages)",
-            )?;
-        let clocks = Self { library, homes, restarted: false, apart: false };
-        clocks.homes.iter().try_for_each(|home| clocks.set(home, RIGHT, false))?;
+            .context("libfaketime is not installed; chaos/drill.sh installs what the drills need")?;
+        let clocks = Self { library, hosts, restarted: false, apart: false };
+        clocks.hosts.iter().try_for_each(|home| clocks.set(home, RIGHT, false))?;
         Ok(clocks)
     }
 
     fn set(&self, home: &Path, clock: &str, timers: bool) -> Result<()> {
         let time = home.with_extension("time");
-        // By its name at once: a manager reads it all the time.
+        // Replace atomically: the manager reads the file constantly.
         let fresh = home.with_extension("new");
         fs::write(&fresh, clock)?;
         fs::rename(&fresh, &time)?;
@@ -123,16 +121,16 @@ impl Clocks {
         fs::write(home.with_extension("clock"), script).context("cannot set a clock")
     }
 
-    pub(super) async fn inflict(
+    pub(super) async fn inject(
         &mut self,
         cluster: &mut Cluster,
         leader: usize,
         number: usize,
         rng: &mut Rng,
-    ) -> Result<Blow> {
+    ) -> Result<ActiveFault> {
         let fault = &FAULTS[number % FAULTS.len()];
         (self.restarted, self.apart) = (fault.timers, !fault.timers && fault.leader != fault.followers);
-        for (index, home) in self.homes.iter().enumerate() {
+        for (index, home) in self.hosts.iter().enumerate() {
             let wrong = if index == leader { fault.leader } else { fault.followers };
             if wrong {
                 self.set(home, fault.clock, fault.timers)?;
@@ -141,28 +139,29 @@ impl Clocks {
                 }
             }
         }
-        let told = format!("{} (m{} leads)", fault.told, leader + 1);
+        let summary = format!("{} (m{} leads)", fault.summary, leader + 1);
         let span = Duration::from_millis(rng.between(SPAN.0, SPAN.1));
-        Ok(Blow { told, victims: [].into(), span })
+        Ok(ActiveFault { summary, victims: [].into(), span })
     }
 
-    /// Sets all clocks right, once managers have seen that some are not: else nothing happened to them.
-    pub(super) async fn heal(&mut self, cluster: &mut Cluster, _: &Blow) -> Result<()> {
+    /// Waits until the managers report the skew, which shows that the fault took effect, then resets all clocks.
+    pub(super) async fn heal(&mut self, cluster: &mut Cluster, _: &ActiveFault) -> Result<()> {
         if self.apart {
-            until("managers that see a clock far off", SEEN, async || {
-                let mut strays = Vec::new();
+            until("a clock skew notice", SEEN, async || {
+                let mut clock_notices = Vec::new();
                 for api in cluster.apis() {
-                    strays.extend(api.status().await.map(|seen| seen.strays).unwrap_or_default());
+                    clock_notices
+                        .extend(api.status().await.map(|seen| seen.clock_notices).unwrap_or_default());
                 }
-                Ok(if strays.is_empty() {
-                    Look::NotYet("nobody sees one".to_owned())
+                Ok(if clock_notices.is_empty() {
+                    Poll::NotYet("no manager reports one".to_owned())
                 } else {
-                    Look::Done(())
+                    Poll::Done(())
                 })
             })
             .await?;
         }
-        for (index, home) in self.homes.iter().enumerate() {
+        for (index, home) in self.hosts.iter().enumerate() {
             let wrong = fs::read_to_string(home.with_extension("time"))? != RIGHT;
             self.set(home, RIGHT, false)?;
             if wrong && self.restarted {
@@ -173,7 +172,7 @@ impl Clocks {
     }
 }
 
-/// One after the other: the rest goes on.
+/// Restarts managers one at a time, keeping the quorum.
 async fn restart(cluster: &mut Cluster, index: usize) -> Result<()> {
     let manager = cluster.managers.get_mut(index).context("no such manager")?;
     manager.process.stop(LIMIT).await?;

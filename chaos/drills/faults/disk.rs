@@ -1,4 +1,4 @@
-//! Disks of managers that lose power, fail, fill up, slow down, and files that are damaged by hand.
+//! Disk faults: power loss, failed and slow syncs, no space, and corrupted files.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,13 +8,13 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_base::Rng;
 
-use super::{Blow, LIMIT};
+use super::{ActiveFault, LIMIT};
 use crate::cluster::{Cluster, Manager};
-use crate::wait::{Look, until};
+use crate::wait::{Poll, until};
 
 /// How long a fault lasts, in milliseconds.
 const SPAN: (u64, u64) = (1_000, 3_000);
-/// How long a sync of a slow disk takes: longer than a leader may.
+/// Sync delay of a slow disk: long enough to make a leader step down.
 const SLOW: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ enum What {
 }
 
 impl What {
-    const fn told(self) -> &'static str {
+    const fn summary(self) -> &'static str {
         match self {
             Self::PowerCut => "lost power",
             Self::SyncsFail => "has a disk whose syncs fail",
@@ -59,16 +59,16 @@ const FAULTS: [(Whom, What); 9] = [
     (Whom::Follower, What::PowerCut),
 ];
 
-/// What is wrong with the disks of a cluster.
+/// The state of the disk faults.
 pub(super) struct Disks {
     what: What,
     rng: Rng,
-    /// Stores that the victims had set aside before the fault.
+    /// The victims' quarantined stores before the fault.
     aside: usize,
 }
 
-/// Stores that a manager has set aside.
-fn set_aside(manager: &Manager) -> usize {
+/// A manager's quarantined stores.
+fn quarantined(manager: &Manager) -> usize {
     std::fs::read_dir(manager.files.data.join("quarantine")).map_or(0, Iterator::count)
 }
 
@@ -79,13 +79,13 @@ impl Disks {
         Ok(Self { what: What::PowerCut, rng: Rng::seeded(0), aside: 0 })
     }
 
-    pub(super) async fn inflict(
+    pub(super) async fn inject(
         &mut self,
         cluster: &mut Cluster,
         leader: usize,
         number: usize,
         rng: &mut Rng,
-    ) -> Result<Blow> {
+    ) -> Result<ActiveFault> {
         let (whom, what) = FAULTS[number % FAULTS.len()];
         (self.what, self.rng) = (what, rng.fork("disk"));
         let count = cluster.managers.len();
@@ -94,9 +94,9 @@ impl Disks {
             Whom::Follower => [(leader + 1) % count].into(),
             Whom::All => (0..count).collect(),
         };
-        self.aside = victims.iter().filter_map(|&victim| cluster.managers.get(victim)).map(set_aside).sum();
+        self.aside = victims.iter().filter_map(|&victim| cluster.managers.get(victim)).map(quarantined).sum();
         if matches!(what, What::PowerCut | What::BitsFlip | What::CutShort) {
-            // Together: the last one would otherwise go on for a while.
+            // Stops all members together; the last one would otherwise linger.
             let mut killed = victims.iter().filter_map(|&victim| cluster.managers.get(victim));
             killed.try_for_each(|manager| manager.process.signal(Signal::SIGKILL))?;
         }
@@ -115,46 +115,46 @@ impl Disks {
                 What::SyncsFail | What::Slow | What::Full => {}
             }
         }
-        let told = match whom {
-            Whom::All => format!("every manager {}", what.told()),
-            Whom::Leader => format!("leader m{} {}", leader + 1, what.told()),
-            Whom::Follower => format!("follower m{} {}", (leader + 1) % count + 1, what.told()),
+        let summary = match whom {
+            Whom::All => format!("every manager {}", what.summary()),
+            Whom::Leader => format!("leader m{} {}", leader + 1, what.summary()),
+            Whom::Follower => format!("follower m{} {}", (leader + 1) % count + 1, what.summary()),
         };
-        Ok(Blow { told, victims, span: Duration::from_millis(rng.between(SPAN.0, SPAN.1)) })
+        Ok(ActiveFault { summary, victims, span: Duration::from_millis(rng.between(SPAN.0, SPAN.1)) })
     }
 
-    /// Mends the disks, and starts who has ended. After a sync that failed a manager has to end by itself.
-    pub(super) async fn heal(&mut self, cluster: &mut Cluster, blow: &Blow) -> Result<()> {
-        for &victim in &blow.victims {
+    /// Heals the disks and restarts stopped managers. After a failed sync, a manager must have exited by itself.
+    pub(super) async fn heal(&mut self, cluster: &mut Cluster, active: &ActiveFault) -> Result<()> {
+        for &victim in &active.victims {
             let manager = cluster.managers.get_mut(victim).context("no such manager")?;
             let disk = cluster.disks.get(victim).context("no such disk")?;
             if self.what == What::Full && disk.refused() == 0 {
-                // A log that has room inside its files is no proof; a start takes some.
+                // Preallocated log space may hide a full disk, but a restart needs new space.
                 manager.process.signal(Signal::SIGKILL)?;
                 manager.process.ended(LIMIT).await?;
                 manager.process.start()?;
                 until("a write that the full disk refuses", LIMIT, async || {
-                    Ok(if disk.refused() > 0 { Look::Done(()) } else { Look::NotYet("none".to_owned()) })
+                    Ok(if disk.refused() > 0 { Poll::Done(()) } else { Poll::NotYet("none".to_owned()) })
                 })
                 .await?;
             }
             if self.what == What::SyncsFail {
                 let status =
-                    manager.process.ended(LIMIT).await.context("a failed sync has to end a manager")?;
-                ensure!(!status.success(), "a manager whose sync failed ended as if all were well");
-                // What it could not sync is gone, whatever the kernel showed it meanwhile.
+                    manager.process.ended(LIMIT).await.context("a manager must exit after a failed sync")?;
+                ensure!(!status.success(), "a manager exited with status 0 after a failed sync");
+                // Unsynced data is lost, even if reads have returned it.
                 disk.lose_power(&mut self.rng);
             }
             disk.heal();
-            // One whose disk is full may have ended, or have had no need of room.
+            // A manager with a full disk may have exited, or may not have needed space.
             if manager.process.has_ended()? {
                 manager.process.start()?;
             }
             if self.what == What::CutShort {
                 // It has one victim.
-                until("a store that is set aside", LIMIT, async || {
-                    let more = set_aside(manager) > self.aside;
-                    Ok(if more { Look::Done(()) } else { Look::NotYet("none is".to_owned()) })
+                until("a quarantined store", LIMIT, async || {
+                    let more = quarantined(manager) > self.aside;
+                    Ok(if more { Poll::Done(()) } else { Poll::NotYet("there is none".to_owned()) })
                 })
                 .await?;
             }
@@ -163,13 +163,13 @@ impl Disks {
     }
 }
 
-/// Changes a log's store. Some bytes are mended from its journal; with half of the store that is gone, too, so that the
-/// manager has to begin anew.
+/// Corrupts the log store. The journal repairs a few changed bytes; truncation also removes the journal, so the manager
+/// must rejoin empty.
 fn damage(data: &Path, what: What, rng: &mut Rng) -> Result<()> {
     let store = files(data)?.into_iter().filter(|file| file.ends_with("db"));
     let path = store.into_iter().next().context("there is no store to damage")?;
     let mut bytes = std::fs::read(&path)?;
-    // The store is larger than what it holds.
+    // The file is larger than its contents.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default();
     if what == What::CutShort {
         bytes.truncate(used / 2);
@@ -187,9 +187,9 @@ fn damage(data: &Path, what: What, rng: &mut Rng) -> Result<()> {
     std::fs::write(&path, bytes).context("cannot damage the store")
 }
 
-fn files(folder: &Path) -> Result<Vec<PathBuf>> {
+fn files(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(directory)? {
         let path = entry?.path();
         if !path.is_dir() {
             found.push(path);

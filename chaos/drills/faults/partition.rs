@@ -1,4 +1,4 @@
-//! Packets between managers that are lost, both ways or one. Agents and clients reach every manager all the while.
+//! Symmetric and one-way partitions between managers. Agents and clients still reach every manager.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,48 +6,48 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_base::Rng;
 
-use super::Blow;
+use super::ActiveFault;
 use crate::cluster::net::Net;
 
 /// How long a partition lasts, in milliseconds.
 const SPAN: (u64, u64) = (1_500, 4_000);
 
-/// Who is lost to whom, among five whose first one leads.
+/// A partition of five managers, of which the first is the leader.
 struct Shape {
-    told: &'static str,
-    /// Whose packets are lost, and on the way to whom.
+    summary: &'static str,
+    /// The senders and receivers whose packets are dropped.
     lost: fn(usize, usize) -> bool,
-    /// Who cannot do its work.
+    /// The managers that cannot make progress.
     victims: &'static [usize],
 }
 
 const SHAPES: [Shape; 9] = [
-    Shape { told: "the leader is alone", lost: |from, to| from == 0 || to == 0, victims: &[0] },
-    Shape { told: "a follower is alone", lost: |from, to| from == 1 || to == 1, victims: &[1] },
+    Shape { summary: "the leader is isolated", lost: |from, to| from == 0 || to == 0, victims: &[0] },
+    Shape { summary: "a follower is isolated", lost: |from, to| from == 1 || to == 1, victims: &[1] },
     Shape {
-        told: "the leader is in a minority of two",
+        summary: "the leader is in a minority of two",
         lost: |from, to| (from < 2) != (to < 2),
         victims: &[0, 1],
     },
-    Shape { told: "the leader hears nobody", lost: |_, to| to == 0, victims: &[0] },
-    Shape { told: "nobody hears the leader", lost: |from, _| from == 0, victims: &[0] },
-    Shape { told: "a follower hears nobody", lost: |_, to| to == 1, victims: &[1] },
-    Shape { told: "nobody hears a follower", lost: |from, _| from == 1, victims: &[1] },
+    Shape { summary: "packets to the leader are dropped", lost: |_, to| to == 0, victims: &[0] },
+    Shape { summary: "packets from the leader are dropped", lost: |from, _| from == 0, victims: &[0] },
+    Shape { summary: "packets to a follower are dropped", lost: |_, to| to == 1, victims: &[1] },
+    Shape { summary: "packets from a follower are dropped", lost: |from, _| from == 1, victims: &[1] },
     // Each sees its two neighbours: a majority with itself, and no two see the same one.
     Shape {
-        told: "a ring of majorities",
+        summary: "a ring of majorities",
         lost: |from, to| !matches!((5 + from - to) % 5, 0 | 1 | 4),
         victims: &[2, 3],
     },
-    // It hears that leader, and is the third of those that could elect another.
+    // This follower still hears the leader, and its vote is needed to elect another.
     Shape {
-        told: "the leader has one follower left, without whom the others are no majority",
+        summary: "the leader reaches one follower, which the others need for a majority",
         lost: |from, to| from == 4 || to == 4 || from.min(to) == 0 && from.max(to) > 1,
         victims: &[0, 4],
     },
 ];
 
-pub(super) fn inflict(net: Net, leader: usize, number: usize, rng: &mut Rng) -> Result<Blow> {
+pub(super) fn inject(net: Net, leader: usize, number: usize, rng: &mut Rng) -> Result<ActiveFault> {
     let shape = &SHAPES[number % SHAPES.len()];
     let real = |place: usize| (leader + place) % 5;
     for (from, to) in pairs(shape) {
@@ -55,7 +55,7 @@ pub(super) fn inflict(net: Net, leader: usize, number: usize, rng: &mut Rng) -> 
     }
     let victims: BTreeSet<usize> = shape.victims.iter().copied().map(real).collect();
     let span = Duration::from_millis(rng.between(SPAN.0, SPAN.1));
-    Ok(Blow { told: format!("{} (m{} led)", shape.told, leader + 1), victims, span })
+    Ok(ActiveFault { summary: format!("{} (m{} led)", shape.summary, leader + 1), victims, span })
 }
 
 fn pairs(shape: &Shape) -> Vec<(usize, usize)> {
@@ -74,7 +74,7 @@ mod tests {
             let both_ways = |a: usize, b: usize| !lost.contains(&(a, b)) && !lost.contains(&(b, a));
             for well in (0..5).filter(|place| !shape.victims.contains(place)) {
                 let sees = (0..5).filter(|&other| both_ways(well, other)).count();
-                assert!(sees >= 3, "{}: {well} sees {sees}", shape.told);
+                assert!(sees >= 3, "{}: {well} sees {sees}", shape.summary);
             }
             assert!(!lost.is_empty());
         }

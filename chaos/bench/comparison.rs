@@ -1,4 +1,4 @@
-//! Two sides by turns: A B A B, so that whatever else the machine does falls on both. Medians with their spread.
+//! Compares two systems in alternating rounds (A B A B), so that background load affects both.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ pub struct Sample {
     pub spans: Spans,
     /// How long all took together.
     pub took: Duration,
-    /// Time on a processor of all the side's members.
+    /// CPU time of all members.
     pub servers: Duration,
-    /// That of the clients: this process.
+    /// CPU time of the clients, which run in this process.
     pub clients: Duration,
 }
 
 impl Sample {
-    /// Does `work` and says what it cost.
+    /// Runs `work` and measures its cost.
     ///
     /// # Errors
-    /// What `work` gives up with, and when a member does not run.
+    /// `work` fails, or a member is not running.
     pub async fn of<T: Target>(target: &T, work: impl Future<Output = Result<Spans>>) -> Result<Self> {
         let (clock, pids, own) = (Clock::system(), target.pids(), [std::process::id()]);
         let (servers, clients, start) = (processor(&pids)?, processor(&own)?, clock.monotonic());
@@ -47,7 +47,7 @@ impl Sample {
 
 /// The rounds of both sides under one condition.
 #[derive(Clone, Debug, Default)]
-pub struct Duel {
+pub struct Comparison {
     /// The condition.
     pub label: String,
     /// Etcd's.
@@ -60,38 +60,38 @@ pub struct Duel {
 ///
 /// # Errors
 /// When a round fails.
-pub async fn duel(
+pub async fn compare(
     term: &Term,
     title: &str,
     label: &str,
     rounds: u32,
     mut etcd: impl AsyncFnMut(u32, &Note) -> Result<Sample>,
     mut ours: impl AsyncFnMut(u32, &Note) -> Result<Sample>,
-) -> Result<Duel> {
-    let mut duel = Duel { label: label.to_owned(), ..Duel::default() };
+) -> Result<Comparison> {
+    let mut comparison = Comparison { label: label.to_owned(), ..Comparison::default() };
     term.step(title, async |note| {
         for round in 1..=rounds {
             note.set(format!("round {round} of {rounds}: etcd"));
-            duel.etcd.push(etcd(round, &note).await?);
+            comparison.etcd.push(etcd(round, &note).await?);
             note.set(format!("round {round} of {rounds}: quorate"));
-            duel.ours.push(ours(round, &note).await?);
+            comparison.ours.push(ours(round, &note).await?);
         }
-        Ok(((), duel.told()))
+        Ok(((), comparison.summary()))
     })
     .await?;
-    Ok(duel)
+    Ok(comparison)
 }
 
-impl Duel {
-    fn told(&self) -> String {
-        let rate = |samples: &[Sample]| Middle::of(samples.iter().map(Sample::rate)).whole();
+impl Comparison {
+    fn summary(&self) -> String {
+        let rate = |samples: &[Sample]| Median::of(samples.iter().map(Sample::rate)).whole();
         format!("etcd {}/s, quorate {}/s, ratio {}", rate(&self.etcd), rate(&self.ours), self.ratio().fine())
     }
 
-    /// Ours by etcd's, of each pair of rounds beside each other.
-    fn ratio(&self) -> Middle {
+    /// Quorate's rate divided by etcd's, for each pair of adjacent rounds.
+    fn ratio(&self) -> Median {
         let pairs = self.etcd.iter().zip(&self.ours);
-        Middle::of(pairs.map(|(etcd, ours)| ours.rate() / etcd.rate().max(f64::EPSILON)))
+        Median::of(pairs.map(|(etcd, ours)| ours.rate() / etcd.rate().max(f64::EPSILON)))
     }
 
     fn rows(&self) -> [Vec<String>; 2] {
@@ -104,7 +104,7 @@ impl Duel {
 }
 
 fn row(label: String, side: &str, samples: &[Sample], ratio: String) -> Vec<String> {
-    let rates = Middle::of(samples.iter().map(Sample::rate));
+    let rates = Median::of(samples.iter().map(Sample::rate));
     let percentile = |percent| {
         let spans: Spans = samples.iter().map(|sample| sample.spans.percentile(percent)).collect();
         millis(spans.percentile(50))
@@ -118,29 +118,29 @@ fn row(label: String, side: &str, samples: &[Sample], ratio: String) -> Vec<Stri
         ratio,
         percentile(50),
         percentile(99),
-        format!("{:.0} µs", Middle::of(samples.iter().map(each)).median),
-        format!("{:.0} %", Middle::of(samples.iter().map(share)).median),
+        format!("{:.0} µs", Median::of(samples.iter().map(each)).median),
+        format!("{:.0} %", Median::of(samples.iter().map(share)).median),
     ]
 }
 
-/// Prints a table of duels. `what` heads the conditions, `each` the calls per second.
-pub fn print(term: &Term, heading: &str, what: &str, each: &str, duels: &[Duel]) {
+/// Prints a comparison table. `what` is the heading of the conditions, `each` that of the rates.
+pub fn print(term: &Term, heading: &str, what: &str, each: &str, comparisons: &[Comparison]) {
     let head = [what, "", each, "RATIO", "P50", "P99", "CPU EACH", "HARNESS"].map(ToOwned::to_owned);
     let rows: Vec<Vec<String>> =
-        std::iter::once(head.to_vec()).chain(duels.iter().flat_map(Duel::rows)).collect();
+        std::iter::once(head.to_vec()).chain(comparisons.iter().flat_map(Comparison::rows)).collect();
     term.heading(heading);
     columns(&rows).iter().for_each(|line| term.quote(line));
 }
 
 /// A median and the range around it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Middle {
+struct Median {
     median: f64,
     least: f64,
     most: f64,
 }
 
-impl Middle {
+impl Median {
     fn of(values: impl Iterator<Item = f64>) -> Self {
         let mut all: Vec<f64> = values.collect();
         all.sort_by(f64::total_cmp);
@@ -178,14 +178,14 @@ mod tests {
 
     #[test]
     fn the_ratio_is_the_median_of_neighbouring_rounds() {
-        // The machine slowed down by half in the last round: the ratio of each pair does not feel it.
-        let duel = Duel {
+        // The machine slowed down by half in the last round, which does not affect pairwise ratios.
+        let comparison = Comparison {
             label: "1".to_owned(),
             etcd: [100, 110, 50].map(|calls| sample(calls, 4)).to_vec(),
             ours: [200, 242, 90].map(|calls| sample(calls, 2)).to_vec(),
         };
-        assert_eq!(duel.told(), "etcd 100/s, quorate 200/s, ratio 2.00");
-        let [etcd, ours] = duel.rows();
+        assert_eq!(comparison.summary(), "etcd 100/s, quorate 200/s, ratio 2.00");
+        let [etcd, ours] = comparison.rows();
         assert_eq!(etcd, ["1", "etcd", "100 (50–110)", "", "4.0 ms", "4.0 ms", "200 µs", "50 %"]);
         assert_eq!(
             ours,
@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn the_median_of_an_even_number_lies_between() {
-        let middle = Middle::of([4.0, 1.0, 3.0, 2.0].into_iter());
-        assert_eq!(middle, Middle { median: 2.5, least: 1.0, most: 4.0 });
-        assert_eq!(Middle::of(std::iter::empty()), Middle::default());
+        let middle = Median::of([4.0, 1.0, 3.0, 2.0].into_iter());
+        assert_eq!(middle, Median { median: 2.5, least: 1.0, most: 4.0 });
+        assert_eq!(Median::of(std::iter::empty()), Median::default());
     }
 }

@@ -1,4 +1,4 @@
-//! A world of the harness's own: a network and mounts that nobody else sees, and that are gone with it.
+//! Private network and mount namespaces that disappear with the harness.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -6,22 +6,22 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 
-/// Says that the process is in a world of its own already.
+/// Set once the process is inside the namespaces.
 const MARK: &str = "QUORATE_CHAOS_WORLD";
-/// Where `ip` keeps the names of networks.
+/// Where `ip` keeps named network namespaces.
 const NAMES: &str = "/run/netns";
 
-/// Starts this command again, as the same process, in a world of its own. Returns there at once.
+/// Re-executes this command in new namespaces. Inside them, sets them up and returns.
 ///
 /// # Errors
-/// When this is not allowed: it takes root.
+/// The namespaces cannot be created; root is required.
 pub fn enter() -> Result<()> {
     if std::env::var_os(MARK).is_some() {
         std::fs::create_dir_all(NAMES)?;
         run(&["mount", "-t", "tmpfs", "names", NAMES])?;
         return run(&["ip", "link", "set", "lo", "up"]);
     }
-    let own = std::env::current_exe().context("this program does not find itself")?;
+    let own = std::env::current_exe().context("cannot locate the chaos executable")?;
     let error = Command::new("unshare")
         .args(["--net", "--mount", "--propagation", "private", "--"])
         .arg(own)
@@ -31,16 +31,16 @@ pub fn enter() -> Result<()> {
     Err(error).context("cannot start unshare (util-linux)")
 }
 
-/// Runs a program to its end.
+/// Runs a program to completion.
 ///
 /// # Errors
-/// When it is not there, or fails, with its last words.
+/// It is not installed or fails. The error includes its standard error.
 pub fn run(words: &[&str]) -> Result<()> {
     let (program, args) = words.split_first().context("no program")?;
     let ended = Command::new(program).args(args).stdin(Stdio::null()).output();
     let output = match ended {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            bail!("there is no {program} here: chaos/drill.sh installs what drills need (Debian's packages)")
+            bail!("{program} is not installed; chaos/drill.sh installs what the drills need")
         }
         ended => ended.with_context(|| format!("cannot start {program}"))?,
     };

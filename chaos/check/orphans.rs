@@ -1,20 +1,20 @@
-//! What runs against what is wanted, once every fault is mended: nothing is missing, and nothing runs that nobody wants.
+//! Compares running instances with desired tasks after all faults are healed: none is missing and none is orphaned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::check::tasks::TaskFact;
 use crate::check::{Rule, Violation};
 
-/// A batch job in the end.
+/// The final state of a batch job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchFact {
     /// Its name.
     pub name: String,
     /// Successful runs that it asks for.
     pub completions: usize,
-    /// Successful runs, by the managers.
-    pub told: usize,
-    /// Successful runs, by what the runs themselves left behind.
+    /// Successful runs according to the managers.
+    pub reported: usize,
+    /// Successful runs according to the lines that the runs wrote.
     pub real: usize,
 }
 
@@ -31,30 +31,31 @@ pub fn check(tasks: &[TaskFact], running: &BTreeSet<String>) -> Vec<Violation> {
             ));
         } else if let Some(other) = wanted.insert(&task.instance, task) {
             let detail = format!("{label} and task {} are both {}", other.id, task.instance);
-            found.push(violation(Rule::NoGhost, detail));
+            found.push(violation(Rule::NoOrphans, detail));
         } else if !running.contains(&task.instance) {
             let detail = format!("{label} counts as running as {}, which does not run", task.instance);
             found.push(violation(Rule::NoStatusLost, detail));
         }
     }
     for instance in running.iter().filter(|instance| !wanted.contains_key(instance.as_str())) {
-        found.push(violation(Rule::NoGhost, format!("{instance} runs, and no task is it")));
+        found.push(violation(Rule::NoOrphans, format!("{instance} runs, and no task is it")));
     }
     found
 }
 
-/// Every run that the managers call successful was, and none that was needed is missing.
+/// Every run that the managers count really happened, and no required run is missing.
 pub fn check_batches(batches: &[BatchFact]) -> Vec<Violation> {
     let mut found = Vec::new();
-    for BatchFact { name, completions, told, real } in batches {
-        if told < completions {
-            let detail =
-                format!("batch {name} has {told} of {completions} runs after the end, and {real} were made");
+    for BatchFact { name, completions, reported, real } in batches {
+        if reported < completions {
+            let detail = format!(
+                "batch {name} has {reported} of {completions} runs after the end, and {real} were made"
+            );
             found.push(violation(Rule::NoStatusLost, detail));
         }
-        if told > real {
-            let detail = format!("batch {name} counts {told} runs, and {real} were made");
-            found.push(violation(Rule::NothingUnasked, detail));
+        if reported > real {
+            let detail = format!("batch {name} counts {reported} runs, and {real} were made");
+            found.push(violation(Rule::NoUnrequestedChanges, detail));
         }
     }
     found
@@ -91,9 +92,9 @@ mod tests {
 
     #[test]
     fn a_ghost_is_found() {
-        assert_eq!(rules(&[task("t1", "a")], &["a", "b"]), [Rule::NoGhost]);
+        assert_eq!(rules(&[task("t1", "a")], &["a", "b"]), [Rule::NoOrphans]);
         let waiting = TaskFact { running: false, ..task("t1", "a") };
-        assert_eq!(rules(&[waiting], &["a"]), [Rule::NoStatusLost, Rule::NoGhost]);
+        assert_eq!(rules(&[waiting], &["a"]), [Rule::NoStatusLost, Rule::NoOrphans]);
     }
 
     #[test]
@@ -103,16 +104,16 @@ mod tests {
 
     #[test]
     fn two_tasks_in_one_instance_are_found() {
-        assert_eq!(rules(&[task("t1", "a"), task("t2", "a")], &["a"]), [Rule::NoGhost]);
+        assert_eq!(rules(&[task("t1", "a"), task("t2", "a")], &["a"]), [Rule::NoOrphans]);
     }
 
     #[test]
     fn runs_of_a_batch_that_are_lost_or_made_up_are_found() {
-        let batch = |told, real| BatchFact { name: "b".to_owned(), completions: 3, told, real };
+        let batch = |reported, real| BatchFact { name: "b".to_owned(), completions: 3, reported, real };
         let rules = |batch| -> Vec<Rule> { check_batches(&[batch]).into_iter().map(|v| v.rule).collect() };
         assert_eq!(rules(batch(3, 3)), []);
         assert_eq!(rules(batch(3, 5)), [], "a run on a lost node may have been made again");
         assert_eq!(rules(batch(2, 3)), [Rule::NoStatusLost]);
-        assert_eq!(rules(batch(3, 2)), [Rule::NothingUnasked]);
+        assert_eq!(rules(batch(3, 2)), [Rule::NoUnrequestedChanges]);
     }
 }

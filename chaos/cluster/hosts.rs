@@ -1,4 +1,4 @@
-//! Where managers live: all at 127.0.0.1, or each at an address of its own, as on machines of their own.
+//! The managers' hosts: all on 127.0.0.1, or each on its own address.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
@@ -9,23 +9,23 @@ use quorate_base::Rng;
 use crate::cluster::config::DOCUMENTED;
 use crate::cluster::process::Program;
 
-/// Most neighbourhoods that are tried.
+/// Maximum number of subnets to try.
 const TRIES: usize = 100;
 
-/// The surroundings of the managers. By default they share 127.0.0.1, on ports of their own.
+/// The managers' environment. By default they share 127.0.0.1 and use different ports.
 #[derive(Clone, Debug, Default)]
-pub struct Homes {
-    /// Address of each manager, who has the documented ports there.
+pub struct Hosts {
+    /// Each manager's address, on which it uses the default ports.
     pub addresses: Vec<Ipv4Addr>,
-    /// What starts each manager, with its own command behind: in another network, with another clock. `{home}` stands
-    /// for its data directory.
+    /// Each manager's wrapper command, for example to enter a network namespace. `{home}` stands for its data
+    /// directory.
     pub within: Vec<Vec<String>>,
-    /// How long a manager that is asked to stop serves on.
+    /// The managers' `drain_delay`.
     pub drain: Duration,
 }
 
-impl Homes {
-    /// Each of `managers` at a loopback address of its own, and the addresses of `guests` beside them: 127.x.y.1 onwards.
+impl Hosts {
+    /// Allocates loopback addresses from 127.x.y.1 for `managers` managers and `guests` other servers.
     ///
     /// # Errors
     /// When the documented ports are taken everywhere.
@@ -39,12 +39,12 @@ impl Homes {
             .find(|all| all.iter().all(|&address| is_free(address)))
             .context("the documented ports are in use on every address of this machine")?;
         let (managers, guests) = all.split_at(usize::from(managers));
-        let homes = Self { addresses: managers.to_vec(), ..Self::default() };
-        Ok((homes, guests.to_vec()))
+        let hosts = Self { addresses: managers.to_vec(), ..Self::default() };
+        Ok((hosts, guests.to_vec()))
     }
 
-    /// Whether somebody lives outside the machine's own addresses.
-    pub(super) fn protected_otherwise(&self) -> bool {
+    /// Whether any manager has a non-loopback address.
+    pub(super) fn beyond_loopback(&self) -> bool {
         self.addresses.iter().any(|address| !address.is_loopback())
     }
 
@@ -69,10 +69,10 @@ mod tests {
 
     #[test]
     fn everybody_has_an_address_with_free_ports() {
-        let (homes, guests) = Homes::apart(3, 2, &mut Rng::from_entropy()).unwrap();
-        let all: std::collections::BTreeSet<_> = homes.addresses.iter().chain(&guests).collect();
+        let (hosts, guests) = Hosts::apart(3, 2, &mut Rng::seeded(1)).unwrap();
+        let all: std::collections::BTreeSet<_> = hosts.addresses.iter().chain(&guests).collect();
         assert!(all.len() == 5 && all.iter().all(|address| address.is_loopback()));
-        assert!(!homes.protected_otherwise());
+        assert!(!hosts.beyond_loopback());
     }
 
     #[test]
@@ -84,9 +84,9 @@ mod tests {
             log: "/x/m1.log".into(),
         };
         let within = vec![vec![], vec!["nsenter".to_owned(), "{home}.clock".to_owned()]];
-        let homes = Homes { within, ..Homes::default() };
-        assert_eq!(homes.program(0, program.clone()).path.to_str(), Some("q"));
-        let second = homes.program(1, program);
+        let hosts = Hosts { within, ..Hosts::default() };
+        assert_eq!(hosts.program(0, program.clone()).path.to_str(), Some("q"));
+        let second = hosts.program(1, program);
         assert_eq!(second.path.to_str(), Some("nsenter"));
         assert_eq!(second.args, ["/x/m1.clock", "q", "run"]);
     }

@@ -1,5 +1,4 @@
-//! How a manager with a large state comes back, on its own disk and on an empty one, how long an image of all of it takes, and
-//! what writes and reads notice of that.
+//! Snapshot and catch-up times of a manager with a large state, and their effect on write and read latency.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,22 +11,22 @@ use crate::api::Api;
 use crate::cluster::Cluster;
 use crate::report::{Spans, millis};
 use crate::term::Term;
-use crate::workload::{On, idle_service};
+use crate::workload::{TaskRuntime, idle_service};
 
-/// Bound of each wait.
+/// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(300);
-/// Writes that show how it is without anything beside them.
+/// The baseline: writes with no other activity.
 const CALM: Duration = Duration::from_secs(5);
 /// Deadline of one write.
 const TRY: Duration = Duration::from_secs(30);
 /// The job that is read, in its namespace.
 const READ: (&str, &str) = ("beside", "read");
 
-/// The leader writes an image of its state, a follower ends and starts again, then once more with an empty disk; rows for
-/// the table.
+/// Takes a snapshot on the leader, then restarts a follower with its own disk and with an empty one. Returns table
+/// rows.
 ///
 /// # Errors
-/// When it does not come back within the bounds, or a write is refused.
+/// The follower does not catch up in time, or a write is rejected.
 pub async fn measure(
     cluster: &mut Cluster,
     leader: usize,
@@ -35,11 +34,11 @@ pub async fn measure(
     term: &Term,
 ) -> Result<Vec<[String; 2]>> {
     let clock = Clock::system();
-    let writer = cluster.apis().into_iter().nth(leader).context("the leader is no manager")?;
-    let read = writer.create(idle_service(READ.0, READ.1, On::Fake, 0), &ids.generate(), TRY).await;
+    let writer = cluster.apis().into_iter().nth(leader).context("the leader is not a known manager")?;
+    let read = writer.create(idle_service(READ.0, READ.1, TaskRuntime::Fake, 0), &ids.generate(), TRY).await;
     read.map_err(|refused| anyhow::anyhow!("a write failed: {}", refused.error))?;
     let follower = (leader + 1) % cluster.managers.len();
-    let title = "One client writes, another one reads, and nothing else happens";
+    let title = "Baseline: one writer and one reader";
     let calm = term
         .step(title, async |_| {
             let nothing = async {
@@ -51,8 +50,8 @@ pub async fn measure(
         })
         .await?;
     let mut rows = vec![["nothing else".to_owned(), calm]];
-    let title = "The leader writes an image of everything, as a backup, beside them";
-    let told = term
+    let title = "Taking a backup on the leader under that load";
+    let summary = term
         .step(title, async |_| {
             let image = async {
                 let start = clock.monotonic();
@@ -60,15 +59,15 @@ pub async fn measure(
                 Ok((clock.monotonic().since(start), bytes))
             };
             let ((took, bytes), noticed) = beside(&writer, ids, "image", image).await?;
-            let told = format!("{}, {} MiB; {noticed}", millis(took), bytes >> 20);
-            Ok((told.clone(), told))
+            let summary = format!("{}, {} MiB; {noticed}", millis(took), bytes >> 20);
+            Ok((summary.clone(), summary))
         })
         .await?;
-    rows.push(["an image of the leader's state, as a backup".to_owned(), told]);
+    rows.push(["a backup of the leader's state".to_owned(), summary]);
     for emptied in [false, true] {
         let disk = if emptied { "an empty disk" } else { "its own disk" };
-        let title = format!("A follower ends and comes back on {disk}, beside them");
-        let told = term
+        let title = format!("Restarting a follower on {disk} under that load");
+        let summary = term
             .step(&title, async |note| {
                 let files = {
                     let manager = cluster.managers.get_mut(follower).context("no such manager")?;
@@ -87,16 +86,16 @@ pub async fn measure(
                 };
                 let label = if emptied { "emptied" } else { "restarted" };
                 let (took, noticed) = beside(&writer, ids, label, back).await?;
-                let told = format!("{}; {noticed}", millis(took));
-                Ok((told.clone(), told))
+                let summary = format!("{}; {noticed}", millis(took));
+                Ok((summary.clone(), summary))
             })
             .await?;
-        rows.push([format!("start of a follower on {disk} → it has caught up"), told]);
+        rows.push([format!("start of a follower on {disk} → it has caught up"), summary]);
     }
     Ok(rows)
 }
 
-/// Does some work while one client writes and another one reads, one call after the other; what they noticed of it.
+/// Runs some work beside one sequential writer and one reader, and reports their latency.
 async fn beside<T>(
     api: &Api,
     ids: &RequestIds,
@@ -105,7 +104,7 @@ async fn beside<T>(
 ) -> Result<(T, String)> {
     let done = AtomicBool::new(false);
     let write = Box::pin(calls(&done, async |number| {
-        let spec = idle_service("beside", &format!("{label}-{number}"), On::Fake, 0);
+        let spec = idle_service("beside", &format!("{label}-{number}"), TaskRuntime::Fake, 0);
         let written = api.create(spec, &ids.generate(), TRY).await;
         written.map(drop).map_err(|refused| anyhow::anyhow!("a write failed: {}", refused.error))
     }));

@@ -1,4 +1,4 @@
-//! The wires between agents and managers, so that one agent's can be cut: TCP proxies in the harness.
+//! TCP proxies between agents and managers that can disconnect a single agent.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,49 +12,49 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, tcp};
 use tokio::sync::watch;
 
-/// Bytes that one direction of a wire holds while it is cut.
+/// Bytes buffered in each direction while a connection is cut.
 const BUFFER: usize = 16 << 10;
-/// Bound of a connection to a manager.
+/// Timeout for connecting to a manager.
 const DIAL: Duration = Duration::from_secs(2);
 
-/// What is wrong with an agent's wires.
+/// How an agent is disconnected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cut {
-    /// Nothing gets through, and nobody is told; it arrives when the wire is mended.
+    /// Traffic stalls without an error and resumes when the fault is healed.
     Silent,
-    /// Connections break, and new ones too.
+    /// Existing and new connections are closed.
     Broken,
 }
 
 type Cuts = BTreeMap<String, Cut>;
 
-/// An agent as the wires recognise it.
+/// Identifies an agent to the proxies.
 #[derive(Clone, Debug)]
 pub struct End {
     /// Its name.
     pub name: String,
-    /// What its process was started with, and no other.
+    /// A command-line argument unique to its process.
     pub argument: String,
 }
 
-/// All wires of a cluster; each agent's can be cut alone.
+/// All proxies of a cluster.
 #[derive(Debug)]
-pub struct Wires {
+pub struct Proxies {
     cuts: watch::Sender<Cuts>,
     group: TaskGroup,
     agents: Vec<End>,
 }
 
-impl Wires {
-    /// Wires for these agents, to no manager yet.
+impl Proxies {
+    /// Creates an empty set of proxies for these agents.
     pub fn new(agents: Vec<End>) -> Self {
         Self { cuts: watch::Sender::default(), group: crate::task_group("wires"), agents }
     }
 
-    /// Leads what arrives at `from` to `to`. Needs an asynchronous runtime.
+    /// Forwards connections from `from` to `to`. Needs an async runtime.
     ///
     /// # Errors
-    /// When nobody can listen there.
+    /// The address cannot be bound.
     pub fn lead(&self, from: &str, to: &str) -> Result<()> {
         let listen = || -> io::Result<TcpListener> {
             let listener = std::net::TcpListener::bind(from)?;
@@ -66,30 +66,30 @@ impl Wires {
         let cuts = self.cuts.subscribe();
         self.group.spawn(TaskKind::critical("wire"), async move {
             while let Ok((near, _)) = listener.accept().await {
-                // An agent that is gone already has no use for a wire.
+                // The agent has already exited.
                 let Some(agent) = owner(&near, &agents) else { continue };
-                let wire = Wire { agent, cuts: cuts.clone() };
+                let wire = Connection { agent, cuts: cuts.clone() };
                 let to = to.clone();
                 group.spawn(TaskKind::best_effort("connection"), async move {
-                    // However it ends: both sides see it end.
+                    // Both sides see the connection close, whatever the cause.
                     drop(wire.join(near, &to).await);
                     Ok::<(), io::Error>(())
                 });
             }
-            Err::<(), _>("nobody can connect any more")
+            Err::<(), _>("the proxy cannot accept connections")
         });
         Ok(())
     }
 
-    /// Cuts the wires of an agent to all managers.
+    /// Disconnects an agent from all managers.
     pub fn cut(&self, agent: &str, cut: Cut) {
         self.cuts.send_modify(|cuts| {
             cuts.insert(agent.to_owned(), cut);
         });
     }
 
-    /// Mends them.
-    pub fn mend(&self, agent: &str) {
+    /// Reconnects it.
+    pub fn heal(&self, agent: &str) {
         self.cuts.send_modify(|cuts| {
             cuts.remove(agent);
         });
@@ -97,12 +97,12 @@ impl Wires {
 }
 
 /// One connection of an agent.
-struct Wire {
+struct Connection {
     agent: String,
     cuts: watch::Receiver<Cuts>,
 }
 
-impl Wire {
+impl Connection {
     async fn join(mut self, near: TcpStream, to: &str) -> io::Result<()> {
         self.let_through().await?;
         let far = tokio::time::timeout(DIAL, TcpStream::connect(to)).await??;
@@ -110,8 +110,8 @@ impl Wire {
             end.set_nodelay(true)?;
         }
         let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-        let up = Wire { agent: self.agent.clone(), cuts: self.cuts.clone() };
-        let down = Wire { agent: self.agent.clone(), cuts: self.cuts.clone() };
+        let up = Connection { agent: self.agent.clone(), cuts: self.cuts.clone() };
+        let down = Connection { agent: self.agent.clone(), cuts: self.cuts.clone() };
         tokio::select! {
             both = async { tokio::try_join!(up.carry(near_in, far_out), down.carry(far_in, near_out)) } => both.map(drop),
             _ = self.cuts.wait_for(|cuts| cuts.get(&self.agent) == Some(&Cut::Broken)) => Ok(()),
@@ -122,7 +122,7 @@ impl Wire {
         let mut buffer = vec![0; BUFFER];
         loop {
             let read = from.read(&mut buffer).await;
-            // The end of a connection does not get through a cut wire either.
+            // A stalled connection does not deliver its close either.
             self.let_through().await?;
             let arrived = buffer.get(..read?).unwrap_or_default();
             if arrived.is_empty() {
@@ -132,7 +132,7 @@ impl Wire {
         }
     }
 
-    /// Waits for as long as the wire is cut in silence.
+    /// Waits while the connection is stalled.
     async fn let_through(&mut self) -> io::Result<()> {
         let open = self.cuts.wait_for(|cuts| cuts.get(&self.agent) != Some(&Cut::Silent)).await;
         let open = open.map_err(|_| io::Error::from(io::ErrorKind::ConnectionAborted))?;
@@ -143,7 +143,7 @@ impl Wire {
     }
 }
 
-/// Which agent holds the other end, by the word of the kernel.
+/// Finds the agent that owns the peer socket, through `/proc`.
 fn owner(near: &TcpStream, agents: &[End]) -> Option<String> {
     let (own, peer) = (near.local_addr().ok()?.port(), near.peer_addr().ok()?.port());
     let socket = format!("socket:[{}]", inode(&fs::read_to_string("/proc/net/tcp").ok()?, peer, own)?);
@@ -163,8 +163,8 @@ fn owner(near: &TcpStream, agents: &[End]) -> Option<String> {
     })
 }
 
-fn holds(folder: &Path, socket: &str) -> bool {
-    let links = fs::read_dir(folder).into_iter().flatten().flatten();
+fn holds(directory: &Path, socket: &str) -> bool {
+    let links = fs::read_dir(directory).into_iter().flatten().flatten();
     links.into_iter().any(|link| fs::read_link(link.path()).is_ok_and(|target| target.as_os_str() == socket))
 }
 
@@ -182,7 +182,7 @@ fn inode(table: &str, local: u16, remote: u16) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Bound of each wait.
+    /// Timeout of each wait.
     const LIMIT: Duration = Duration::from_secs(20);
 
     #[test]
@@ -194,14 +194,14 @@ mod tests {
         assert_eq!(inode(table, 20_000, 50_000), None);
     }
 
-    /// A wire from this process, which counts as the agent, to an echo; a connection over it, and one beside it.
-    async fn echo() -> (Wires, TcpStream, TcpStream) {
+    /// An echo server with one proxied and one direct connection. This process plays the agent.
+    async fn echo() -> (Proxies, TcpStream, TcpStream) {
         let far = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let to = far.local_addr().unwrap().to_string();
         let argument = std::env::args().next().unwrap();
-        let wires = Wires::new(vec![End { name: "n1".to_owned(), argument }]);
-        let group = wires.group.clone();
-        wires.group.spawn(TaskKind::best_effort("echo"), async move {
+        let proxies = Proxies::new(vec![End { name: "n1".to_owned(), argument }]);
+        let group = proxies.group.clone();
+        proxies.group.spawn(TaskKind::best_effort("echo"), async move {
             while let Ok((mut end, _)) = far.accept().await {
                 group.spawn(TaskKind::best_effort("one"), async move {
                     let (mut from, mut to) = end.split();
@@ -210,10 +210,10 @@ mod tests {
             }
             Ok::<(), io::Error>(())
         });
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        wires.lead(&free, &to).unwrap();
+        let free = format!("127.0.0.1:{}", crate::cluster::ports::any().unwrap());
+        proxies.lead(&free, &to).unwrap();
         let near = TcpStream::connect(free).await.unwrap();
-        (wires, near, TcpStream::connect(to).await.unwrap())
+        (proxies, near, TcpStream::connect(to).await.unwrap())
     }
 
     async fn hear(near: &mut TcpStream) -> u8 {
@@ -222,28 +222,28 @@ mod tests {
 
     #[tokio::test]
     async fn what_is_sent_over_a_silent_wire_arrives_when_it_is_mended() {
-        let (wires, mut near, mut beside) = echo().await;
+        let (proxies, mut near, mut beside) = echo().await;
         near.write_u8(1).await.unwrap();
         assert_eq!(hear(&mut near).await, 1);
-        wires.cut("n1", Cut::Silent);
+        proxies.cut("n1", Cut::Silent);
         near.write_u8(2).await.unwrap();
-        // What goes and comes beside the wire takes longer than it would take over a whole one.
+        // These direct round trips take longer than one through a working proxy would.
         for n in 0..100 {
             beside.write_u8(n).await.unwrap();
             assert_eq!(hear(&mut beside).await, n);
         }
         let early = near.try_read(&mut [0]).unwrap_err();
         assert_eq!(early.kind(), io::ErrorKind::WouldBlock);
-        wires.mend("n1");
+        proxies.heal("n1");
         assert_eq!(hear(&mut near).await, 2);
     }
 
     #[tokio::test]
     async fn a_broken_wire_ends_its_connections() {
-        let (wires, mut near, _beside) = echo().await;
+        let (proxies, mut near, _beside) = echo().await;
         near.write_u8(1).await.unwrap();
         assert_eq!(hear(&mut near).await, 1);
-        wires.cut("n1", Cut::Broken);
+        proxies.cut("n1", Cut::Broken);
         let end = tokio::time::timeout(LIMIT, near.read_u8()).await.expect("the connection ends");
         assert!(end.is_err(), "{end:?}");
     }

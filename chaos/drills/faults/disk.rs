@@ -96,7 +96,7 @@ impl Disks {
         };
         self.aside = victims.iter().filter_map(|&victim| cluster.managers.get(victim)).map(quarantined).sum();
         if matches!(what, What::PowerCut | What::BitsFlip | What::CutShort) {
-            // Stops all members together; the last one would otherwise linger.
+            // Kill them together, so that none keeps writing after the others.
             let mut killed = victims.iter().filter_map(|&victim| cluster.managers.get(victim));
             killed.try_for_each(|manager| manager.process.signal(Signal::SIGKILL))?;
         }
@@ -146,7 +146,10 @@ impl Disks {
                 disk.lose_power(&mut self.rng);
             }
             disk.heal();
-            // A manager with a full disk may have exited, or may not have needed space.
+            if self.what == What::Full {
+                // The manager may survive the refused write, or may still be exiting because of it.
+                let _survived = manager.process.ended(Duration::from_secs(10)).await;
+            }
             if manager.process.has_ended()? {
                 manager.process.start()?;
             }

@@ -115,7 +115,7 @@ impl Content {
 
 #[derive(Debug)]
 enum Node {
-    Folder(BTreeMap<OsString, u64>),
+    Directory(BTreeMap<OsString, u64>),
     File(Content),
 }
 
@@ -130,13 +130,13 @@ struct Contents {
 
 impl Contents {
     fn new() -> Self {
-        let nodes = BTreeMap::from([(ROOT, Node::Folder(BTreeMap::new()))]);
+        let nodes = BTreeMap::from([(ROOT, Node::Directory(BTreeMap::new()))]);
         Self { nodes, trouble: DiskFaults::default(), refused: 0 }
     }
 
     fn directory(&mut self, id: u64) -> Result<&mut BTreeMap<OsString, u64>, Refusal> {
         match self.nodes.get_mut(&id) {
-            Some(Node::Folder(names)) => Ok(names),
+            Some(Node::Directory(names)) => Ok(names),
             _ => Err(Refusal::Missing),
         }
     }
@@ -300,7 +300,7 @@ mod tests {
     #[test]
     fn names_move_and_directories_with_something_in_them_stay() {
         let mut disk = Contents::new();
-        let directory = disk.add(ROOT, OsStr::new("f"), Node::Folder(BTreeMap::new())).unwrap();
+        let directory = disk.add(ROOT, OsStr::new("f"), Node::Directory(BTreeMap::new())).unwrap();
         let id = file(&mut disk, "a");
         disk.rename((ROOT, OsStr::new("a")), (directory, OsStr::new("b"))).unwrap();
         assert_eq!(

@@ -98,7 +98,7 @@ impl Fault {
 struct Round {
     fault: Fault,
     agent: String,
-    mended: Duration,
+    recovery: Duration,
     ran: usize,
 }
 
@@ -126,7 +126,7 @@ pub async fn drill(
                     "{}; {} instances converged {} after the fault",
                     round.agent,
                     round.ran,
-                    millis(round.mended)
+                    millis(round.recovery)
                 );
                 rounds.push(round);
                 Ok((found, summary))
@@ -162,7 +162,7 @@ async fn round(
     clock.sleep(REST * 3).await;
     note.set(format!("{agent} is {}", fault.summary()));
     suffer(cluster, index, fault, run).await?;
-    let mended = clock.monotonic();
+    let healed_at = clock.monotonic();
     note.set(format!("{agent} has recovered; stopping the workload"));
     clients.shutdown(LIMIT).await;
     if let Some(failure) = clients.failure() {
@@ -172,7 +172,7 @@ async fn round(
     let engine = (load.on == TaskRuntime::Docker).then_some(leader.seen.cluster_id.as_str());
     let (mut found, ran) = settle(cluster, load, api, engine, note).await?;
     found.extend(standing.violations(api, STANDING).await?);
-    Ok((Round { fault, agent, mended: clock.monotonic().since(mended), ran }, found))
+    Ok((Round { fault, agent, recovery: clock.monotonic().since(healed_at), ran }, found))
 }
 
 /// Injects the fault, waits, and heals it.
@@ -354,11 +354,11 @@ impl Churn {
 
 fn print(term: &Term, rounds: &[Round], batches: usize, acknowledged: usize) {
     let head = ["AGENT", "WAS", "INSTANCES", "HEALED → CONVERGED"].map(ToOwned::to_owned).to_vec();
-    let row = |r: &Round| vec![r.agent.clone(), r.fault.summary(), r.ran.to_string(), millis(r.mended)];
+    let row = |r: &Round| vec![r.agent.clone(), r.fault.summary(), r.ran.to_string(), millis(r.recovery)];
     let rows: Vec<_> = std::iter::once(head).chain(rounds.iter().map(row)).collect();
     columns(&rows).iter().for_each(|line| term.quote(line));
-    let mended: Spans = rounds.iter().map(|round| round.mended).collect();
-    term.quote(&format!("healed → converged  {}", mended.summary()));
+    let recovery: Spans = rounds.iter().map(|round| round.recovery).collect();
+    term.quote(&format!("healed → converged  {}", recovery.summary()));
     term.quote(&format!(
         "the load: {acknowledged} acknowledged writes, {batches} batches, each with all its runs"
     ));

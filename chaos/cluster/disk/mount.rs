@@ -111,7 +111,7 @@ impl From<Refusal> for Errno {
 impl Contents {
     fn attributes(&self, id: u64) -> Result<FileAttr, Refusal> {
         let (kind, size, perm) = match self.nodes.get(&id) {
-            Some(Node::Folder(_)) => (FileType::Directory, 0, 0o755),
+            Some(Node::Directory(_)) => (FileType::Directory, 0, 0o755),
             Some(Node::File(content)) => (FileType::RegularFile, content.live.len() as u64, 0o644),
             None => return Err(Refusal::Missing),
         };
@@ -220,7 +220,7 @@ impl Filesystem for FuseDisk {
     }
 
     fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _: u32, _: u32, reply: ReplyEntry) {
-        self.entry(|disk| disk.add(parent.0, name, Node::Folder(BTreeMap::new())), reply);
+        self.entry(|disk| disk.add(parent.0, name, Node::Directory(BTreeMap::new())), reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {

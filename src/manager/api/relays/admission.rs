@@ -128,7 +128,7 @@ mod tests {
         assert!(!admission.changed);
         admission.offer([source(5, 1)]);
         admission.release(TaskId(599));
-        assert!(!admission.changed, "nobody new, and nobody that had a seat");
+        assert!(!admission.changed, "no task is new or held a slot");
         admission.release(TaskId(0));
         assert!(admission.changed);
         assert_eq!(ids(&admission.fill()), [32]);

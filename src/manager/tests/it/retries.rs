@@ -88,8 +88,8 @@ async fn retry_after_replanning_finds_the_original_write() {
     for _ in 0..2 {
         assert_eq!(reason(&jobs.apply_job(stale.clone()).await.unwrap_err()), Reason::JobExists);
     }
-    let mended = pb::ApplyJobRequest { etag: anew, ..stale };
-    assert_eq!(reason(&jobs.apply_job(mended).await.unwrap_err()), Reason::RequestIdReused);
+    let corrected = pb::ApplyJobRequest { etag: anew, ..stale };
+    assert_eq!(reason(&jobs.apply_job(corrected).await.unwrap_err()), Reason::RequestIdReused);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -61,7 +61,7 @@ fn a_batch_fails_when_its_attempts_are_used_up_in_every_lane() {
     assert_eq!(
         (status(&cluster, job), cluster.live(job).len()),
         (JobStatus::Active, 2),
-        "a mended one starts afresh"
+        "a corrected one starts afresh"
     );
 }
 

@@ -183,12 +183,12 @@ async fn what_root_writes_belongs_to_the_owner_of_the_directory() {
         return;
     }
     StagedStore::begin(dir.path(), "m1", &mut next_rng()).unwrap().install().await.unwrap();
-    let mut folders = vec![dir.path().to_owned()];
-    while let Some(directory) = folders.pop() {
+    let mut directories = vec![dir.path().to_owned()];
+    while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
             let meta = entry.metadata().unwrap();
             assert_eq!((meta.uid(), meta.gid()), (owner, owner), "{}", entry.path().display());
-            folders.extend(meta.is_dir().then(|| entry.path()));
+            directories.extend(meta.is_dir().then(|| entry.path()));
         }
     }
 }

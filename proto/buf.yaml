@@ -7,11 +7,11 @@ lint:
     - COMMENTS
     - STABLE_PACKAGE_NO_IMPORT_UNSTABLE
   ignore_only:
-    COMMENT_FIELD: [quorate/agent, quorate/raft, quorate/store]
-    COMMENT_MESSAGE: [quorate/agent, quorate/raft, quorate/store]
-    COMMENT_ONEOF: [quorate/agent, quorate/raft, quorate/store]
-    COMMENT_ENUM: [quorate/agent, quorate/raft, quorate/store]
-    COMMENT_ENUM_VALUE: [quorate/agent, quorate/raft, quorate/store]
+    COMMENT_FIELD: [quorate/agent, quorate/raft, quorate/state, quorate/store]
+    COMMENT_MESSAGE: [quorate/agent, quorate/raft, quorate/state, quorate/store]
+    COMMENT_ONEOF: [quorate/agent, quorate/raft, quorate/state, quorate/store]
+    COMMENT_ENUM: [quorate/agent, quorate/raft, quorate/state, quorate/store]
+    COMMENT_ENUM_VALUE: [quorate/agent, quorate/raft, quorate/state, quorate/store]
     RPC_REQUEST_RESPONSE_UNIQUE: [quorate/raft]
     RPC_REQUEST_STANDARD_NAME: [quorate/raft]
     RPC_RESPONSE_STANDARD_NAME: [quorate/raft]

@@ -1,10 +1,18 @@
 //! One method per call of the API.
 
 use quorate_wire::api;
+use quorate_wire::api::admin_service_client::AdminServiceClient;
+use quorate_wire::api::audit_service_client::AuditServiceClient;
+use quorate_wire::api::auth_service_client::AuthServiceClient;
+use quorate_wire::api::ca_service_client::CaServiceClient;
 use quorate_wire::api::cluster_service_client::ClusterServiceClient;
+use quorate_wire::api::config_service_client::ConfigServiceClient;
+use quorate_wire::api::deployment_service_client::DeploymentServiceClient;
 use quorate_wire::api::job_service_client::JobServiceClient;
+use quorate_wire::api::keyring_service_client::KeyringServiceClient;
 use quorate_wire::api::node_service_client::NodeServiceClient;
 use quorate_wire::api::raft_service_client::RaftServiceClient;
+use quorate_wire::api::secret_service_client::SecretServiceClient;
 use quorate_wire::api::task_service_client::TaskServiceClient;
 
 use crate::client::Kind;
@@ -56,6 +64,17 @@ macro_rules! calls {
 
             fn asks_registry(&self) -> bool {
                 !self.validate_only && self.spec.as_ref().is_some_and(names_tags)
+            }
+        }
+    };
+    (@request Write RestartJobRequest) => {
+        impl ApiRequest for api::RestartJobRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn asks_registry(&self) -> bool {
+                self.pull
             }
         }
     };
@@ -148,4 +167,96 @@ calls! {
     Write replace_manager(ReplaceManagerRequest) -> ReplaceManagerResponse, ClusterServiceClient;
     /// Hands leadership to another manager. An empty `request_id` is filled in.
     Write transfer_leadership(TransferLeadershipRequest) -> TransferLeadershipResponse, ClusterServiceClient;
+    /// Describes the caller.
+    Ask who_am_i(WhoAmIRequest) -> WhoAmIResponse, AuthServiceClient;
+    /// Reports whether the caller has a permission.
+    Ask check_access(CheckAccessRequest) -> CheckAccessResponse, AuthServiceClient;
+    /// Creates a bearer token with at most the caller's own permissions.
+    Write create_token(CreateTokenRequest) -> CreateTokenResponse, AuthServiceClient;
+    /// Lists all tokens.
+    Read list_tokens(ListTokensRequest) -> ListTokensResponse, AuthServiceClient;
+    /// Deletes a token and ends its open streams.
+    Write revoke_token(RevokeTokenRequest) -> RevokeTokenResponse, AuthServiceClient;
+    /// Creates or replaces a policy.
+    Write apply_policy(ApplyPolicyRequest) -> ApplyPolicyResponse, AuthServiceClient;
+    /// Lists all policies, including the built-in ones.
+    Read list_policies(ListPoliciesRequest) -> ListPoliciesResponse, AuthServiceClient;
+    /// Deletes a policy that no credential uses.
+    Write delete_policy(DeletePolicyRequest) -> DeletePolicyResponse, AuthServiceClient;
+    /// Lists retained events.
+    Read list_audit_events(ListAuditEventsRequest) -> ListAuditEventsResponse, AuditServiceClient;
+    /// Calls an admin route.
+    Ask call_admin_route(CallAdminRouteRequest) -> CallAdminRouteResponse, AdminServiceClient;
+    /// Returns the root certificates and the progress of a rotation.
+    Read get_ca(GetCaRequest) -> GetCaResponse, CaServiceClient;
+    /// Replaces the CA's key and root certificate, and revokes all join tokens.
+    Write rotate_ca(RotateCaRequest) -> RotateCaResponse, CaServiceClient;
+    /// Issues a client certificate to a user.
+    Write issue_certificate(IssueCertificateRequest) -> IssueCertificateResponse, CaServiceClient;
+    /// Lists the nodes and users that hold a certificate.
+    Read list_certificates(ListCertificatesRequest) -> ListCertificatesResponse, CaServiceClient;
+    /// Revokes a user's or an agent's certificate and closes its connections.
+    Write revoke_certificate(RevokeCertificateRequest) -> RevokeCertificateResponse, CaServiceClient;
+    /// Creates a token with which machines join the cluster.
+    Write create_join_token(CreateJoinTokenRequest) -> CreateJoinTokenResponse, CaServiceClient;
+    /// Lists the join tokens that have not expired.
+    Read list_join_tokens(ListJoinTokensRequest) -> ListJoinTokensResponse, CaServiceClient;
+    /// Revokes a join token.
+    Write revoke_join_token(RevokeJoinTokenRequest) -> RevokeJoinTokenResponse, CaServiceClient;
+    /// Promotes an agent or demotes a manager.
+    Write set_node_role(SetNodeRoleRequest) -> SetNodeRoleResponse, CaServiceClient;
+    /// Returns one deployment.
+    Read get_deployment(GetDeploymentRequest) -> GetDeploymentResponse, DeploymentServiceClient;
+    /// Lists the retained deployments, grouped by job and ordered by version.
+    Read list_deployments(ListDeploymentsRequest) -> ListDeploymentsResponse, DeploymentServiceClient;
+    /// Promotes, pauses, resumes or rolls back a job's latest deployment.
+    Write control_deployment(ControlDeploymentRequest) -> ControlDeploymentResponse, DeploymentServiceClient;
+    /// Lists the retained versions of a job, newest first.
+    Read list_job_versions(ListJobVersionsRequest) -> ListJobVersionsResponse, JobServiceClient;
+    /// Compares two retained versions of a job.
+    Read diff_job_versions(DiffJobVersionsRequest) -> DiffJobVersionsResponse, JobServiceClient;
+    /// Submits the spec of an earlier version as a new version.
+    Write revert_job(RevertJobRequest) -> RevertJobResponse, JobServiceClient;
+    /// Replaces all tasks of a job through a deployment, or runs a batch again.
+    Write restart_job(RestartJobRequest) -> RestartJobResponse, JobServiceClient;
+    /// Returns the state of the keyring on the responding manager.
+    Read get_keyring(GetKeyringRequest) -> GetKeyringResponse, KeyringServiceClient;
+    /// Returns the key that unlocks managers and restores backups.
+    Read get_unlock_key(GetUnlockKeyRequest) -> GetUnlockKeyResponse, KeyringServiceClient;
+    /// Turns autolock on or off, or rotates the unlock key.
+    Write update_keyring(UpdateKeyringRequest) -> UpdateKeyringResponse, KeyringServiceClient;
+    /// Unlocks the responding manager, which then unlocks the others.
+    Ask unlock_keyring(UnlockKeyringRequest) -> UnlockKeyringResponse, KeyringServiceClient;
+    /// Stops or resumes the placement of new tasks on a node.
+    Write cordon_node(CordonNodeRequest) -> CordonNodeResponse, NodeServiceClient;
+    /// Cordons a node and moves its tasks to other nodes, or cancels that.
+    Write drain_node(DrainNodeRequest) -> DrainNodeResponse, NodeServiceClient;
+    /// Reports what a drain does, or would do, with each active task of a node.
+    Read plan_drain(PlanDrainRequest) -> PlanDrainResponse, NodeServiceClient;
+    /// Sets and removes labels of a node.
+    Write label_node(LabelNodeRequest) -> LabelNodeResponse, NodeServiceClient;
+    /// Deletes a node that is down.
+    Write remove_node(RemoveNodeRequest) -> RemoveNodeResponse, NodeServiceClient;
+    /// Returns the state digests that this manager has computed.
+    Ask list_state_digests(ListStateDigestsRequest) -> ListStateDigestsResponse, RaftServiceClient;
+    /// Creates a secret at version 1.
+    Write create_secret(CreateSecretRequest) -> CreateSecretResponse, SecretServiceClient;
+    /// Adds a version and updates the running services that follow the secret.
+    Write rotate_secret(RotateSecretRequest) -> RotateSecretResponse, SecretServiceClient;
+    /// Returns a secret's versions and users.
+    Read get_secret(GetSecretRequest) -> GetSecretResponse, SecretServiceClient;
+    /// Lists secrets by namespace and name.
+    Read list_secrets(ListSecretsRequest) -> ListSecretsResponse, SecretServiceClient;
+    /// Deletes a secret that no job uses.
+    Write delete_secret(DeleteSecretRequest) -> DeleteSecretResponse, SecretServiceClient;
+    /// Creates a config at version 1.
+    Write create_config(CreateConfigRequest) -> CreateConfigResponse, ConfigServiceClient;
+    /// Adds a version and updates the running services that follow the config.
+    Write rotate_config(RotateConfigRequest) -> RotateConfigResponse, ConfigServiceClient;
+    /// Returns a config's versions and users.
+    Read get_config(GetConfigRequest) -> GetConfigResponse, ConfigServiceClient;
+    /// Lists configs by namespace and name.
+    Read list_configs(ListConfigsRequest) -> ListConfigsResponse, ConfigServiceClient;
+    /// Deletes a config that no job uses.
+    Write delete_config(DeleteConfigRequest) -> DeleteConfigResponse, ConfigServiceClient;
 }

@@ -8,8 +8,10 @@
 //! agents ──▶ dispatcher ─ one session per node: complete set, increments, statuses
 //! ```
 
+mod access;
 pub mod admin;
 pub mod api;
+pub mod ca;
 pub mod config;
 pub mod core;
 mod deadline;
@@ -23,6 +25,7 @@ mod observer;
 pub mod proposer;
 pub mod routing;
 mod rpc;
+pub mod secrets;
 #[cfg(quorate_sim)]
 pub mod sim;
 

@@ -31,12 +31,14 @@ pub struct Field {
     pub format: Format,
     /// The allowed values or map keys; empty allows any.
     pub choices: &'static [&'static str],
-    /// The choice that means the same as leaving the field out.
+    /// The value that means the same as leaving the field out.
     pub default_choice: Option<&'static str>,
     /// Whether the process runtime supports it.
     pub process: bool,
     /// Whether it may contain runtime variables.
     pub template: bool,
+    /// Whether it must be set whenever its message is.
+    pub required: bool,
     /// What Docker or Compose call it.
     pub known_as: &'static [&'static str],
 }
@@ -59,6 +61,8 @@ pub enum Kind {
     Map,
     /// A nested message.
     Group(&'static [Field]),
+    /// A list of messages.
+    Records(&'static [Field]),
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -7,7 +7,7 @@ use quorate_model::{
     ClusterVersion, InvalidList, JobId, JobStatus, JobVersion, Name, NodeId, Revision, TaskId, Term,
 };
 
-use crate::SeenTask;
+use crate::{ErrorKind, SeenTask};
 
 /// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +50,15 @@ pub enum Receipt {
         /// The tasks skipped because the state had changed since the plan.
         refused: Vec<TaskId>,
     },
+    /// The result of an operation on a resource.
+    Resource {
+        /// The resource's key.
+        key: String,
+        /// Its version after the operation, if the kind has versions.
+        version: u64,
+        /// Whether the operation changed nothing.
+        unchanged: bool,
+    },
     /// The result of `RegisterNode`.
     Node {
         /// Which node.
@@ -68,6 +77,14 @@ impl Receipt {
 /// Why a command was rejected. This is a normal outcome, and nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
+    /// An operation is not possible.
+    #[error("{message}")]
+    Operation {
+        /// Selects the API's error reason.
+        kind: ErrorKind,
+        /// What is wrong and what to do. Stored in the replicated state, so a released message cannot be reworded.
+        message: String,
+    },
     /// No such job.
     #[error("there is no job {namespace}/{name}")]
     JobNotFound {
@@ -220,6 +237,11 @@ pub enum Rejection {
 }
 
 impl Rejection {
+    /// A [`Self::Operation`].
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self::Operation { kind, message: message.into() }
+    }
+
     /// Whether this rejection is cached and replayed to retries.
     ///
     /// Not cached: rejections that a new fence, a new id or an upgrade would resolve, and rejections of controller

@@ -20,6 +20,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(".")
         .bytes(".")
         .extern_path(".quorate.common.v1", "::quorate_proto::common")
+        .extern_path(".quorate.state.v1", "::quorate_proto::state")
+        .extern_path(".quorate.api.v1", "::quorate_proto::api")
         .compile_fds(compile("quorate.store.v1")?)?;
     fs::write(PathBuf::from(env::var("OUT_DIR")?).join("methods.rs"), methods(&compile(API)?)?)?;
     Ok(())

@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorate_model::{Invalid, InvalidList, Name, Revision, task::cut};
-use quorate_state::Rejection;
+use quorate_state::{ErrorKind, Rejection};
 use tonic::{Code, Status, metadata::MetadataValue};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -210,9 +210,31 @@ catalogue! {
     /// An agent's status batch is too large for one write. Sent only to agents.
     BatchTooLarge "BATCH_TOO_LARGE" InvalidArgument Never 1
         ["upgrade the agent if its version differs from the managers'"];
-    /// The caller is not allowed to perform this operation.
-    PermissionDenied "PERMISSION_DENIED" PermissionDenied Never 8 ["check the certificate's role"];
-    /// The manager is overloaded. Nothing was written.
+    /// The deployment, job version, secret, config, token or policy does not exist.
+    ResourceNotFound "RESOURCE_NOT_FOUND" NotFound Never 6
+        ["check the name and the namespace"];
+    /// An object of this kind already has the name.
+    ResourceExists "RESOURCE_EXISTS" AlreadyExists Never 7
+        ["use a different name"];
+    /// Another object still uses this one.
+    ResourceInUse "RESOURCE_IN_USE" FailedPrecondition CallerReReads 7
+        ["change or remove the objects that use it first"];
+    /// The object's current state does not allow the operation.
+    WrongState "WRONG_STATE" FailedPrecondition CallerReReads 7
+        ["check the current state, then retry"];
+    /// The credentials are missing, wrong, expired or revoked.
+    Unauthenticated "UNAUTHENTICATED" Unauthenticated Never 8
+        ["quorate auth login    log in with a valid token"];
+    /// The manager does not have the cluster's encryption key.
+    KeyringLocked "KEYRING_LOCKED" FailedPrecondition Never 1 ["quorate cluster unlock    supply the unlock key"];
+    /// A secret would cross the network in plain text.
+    EncryptionRequired "ENCRYPTION_REQUIRED" FailedPrecondition Never 1 ["move the cluster to mTLS first"];
+    /// The unlock key is malformed, outdated or from another cluster.
+    WrongUnlockKey "WRONG_UNLOCK_KEY" InvalidArgument Never 5 ["check the key for typing errors"];
+    /// The caller is not allowed to perform this operation. Metadata: verb, resource, namespace.
+    PermissionDenied "PERMISSION_DENIED" PermissionDenied Never 8
+        ["quorate auth whoami    show your identity and policies"];
+    /// The manager is overloaded, or the caller exceeded its rate limit. Nothing was written.
     Overloaded "OVERLOADED" ResourceExhausted HonourRetryInfo 9 ["wait a moment and try again"];
     /// The outcome is unknown: the write may still be committed. Metadata: request_id.
     CommitTimeout "COMMIT_TIMEOUT" DeadlineExceeded ClientSameRequestId 9
@@ -425,6 +447,23 @@ fn bounded(list: &InvalidList) -> Vec<Invalid> {
     out
 }
 
+impl From<ErrorKind> for Reason {
+    fn from(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::NotFound => Self::ResourceNotFound,
+            ErrorKind::AlreadyExists => Self::ResourceExists,
+            ErrorKind::InUse => Self::ResourceInUse,
+            ErrorKind::WrongState => Self::WrongState,
+            ErrorKind::Invalid => Self::ArgumentInvalid,
+            ErrorKind::PermissionDenied => Self::PermissionDenied,
+            ErrorKind::Unauthenticated => Self::Unauthenticated,
+            ErrorKind::NodeNotFound => Self::NodeNotFound,
+            ErrorKind::Conflict => Self::StateMoved,
+            ErrorKind::Unspecified => Self::Internal,
+        }
+    }
+}
+
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         let message = rejection.to_string();
@@ -432,6 +471,7 @@ impl From<Rejection> for ApiError {
             Self::new(reason, message.clone()).with("job", format_args!("{namespace}/{name}"))
         };
         match rejection {
+            Rejection::Operation { kind, .. } => Self::new(kind.into(), message),
             Rejection::JobNotFound { namespace, name } => job(Reason::JobNotFound, &namespace, &name),
             Rejection::JobTypeChanged { namespace, name, stored, sent } => {
                 job(Reason::JobTypeChanged, &namespace, &name).with("stored", stored).with("sent", sent)

@@ -29,6 +29,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::runner::Core;
+use crate::runtime::streams::MAX_PIECE;
 use crate::runtime::{Runtime, Work};
 use crate::worker::Worker;
 use dedup::Dedup;
@@ -193,7 +194,7 @@ impl Relays {
         address: &str,
         relay_id: String,
     ) -> Result<(Outbound, Streaming<RelayResponse>, Order), Status> {
-        let endpoint = self.security.endpoint(Profile::Agent, address);
+        let endpoint = self.security.dialer(Profile::Agent, address);
         let endpoint = endpoint.map_err(|error| Status::unavailable(format!("cannot dial: {error}")))?;
         let channel = endpoint.connect().await;
         let channel = channel.map_err(|error| Status::unavailable(format!("cannot connect: {error}")))?;
@@ -247,8 +248,16 @@ impl Relays {
                     let text = "this node has no runtime with images";
                     return Err(ApiError::new(Reason::Unsupported, text).into());
                 };
-                let digest = runtime.resolve(&order.image, order.fresh).await?;
+                let login = crate::secrets::RegistrySecret::new(&order.registry_secret);
+                let digest = runtime.resolve_as(&order.image, order.fresh, login).await?;
                 Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest })).await?)
+            }
+            Order::Admin(order) => {
+                let (status, body) = crate::admin::call(&self.core, order).await?;
+                for chunk in body.chunks(MAX_PIECE) {
+                    outbound.send(relay_request::Body::Stdout(body.slice_ref(chunk))).await?;
+                }
+                Ok(outbound.send(relay_request::Body::ExitCode(status.into())).await?)
             }
             // Handled by the caller, because exec also reads the inbound stream.
             Order::Exec(_) => Ok(()),

@@ -1,13 +1,15 @@
 //! The process runtime. Each process runs under a shim that outlives the agent.
 //!
 //! All state is in `<data>/tasks/t<id>/<container>`: `unit.json` (identity), `run.json` (command), `state.json`
-//! (status) and the logs. A restarted agent can therefore adopt processes even without its ledger.
+//! (status), the logs and `work` (the task's own files). A restarted
+//! agent can therefore adopt processes even without its ledger.
 
 mod dir;
 mod exec;
 mod logs;
+mod output;
 mod terminal;
-mod user;
+pub(crate) mod user;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,13 +28,15 @@ use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
+use super::shim::cgroup::{Cgroup, Limits};
+use super::shim::reaper::{KILL_ATTEMPTS, KILL_INTERVAL};
 use super::shim::{ALIVE, Process, Run, State};
 use super::streams::{Exec, LogItem, LogRead};
 use super::{Counters, Owner, Runtime, Unit, Work, by_signal};
 use crate::config::{LogLimits, ShimCommand};
 use crate::durable;
 use crate::machine::group_usage;
-use crate::step::{Exit, Fault, Observed};
+use crate::step::{Cause, Exit, Fault, Observed};
 use dir::{TaskDir, TaskDirs};
 
 /// The default `PATH`.
@@ -73,8 +77,13 @@ impl ProcessRuntime {
         }
         let user = work.spec.user.as_deref().map(user::resolve).transpose()?;
         let argv = work.spec.command.iter().chain(&work.spec.args).cloned().collect();
-        let mut env = work.spec.env.clone();
+        let mut env = user::environment(user, &dir.home());
+        env.extend(work.spec.env.clone());
         env.entry("PATH".to_owned()).or_insert_with(|| PATH.to_owned());
+        let quorate_model::Limits { cpu_millis, memory_bytes, pids } = work.spec.limit;
+        // Several agents can share a machine.
+        let cgroup =
+            format!("{}-{:08x}", work.unit, crc32fast::hash(dir.path().as_os_str().as_encoded_bytes()));
         let run = Run {
             argv,
             env,
@@ -82,6 +91,10 @@ impl ProcessRuntime {
             user,
             log_bytes: self.logs.file_bytes,
             log_files: self.logs.files,
+            home: Some(dir.home()),
+            env_file: work.secrets.env_file.clone(),
+            groups: work.spec.user.as_deref().map(user::groups).unwrap_or_default(),
+            cgroup: Some((cgroup, Limits { cpu_millis, memory_bytes, pids })),
         };
         dir.create(&work.unit, &work.spec.stop, &run)?;
         observe(&dir)
@@ -127,8 +140,22 @@ impl ProcessRuntime {
         loop {
             match observe(&dir)? {
                 Observed::Running { .. } => self.clock.sleep(ORPHAN_POLL).await,
-                ended => return Ok(ended),
+                ended => {
+                    self.kill_leftovers(&dir).await;
+                    return Ok(ended);
+                }
             }
+        }
+    }
+
+    /// Ends what remains of a run whose shim was killed. Otherwise the shim has already done so.
+    async fn kill_leftovers(&self, dir: &TaskDir) {
+        let cgroup = Cgroup::of(dir.path());
+        for _ in 0..KILL_ATTEMPTS {
+            if !matches!(observe(dir), Ok(Observed::Exited(_) | Observed::Created)) || cgroup.destroy() {
+                return;
+            }
+            self.clock.sleep(KILL_INTERVAL).await;
         }
     }
 
@@ -136,6 +163,7 @@ impl ProcessRuntime {
         let dir = self.dirs.of(unit);
         let seen = observe(&dir)?;
         let (Observed::Running { .. }, Some(State::Running(process))) = (&seen, dir.state()?) else {
+            self.kill_leftovers(&dir).await;
             return Ok(seen);
         };
         let (name, grace) = match policy {
@@ -179,8 +207,13 @@ fn observe(dir: &TaskDir) -> Result<Observed, Fault> {
             let detail = format!("ended, exit code unknown: {cause}");
             Ok(Observed::Exited(Exit { detail, ..Exit::default() }))
         }
+        (false, Some(State::Exited { code, signal, out_of_memory: true })) => Ok(Observed::Exited(Exit {
+            code: code.or(signal.map(|signal| 128 + signal)),
+            detail: "out of memory: raise its memory limit".to_owned(),
+            cause: Cause::OutOfMemory,
+        })),
         (false, Some(State::Exited { signal: Some(signal), .. })) => Ok(Observed::Exited(by_signal(signal))),
-        (false, Some(State::Exited { code, signal: None })) => {
+        (false, Some(State::Exited { code, signal: None, .. })) => {
             Ok(Observed::Exited(Exit { code, ..Exit::default() }))
         }
     }
@@ -237,7 +270,10 @@ impl Runtime for ProcessRuntime {
         Box::pin(async move {
             let dir = self.dirs.of(unit);
             match dir.unit()? {
-                Some(stored) if stored == *unit => observe(&dir),
+                Some(stored) if stored == *unit => {
+                    self.kill_leftovers(&dir).await;
+                    observe(&dir)
+                }
                 // The directory is missing or belongs to another epoch.
                 _ => Ok(Observed::Absent),
             }
@@ -293,6 +329,7 @@ impl Runtime for ProcessRuntime {
             if let Observed::Running { .. } = observe(&dir)? {
                 return Err(Fault::transient(format!("{unit} is still running")));
             }
+            self.kill_leftovers(&dir).await;
             dir.remove()
         })
     }

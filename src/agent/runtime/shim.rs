@@ -2,17 +2,20 @@
 //!
 //! Only a parent can collect an exit code, and the agent can be killed at any time. Each process therefore has a
 //! small parent, `quorate agent-shim DIR`, in its own session. The shim starts the command, writes its output to
-//! rotating files, kills the rest of the process group after the exit, and persists the exit status. It holds the
+//! rotating files, kills every other process of the task after the exit, and persists the exit status. It holds the
 //! `alive` pipe open, so a reader notices immediately when it exits.
 
+pub(crate) mod cgroup;
+pub(crate) mod launch;
 pub(crate) mod log;
-pub(crate) mod terminal;
+pub(crate) mod reaper;
+mod terminal;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write as _};
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -28,10 +31,13 @@ use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_base::tasks::spawn_thread;
 use serde::{Deserialize, Serialize};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 use crate::durable;
-use log::{Lines, OUTPUT, RotatingLog, record};
+use crate::runtime::streams::NOT_EXECUTABLE;
+use cgroup::{Cgroup, Limits};
+use launch::{Failure, Input, Launch};
+use log::{Lines, OUTPUT, RotatingLog};
 
 /// The pipe that the shim holds open while it lives.
 pub(crate) const ALIVE: &str = "alive";
@@ -43,17 +49,17 @@ pub(crate) const STATE: &str = "state.json";
 const STATE_BYTES: usize = 512;
 /// Keeps a second shim out.
 const LOCK: &str = "lock";
-/// How long to drain output after the exit. A process that left the group could keep the pipe open forever.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to drain output after the exit. A process outside the task could keep the pipe open forever.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// What a shim runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
     /// Program and arguments.
     pub(crate) argv: Vec<String>,
-    /// The whole environment.
+    /// The environment, without secrets.
     pub(crate) env: BTreeMap<String, String>,
-    /// The working directory. Defaults to the task directory.
+    /// The working directory. Defaults to `home`.
     pub(crate) workdir: Option<PathBuf>,
     /// The UID and GID to run as.
     pub(crate) user: Option<(u32, u32)>,
@@ -61,6 +67,41 @@ pub(crate) struct Run {
     pub(crate) log_bytes: u64,
     /// Number of log files kept, including the current one.
     pub(crate) log_files: u32,
+    /// The task's own directory. A task that 0.1.0 created has none, and keeps its files beside the shim's.
+    #[serde(default)]
+    pub(crate) home: Option<PathBuf>,
+    /// A file in memory with further variables, which hold secrets.
+    #[serde(default)]
+    pub(crate) env_file: Option<PathBuf>,
+    /// The user's supplementary groups.
+    #[serde(default)]
+    pub(crate) groups: Vec<u32>,
+    /// The name and limits of the cgroup.
+    #[serde(default)]
+    pub(crate) cgroup: Option<(String, Limits)>,
+}
+
+impl Run {
+    /// The whole environment.
+    pub(crate) fn environment(&self) -> io::Result<BTreeMap<String, String>> {
+        let secrets = self.env_file.as_deref().map(crate::secrets::read_env).transpose();
+        let secrets =
+            secrets.map_err(|error| io::Error::other(format!("cannot read its secrets: {error}")))?;
+        Ok(self.env.clone().into_iter().chain(secrets.into_iter().flatten()).collect())
+    }
+
+    /// How to start a process of the task in `dir`.
+    pub(crate) fn launch(&self, dir: &Path, input: Input) -> Launch {
+        let workdir = self.workdir.as_deref().or(self.home.as_deref()).unwrap_or(dir).to_owned();
+        Launch {
+            input,
+            cgroup: Cgroup::of(dir),
+            user: self.user,
+            groups: self.groups.clone(),
+            workdir,
+            home: self.home.clone(),
+        }
+    }
 }
 
 /// A process identity that is safe against PID reuse.
@@ -95,6 +136,9 @@ pub(crate) enum State {
         code: Option<i32>,
         /// The signal that ended it.
         signal: Option<i32>,
+        /// Whether it failed after reaching its memory limit.
+        #[serde(default)]
+        out_of_memory: bool,
     },
 }
 
@@ -163,24 +207,32 @@ impl Process {
 
 /// Fields 3 and 22 of `/proc/<pid>/stat`: the state, and when it started.
 fn stat(pid: i32) -> io::Result<(char, u64)> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // The name in field 2 can contain spaces and parentheses. Field 3 follows the last parenthesis.
-    let mut fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let stat = stat_fields(pid)?;
+    let mut fields = stat.split_whitespace();
     let state = fields.next().and_then(|state| state.chars().next());
     let start_time = fields.nth(18).and_then(|ticks| ticks.parse().ok());
     state.zip(start_time).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
+}
+
+/// `/proc/<pid>/stat` from field 3 on. The name in field 2 can contain any bytes, including parentheses.
+fn stat_fields(pid: i32) -> io::Result<String> {
+    let stat = fs::read(format!("/proc/{pid}/stat"))?;
+    Ok(String::from_utf8_lossy(&stat).rsplit(')').next().unwrap_or_default().to_owned())
 }
 
 fn boot() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// The shim's entry point. `args` follow the subcommand: a task directory, or a command to run in a terminal.
+/// The shim's entry point. `args` follow the subcommand: a task directory, or a command for the launcher.
 ///
 /// Prints the initial state as one line of JSON for the agent, or nothing if another shim holds the directory.
 #[must_use]
 pub fn shim_main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let mut args = args.into_iter().peekable();
+    if args.next_if(|first| first == launch::FLAG).is_some() {
+        return launch::main(args);
+    }
     if args.next_if(|first| first == terminal::TERMINAL).is_some() {
         return terminal::become_command(args);
     }
@@ -202,7 +254,10 @@ fn supervise(dir: &Path) -> io::Result<()> {
     // separate.
     let _ = setsid();
     let Some(_hold) = Claim::take(dir)? else { return Ok(()) };
-    reset_ignored_signals();
+    catch_signals();
+    nix::sys::prctl::set_child_subreaper(true)?;
+    // The previous run's shim may have been killed.
+    reaper::kill_all(&Cgroup::of(dir));
     // Remove the previous run's state.
     match fs::remove_file(dir.join(STATE)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -211,25 +266,33 @@ fn supervise(dir: &Path) -> io::Result<()> {
     let run: Run = serde_json::from_slice(&fs::read(dir.join(RUN))?)?;
     let mut child = match start(dir, &run) {
         Ok(child) => child,
-        Err(state) => return announce(dir, &state),
+        Err(Failure { message, code }) => {
+            reaper::kill_all(&Cgroup::of(dir));
+            let message =
+                format!("cannot start {}: {message}", run.argv.first().map_or("the task", String::as_str));
+            return announce(dir, &State::Failed { message, transient: code.is_none() });
+        }
     };
     let log = RotatingLog::new(dir.join(OUTPUT), run.log_bytes, run.log_files);
     let log = Arc::new(Mutex::new(log));
-    let outputs =
-        [pump(child.stdout.take(), false, Arc::clone(&log))?, pump(child.stderr.take(), true, log)?];
+    let outputs = [
+        pump(child.stdout.take(), false, Arc::clone(&log))?,
+        pump(child.stderr.take(), true, Arc::clone(&log))?,
+    ];
     let pid = i32::try_from(child.id()).unwrap_or(i32::MAX);
     // On a full disk the process still runs. The agent sees a shim without a state, and later its exit.
     let announced = Process::of(pid, &Clock::system()).and_then(|p| announce(dir, &State::Running(p)));
     if let Err(error) = &announced {
         eprintln!("agent-shim {}: {error}", dir.display());
     }
-    let status = child.wait()?;
-    // Kill any processes left in the group.
+    let status = reaper::wait_for(pid)?;
+    let cgroup = Cgroup::of(dir);
+    let out_of_memory = !status.success() && cgroup.ran_out_of_memory();
     let _ = killpg(Pid::from_raw(pid), Signal::SIGKILL);
-    for output in outputs {
-        let _ = output.recv_timeout(DRAIN_TIMEOUT);
-    }
-    State::Exited { code: status.code(), signal: status.signal() }.write(dir)
+    reaper::kill_all(&cgroup);
+    let drained = outputs.iter().all(|output| output.recv_timeout(DRAIN_TIMEOUT).is_ok());
+    lock(&log).finish(Clock::system().now(), drained);
+    State::Exited { code: status.code(), signal: status.signal(), out_of_memory }.write(dir)
 }
 
 /// A shim's claim on its directory. The lock is released before the pipe, both on drop and on a kill, so another
@@ -255,39 +318,29 @@ impl Claim {
     }
 }
 
-/// An agent started by `nohup` or a script ignores some signals, and children inherit that. Installing handlers
-/// makes exec reset them to their defaults.
-fn reset_ignored_signals() {
-    for signal in [SIGHUP, SIGINT, SIGQUIT] {
+/// Lets the shim outlive the task's graceful stop when both are signalled, as at shutdown. Handlers also make exec
+/// reset the signals that an agent started by `nohup` or a script ignores.
+fn catch_signals() {
+    for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
         // Cannot fail for these signals.
         let _heard = signal_hook::flag::register(signal, Arc::default());
     }
 }
 
-fn start(dir: &Path, run: &Run) -> Result<Child, State> {
-    let failed = |message: String, transient| State::Failed { message, transient };
-    let [program, args @ ..] = run.argv.as_slice() else {
-        return Err(failed("cannot start: the command is empty".to_owned(), false));
-    };
-    let workdir = run.workdir.as_deref().unwrap_or(dir);
-    if let Err(error) = fs::read_dir(workdir) {
-        let text = durable::text(&error);
-        return Err(failed(
-            format!("cannot start {program}: working directory {}: {text}", workdir.display()),
-            false,
-        ));
+fn start(dir: &Path, run: &Run) -> Result<Child, Failure> {
+    if let Some((name, limits)) = &run.cgroup {
+        Cgroup::create(dir, name, *limits)
+            .map_err(|message| Failure { message, code: Some(NOT_EXECUTABLE) })?;
     }
-    let mut command = Command::new(program);
-    command.args(args).env_clear().envs(&run.env).current_dir(workdir).process_group(0);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    if let Some((uid, gid)) = run.user {
-        command.uid(uid).gid(gid);
-    }
-    command.spawn().map_err(|error| {
-        // Running out of processes or memory is transient. A missing program is not.
-        let transient = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory);
-        failed(format!("cannot start {program}: {}", durable::text(&error)), transient)
-    })
+    // This executable with the same subcommand, even if its file has been replaced.
+    let mut command = Command::new("/proc/self/exe");
+    command.args(std::env::args_os().skip(1).take_while(|arg| arg != dir));
+    run.launch(dir, Input::Report).configure(&mut command, &run.argv)?;
+    launch::pass_env(&mut command, &run.environment()?);
+    let (report, writer) = io::pipe()?;
+    let child = command.stdin(writer).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    drop(command);
+    serde_json::from_str(&io::read_to_string(report)?).map_or(Ok(child), Err)
 }
 
 /// Persists the state and prints it for the agent.
@@ -310,7 +363,7 @@ fn pump(
         let (mut buffer, mut lines, clock) = ([0; 16 * 1024], Lines::default(), Clock::system());
         let Some(mut stream) = stream else { return };
         let write = |data: &[u8], unfinished| {
-            lock(&log).append(&record(clock.now(), stderr, data, unfinished));
+            lock(&log).write(clock.now(), stderr, data, unfinished);
         };
         loop {
             match stream.read(&mut buffer) {

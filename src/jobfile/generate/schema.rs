@@ -83,7 +83,12 @@ fn of_type(ty: &Type) -> Value {
             }
             any_of(&[mapping, list(string(), &[])])
         }
-        Type::Env => any_of(&[map(&nullable()), list(string(), &[])]),
+        Type::Env => {
+            let mut reference = map(&scalar());
+            reference["propertyNames"] = json!({"enum": ["secret", "config"]});
+            any_of(&[map(&any_of(&[nullable(), reference])), list(string(), &[])])
+        }
+        Type::Records(item) => any_of(&[list(object(item), &[]), map(&json!({"type": ["object", "null"]}))]),
         Type::Variables => json!({"type": ["object", "null"], "additionalProperties": nullable()}),
         Type::Group(mapping) => object(mapping),
         Type::Restart(mapping) => any_of(&[object(mapping), matching("on-failure:.+")]),

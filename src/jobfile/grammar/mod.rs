@@ -74,6 +74,8 @@ pub(crate) enum Type {
     Env,
     Variables,
     Group(Mapping),
+    /// A list of mappings, or a mapping whose keys are the values of their first field.
+    Records(Mapping),
     /// A group, or one of Docker's restart policies.
     Restart(Mapping),
     Ports,
@@ -112,6 +114,8 @@ impl Mapping {
             all.push((path.clone(), key));
             if let Type::Group(group) | Type::Restart(group) = &key.ty {
                 all.extend(group.flatten(&path));
+            } else if let Type::Records(item) = &key.ty {
+                all.extend(item.flatten(&format!("{path}[]")));
             }
         }
         all

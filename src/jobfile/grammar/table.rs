@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use quorate_model::container::STOP_SIGNALS;
 use quorate_model::job::MAX_TASKS_PER_JOB;
-use quorate_model::{ContainerOptions, PortOptions, TaskOptions, VolumeOptions};
+use quorate_model::{ContainerOptions, JobOptions, PortOptions, TaskOptions, VolumeOptions};
 use quorate_proto::fields::Options;
 
 use super::{Choices, Key, Mapping, Type, Words, key};
@@ -26,7 +26,7 @@ pub(crate) static ROOT: LazyLock<Mapping> =
     LazyLock::new(|| Mapping::of([&JOB.keys[..], &CONTAINER.keys[..]].concat()).planned(JOB.planned));
 
 pub(crate) static JOB: LazyLock<Mapping> = LazyLock::new(|| {
-    let kind = planned_choice(&["service", "batch"], &["global", "global-batch"]);
+    let kind = choice(&["service", "batch", "global", "global-batch"]);
     Mapping::of(vec![
         key("apiVersion", choice(&["quorate/v1"]), "quorate/v1", "The version of the file format.")
             .required(),
@@ -41,7 +41,7 @@ pub(crate) static JOB: LazyLock<Mapping> = LazyLock::new(|| {
             "{TAG: latest}",
             "Defaults for `${NAME}`. Even if empty, it turns on substitution in every field.",
         ),
-        key("type", kind, "batch", "A service keeps running; a batch runs to completion.")
+        key("type", kind, "batch", "A service keeps running; a batch runs to completion. The global types do so once on every eligible node.")
             .default("service")
             .known_as(&["kind"]),
         key("replicas", tasks(0), "3", "How many tasks a service runs. 0 stops them all.")
@@ -80,10 +80,6 @@ pub(crate) static JOB: LazyLock<Mapping> = LazyLock::new(|| {
     .planned(&[
         "stack",
         "owner",
-        "dependsOn",
-        "update",
-        "onNodeLoss",
-        "migrate",
         "service",
         "indexed",
         "deadline",
@@ -91,12 +87,9 @@ pub(crate) static JOB: LazyLock<Mapping> = LazyLock::new(|| {
         "periodic",
         "parameters",
         "payload",
-        "secrets",
-        "configs",
-        "health",
-        "healthcheck",
         "networks",
     ])
+    .with_options(JobOptions::FIELDS)
     .with_options(TaskOptions::FIELDS)
 });
 
@@ -106,7 +99,7 @@ fn placement() -> Mapping {
             "constraints",
             Type::List(Box::new(Type::String)),
             "[node.labels.disk != hdd]",
-            "All must hold: `==` or `!=` on `node.name`, `node.os`, `node.arch` or `node.labels.KEY`.",
+            "All must hold: `==` or `!=` on `node.name`, `node.role`, `node.os`, `node.arch` or `node.labels.KEY`.",
         )
         .scope(Scope::FreeText),
         key("maxPerNode", tasks(1), "2", "The most tasks of this job on one node. Unlimited if unset.")
@@ -188,10 +181,15 @@ pub(crate) static CONTAINER: LazyLock<Mapping> = LazyLock::new(|| {
             .scope(Scope::Command)
             .template()
             .known_as(&["cmd", "arguments"]),
-        key("env", Type::Env, "{LOG_LEVEL: info}", "Environment variables.")
-            .scope(Scope::FreeText)
-            .template()
-            .known_as(&["environment"]),
+        key(
+            "env",
+            Type::Env,
+            "{LOG_LEVEL: info}",
+            "Environment variables. A value may be `{secret: NAME}` or `{config: NAME}`.",
+        )
+        .scope(Scope::FreeText)
+        .template()
+        .known_as(&["environment"]),
         key(
             "user",
             Type::Scalar,
@@ -207,7 +205,7 @@ pub(crate) static CONTAINER: LazyLock<Mapping> = LazyLock::new(|| {
         group("resources", resources(), "CPU, memory and processes."),
         group("stop", stop(), "How the container is stopped."),
     ])
-    .planned(&["hook", "secrets", "configs", "health", "healthcheck"])
+    .planned(&["hook"])
     .with_options(ContainerOptions::FIELDS)
 });
 
@@ -221,18 +219,14 @@ fn image_pull() -> Mapping {
             "pull",
         ]),
     ])
-    .planned(&["secret"])
     .shorthand()
 }
 
 fn resources() -> Mapping {
     let limit = Mapping::of(vec![
-        key("cpu", Type::Cpu, "2", "The CPU limit.").docker_only().known_as(&["cpus"]),
-        key("memory", Type::Size, "512MiB", "The memory limit, at least 6MiB.")
-            .docker_only()
-            .known_as(&["mem_limit"]),
+        key("cpu", Type::Cpu, "2", "The CPU limit.").known_as(&["cpus"]),
+        key("memory", Type::Size, "512MiB", "The memory limit, at least 6MiB.").known_as(&["mem_limit"]),
         key("pids", Type::Integer(1, 4_194_304), "512", "The limit on processes and threads.")
-            .docker_only()
             .known_as(&["pids_limit"]),
     ]);
     let reserve = Mapping::of(vec![
@@ -240,7 +234,7 @@ fn resources() -> Mapping {
         key("memory", Type::Size, "256MiB", "Reserved memory.").default("0").known_as(&["mem_reservation"]),
     ]);
     Mapping::of(vec![
-        group("limit", limit, "What the engine enforces. Unlimited if unset."),
+        group("limit", limit, "What the runtime enforces. Unlimited if unset."),
         group("reserve", reserve, "What the scheduler sets aside on the node.")
             .known_as(&["reservations", "requests"]),
     ])
@@ -253,14 +247,17 @@ fn stop() -> Mapping {
         vec![("1", "SIGHUP"), ("2", "SIGINT"), ("3", "SIGQUIT"), ("9", "SIGKILL"), ("15", "SIGTERM")];
     aliases.extend(STOP_SIGNALS.map(|signal| (signal.trim_start_matches("SIG"), signal)));
     Mapping::of(vec![
-        key("signal", aliased_choice(&STOP_SIGNALS, aliases), "SIGINT", "The signal that is sent first.")
-            .default("SIGTERM")
-            .known_as(&["stop_signal"]),
+        key(
+            "signal",
+            aliased_choice(&STOP_SIGNALS, aliases),
+            "SIGINT",
+            "The signal that is sent first. If unset, the image's `STOPSIGNAL`, or else `SIGTERM`.",
+        )
+        .known_as(&["stop_signal"]),
         key("grace", Type::Duration, "30s", "The time until SIGKILL, at most 1h.")
             .default("10s")
             .known_as(&["stop_grace_period", "stop_timeout"]),
     ])
-    .planned(&["preStop"])
 }
 
 pub(crate) static PORT: LazyLock<Mapping> = LazyLock::new(|| {

@@ -11,8 +11,21 @@ impl Resolver<'_> {
             node.value =
                 Value::List(split(line)?.into_iter().map(|word| Node::string(word, node.at)).collect());
         }
+        if let ("exec", Value::List(words)) = (key.name, &mut node.value) {
+            expand_test_prefix(words);
+        }
         self.list(node, path, |this, word, path| this.value(word, path, &Type::Scalar, key))
     }
+}
+
+/// Replaces the `CMD` or `CMD-SHELL` that starts a Docker health check.
+fn expand_test_prefix(words: &mut Vec<Node>) {
+    let (prefix, at): (&[&str], _) = match &words[..] {
+        [first, _, ..] if first.as_str() == Some("CMD") => (&[], first.at),
+        [first, _] if first.as_str() == Some("CMD-SHELL") => (&["/bin/sh", "-c"], first.at),
+        _ => return,
+    };
+    words.splice(..1, prefix.iter().map(|word| Node::string(*word, at)));
 }
 
 /// Gives a string `command` the meaning it has in Compose, where it is passed to the image's entrypoint.

@@ -7,6 +7,7 @@
 mod collections;
 mod command;
 mod ports;
+mod records;
 mod restart;
 mod scalar;
 mod volumes;
@@ -63,6 +64,7 @@ impl<'a> Resolver<'a> {
     fn value(&mut self, node: &mut Node, path: &str, ty: &Type, key: &Key) -> Outcome {
         match ty {
             Type::Group(mapping) => self.mapping(node, path, mapping),
+            Type::Records(item) => self.records(node, path, item),
             Type::Restart(mapping) => self.restart(node, path, mapping, key),
             Type::List(item) => self.list(node, path, |this, node, path| this.value(node, path, item, key)),
             Type::Command => self.command(node, path, key),
@@ -109,6 +111,7 @@ impl<'a> Resolver<'a> {
 
     fn container(&mut self, node: &mut Node, path: &str, mapping: &Mapping) -> Outcome {
         let string_command = node.field("command").as_str().is_some();
+        records::move_env_references(node);
         self.mapping(node, path, mapping)?;
         if string_command {
             command::keep_entrypoint(node);
@@ -140,7 +143,7 @@ impl<'a> Resolver<'a> {
             true
         });
         for Key { name, example, .. } in
-            mapping.keys.iter().filter(|key| key.required && node.get(key.name).is_none())
+            mapping.keys.iter().filter(|key| key.required && is_missing(node, key))
         {
             self.errors
                 .push(node.at, format!("{} is missing: add it, as in `{name}: {example}`", join(path, name)));
@@ -170,4 +173,10 @@ impl<'a> Resolver<'a> {
         }
         Ok(())
     }
+}
+
+/// An empty option counts as missing: its whole group would otherwise be dropped as unset.
+fn is_missing(mapping: &Node, key: &Key) -> bool {
+    let is_empty = |node: &Node| node.as_str() == Some("") || node.value == Value::List(Vec::new());
+    mapping.get(key.name).is_none_or(|entry| key.since > 1 && is_empty(&entry.node))
 }

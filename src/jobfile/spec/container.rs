@@ -10,8 +10,9 @@ use crate::document::{Node, Report};
 /// Builds the container at `path`, which is empty in the short form.
 pub(super) fn build(node: &Node, path: &str, errors: &mut Report) -> Box<ContainerSpec> {
     let stop = StopPolicy::default();
+    let runtime = node.field("runtime").as_str().and_then(RuntimeKind::from_word).unwrap_or_default();
     let mut container = Box::new(ContainerSpec {
-        runtime: node.field("runtime").as_str().and_then(RuntimeKind::from_word).unwrap_or_default(),
+        runtime,
         image: string(node.field("image")),
         digest: None,
         pull: match node.field("imagePull.policy").as_str() {
@@ -31,7 +32,7 @@ pub(super) fn build(node: &Node, path: &str, errors: &mut Report) -> Box<Contain
         },
         limit: limits(node.field("resources.limit"), &join(path, "resources.limit"), errors),
         stop: StopPolicy {
-            signal: string(node.field("stop.signal")).unwrap_or(stop.signal),
+            signal: string(node.field("stop.signal")).unwrap_or_else(|| StopPolicy::default_signal(runtime)),
             grace: duration(node.field("stop.grace")).unwrap_or(stop.grace),
         },
         options: options::build(node, errors),

@@ -31,12 +31,16 @@ pub(crate) fn build(root: &Node, namespace: Option<&Name>, errors: &mut Report) 
         priority: root.field("priority").as_integer().unwrap_or(50),
         labels: string_map(root.field("labels")),
         placement: placement(root.field("placement"), errors),
-        restart: restart(root.field("restart"), matches!(kind, Some(JobKind::Batch { .. }))),
+        restart: restart(
+            root.field("restart"),
+            matches!(kind, Some(JobKind::Batch { .. } | JobKind::GlobalBatch)),
+        ),
         reschedule: reschedule(root.field("reschedule")),
         ports: by_name(root.field("ports"), |entry| port(entry, errors)),
         volumes: by_name(root.field("volumes"), |entry| volume(entry, errors)),
         containers,
         task_options: options::build(root, errors),
+        job_options: options::build(root, errors),
         // Last, so that the fields above report their errors in any case.
         name: name(root.field("name"))?,
         kind: kind?,
@@ -63,7 +67,15 @@ fn kind(root: &Node, errors: &mut Report) -> Option<JobKind> {
             errors.push(entry.key_at, format!("{} {reason}", entry.key));
         }
     };
-    if root.get("type").is_some() && root.field("type").as_str()? == "batch" {
+    let word = root.get("type").map_or(Some("service"), |entry| entry.node.as_str())?;
+    if matches!(word, "global" | "global-batch") {
+        refuse(
+            &["replicas", "completions", "parallelism"],
+            "does not apply to a global job, which runs one task on every eligible node: remove it",
+        );
+        return Some(if word == "global" { JobKind::Global } else { JobKind::GlobalBatch });
+    }
+    if word == "batch" {
         refuse(&["replicas"], "is for services: a batch has completions and parallelism");
         let completions = count("completions").unwrap_or(1);
         return Some(JobKind::Batch {

@@ -29,8 +29,10 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     ("image: a\npriority: 101", &["4:11: priority: 101 is out of range: 1 to 100"]),
     ("image: a\ntype: servic", &["4:7: type: unknown value \"servic\"; did you mean \"service\"?"]),
     (
-        "image: a\ntype: global",
-        &["4:7: type: global is not supported by this version of quorate: use service or batch"],
+        "image: a\ntype: global\nreplicas: 2",
+        &[
+            "5:1: replicas does not apply to a global job, which runs one task on every eligible node: remove it",
+        ],
     ),
     (
         "image: a\ntype: batch\nreplicas: 2",
@@ -38,10 +40,13 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     ),
     ("image: a\nparallelism: 2", &["4:1: parallelism is for batches: set type: batch, or use replicas"]),
     (
-        "image: a\nupdate: {parallelism: 2}",
-        &["4:1: update is not supported by this version of quorate: remove it"],
+        "image: a\nperiodic: {parallelism: 2}",
+        &["4:1: periodic is not supported by this version of quorate: remove it"],
     ),
-    ("image: a\nhealth: {}", &["4:1: health is not supported by this version of quorate: remove it"]),
+    (
+        "image: a\nhealth: {startup: {tcp: ''}}",
+        &["4:25: health.startup.tcp.port is missing: add it, as in `port: 8080`"],
+    ),
     ("image: a\nimage: b", &["4:1: image is defined twice: remove one of them"]),
     ("image: a\nlabels: [[x]]", &["4:10: labels[0]: expected KEY=VALUE, found a list"]),
     ("image: a\nlabels: {a: {b: c}}", &["4:13: labels.a: expected a string, found a mapping"]),
@@ -257,7 +262,7 @@ const HINTS: &[(&str, &str)] = &[
     ("ports: {a: {container: 1, host_ip: x}}", "did you mean \"publish.hostIp\"?"),
     ("expandVariables: true", "set automatically"),
     ("services: {}", "Compose file"),
-    ("depends_on: [db]", "not supported"),
+    ("depends_on: [db]", "dependsOn"),
     ("security: [ALL]", "expected a mapping"),
     ("security: {capAdd: NET_ADMN}", "invalid capability"),
     ("network: hots", "did you mean \"host\"?"),

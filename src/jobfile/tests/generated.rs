@@ -24,18 +24,30 @@ fn the_reference_page_is_current() {
 fn keys() -> impl Iterator<Item = (String, &'static Key)> {
     sections()
         .into_iter()
-        .flat_map(|(_, path, mapping)| mapping.flatten(&path.replace("NAME", "x").replace("[]", ".0")))
+        .flat_map(|(_, path, mapping)| mapping.flatten(&path.replace("NAME", "x")))
+        .map(|(path, key)| (path.replace("[]", ".0"), key))
 }
 
 /// The spec before and after setting `path`, in the first of several jobs where that is valid.
 fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
     let mounted = json!({"x": {"image": "a", "mounts": [{"volume": "x", "target": "/x"}]}});
+    let probes = |probe: Value| {
+        let health = json!({"readiness": probe, "liveness": probe, "startup": probe});
+        let mut job = json!({"containers": mounted, "dependsOn": [{"job": "y"}], "update": {"canary": 1}});
+        let more = json!({
+            "health": health, "stop": {"preStop": {"exec": "a"}}, "secrets": [{"name": "a"}], "configs": [{"name": "a"}],
+        });
+        job["containers"]["x"].as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        job
+    };
     let variants = [
         json!({}),
         json!({"type": "batch"}),
         json!({"volumes": {"x": {"type": "volume"}, "data": {}}, "containers": mounted}),
         json!({"volumes": {"x": {"type": "tmpfs"}}}),
         json!({"volumes": {}, "containers": {"x": {"runtime": "fake", "command": ["a"]}}}),
+        probes(json!({"http": {"port": 1}})),
+        probes(json!({"grpc": {"port": 1}})),
     ];
     let mut errors = Vec::new();
     for variant in variants {
@@ -44,6 +56,12 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
             "ports": {"x": {"container": 1, "publish": {"port": 1}}}, "volumes": {"x": {}},
         });
         job.as_object_mut().unwrap().extend(variant.as_object().unwrap().clone());
+        if path
+            .split_once(".0")
+            .is_some_and(|(list, _)| job.pointer(&format!("/{}", list.replace('.', "/"))).is_none())
+        {
+            continue;
+        }
         let before = jobs("a.json", &job.to_string()).remove(0);
         *path.split('.').fold(&mut job, |node, key| if key == "0" { &mut node[0] } else { &mut node[key] }) =
             json!("@");
@@ -62,7 +80,8 @@ fn every_example_is_valid_and_reaches_the_spec() {
         let no_effect = key.default == Some(key.example) || matches!(key.name, "apiVersion" | "variables");
         assert_eq!(before == after, no_effect, "{path}");
         if key.since > 1 && !no_effect {
-            assert_eq!(after.set_fields().into_iter().map(|set| set.path).collect::<Vec<_>>(), [path]);
+            let changed = after.set_fields().into_iter().filter(|set| !before.set_fields().contains(set));
+            assert_eq!(changed.map(|set| set.path).collect::<Vec<_>>(), [path.split(".0").next().unwrap()]);
         }
     }
 }

@@ -4,6 +4,26 @@ use super::*;
 
 const EQUIVALENT: &[(&str, &str)] = &[
     ("replicas: '2'", "replicas: 2"),
+    ("update: {parallelism: 25%, delay: 0, healthyDeadline: 300s, maxFailureRatio: 0.0}", ""),
+    (
+        "update: {canary: All, maxFailureRatio: 10%, delay: 1.5m}",
+        "update: {canary: 100%, maxFailureRatio: 0.1, delay: 90s}",
+    ),
+    ("dependsOn: db", "dependsOn: [{job: db, condition: running}]"),
+    ("dependsOn: {job: db}", "dependsOn: [db]"),
+    ("dependsOn: {db: {condition: service_healthy}, mq: }", "dependsOn: [{job: db, condition: healthy}, mq]"),
+    ("health: {readiness: {tcp: 80}}", "health: {readiness: {tcp: {port: '80'}, interval: 10s}}"),
+    ("health: {liveness: {exec: [CMD, a, b]}}", "health: {liveness: {exec: a b}}"),
+    (
+        "health: {liveness: {exec: [CMD-SHELL, 'a || b']}}",
+        "health: {liveness: {exec: [/bin/sh, -c, 'a || b']}}",
+    ),
+    ("stop: {preStop: sleep 5}", "stop: {preStop: {exec: [sleep, '5']}}"),
+    ("secrets: [{name: a, mode: 0400}, {name: b, mode: 0o444}]", "secrets: [{name: a, mode: '400'}, b]"),
+    (
+        "secrets: a\nenv: {C: {secret: c}, B: {secret: b}, D: {config: d}}",
+        "secrets: [a, {name: b, env: B}, {name: c, env: C}]\nconfigs: {d: {env: D}}",
+    ),
     ("tty: 'True'\ninit: no", "tty: true\ninit: false"),
     ("env: [A=0, A=1, B=x=y, C=]", "env: {A: '1', B: x=y, C: ''}"),
     ("labels: [a=1, b]", "labels: {a: '1', b: ''}"),

@@ -1,8 +1,9 @@
 //! The services of `quorate.api.v1`.
 
 mod cluster;
+mod deployments;
 mod jobs;
-mod members;
+pub(crate) mod members;
 mod nodes;
 mod output;
 pub(crate) mod pages;
@@ -17,12 +18,13 @@ mod watch;
 mod written;
 
 pub use cluster::ClusterApi;
+pub use deployments::DeploymentApi;
 pub use jobs::JobApi;
 pub use nodes::NodeApi;
 pub use raft::RaftApi;
 pub(crate) use relays::Relays;
 pub(crate) use snapshot::SnapshotApi;
-use task_ref::find_task;
+pub(crate) use task_ref::find_task;
 pub use tasks::TaskApi;
 pub(crate) use watch::{WatchApi, WatchServer};
 
@@ -37,18 +39,18 @@ use quorate_wire::status::{ApiError, Reason};
 use crate::core::Core;
 
 /// Maximum size of a forwarded response: a full page of jobs with large specs.
-const MAX_RESPONSE_BYTES: usize = 16 << 20;
+pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// The actor recorded for API writes. Callers are not authenticated.
-fn principal() -> Actor {
-    Actor::User("anonymous".into())
+/// The actor recorded for API writes: the current caller.
+pub(crate) fn principal() -> Actor {
+    crate::access::actor()
 }
 
-fn name(path: &str, text: &str) -> Result<Name, ApiError> {
+pub(crate) fn name(path: &str, text: &str) -> Result<Name, ApiError> {
     Name::parse(path, text).map_err(invalid)
 }
 
-fn invalid(one: Invalid) -> ApiError {
+pub(crate) fn invalid(one: Invalid) -> ApiError {
     ApiError::invalid(Reason::ArgumentInvalid, "the request", one.into())
 }
 
@@ -90,11 +92,17 @@ macro_rules! writes {
 }
 
 writes! {
-    ApplyJobRequest ScaleJobRequest DeleteJobRequest StopTaskRequest RestartTaskRequest;
+    ApplyJobRequest ScaleJobRequest DeleteJobRequest StopTaskRequest RestartTaskRequest RecordAuditEventRequest
+    CreateTokenRequest RevokeTokenRequest ApplyPolicyRequest DeletePolicyRequest RotateCaRequest
+    IssueCertificateRequest RevokeCertificateRequest CreateJoinTokenRequest RevokeJoinTokenRequest
+    ControlDeploymentRequest RevertJobRequest RestartJobRequest UpdateKeyringRequest CordonNodeRequest
+    DrainNodeRequest LabelNodeRequest RemoveNodeRequest CreateSecretRequest RotateSecretRequest DeleteSecretRequest
+    CreateConfigRequest RotateConfigRequest DeleteConfigRequest;
     may depose: false
 }
 writes! {
-    AddManagerRequest SetManagerRoleRequest RemoveManagersRequest ReplaceManagerRequest TransferLeadershipRequest;
+    AddManagerRequest SetManagerRoleRequest RemoveManagersRequest ReplaceManagerRequest TransferLeadershipRequest
+    SetNodeRoleRequest;
     may depose: true
 }
 
@@ -113,12 +121,15 @@ impl LeaderRequest for quorate_wire::api::ListUsageRequest {}
 impl LeaderRequest for quorate_wire::api::MarkStateRequest {}
 
 /// The idempotency key (request ID and command hash) of a write, if it has a request ID.
-fn idempotency_key(request_id: &str, command: &Command) -> Result<Option<Request>, ApiError> {
+pub(crate) fn idempotency_key(request_id: &str, command: &Command) -> Result<Option<Request>, ApiError> {
     request_hash_of(request_id, || quorate_wire::store::fingerprint(command))
 }
 
 /// Builds an idempotency key with a custom hash, for commands that differ from what the caller sent.
-fn request_hash_of(request_id: &str, fingerprint: impl FnOnce() -> u64) -> Result<Option<Request>, ApiError> {
+pub(crate) fn request_hash_of(
+    request_id: &str,
+    fingerprint: impl FnOnce() -> u64,
+) -> Result<Option<Request>, ApiError> {
     if request_id.is_empty() {
         return Ok(None);
     }
@@ -127,9 +138,13 @@ fn request_hash_of(request_id: &str, fingerprint: impl FnOnce() -> u64) -> Resul
 }
 
 /// The recorded result of an earlier attempt with the same idempotency key.
-fn replayed(view: &State, idempotency: Option<&Request>) -> Option<Result<Arc<RequestRecord>, Rejection>> {
+pub(crate) fn replayed(
+    view: &State,
+    idempotency: Option<&Request>,
+) -> Option<Result<Arc<RequestRecord>, Rejection>> {
     let answer = view.replay(&principal(), idempotency?)?;
     if answer.is_ok() {
+        crate::access::already_audited();
         metrics::api_idempotent_replays(1);
     }
     Some(answer)
@@ -139,7 +154,7 @@ fn replayed(view: &State, idempotency: Option<&Request>) -> Option<Result<Arc<Re
 ///
 /// # Errors
 /// The state machine's rejection.
-fn dry_run(core: &Core, command: Command) -> Result<(State, Receipt), ApiError> {
+pub(crate) fn dry_run(core: &Core, command: Command) -> Result<(State, Receipt), ApiError> {
     let mut copy = core.node.view();
     let at = copy.applied();
     let envelope = Envelope {
@@ -148,6 +163,7 @@ fn dry_run(core: &Core, command: Command) -> Result<(State, Receipt), ApiError> 
         actor: principal(),
         request: None,
         trace: None,
+        audit: None,
         command,
     };
     let receipt = quorate_state::apply(&mut copy, at, &envelope).outcome?;

@@ -19,6 +19,7 @@ impl JobSpec {
         }
         let process = self.containers.values().any(|container| container.runtime == RuntimeKind::Process);
         let templates = self.containers.values().any(|container| container.options.expand_variables);
+        let known = out.0.len();
         for set in self.set_fields() {
             if process && !set.field.process {
                 out.push(
@@ -27,6 +28,15 @@ impl JobSpec {
                 );
             } else {
                 check_field(&set, templates, out);
+            }
+        }
+        // The rules between fields would report a malformed value a second time.
+        if out.0.len() == known {
+            crate::update::check(self, out);
+            for (name, container) in &self.containers {
+                let path = format!("containers.{name}");
+                crate::health::check(self, &path, container, out);
+                crate::secret::check(&path, container, out);
             }
         }
         for (name, container) in &self.containers {
@@ -64,6 +74,9 @@ impl JobSpec {
 }
 
 fn check_field(SetField { path, field, value }: &SetField, templates: bool, out: &mut InvalidList) {
+    if value.is_null() {
+        return out.push(path, format!("is missing: add it, as in `{}: {}`", field.name, field.example));
+    }
     let check_choice = |text: &str| {
         if field.choices.is_empty() || field.choices.contains(&text) {
             return Ok(());
@@ -94,6 +107,13 @@ fn check_field(SetField { path, field, value }: &SetField, templates: bool, out:
     };
     match field.kind {
         Kind::Bool | Kind::Group(_) => {}
+        Kind::Records(fields) => {
+            let mut members = Vec::new();
+            for (index, item) in value.as_array().into_iter().flatten().enumerate() {
+                super::collect(&format!("{path}[{index}]."), fields, item.clone(), &mut members);
+            }
+            members.iter().for_each(|member| check_field(member, templates, out));
+        }
         Kind::Integer { max } => {
             let number = value.as_u64().or_else(|| value.as_str()?.parse().ok()).unwrap_or(u64::MAX);
             if number > max {

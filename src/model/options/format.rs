@@ -1,6 +1,8 @@
 //! Parsers for the formats of option values.
 
-use std::net::IpAddr;
+use std::{fmt, net::IpAddr, time::Duration};
+
+use quorate_base::time::{format_duration, parse_duration};
 
 use super::Format;
 
@@ -17,7 +19,26 @@ const CAPABILITIES: &str = "ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPE
 pub fn canonical(format: Format, text: &str) -> Result<String, String> {
     let keep = |valid: bool| valid.then(|| text.to_owned());
     let (parsed, what, expected) = match format {
-        Format::Unspecified | Format::Size => return Ok(text.to_owned()),
+        Format::Unspecified | Format::Size | Format::Command => return Ok(text.to_owned()),
+        Format::Name => {
+            return crate::Name::parse("", text).map(|_| text.to_owned()).map_err(|invalid| invalid.reason);
+        }
+        Format::Duration => {
+            (duration(text).map(format_duration), "duration", "up to a week, such as 10s or 1m30s")
+        }
+        Format::Amount => (
+            amount(text).map(|amount| amount.to_string()),
+            "amount",
+            "a whole number, a percentage such as 25%, or all",
+        ),
+        Format::Ratio => (
+            ratio(text).map(|parts| (f64::from(parts) / f64::from(RATIO_SCALE)).to_string()),
+            "ratio",
+            "a number from 0 to 1, or a percentage",
+        ),
+        Format::FileMode => {
+            (file_mode(text).map(|mode| format!("{mode:04o}")), "file mode", "octal permissions such as 0400")
+        }
         Format::Hostname => (
             keep(text.len() <= 64 && is_dns_name(text)),
             "host name",
@@ -49,6 +70,73 @@ pub fn canonical(format: Format, text: &str) -> Result<String, String> {
         ),
     };
     parsed.ok_or_else(|| format!("invalid {what} {:?}: expected {expected}", crate::task::cut(text, 100)))
+}
+
+/// Parses a duration of up to a week.
+#[must_use]
+pub fn duration(text: &str) -> Option<Duration> {
+    // Most fields are unset, and a parse error allocates.
+    let text = Some(text).filter(|text| !text.is_empty())?;
+    parse_duration(text).ok().filter(|duration| duration.as_secs() <= 7 * 24 * 3600)
+}
+
+/// A part of a job's replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Amount {
+    /// This many.
+    Count(u32),
+    /// From 1 to 100 percent.
+    Percent(u32),
+}
+
+impl Amount {
+    /// How many of `total` it is. A percentage is rounded down, but not to zero.
+    #[must_use]
+    pub fn of(self, total: u32) -> u32 {
+        total.min(match self {
+            Self::Count(count) => count,
+            Self::Percent(percent) => (total.saturating_mul(percent) / 100).max(1),
+        })
+    }
+}
+
+impl fmt::Display for Amount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Count(count) => write!(f, "{count}"),
+            Self::Percent(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+/// Parses a number, a percentage or `all`.
+#[must_use]
+pub fn amount(text: &str) -> Option<Amount> {
+    let text = text.trim();
+    match text.strip_suffix('%').map(|percent| percent.trim().parse()) {
+        None if text.eq_ignore_ascii_case("all") => Some(Amount::Percent(100)),
+        None => text.parse().ok().map(Amount::Count),
+        Some(Ok(0)) => Some(Amount::Count(0)),
+        Some(Ok(percent @ 1..=100)) => Some(Amount::Percent(percent)),
+        Some(_) => None,
+    }
+}
+
+/// What [`ratio`] returns for 1.
+pub const RATIO_SCALE: u32 = 1_000_000;
+
+/// Parses a fraction or a percentage into millionths.
+#[must_use]
+pub fn ratio(text: &str) -> Option<u32> {
+    let (number, whole) = text.trim().strip_suffix('%').map_or((text, 1.0), |number| (number, 100.0));
+    let fraction = number.trim().parse::<f64>().ok()? / whole;
+    (0.0..=1.0).contains(&fraction).then(|| (fraction * f64::from(RATIO_SCALE)).round() as u32)
+}
+
+/// Parses octal permissions, without the setuid, setgid and sticky bits.
+#[must_use]
+pub fn file_mode(text: &str) -> Option<u32> {
+    u32::from_str_radix(text.strip_prefix("0o").unwrap_or(text), 8).ok().filter(|mode| *mode <= 0o777)
 }
 
 /// A device of the node, mapped into a container.

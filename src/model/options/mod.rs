@@ -10,14 +10,18 @@ mod tests;
 
 pub use quorate_proto::{
     common::{
-        ContainerOptions, DnsOptions, LogOptions, NetworkOptions, PortOptions, PublishOptions,
-        SecurityOptions, TaskOptions, VolumeOptions,
+        ContainerOptions, DataReference, Dependency, DnsOptions, GrpcProbe, HealthOptions, Hook, HttpProbe,
+        ImagePullOptions, JobOptions, LogOptions, MigrateOptions, NetworkOptions, NodeLossOptions,
+        PlacementOptions, PortOptions, Probe, PublishOptions, SecurityOptions, StopOptions, TaskOptions,
+        TcpProbe, UpdateOptions, VolumeOptions,
     },
     fields::{Field, Format, Kind, Options},
 };
 use serde_json::Value;
 
-use crate::{ClusterVersion, JobSpec, Volume, explain::abbreviate};
+use crate::{ClusterVersion, JobSpec, Limits, RuntimeKind, Volume, explain::abbreviate};
+
+const PROCESS_LIMITS: &str = "resources.limit with the process runtime";
 
 /// A field that a spec sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +30,7 @@ pub struct SetField {
     pub path: String,
     /// Its definition; never a group.
     pub field: &'static Field,
-    /// Its value in the API's JSON form.
+    /// Its value in the API's JSON form; null for a required field that is missing.
     pub value: Value,
 }
 
@@ -43,21 +47,23 @@ fn json<T: Options>(options: &T) -> Option<Value> {
 
 /// The fields that `options` sets, with `prefix` before their paths.
 pub fn set_fields<T: Options>(prefix: &str, options: &T) -> Vec<SetField> {
-    fn collect(prefix: &str, fields: &'static [Field], mut group: Value, out: &mut Vec<SetField>) {
-        for field in fields {
-            let Some(value) = group.get_mut(field.name).map(Value::take) else { continue };
-            let path = format!("{prefix}{}", field.name);
-            match field.kind {
-                Kind::Group(fields) => collect(&format!("{path}."), fields, value, out),
-                _ => out.push(SetField { path, field, value }),
-            }
-        }
-    }
     let mut out = Vec::new();
     if let Some(group) = json(options) {
         collect(prefix, T::FIELDS, group, &mut out);
     }
     out
+}
+
+fn collect(prefix: &str, fields: &'static [Field], mut group: Value, out: &mut Vec<SetField>) {
+    for field in fields {
+        let value = group.get_mut(field.name).map(Value::take);
+        let Some(value) = value.or(field.required.then_some(Value::Null)) else { continue };
+        let path = format!("{prefix}{}", field.name);
+        match field.kind {
+            Kind::Group(fields) => collect(&format!("{path}."), fields, value, out),
+            _ => out.push(SetField { path, field, value }),
+        }
+    }
 }
 
 /// Edits every string, list item and map value, and drops the groups that end up empty.
@@ -74,6 +80,7 @@ pub(crate) fn edit_strings<T: Options>(options: &mut T, mut edit: impl FnMut(&Fi
     fn edit_value(field: &Field, value: &mut Value, edit: &mut dyn FnMut(&Field, &mut String)) {
         match (&field.kind, value) {
             (Kind::Group(fields), group) => edit_group(fields, group, edit),
+            (Kind::Records(fields), item @ Value::Object(_)) => edit_group(fields, item, edit),
             (Kind::String | Kind::List | Kind::Map, Value::String(text)) => edit(field, text),
             (_, Value::Array(items)) => items.iter_mut().for_each(|item| edit_value(field, item, edit)),
             (_, Value::Object(entries)) => {
@@ -92,10 +99,11 @@ pub(crate) fn edit_strings<T: Options>(options: &mut T, mut edit: impl FnMut(&Fi
 
 fn normalize<T: Options>(options: &mut T) {
     edit_strings(options, |field, text| {
+        if let Ok(canonical) = format::canonical(field.format, text) {
+            *text = canonical;
+        }
         if field.default_choice == Some(text.as_str()) {
             text.clear();
-        } else if let Ok(canonical) = format::canonical(field.format, text) {
-            *text = canonical;
         }
     });
 }
@@ -104,6 +112,7 @@ impl JobSpec {
     /// Gives the options their canonical form, so that two spellings of one spec are equal and replace no task.
     /// Invalid values stay for [`Self::validate`] to report.
     pub fn normalize(&mut self) {
+        normalize(&mut self.job_options);
         normalize(&mut self.task_options);
         for container in self.containers.values_mut() {
             normalize(&mut container.options);
@@ -124,6 +133,10 @@ impl JobSpec {
     /// Every field of `options.proto` that the spec sets.
     #[must_use]
     pub fn set_fields(&self) -> Vec<SetField> {
+        [set_fields("", &self.job_options), self.task_fields()].concat()
+    }
+
+    fn task_fields(&self) -> Vec<SetField> {
         let mut out = set_fields("", &self.task_options);
         for (name, container) in &self.containers {
             out.extend(set_fields(&format!("containers.{name}."), &container.options));
@@ -139,33 +152,76 @@ impl JobSpec {
         out
     }
 
-    /// The version that the cluster and a task's agent must support. Does not allocate.
+    /// The version that the cluster must have to store the spec. Does not allocate.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
+        self.agent_version().max(ClusterVersion(self.job_options.required_version())).max(self.kind.since())
+    }
+
+    /// Whether a task must stop when its agent loses its lease. Agents need no other job option.
+    #[must_use]
+    pub fn single_instance(&self) -> bool {
+        self.job_options.on_node_loss.as_ref().is_some_and(|policy| policy.single_instance)
+    }
+
+    fn limits_a_process(&self) -> bool {
+        self.containers
+            .values()
+            .any(|one| one.runtime == RuntimeKind::Process && one.limit != Limits::default())
+    }
+
+    /// What needs an agent of version 2, apart from the task's options.
+    fn other_agent_feature(&self) -> Option<&'static str> {
+        let single = self.single_instance().then_some("onNodeLoss.singleInstance");
+        single.or_else(|| self.limits_a_process().then_some(PROCESS_LIMITS))
+    }
+
+    /// The version that a task's agent must support. Does not allocate.
+    #[must_use]
+    pub fn agent_version(&self) -> ClusterVersion {
+        let task = self.task_options.required_version().max(if self.other_agent_feature().is_some() {
+            2
+        } else {
+            1
+        });
         let containers = self.containers.values().map(|container| container.options.required_version());
         let ports = self.ports.values().map(|port| port.options.required_version());
         let volumes = self.volumes.values().filter_map(|volume| match volume {
             Volume::Named { options, .. } => Some(options.required_version()),
             Volume::Bind { .. } | Volume::Tmpfs { .. } => None,
         });
-        ClusterVersion(
-            containers.chain(ports).chain(volumes).fold(self.task_options.required_version(), u32::max),
-        )
+        ClusterVersion(containers.chain(ports).chain(volumes).fold(task, u32::max))
     }
 
     /// The fields that determine [`Self::required_version`], as a short list for messages.
     #[must_use]
     pub fn newest_fields(&self) -> String {
-        let version = self.required_version();
-        if version == ClusterVersion::V1 {
-            return String::new();
+        let kind = (self.kind.since() > ClusterVersion::V1).then(|| format!("type {}", self.kind.as_str()));
+        introduced_in(
+            self.required_version(),
+            self.set_fields(),
+            kind.or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
+        )
+    }
+
+    /// The fields that determine [`Self::agent_version`], as a short list for messages.
+    #[must_use]
+    pub fn newest_agent_fields(&self) -> String {
+        match self.agent_version() {
+            ClusterVersion::V1 => String::new(),
+            version => {
+                introduced_in(version, self.task_fields(), self.other_agent_feature().map(str::to_owned))
+            }
         }
-        let newest = self.set_fields().into_iter().filter(|set| set.field.since == version.0);
-        abbreviate(&newest.map(|set| set.path).collect::<Vec<_>>())
     }
 
     /// `host`, `none`, or empty for the default.
     pub(crate) fn network_mode(&self) -> &str {
         self.task_options.network.as_ref().map_or("", |network| &network.mode)
     }
+}
+
+fn introduced_in(version: ClusterVersion, fields: Vec<SetField>, other: Option<String>) -> String {
+    let newest = fields.into_iter().filter(|set| set.field.since == version.0).map(|set| set.path);
+    abbreviate(&other.into_iter().chain(newest).collect::<Vec<_>>())
 }

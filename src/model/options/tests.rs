@@ -64,6 +64,11 @@ fn values_have_one_canonical_spelling() {
         (Format::SecurityOption, "no-new-privileges", "no-new-privileges=true"),
         (Format::Ulimit, "1024", "1024:1024"),
         (Format::Ulimit, "0:unlimited", "0:-1"),
+        (Format::Duration, "90s", "1m30s"),
+        (Format::Amount, "all", "100%"),
+        (Format::Amount, "0 %", "0"),
+        (Format::Ratio, "12.5%", "0.125"),
+        (Format::FileMode, "0o40", "0040"),
     ] {
         assert_eq!(format::canonical(format, text).as_deref(), Ok(canonical));
         assert_eq!(format::canonical(format, canonical).as_deref(), Ok(canonical));
@@ -90,6 +95,8 @@ fn an_invalid_value_is_reported_at_its_path() {
         (json!({"groups": vec!["a"; 257]}), "groups"),
         (json!({"pid": "container:x"}), "pid"),
         (json!({"logs": {"driver": "syslog", "maxFiles": 2}}), "logs.maxFiles"),
+        (json!({"secrets": [{"name": "a", "mode": "4755"}]}), "secrets[0].mode"),
+        (json!({"stop": {"preStop": {"timeout": "1s"}}}), "stop.preStop.exec"),
     ] {
         assert_eq!(paths(&with_container(options)), [format!("containers.app.{path}")]);
     }

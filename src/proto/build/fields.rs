@@ -27,8 +27,13 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String> {
             let since = get(rule, "since", Value::as_u32)?;
             newest = newest.max(since);
             let name = field.name();
-            if is_group(&field) {
-                write!(versions, ".max(self.r#{name}.as_ref().map_or(1, Options::required_version))")?;
+            if is_records(&field) {
+                write!(
+                    versions,
+                    ".max(self.r#{name}.iter().map(|item| item.required_version().max({since})).fold(1, u32::max))"
+                )?;
+            } else if is_group(&field) {
+                write!(versions, ".max(self.r#{name}.as_ref().map_or(1, |group| group.required_version()))")?;
             } else {
                 write!(versions, ".max(if is_default(&self.r#{name}) {{ 1 }} else {{ {since} }})")?;
             }
@@ -41,7 +46,7 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String> {
             }}",
             message.name()
         )?;
-        if message.fields().any(|field| contains_map(&field)) {
+        if message.fields().any(|field| prevents_eq(&field)) {
             writeln!(code, "impl Eq for crate::common::{} {{}}", message.name())?;
         }
     }
@@ -49,13 +54,19 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String> {
     Ok(code)
 }
 
-/// Prost derives `Eq` only for messages without maps.
-fn contains_map(field: &FieldDescriptor) -> bool {
-    field.is_map() || field.kind().as_message().is_some_and(|group| group.fields().any(|f| contains_map(&f)))
+/// Prost derives `Eq` only for messages without maps and lists of messages.
+fn prevents_eq(field: &FieldDescriptor) -> bool {
+    field.is_map()
+        || is_records(field)
+        || field.kind().as_message().is_some_and(|group| group.fields().any(|f| prevents_eq(&f)))
 }
 
 fn is_group(field: &FieldDescriptor) -> bool {
-    field.kind().as_message().is_some() && !field.is_map()
+    field.kind().as_message().is_some() && !field.is_map() && !field.is_list()
+}
+
+fn is_records(field: &FieldDescriptor) -> bool {
+    field.kind().as_message().is_some() && field.is_list()
 }
 
 /// The `Field` literal of one field.
@@ -69,7 +80,7 @@ fn definition(field: &FieldDescriptor, rule: &DynamicMessage) -> Result<String> 
     Ok(format!(
         "Field {{ name: {name:?}, doc: {doc:?}, kind: Kind::{kind}, since: {since}, example: {example:?}, \
          format: Format::{format}, choices: &{choices:?}, default_choice: {default_choice:?}, process: {process}, \
-         template: {template}, known_as: &{known_as:?} }},\n",
+         template: {template}, required: {required}, known_as: &{known_as:?} }},\n",
         name = field.json_name(),
         doc = comment(field).ok_or("add a comment")?,
         kind = kind(field, get(rule, "max", Value::as_u64)?)?,
@@ -78,6 +89,7 @@ fn definition(field: &FieldDescriptor, rule: &DynamicMessage) -> Result<String> 
         default_choice = Some(get(rule, "default_choice", string)?).filter(|choice| !choice.is_empty()),
         process = get(rule, "process", Value::as_bool)?,
         template = get(rule, "template", Value::as_bool)?,
+        required = get(rule, "required", Value::as_bool)?,
         known_as = get(rule, "known_as", strings)?,
     ))
 }
@@ -102,6 +114,9 @@ fn kind(field: &FieldDescriptor, max: u64) -> Result<String> {
         }
         (Kind::Message(group), false) if is_group(field) && group.parent_file().name() == FILE => {
             format!("Group(<crate::common::{} as Options>::FIELDS)", group.name())
+        }
+        (Kind::Message(item), true) if item.parent_file().name() == FILE => {
+            format!("Records(<crate::common::{} as Options>::FIELDS)", item.name())
         }
         _ => return Err("job files cannot express this type; see `Kind` in src/proto/fields.rs".into()),
     })

@@ -17,6 +17,18 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 /// Packages that clients may see: they have JSON and are part of the reflection service.
 const PUBLIC: [&str; 2] = ["quorate.api.v1", "quorate.common.v1"];
 
+/// Messages that carry secrets or credentials. Their `Debug` output is only their name.
+const CONFIDENTIAL: &[(&str, &str)] = &[
+    ("api", "CreateSecretRequest"),
+    ("api", "RotateSecretRequest"),
+    ("api", "GetUnlockKeyResponse"),
+    ("api", "UpdateKeyringResponse"),
+    ("api", "UnlockKeyringRequest"),
+    ("agent", "FetchSecretsResponse"),
+    ("agent", "ResolveOrder"),
+    ("raft", "FetchKeyResponse"),
+];
+
 fn main() -> Result<()> {
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("../../proto");
     let out = PathBuf::from(env::var("OUT_DIR")?);
@@ -37,6 +49,10 @@ fn main() -> Result<()> {
         .compile_well_known_types(true)
         .extern_path(".google.protobuf", "::pbjson_types")
         .extern_path(".google.protobuf.FieldMask", "crate::mask::FieldMask")
+        // Every spec would otherwise reserve space for three probes and an update policy.
+        .boxed(".quorate.common.v1.ContainerOptions.health")
+        .boxed(".quorate.common.v1.JobOptions.update")
+        .skip_debug(CONFIDENTIAL.iter().map(|(package, name)| format!(".quorate.{package}.v1.{name}")))
         .build_transport(false)
         .compile_fds(set.clone())?;
 
@@ -88,6 +104,14 @@ fn modules(packages: &[String]) -> Result<String> {
         let serde = if PUBLIC.contains(&package.as_str()) { include(".serde.rs") } else { String::new() };
         writeln!(tree, "pub mod {name} {{ pub mod v1 {{ {} {serde} }} }}", include(".rs"))?;
         writeln!(names, "pub use quorate::{name}::v1 as {name};")?;
+    }
+    for (package, name) in CONFIDENTIAL {
+        writeln!(
+            names,
+            "impl std::fmt::Debug for {package}::{name} {{
+                fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {{ f.write_str({name:?}) }}
+            }}"
+        )?;
     }
     Ok(format!("mod quorate {{\n{tree}}}\n{names}"))
 }

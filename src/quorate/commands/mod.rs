@@ -1,10 +1,14 @@
 //! The command tree. Each module holds the arguments, examples and implementation of its command.
 
 mod agent;
+mod audit;
+mod auth;
+mod ca;
 mod cluster;
 mod completion;
 mod context;
 mod debug;
+mod deployment;
 mod dev;
 mod events;
 mod job;
@@ -13,6 +17,7 @@ mod manager;
 mod node;
 pub(crate) mod parse;
 mod raft;
+mod secret;
 mod snapshot;
 mod status;
 mod task;
@@ -72,17 +77,34 @@ pub(crate) enum Command {
     /// Manage jobs and job files
     #[command(subcommand)]
     Job(JobCommand),
+    /// Inspect and control deployments
+    #[command(subcommand)]
+    Deployment(deployment::DeploymentCommand),
     /// Manage tasks
     #[command(subcommand)]
     Task(TaskCommand),
-    /// List and inspect nodes
+    /// Manage secrets
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
+    /// Manage configuration files for jobs
+    #[command(subcommand)]
+    Config(secret::ConfigCommand),
+    /// Manage nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// Show changes to jobs, tasks, nodes and managers
+    /// Show changes to jobs, deployments, tasks, nodes and managers
     Events(events::EventsArgs),
-    /// Check cluster health and manage membership
+    /// Create, join and manage a cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Manage the certificate authority
+    #[command(subcommand)]
+    Ca(ca::CaCommand),
+    /// Log in, and manage access tokens and policies
+    #[command(subcommand)]
+    Auth(auth::AuthCommand),
+    /// Show who changed what
+    Audit(audit::AuditArgs),
     /// Back up and restore cluster state
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
@@ -124,7 +146,13 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Scale(args) => job::dispatch(global, JobCommand::Scale(args)),
         Command::Job(command) => job::dispatch(global, command),
         Command::Task(command) => task::dispatch(global, command),
-        Command::Node(command) => with_client(global, command, node::run),
+        Command::Node(command) => node::dispatch(global, command),
+        Command::Deployment(command) => with_client(global, command, deployment::run),
+        Command::Secret(command) => secret::dispatch(global, command),
+        Command::Config(command) => secret::dispatch_config(global, command),
+        Command::Ca(command) => with_client(global, command, ca::run),
+        Command::Auth(command) => auth::dispatch(global, command),
+        Command::Audit(args) => with_client(global, args, audit::run),
         Command::Events(args) => with_client(global, args, events::run),
         Command::Cluster(command) => cluster::dispatch(global, command),
         Command::Snapshot(command) => snapshot::dispatch(global, command),

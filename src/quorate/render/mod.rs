@@ -3,6 +3,9 @@
 pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod cluster;
+pub(crate) mod deployment;
+pub(crate) mod drain;
+pub(crate) mod history;
 pub(crate) mod job;
 pub(crate) mod manager;
 pub(crate) mod node;
@@ -10,6 +13,7 @@ pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod raft;
 pub(crate) mod recovery;
+pub(crate) mod secret;
 pub(crate) mod style;
 pub(crate) mod table;
 pub(crate) mod task;

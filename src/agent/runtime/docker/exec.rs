@@ -1,9 +1,11 @@
-//! Exec, signals and image digests for Docker containers.
+//! Exec and signals for Docker containers.
 //!
 //! The engine cannot signal an exec. Each exec therefore gets a marker variable in its environment, and a script
 //! inside the container signals every process that has it. Without a shell in the container, the agent signals the
 //! process directly if the engine is on the same machine. If neither works, a task event warns that the command
 //! may still be running.
+
+mod read_ahead;
 
 use std::time::Duration;
 
@@ -20,8 +22,8 @@ use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::{ApiError, Reason};
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
-use super::auth::{self, Login};
 use super::fault::{Operation, is_status, short};
 use super::{DockerRuntime, inspect};
 use crate::runtime::streams::{
@@ -32,11 +34,11 @@ use crate::step::Observed;
 
 /// Time between SIGHUP and SIGKILL after the caller disconnects.
 const GRACE: Duration = Duration::from_secs(5);
-/// Timeout for resolving an image reference at its registry.
-const RESOLVE: Duration = Duration::from_secs(5);
 /// Interval for polling the exit code after an exec's streams close.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLLS: u32 = 40;
+/// Interval for checking whether a command has exited while its caller is behind.
+const EXIT_POLL: Duration = Duration::from_millis(250);
 /// Prefixes of the engine's messages for an exec that failed to start.
 const START_ERRORS: [&str; 3] = ["OCI runtime exec failed", "unable to find user ", "unable to find group "];
 /// The environment variable that identifies an exec and its descendants.
@@ -75,7 +77,7 @@ impl DockerRuntime {
         let program = order.command.first().cloned().unwrap_or_default();
         let size = (order.tty && order.rows > 0 && order.columns > 0).then_some((order.rows, order.columns));
         let marker = format!("{MARKER}={}", RequestId::generate(self.clock.now(), &mut Rng::from_entropy()));
-        let user = order.user.clone();
+        let (user, has_input) = (order.user.clone(), order.stdin);
         let created = engine.create_exec(&unit.to_string(), options(order, &marker)).await;
         let id = created.map_err(|error| refused(unit, &program, &error))?.id;
         let command = Command { engine: &engine, clock: &self.clock, unit, id: &id, marker, user, init };
@@ -94,7 +96,8 @@ impl DockerRuntime {
             );
             ApiError::new(Reason::AgentUnreachable, text)
         })?;
-        if let Some(text) = first.withheld {
+        if let Some(bytes) = first.withheld {
+            let text = String::from_utf8_lossy(&bytes).into_owned();
             if let Some(code) = not_run_code(code, &text) {
                 let text = format!("cannot run {program}: {}", short(&text));
                 return NotStarted::Command(text, code).report(&output).await;
@@ -102,40 +105,15 @@ impl DockerRuntime {
             if !first.started {
                 let _gone = output.send(ExecOutput::Started).await;
             }
-            let _gone = output.send(ExecOutput::Stdout(Bytes::from(text))).await;
+            let _gone = output.send(ExecOutput::Stdout(bytes)).await;
+        }
+        // The engine resets the connection, after all output, if the command left input unread.
+        let is_reset = |error: &bollard::errors::Error| matches!(error, bollard::errors::Error::IOError { err } if err.kind() == std::io::ErrorKind::ConnectionReset);
+        if let Some(error) = first.broken.filter(|error| !(has_input && is_reset(error))) {
+            let text = format!("{program} exited with code {code}, but some of its output was lost: {error}");
+            return Err(ApiError::new(Reason::ExecFailed, text));
         }
         Ok(i32::try_from(code).unwrap_or(-1))
-    }
-
-    /// Resolves a reference to a digest, from the local image or the registry. `fresh` skips the local image,
-    /// which may be stale.
-    pub(super) async fn digest_of(&self, image: &str, fresh: bool) -> Result<String, ApiError> {
-        let engine = self.engine().await.map_err(|fault| failed(&fault))?;
-        if !fresh {
-            match engine.inspect_image(image).await {
-                Ok(found) => {
-                    return Ok(known_digest(image, &found.repo_digests.unwrap_or_default()));
-                }
-                Err(error) if is_status(&error, 404) => {}
-                Err(error) => return Err(failed(&Operation::Pull(image).fault(&error))),
-            }
-        }
-        let login = auth::find(self.config.auth_file.as_deref(), image, &self.host().index);
-        let credentials = match login.map_err(|fault| failed(&fault))? {
-            Login::Known(credentials) => Some(credentials),
-            Login::Anonymous | Login::Helper { .. } => None,
-        };
-        let asked = within(&self.clock, RESOLVE, engine.inspect_registry_image(image, credentials)).await;
-        let late = || {
-            ApiError::new(
-                Reason::AgentUnreachable,
-                format!("the registry of {image} did not respond within 5s"),
-            )
-        };
-        let found = asked.ok_or_else(late)?.map_err(|error| failed(&Operation::Pull(image).fault(&error)))?;
-        found.descriptor.digest.ok_or_else(|| {
-            ApiError::new(Reason::AgentUnreachable, format!("the registry of {image} returned no digest"))
-        })
     }
 }
 
@@ -210,8 +188,12 @@ impl Command<'_> {
         stdin: impl AsyncWrite,
         input: mpsc::Receiver<ExecInput>,
         output: &mpsc::Sender<ExecOutput>,
-    ) -> FirstOutput {
-        let mut forwarding = std::pin::pin!(forward_output(stream, output, self.clock));
+    ) -> Forwarded {
+        let (sink, buffered) = mpsc::channel(1);
+        let exits = futures::stream::repeat(()).then(|()| self.maybe_exited());
+        let reading = read_ahead::read_ahead(stream, exits, sink);
+        let sending = forward_output(ReceiverStream::new(buffered), output, self.clock);
+        let mut forwarding = Box::pin(async { tokio::join!(reading, sending).1 });
         tokio::select! {
             first = &mut forwarding => return first,
             () = forward_input(self, input, stdin) => {}
@@ -224,7 +206,18 @@ impl Command<'_> {
                 return first;
             }
         }
-        FirstOutput::default()
+        Forwarded::default()
+    }
+
+    /// Waits until the engine no longer confirms that the command runs. It blocks the call while it handles the exit.
+    async fn maybe_exited(&self) {
+        loop {
+            self.clock.sleep(EXIT_POLL).await;
+            let inspected = within(self.clock, EXIT_POLL, self.engine.inspect_exec(self.id)).await;
+            if !matches!(inspected, Some(Ok(found)) if found.running == Some(true)) {
+                return;
+            }
+        }
     }
 
     async fn resize(&self, rows: u16, columns: u16) {
@@ -312,13 +305,15 @@ async fn forward_input(command: &Command<'_>, mut input: mpsc::Receiver<ExecInpu
     }
 }
 
-/// The start of an exec's output.
+/// How an exec's output started and ended.
 #[derive(Default)]
-struct FirstOutput {
+struct Forwarded {
     /// The first chunk, withheld if it may be an engine error.
-    withheld: Option<String>,
+    withheld: Option<Bytes>,
     /// Whether `Started` was sent to the caller.
     started: bool,
+    /// The error that cut the output short.
+    broken: Option<bollard::errors::Error>,
 }
 
 /// Forwards the command's output. A first chunk that looks like an engine error is returned instead.
@@ -326,10 +321,10 @@ async fn forward_output(
     mut stream: impl futures::Stream<Item = Result<LogOutput, bollard::errors::Error>> + Unpin,
     output: &mpsc::Sender<ExecOutput>,
     clock: &Clock,
-) -> FirstOutput {
+) -> Forwarded {
     // A busy engine's error may arrive after the command was assumed to have started.
     let (mut started, mut has_output) = (false, false);
-    let mut withheld: Option<String> = None;
+    let mut withheld: Option<Bytes> = None;
     loop {
         let received = match (started, withheld.is_some()) {
             (false, false) => match within(clock, START_GRACE, stream.next()).await {
@@ -346,7 +341,7 @@ async fn forward_output(
             if withheld.is_none() && !started {
                 let _gone = output.send(ExecOutput::Started).await;
             }
-            return FirstOutput { withheld, started };
+            return Forwarded { withheld, started, broken: received.and_then(Result::err) };
         };
         let (stderr, bytes) = match received {
             LogOutput::StdErr { message } => (true, message),
@@ -357,15 +352,15 @@ async fn forward_output(
             && withheld.is_none()
             && START_ERRORS.iter().any(|text| bytes.starts_with(text.as_bytes()))
         {
-            withheld = Some(String::from_utf8_lossy(&bytes).into_owned());
+            withheld = Some(bytes);
             continue;
         }
         has_output = true;
         if !std::mem::replace(&mut started, true) {
             let _gone = output.send(ExecOutput::Started).await;
         }
-        if let Some(text) = withheld.take() {
-            let _gone = output.send(ExecOutput::Stdout(Bytes::from(text))).await;
+        if let Some(bytes) = withheld.take() {
+            let _gone = output.send(ExecOutput::Stdout(bytes)).await;
         }
         let _gone =
             output.send(if stderr { ExecOutput::Stderr(bytes) } else { ExecOutput::Stdout(bytes) }).await;
@@ -374,19 +369,6 @@ async fn forward_output(
 
 /// A command without output counts as started after this long. Start failures normally arrive sooner.
 const START_GRACE: Duration = Duration::from_millis(300);
-
-/// The image's digest in the repository of the reference, or an empty string. An image can have a different digest
-/// in each repository.
-fn known_digest(image: &str, digests: &[String]) -> String {
-    let repository = match image.rsplit_once(':') {
-        // A colon before a slash belongs to a registry's port.
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => image,
-    };
-    let own = |name: &&String| name.split_once('@').is_some_and(|(other, _)| other == repository);
-    let digest = digests.iter().find(own).and_then(|name| name.split_once('@'));
-    digest.map(|(_, digest)| digest.to_owned()).unwrap_or_default()
-}
 
 #[cfg(test)]
 mod tests {
@@ -411,17 +393,5 @@ mod tests {
         ] {
             assert_eq!(not_run_code(code, &text(rest)), expected, "{code} {rest}");
         }
-    }
-
-    #[test]
-    fn a_digest_is_that_of_the_references_own_repository() {
-        let digests =
-            ["other/web@sha256:1", "127.0.0.1:5000/web@sha256:2", "web@sha256:3"].map(str::to_owned);
-        assert_eq!(known_digest("web:1", &digests), "sha256:3");
-        assert_eq!(known_digest("web", &digests), "sha256:3");
-        assert_eq!(known_digest("127.0.0.1:5000/web", &digests), "sha256:2");
-        assert_eq!(known_digest("127.0.0.1:5000/web:7", &digests), "sha256:2");
-        assert_eq!(known_digest("third/web:1", &digests), "");
-        assert_eq!(known_digest("web:1", &[]), "");
     }
 }

@@ -166,7 +166,12 @@ impl DockerRuntime {
                 None => return Ok(Read::Done(count.at)),
                 Some(Err(error)) => return Err(error),
             };
-            let Some((time, stderr, data, unfinished)) = parse_entry(entry) else { continue };
+            let Some((time, stderr, data, unfinished)) = parse_entry(entry) else {
+                if passed >= after.count {
+                    let _gone = sink.send(LogItem::Notice("skipped a malformed log entry".to_owned())).await;
+                }
+                continue;
+            };
             let cursor = count.pass(time);
             (passed, idle) = (passed + 1, IDLE.0);
             match placement(passed, after, counted, time) {

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +80,8 @@ impl Stored {
 }
 
 impl TaskDirs {
-    pub(super) const fn new(root: PathBuf) -> Self {
-        Self { root }
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root: std::path::absolute(&root).unwrap_or(root) }
     }
 
     pub(super) fn of(&self, unit: &Unit) -> TaskDir {
@@ -123,6 +123,11 @@ impl TaskDir {
         &self.path
     }
 
+    /// The only part of the directory that belongs to the task itself.
+    pub(super) fn home(&self) -> PathBuf {
+        self.path.join("work")
+    }
+
     fn stored(&self) -> Result<Option<Stored>, Fault> {
         let path = self.path.join(UNIT);
         match fs::read(&path) {
@@ -148,7 +153,10 @@ impl TaskDir {
 
     pub(super) fn create(&self, unit: &Unit, stop: &StopPolicy, run: &Run) -> Result<(), Fault> {
         let write = || -> io::Result<()> {
-            fs::create_dir_all(&self.path)?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(self.home())?;
+            if let Some((uid, gid)) = run.user {
+                chown(self.home(), Some(uid), Some(gid))?;
+            }
             fs::write(self.path.join(RUN), serde_json::to_vec(run)?)?;
             // Write this last: it marks the directory as complete.
             fs::write(self.path.join(UNIT), serde_json::to_vec(&Stored::new(unit, stop))?)
@@ -186,11 +194,10 @@ impl TaskDir {
 
     /// Removes the directory, including the logs.
     pub(super) fn remove(&self) -> Result<(), Fault> {
-        match fs::remove_dir_all(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(cannot("remove", &self.path, &error))
-            }
-            _ => {
+        // The task's files go first: without the identity file, nobody would retry.
+        match remove_tree(&self.home()).and_then(|()| remove_tree(&self.path)) {
+            Err(error) => Err(cannot("remove", &self.path, &error)),
+            Ok(()) => {
                 if let Some(task) = self.path.parent() {
                     // Fails while the task has another container.
                     let _ = fs::remove_dir(task);
@@ -198,5 +205,23 @@ impl TaskDir {
                 Ok(())
             }
         }
+    }
+}
+
+/// Also removes the read-only directories that build tools create.
+fn remove_tree(root: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(root) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error)
+            if error.kind() == io::ErrorKind::PermissionDenied && !nix::unistd::geteuid().is_root() =>
+        {
+            let mut pending = vec![root.to_owned()];
+            while let Some(dir) = pending.pop() {
+                fs::set_permissions(&dir, fs::Permissions::from_mode(0o700))?;
+                pending.extend(subdirs(&dir).unwrap_or_default());
+            }
+            fs::remove_dir_all(root)
+        }
+        other => other,
     }
 }

@@ -1,4 +1,5 @@
-//! Exec for process tasks. A command gets the task's environment, user and directory, and its own process group.
+//! Exec for process tasks. A command gets the task's environment, user, directory and cgroup, and its own
+//! process group.
 
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
@@ -7,32 +8,26 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use prost::bytes::Bytes;
 use quorate_wire::agent::ExecOrder;
 use quorate_wire::status::{ApiError, Reason};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, ChildStdin, Command};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
+use super::output::{Copier, Source};
 use super::terminal::Terminal;
-use super::{ProcessRuntime, observe, user};
+use super::{ProcessRuntime, observe, shim_ended, user};
 use crate::durable;
 use crate::runtime::shim::State;
-use crate::runtime::shim::terminal::{TERMINAL, arguments};
-use crate::runtime::streams::{
-    Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NotStarted, failed, not_run_code, not_running,
-};
+use crate::runtime::shim::launch::{Input, pass_env};
+use crate::runtime::streams::{Exec, ExecInput, ExecOutput, NOT_EXECUTABLE, NotStarted, failed, not_running};
 use crate::runtime::{Unit, within};
 use crate::step::Observed;
 
 /// Time between SIGHUP and SIGKILL after the caller disconnects.
 const GRACE: Duration = Duration::from_secs(5);
-/// How long to drain output after the exit. A process that left the group could keep the pipe open forever.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The default `TERM`.
 const TERM: &str = "xterm";
-/// Read buffer size.
-const CHUNK: usize = 16 * 1024;
 
 /// A process group that is killed on drop.
 struct Group(i32);
@@ -81,17 +76,26 @@ impl ProcessRuntime {
             None => child.stdin.take().map_or(Stdin::None, Stdin::Pipe),
         };
         let _gone = output.send(ExecOutput::Started).await;
+        let (exit, exited) = watch::channel(false);
+        let copier = Copier { clock: &self.clock, output: &output, exited };
         let copies = async {
-            match &terminal {
-                Some(terminal) => copy_terminal(terminal, &output).await,
-                None => {
-                    tokio::join!(
-                        copy(pipes.0, &output, ExecOutput::Stdout),
-                        copy(pipes.1, &output, ExecOutput::Stderr)
-                    );
+            match (&terminal, pipes) {
+                (Some(terminal), _) => copier.copy(Source::Terminal(terminal)).await,
+                (None, (Some(stdout), Some(stderr))) => {
+                    tokio::try_join!(copier.copy(Source::Stdout(stdout)), copier.copy(Source::Stderr(stderr)))
+                        .map(drop)
                 }
+                (None, _) => Ok(()),
             }
         };
+        // Without a cgroup, the shim does not know about this command.
+        let mut task_ended = std::pin::pin!(async {
+            let dir = self.dirs.of(unit);
+            shim_ended(&dir).await;
+            if matches!(observe(&dir), Ok(Observed::Running { .. })) {
+                std::future::pending::<()>().await;
+            }
+        });
         let mut copies = std::pin::pin!(copies);
         // Input forwarding blocks if the command does not read, so also watch the output channel.
         let mut leaving = Box::pin(async {
@@ -100,11 +104,15 @@ impl ProcessRuntime {
                 () = output.closed() => {}
             }
         });
-        let (mut copied, mut left) = (false, false);
+        let (mut copied, mut left) = (None, false);
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status,
-                () = &mut copies, if !copied => copied = true,
+                result = &mut copies, if copied.is_none() => copied = Some(result),
+                () = &mut task_ended => {
+                    group.signal(Signal::SIGKILL);
+                    break child.wait().await;
+                }
                 () = &mut leaving, if !left => {
                     left = true;
                     group.signal(Signal::SIGHUP);
@@ -117,9 +125,12 @@ impl ProcessRuntime {
         };
         drop(leaving);
         drop(group);
-        if !copied {
-            let _late = within(&self.clock, DRAIN_TIMEOUT, copies).await;
-        }
+        exit.send_replace(true);
+        let copied = match copied {
+            Some(result) => result,
+            None => copies.await,
+        };
+        copied.map_err(|error| refuse(format!("some output was lost: {}", durable::text(&error))))?;
         let status = status.map_err(|error| refuse(durable::text(&error)))?;
         Ok(status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(-1))
     }
@@ -130,53 +141,37 @@ impl ProcessRuntime {
         let (Ok(Observed::Running { .. }), Some(run)) = (observe(&dir), run) else {
             return Err(not_running(unit).into());
         };
-        let [program, args @ ..] = order.command.as_slice() else {
+        let [program, ..] = order.command.as_slice() else {
             return Err(refuse("the command is empty".to_owned()).into());
         };
         let cannot = |why: String| format!("cannot run {program}: {why}");
-        let user = match order.user.as_str() {
-            "" => run.user,
-            user => Some(
-                user::resolve(user)
-                    .map_err(|fault| NotStarted::Command(cannot(fault.message), NOT_EXECUTABLE))?,
-            ),
-        };
-        let workdir = match order.workdir.as_str() {
-            "" => run.workdir.unwrap_or_else(|| dir.path().to_owned()),
-            workdir => workdir.into(),
-        };
-        if let Err(error) = std::fs::read_dir(&workdir) {
-            let why = format!("working directory {}: {}", workdir.display(), durable::text(&error));
-            return Err(NotStarted::Command(cannot(why), NOT_EXECUTABLE));
+        let mut launch = run.launch(dir.path(), if order.tty { Input::Terminal } else { Input::Inherit });
+        let not_spawned = |error| refuse(cannot(durable::text(&error)));
+        let mut env = run.environment().map_err(not_spawned)?;
+        if !order.user.is_empty() {
+            let user = user::resolve(&order.user)
+                .map_err(|fault| NotStarted::Command(cannot(fault.message), NOT_EXECUTABLE))?;
+            (launch.user, launch.groups) = (Some(user), user::groups(&order.user));
+            env.extend(user::environment(launch.user, &dir.home()));
         }
-        let mut command = if order.tty {
-            let mut command = Command::new(&self.shim.program);
-            command.args(&self.shim.args).arg(TERMINAL).args(arguments(user, &order.command));
-            command.env_clear().env("TERM", TERM);
-            command
-        } else {
-            let mut command = Command::new(program);
-            command.args(args).env_clear().process_group(0);
-            if let Some((uid, gid)) = user {
-                command.uid(uid).gid(gid);
-            }
-            command
-        };
-        command.envs(&run.env).envs(&order.env).current_dir(&workdir).kill_on_drop(true);
+        if !order.workdir.is_empty() {
+            launch.workdir = order.workdir.into();
+        }
         if order.tty {
-            return in_terminal(command, (order.rows, order.columns), user).map_err(|error| {
+            env.entry("TERM".to_owned()).or_insert_with(|| TERM.to_owned());
+        }
+        let mut command = Command::new(&self.shim.program);
+        command.args(&self.shim.args).kill_on_drop(true);
+        launch.configure(command.as_std_mut(), &order.command).map_err(not_spawned)?;
+        pass_env(command.as_std_mut(), env.iter().chain(&order.env));
+        if order.tty {
+            return in_terminal(command, (order.rows, order.columns), launch.user).map_err(|error| {
                 refuse(format!("cannot allocate a terminal: {}", durable::text(&error))).into()
             });
         }
         command.stdin(if order.stdin { Stdio::piped() } else { Stdio::null() });
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        let child = command.spawn().map_err(|error| {
-            let text = cannot(durable::text(&error));
-            match not_run_code(&error) {
-                Some(code) => NotStarted::Command(text, code),
-                None => refuse(text).into(),
-            }
-        })?;
+        let child = command.spawn().map_err(not_spawned)?;
         Ok(ExecChild { child, terminal: None })
     }
 }
@@ -232,25 +227,5 @@ async fn forward_input(mut input: mpsc::Receiver<ExecInput>, mut stdin: Stdin<'_
             // A command may close its input and keep running.
             stdin = Stdin::None;
         }
-    }
-}
-
-async fn copy(
-    pipe: Option<impl AsyncRead + Unpin>,
-    output: &mpsc::Sender<ExecOutput>,
-    wrap: impl Fn(Bytes) -> ExecOutput,
-) {
-    let Some(mut pipe) = pipe else { return };
-    let mut buffer = vec![0; CHUNK];
-    while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
-        // Keep reading after the caller disconnects, so that the command does not block.
-        let _gone = output.send(wrap(Bytes::copy_from_slice(&buffer[..count]))).await;
-    }
-}
-
-async fn copy_terminal(terminal: &Terminal, output: &mpsc::Sender<ExecOutput>) {
-    let mut buffer = vec![0; CHUNK];
-    while let Ok(count @ 1..) = terminal.read(&mut buffer).await {
-        let _gone = output.send(ExecOutput::Stdout(Bytes::copy_from_slice(&buffer[..count]))).await;
     }
 }

@@ -91,12 +91,13 @@ fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
     let Some(oldest) = files.keys().next().copied() else { return Ok(Chunk::default()) };
     let here =
         at.and_then(|at| files.range(..=at).next_back().filter(|(base, (_, size))| at <= *base + size));
-    let lost = at.is_some() && here.is_none();
+    let mut lost = at.is_some() && here.is_none();
     let (mut base, mut start) = here.map_or((oldest, oldest), |(base, _)| (*base, at.unwrap_or(*base)));
     if let Some((_, size)) = files.get(&base)
         && start == base + size
         && let Some(next) = files.range(base + 1..).next()
     {
+        lost |= *next.0 > start;
         (base, start) = (*next.0, *next.0);
     }
     let Some((file, size)) = files.get(&base) else { return Ok(Chunk::default()) };
@@ -128,16 +129,19 @@ fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
 /// concurrent rotation cannot hide a file.
 fn files(path: &Path) -> io::Result<BTreeMap<u64, (File, u64)>> {
     let mut files = BTreeMap::new();
+    let mut gap = false;
     for number in 0.. {
         match File::open(numbered(path, number)) {
             Ok(file) => {
+                gap = false;
                 let size = file.metadata()?.len();
                 // A file being created has no header yet.
                 if size > 0 {
                     files.insert(base_of(&file).unwrap_or(0), (file, size));
                 }
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound && number == 0 => {}
+            // A rotation leaves one number unused for a moment.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && !gap => gap = true,
             Err(error) if error.kind() == io::ErrorKind::NotFound => break,
             Err(error) => return Err(error),
         }
@@ -237,6 +241,12 @@ mod tests {
         assert!(read.lost);
         assert_eq!((read.lines[0].stderr, read.lines[0].time, read.next), (true, (0, 5_000_000), 1_012));
         assert!(!chunk(&path, Some(1_012)).unwrap().lost);
+        std::fs::write(numbered(&path, 2), "@0\n4 o y\n").unwrap();
+        assert_eq!(
+            [3, 9].map(|at| chunk(&path, Some(at)).unwrap().lost),
+            [false, true],
+            "a file in between is gone"
+        );
     }
 
     #[test]

@@ -1,6 +1,11 @@
 //! User and group lookup.
 
-use nix::unistd::{Group, Uid, User, geteuid};
+use std::collections::BTreeMap;
+use std::ffi::CString;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use nix::unistd::{Gid, Group, Uid, User, geteuid, getgrouplist};
 
 use crate::step::Fault;
 
@@ -8,7 +13,7 @@ use crate::step::Fault;
 ///
 /// # Errors
 /// A permanent fault if the user or group is unknown, or the agent cannot switch to that user.
-pub(super) fn resolve(text: &str) -> Result<(u32, u32), Fault> {
+pub(crate) fn resolve(text: &str) -> Result<(u32, u32), Fault> {
     let (user, group) = text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let (uid, own_gid) = uid(user)?;
     let gid = match group {
@@ -22,6 +27,28 @@ pub(super) fn resolve(text: &str) -> Result<(u32, u32), Fault> {
         )));
     }
     Ok((uid, gid))
+}
+
+/// The supplementary groups for `text`. As in Docker, naming a group leaves them out.
+pub(super) fn groups(text: &str) -> Vec<u32> {
+    let lookup = || {
+        let account = User::from_uid(Uid::from_raw(uid(text).ok()?.0)).ok()??;
+        getgrouplist(&CString::new(account.name).ok()?, account.gid).ok()
+    };
+    let groups = if text.contains(':') { None } else { lookup() };
+    groups.into_iter().flatten().map(Gid::as_raw).collect()
+}
+
+/// `USER`, `LOGNAME` and `HOME`. The home directory is the task's own, unless the job names a user who has one.
+pub(super) fn environment(user: Option<(u32, u32)>, own: &Path) -> BTreeMap<String, String> {
+    let uid = user.map_or_else(geteuid, |(uid, _)| Uid::from_raw(uid));
+    let account = User::from_uid(uid).ok().flatten();
+    let name = account.as_ref().map_or_else(|| uid.to_string(), |account| account.name.clone());
+    let is_home =
+        |dir: &&Path| dir.metadata().is_ok_and(|found| found.is_dir() && found.uid() == uid.as_raw());
+    let home = user.and(account.as_ref()).map(|account| account.dir.as_path()).filter(is_home).unwrap_or(own);
+    let variables = [("USER", name.clone()), ("LOGNAME", name), ("HOME", home.display().to_string())];
+    variables.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
 /// Returns the UID and primary GID. A UID without an account is also used as the GID.

@@ -6,6 +6,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_base::Timestamp;
@@ -22,6 +23,8 @@ pub(super) struct RotatingLog {
     max_bytes: u64,
     files: u32,
     open: Option<Open>,
+    /// The number of dropped records that the log does not mention yet.
+    dropped: u64,
 }
 
 #[derive(Debug)]
@@ -48,7 +51,7 @@ pub(crate) fn base_of(file: &File) -> Option<u64> {
 }
 
 /// Encodes a record.
-pub(super) fn record(at: Timestamp, stderr: bool, data: &[u8], unfinished: bool) -> Vec<u8> {
+fn record(at: Timestamp, stderr: bool, data: &[u8], unfinished: bool) -> Vec<u8> {
     let stream = match (stderr, unfinished) {
         (false, false) => 'o',
         (true, false) => 'e',
@@ -98,14 +101,37 @@ impl Lines {
 impl RotatingLog {
     /// At most `files` files of about `max_bytes` each, at least one.
     pub(super) const fn new(path: PathBuf, max_bytes: u64, files: u32) -> Self {
-        Self { path, max_bytes, files, open: None }
+        Self { path, max_bytes, files, open: None, dropped: 0 }
     }
 
-    /// Appends, or drops what cannot be written: a full disk must not stall the process that writes.
-    pub(super) fn append(&mut self, record: &[u8]) {
-        if self.try_append(record).is_err() {
-            self.open = None;
+    /// Logs output, or drops it: a full disk must not stall the task. The loss is noted once writes succeed again.
+    pub(super) fn write(&mut self, at: Timestamp, stderr: bool, data: &[u8], unfinished: bool) {
+        if !(self.note_loss(at) && self.append(&record(at, stderr, data, unfinished))) {
+            self.dropped += 1;
         }
+    }
+
+    /// Notes any loss at the end of a run. `drained` is whether both streams were read to their end.
+    pub(super) fn finish(&mut self, at: Timestamp, drained: bool) {
+        if self.note_loss(at) && !drained {
+            self.write(at, true, b"quorate: the task's last output may be missing", false);
+        }
+    }
+
+    /// Returns whether every loss has been noted.
+    fn note_loss(&mut self, at: Timestamp) -> bool {
+        if self.dropped > 0 {
+            let note = format!("quorate: the log could not be written; lines lost: {}", self.dropped);
+            if self.append(&record(at, true, note.as_bytes(), false)) {
+                self.dropped = 0;
+            }
+        }
+        self.dropped == 0
+    }
+
+    /// Returns whether the record was written. After a failure, the next call reopens the file.
+    fn append(&mut self, record: &[u8]) -> bool {
+        self.try_append(record).is_ok()
     }
 
     fn try_append(&mut self, record: &[u8]) -> io::Result<()> {
@@ -137,9 +163,11 @@ impl RotatingLog {
         };
         match end(&self.path)? {
             Some((base, size)) if size > 0 => {
-                let mut file = OpenOptions::new().append(true).open(&self.path)?;
+                let mut file = OpenOptions::new().read(true).append(true).open(&self.path)?;
                 // Terminate a partial record left by a failed write.
-                let torn = !fs::read(&self.path)?.ends_with(b"\n");
+                let mut last = [0];
+                file.read_exact_at(&mut last, size - 1)?;
+                let torn = last != *b"\n";
                 if torn {
                     file.write_all(b"\n")?;
                 }
@@ -220,6 +248,18 @@ mod tests {
         fs::write(deep.join(OUTPUT), "@0\none\ntw").unwrap();
         log(&deep, 100, 1).append(b"three\n");
         assert_eq!(fs::read_to_string(deep.join(OUTPUT)).unwrap(), "@0\none\ntw\nthree\n");
+    }
+
+    #[test]
+    fn dropped_output_is_noted_in_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let deep = dir.path().join("deep");
+        let mut log = log(&deep, 1_000, 1);
+        (0..2).for_each(|_| log.write(Timestamp::EPOCH, false, b"lost", false));
+        fs::create_dir(&deep).unwrap();
+        log.write(Timestamp::EPOCH, false, b"kept", false);
+        let text = fs::read_to_string(deep.join(OUTPUT)).unwrap();
+        assert_eq!(text, "@0\n0 e quorate: the log could not be written; lines lost: 2\n0 o kept\n");
     }
 
     #[test]

@@ -1,8 +1,5 @@
-//! Starts a command with a controlling terminal.
-//!
-//! The new process must create the session itself, but a threaded program can safely do very little between fork
-//! and exec. A shim is started on the terminal instead. It creates the session, acquires the terminal and execs
-//! the command.
+//! Starts a command with a controlling terminal, for a 0.1.0 agent whose executable was upgraded while it runs.
+//! Later agents use the launcher.
 
 use std::ffi::OsString;
 use std::io;
@@ -16,12 +13,6 @@ use crate::runtime::streams::{NOT_EXECUTABLE, not_run_code};
 
 /// The flag that selects this mode of the shim.
 pub(crate) const TERMINAL: &str = "--terminal";
-
-/// The arguments after [`TERMINAL`]: the user, then the command.
-pub(crate) fn arguments(user: Option<(u32, u32)>, command: &[String]) -> Vec<OsString> {
-    let user = user.map_or_else(String::new, |(uid, gid)| format!("{uid}:{gid}"));
-    std::iter::once(user.into()).chain(command.iter().map(OsString::from)).collect()
-}
 
 /// Execs the command. Returns an exit code only on failure.
 pub(super) fn become_command(mut args: impl Iterator<Item = OsString>) -> ExitCode {

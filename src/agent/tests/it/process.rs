@@ -1,5 +1,8 @@
 //! The process runtime with real processes.
 
+mod containment;
+pub(crate) mod slow_exec;
+
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -71,7 +74,7 @@ async fn a_process_runs_to_its_exit_code_and_its_output_is_kept() {
 }
 
 #[tokio::test]
-async fn the_environment_holds_what_the_job_says_and_a_path() {
+async fn the_environment_holds_what_the_job_says_the_user_and_a_path() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let mut work = shell(1, "env");
@@ -83,9 +86,16 @@ async fn the_environment_holds_what_the_job_says_and_a_path() {
         output.lines().filter(|line| !line.starts_with("PWD=") && !line.starts_with("_=")).collect();
     lines.retain(|line| !line.starts_with("SHLVL="));
     lines.sort_unstable();
+    let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap().name;
     assert_eq!(
         lines,
-        ["GREETING=hello world", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"]
+        [
+            "GREETING=hello world",
+            &format!("HOME={}/t1/main/work", root.path().display()),
+            &format!("LOGNAME={user}"),
+            "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+            &format!("USER={user}")
+        ]
     );
 }
 

@@ -105,6 +105,7 @@ mod tests {
             Record::Job(_) => "job",
             Record::Task(_) => "task",
             Record::Request(_) => "request",
+            Record::Resource(_) => "resource",
         }
     }
 

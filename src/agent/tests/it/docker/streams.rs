@@ -299,3 +299,15 @@ async fn a_signal_reaches_the_main_process() {
     let ended = runtime.signal(&work.unit, Signal::SIGUSR1).await.unwrap_err();
     assert_eq!(ended.reason, Reason::TaskNotRunning);
 }
+
+#[tokio::test]
+async fn exec_delivers_every_byte_to_a_slow_reader() {
+    let (cluster, runtime) = (Cluster::new(), engine());
+    let work = cluster.shell(1, "exec sleep 600");
+    run(&runtime, &work).await;
+    // Around the amount that the engine buffers.
+    let sizes: Vec<usize> = (10..18).map(|step| step * 100_000).collect();
+    let reads =
+        sizes.iter().map(|size| crate::process::slow_exec::bytes_for_a_slow_reader(&runtime, &work, *size));
+    assert_eq!(futures::future::join_all(reads).await, sizes);
+}

@@ -52,6 +52,7 @@ pub(crate) fn rich_service() -> JobSpec {
         .into(),
         containers: [(name("app"), Box::new(rich_container()))].into(),
         task_options: Default::default(),
+        job_options: Default::default(),
     }
 }
 
@@ -97,6 +98,7 @@ pub(crate) fn plain_batch(text: &str) -> JobSpec {
         volumes: BTreeMap::new(),
         containers: [(name("main"), Box::new(container))].into(),
         task_options: Default::default(),
+        job_options: Default::default(),
     }
 }
 
@@ -278,6 +280,7 @@ pub(crate) fn story() -> Vec<Envelope> {
                     fingerprint: fingerprint(&command),
                 }),
                 trace: user.then_some(TraceContext { trace_id: [7; 16], span_id: [8; 8], flags: 1 }),
+                audit: None,
                 command,
             }
         })

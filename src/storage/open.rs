@@ -1,7 +1,8 @@
 //! Opening a data directory: ownership, locking and quarantine.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -192,6 +193,7 @@ impl Storage {
             }
             Err(e) => return Err(e.into()),
         };
+        make_private(path)?;
         let owner = Owner::Directory { _lock: lock };
         Ok(parts.into_opened(header, quarantined, owner))
     }
@@ -279,6 +281,29 @@ fn covers_the_log(
     ))
 }
 
+/// Closes a data directory to other users. If another user owns it, such as the root of a mounted volume, closes the
+/// subdirectories that hold the data instead.
+pub(crate) fn make_private(path: &Path) -> Result<(), StorageError> {
+    let close = |dir: &Path| {
+        let mode = fs::metadata(dir)?.permissions().mode();
+        if mode & 0o077 == 0 {
+            Ok(())
+        } else {
+            fs::set_permissions(dir, Permissions::from_mode(mode & !0o077))
+        }
+    };
+    let denied = |e: &io::Error| e.kind() == io::ErrorKind::PermissionDenied;
+    let closed = match close(path) {
+        Err(e) if denied(&e) => {
+            let parts = [LOG, SNAPSHOTS, QUARANTINE].map(|part| path.join(part));
+            let failures = parts.iter().filter(|part| part.exists()).filter_map(|part| close(part).err());
+            failures.filter(|e| !denied(e)).try_for_each(Err)
+        }
+        closed => closed,
+    };
+    closed.map_err(|e| StorageError::io_at("making the data directory private", path, e))
+}
+
 /// Takes the directory's lock and leaves this process's id in it.
 pub(crate) fn lock_directory(path: &Path) -> Result<File, OpenError> {
     let lock = path.join(LOCK);
@@ -345,8 +370,8 @@ fn first_header(path: &Path, node: &str, rng: &mut Rng) -> Result<Header, OpenEr
 
 /// Whether a directory contains nothing worth keeping.
 pub(crate) fn is_empty(path: &Path) -> Result<bool, StorageError> {
-    // The last two are what an interrupted first start or restore leaves behind.
-    const HARMLESS: [&str; 4] = [LOCK, "lost+found", "header.tmp", staged::STAGING];
+    // A node's identity outlives its store. The last two are what an interrupted first start or restore leaves behind.
+    const HARMLESS: [&str; 5] = [LOCK, "lost+found", "tls", "header.tmp", staged::STAGING];
     let failed = |e| StorageError::io_at("listing the data directory", path, e);
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();

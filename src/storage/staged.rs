@@ -13,7 +13,9 @@ use quorate_base::Rng;
 use crate::files::{Directory, ReadOnlyDirectory};
 use crate::header::{self, HEADER, Header};
 use crate::log::LogOptions;
-use crate::open::{LOCK, LOG, OpenError, QUARANTINE, SNAPSHOTS, Storage, is_empty, lock_directory};
+use crate::open::{
+    LOCK, LOG, OpenError, QUARANTINE, SNAPSHOTS, Storage, is_empty, lock_directory, make_private,
+};
 use crate::{StorageError, fsync};
 
 /// A store that is being written.
@@ -41,6 +43,7 @@ impl StagedStore {
         Directory::create(path).map_err(failed("creating the data directory"))?;
         let lock = lock_directory(path)?;
         owned_as(path, &path.join(LOCK)).map_err(failed("giving the lock to the directory's owner"))?;
+        make_private(path)?;
         complete(path)?;
         let storage = Storage::open(&path.join(STAGING), node, LogOptions::default(), rng)?.storage;
         Ok(StagedStore { path: path.to_owned(), storage, _lock: lock })

@@ -25,6 +25,8 @@ pub(crate) struct HeartbeatData {
     pub(crate) orphans: Vec<pb::Orphan>,
     /// The agent's admin port; empty = it has none.
     pub(crate) admin_address: String,
+    /// Current problems of the node.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The latest heartbeat data of all agents.
@@ -45,6 +47,9 @@ impl HeartbeatCache {
         if data.admin_address != address {
             address.clone_into(&mut data.admin_address);
         }
+        let warnings = beat.warnings.iter().take(MAX_ENTRIES);
+        data.warnings =
+            warnings.map(|text| cut(text, quorate_model::node::MAX_CONDITION).to_owned()).collect();
         data.progress.truncate(MAX_ENTRIES);
         data.orphans.truncate(MAX_ENTRIES);
     }
@@ -62,6 +67,16 @@ impl HeartbeatCache {
     /// The node's latest data; empty without a session.
     pub(crate) fn of(&self, node: NodeId) -> HeartbeatData {
         lock(&self.0).get(&node).cloned().unwrap_or_default()
+    }
+
+    /// The node's current problems, such as an unreachable runtime.
+    pub(crate) fn warnings(&self, node: NodeId) -> Vec<String> {
+        lock(&self.0).get(&node).map(|data| data.warnings.clone()).unwrap_or_default()
+    }
+
+    /// The names of the node's orphans whose slot has another task.
+    pub(super) fn replaced_orphans(&self, view: &quorate_state::State, node: NodeId) -> Vec<String> {
+        lock(&self.0).get(&node).map(|data| super::orphans::replaced(view, &data.orphans)).unwrap_or_default()
     }
 
     /// The number of orphan containers that the node reported.

@@ -4,8 +4,11 @@
 //! leader. The leader first sends the node's complete task set or checks the agent's copy, then sends sequenced
 //! increments. It commits reported statuses before acknowledging them.
 
+mod duplicates;
 pub(crate) mod heartbeats;
+mod orphans;
 pub(crate) mod relay;
+mod secrets;
 mod session;
 mod set;
 mod spans;
@@ -31,7 +34,7 @@ use quorate_base::{
 };
 use quorate_model::{NodeId, NodeStatus, Revision};
 use quorate_raft::Update;
-use quorate_state::{Object, State};
+use quorate_state::{Change, Object, State};
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{
     self as pb, agent_service_server::AgentService, session_request, session_response,
@@ -75,6 +78,7 @@ pub struct Dispatcher {
     standbys: Arc<AtomicUsize>,
     relays: Arc<relay::Relays>,
     heartbeats: Arc<heartbeats::HeartbeatCache>,
+    claims: Arc<duplicates::Claims>,
     /// Limits how many complete sets are built concurrently.
     sets: Arc<Semaphore>,
     /// How often an agent gets the complete set within its session, whether it asks for it or not.
@@ -90,7 +94,18 @@ impl Dispatcher {
         let relays = Arc::new(relay::Relays::new(ids));
         let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let (sets, standbys) = (Arc::new(Semaphore::new(threads.div_ceil(2))), Arc::default());
-        Self { core, leading, sessions, entered, standbys, relays, heartbeats, sets, resync }
+        Self {
+            core,
+            leading,
+            sessions,
+            entered,
+            standbys,
+            relays,
+            heartbeats,
+            claims: Arc::default(),
+            sets,
+            resync,
+        }
     }
 
     /// Spawns a task in the term's group that wakes sessions when their tasks change.
@@ -227,15 +242,17 @@ async fn wake(
                                 handle.dirty.notify_one();
                             }
                         }
-                        // Its lease expired, so it must register again.
-                        Object::Node(node) if node.status == NodeStatus::Down => {
+                        // Its lease expired or it was removed, so it must register again.
+                        Object::Node(node)
+                            if node.status == NodeStatus::Down || event.change == Change::Deleted =>
+                        {
                             if let Some(handle) = sessions.get(&node.id) {
                                 handle.superseded.cancel();
                             }
                         }
                         // The cluster version may have risen, which lets sessions store deferred facts.
                         Object::Settings(_) => sessions.values().for_each(|handle| handle.dirty.notify_one()),
-                        Object::Node(_) | Object::Job(_) | Object::Manager(_) => {}
+                        Object::Node(_) | Object::Job(_) | Object::Manager(_) | Object::Resource(_) => {}
                     }
                 }
             }
@@ -245,7 +262,7 @@ async fn wake(
                 // enough.
                 let view = view();
                 for (node, handle) in sessions.iter() {
-                    if view.node(*node).is_some_and(|node| node.status == NodeStatus::Down) {
+                    if view.node(*node).is_none_or(|node| node.status == NodeStatus::Down) {
                         handle.superseded.cancel();
                     }
                     handle.dirty.notify_one();
@@ -274,12 +291,14 @@ impl AgentService for Dispatcher {
         &self,
         request: Request<Streaming<pb::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
+        let caller = request.extensions().get::<quorate_pki::Identity>().cloned();
         let mut inbound = request.into_inner();
         let first = tokio::time::timeout(HELLO_DEADLINE, inbound.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no hello within 5s"))??;
         let Some(session_request::Body::Hello(hello)) = first.and_then(|m| m.body) else {
             return Err(Status::invalid_argument("the first message of a session must be a hello"));
         };
+        crate::ca::speaks_for(caller.as_ref(), &hello.node)?;
         let leading = self.leading.borrow().clone();
         Ok(Response::new(match leading {
             Some(leading) => self.begin(leading, hello, inbound),

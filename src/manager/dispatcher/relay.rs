@@ -141,12 +141,14 @@ impl Dispatcher {
         &self,
         request: Request<Streaming<pb::RelayRequest>>,
     ) -> Result<Response<ReceiverStream<Result<pb::RelayResponse, Status>>>, Status> {
+        let caller = request.extensions().get::<quorate_pki::Identity>().cloned();
         let mut hear = request.into_inner();
         let first = tokio::time::timeout(DIAL_DEADLINE, hear.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no hello within 5s"))??;
         let Some(relay_request::Body::Hello(hello)) = first.and_then(|m| m.body) else {
             return Err(Status::invalid_argument("the first message of a relay must be a hello"));
         };
+        crate::ca::speaks_for(caller.as_ref(), &hello.node)?;
         let waiting = {
             let mut all = lock(&self.relays.waiting);
             let meant = all.get(&hello.relay_id).is_some_and(|waiting| waiting.node.as_str() == hello.node);

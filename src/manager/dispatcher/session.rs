@@ -70,6 +70,7 @@ pub(super) struct Session {
     /// The lease sent to the agent when the session began; fixed for the session.
     lease: Duration,
     deferred: Option<Box<registration::DeferredFacts>>,
+    claim: Option<super::duplicates::Claim>,
 }
 
 /// The agent at the other end of a session.
@@ -114,10 +115,13 @@ impl Session {
         inbound: Streaming<pb::SessionRequest>,
     ) -> Self {
         let lease = dispatcher.core.node.view().settings().node_lease;
-        Self { dispatcher, leading, outbox, inbound, lease, deferred: None }
+        Self { dispatcher, leading, outbox, inbound, lease, deferred: None, claim: None }
     }
 
     pub(super) async fn run(mut self, hello: pb::Hello) -> Result<(), SessionError> {
+        if !Box::pin(self.claim_identity(&hello)).await? {
+            return Ok(());
+        }
         let (node, name) = match Box::pin(self.register(&hello)).await {
             Ok(registered) => registered,
             Err(SessionError::Refused(text)) => return Err(SessionError::Refused(text)),
@@ -193,9 +197,7 @@ impl Session {
                             reports.push(report.boxed());
                         }
                         Some(session_request::Body::Heartbeat(beat)) => {
-                            if self.heartbeat(&mut state, beat) {
-                                Box::pin(self.complete(&mut state, "mismatch")).await?;
-                            }
+                            Box::pin(self.take_heartbeat(&mut state, beat)).await?;
                         }
                         Some(session_request::Body::SetWanted(pb::SetWanted {})) => {
                             Box::pin(self.complete(&mut state, "asked")).await?;
@@ -315,18 +317,41 @@ impl Session {
         Ok(statuses::write(core, self.leading.clone(), state.node, state.name.clone(), batch))
     }
 
-    /// Handles a heartbeat. Returns whether the agent's set differs from the last one sent.
-    fn heartbeat(&self, state: &mut SessionState, beat: pb::Heartbeat) -> bool {
+    /// Responds to a heartbeat. Single-instance tasks run on a granted lease, so only a confirmed leader grants one.
+    async fn take_heartbeat(
+        &self,
+        state: &mut SessionState,
+        beat: pb::Heartbeat,
+    ) -> Result<(), SessionError> {
+        let request = beat.lease_request;
+        if self.heartbeat(state, beat) {
+            self.complete(state, "mismatch").await?;
+        }
+        if request != 0 {
+            let raft = &self.dispatcher.core.node;
+            if !raft.still_leads(self.leading.fence.term).await {
+                return Err(SessionError::Deposed);
+            }
+            if raft.view().node(state.node).is_some_and(|node| node.status == NodeStatus::Ready) {
+                self.ack_heartbeats(state, request);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a heartbeat. Returns whether the agent's set differs from the last one sent.
+    fn heartbeat(&self, state: &mut SessionState, mut beat: pb::Heartbeat) -> bool {
         let now = self.dispatcher.core.clock.monotonic();
         metrics::agent_heartbeat_lag(now.since(state.beat));
         state.beat = now.saturating_add(self.lease / BEATS_PER_LEASE);
         let acked = beat.applied_sequence.clamp(state.acked, state.sequence);
         metrics::agent_assignments_acked(acked - std::mem::replace(&mut state.acked, acked));
         let differs = beat.applied_sequence == state.sequence && beat.set_hash != state.hash;
+        beat.warnings.extend(self.claim.as_ref().and_then(|claim| claim.beat(now)));
         self.dispatcher.heartbeats.record(state.node, beat);
         state.beats += 1;
         if state.beats >= BEATS_PER_ACK {
-            self.ack_heartbeats(state);
+            self.ack_heartbeats(state, 0);
         }
         if differs {
             warn!(node = %state.name, sequence = state.sequence, "the agent's assignment set differs from the one sent");
@@ -335,11 +360,17 @@ impl Session {
     }
 
     /// Acknowledges heartbeats, including the manager list if it changed.
-    fn ack_heartbeats(&self, state: &mut SessionState) {
+    fn ack_heartbeats(&self, state: &mut SessionState, lease_granted: u64) {
         let view = self.dispatcher.core.node.view();
         let managers = managers_of(&view);
         let news = if managers == state.managers { Vec::new() } else { agent_addresses(&view) };
-        let heard = session_response::Body::Heard(pb::Heard { managers: news });
+        let replaced_orphans = self.dispatcher.heartbeats.replaced_orphans(&view, state.node);
+        let heard = session_response::Body::Heard(pb::Heard {
+            managers: news,
+            lease_granted,
+            replaced_orphans,
+            cluster_version: view.settings().version.0,
+        });
         // Do not block: the next response carries the same information.
         if self.outbox.try_send(Box::new(pb::SessionResponse { body: Some(heard) })).is_ok() {
             (state.managers, state.beats) = (managers, 0);
@@ -352,7 +383,8 @@ impl Session {
     }
 
     async fn refuse<T>(&self, reason: Reason, message: String) -> Result<T, SessionError> {
-        let refusal = pb::Refusal { reason: reason.to_string(), message: message.clone() };
+        let refusal =
+            pb::Refusal { reason: reason.to_string(), message: message.clone(), ..pb::Refusal::default() };
         self.send_body(session_response::Body::Refusal(refusal)).await?;
         Err(SessionError::Refused(message))
     }

@@ -27,13 +27,14 @@ pub(super) async fn write(
     name: Name,
     batch: pb::StatusBatch,
 ) -> Result<pb::StatusAck, WriteError> {
+    let version = core.node.view().settings().version;
     let mut marks = Vec::new();
     let mut reports: Vec<Report> = Vec::new();
     for status in batch.statuses {
         marks.push(pb::StatusMark { task_id: status.task_id, seq: status.seq });
         let task = status.task_id;
         match Report::try_from(status) {
-            Ok(report) => reports.push(report),
+            Ok(Report { task, status }) => reports.push(Report { task, status: status.limited_to(version) }),
             Err(invalid) => {
                 metrics::agent_statuses_refused("unreadable", 1);
                 warn!(node = %name, task, %invalid, "received a malformed task status");

@@ -1,14 +1,15 @@
 //! `snapshot`: backups of the whole cluster.
 
-use std::collections::BTreeMap;
+mod restore;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand, ValueHint};
-use quorate_base::{Clock, ClusterId, Rng, Timestamp};
-use quorate_raft::{Backup, RestoreTarget};
+use clap::{Subcommand, ValueHint};
+use quorate_base::{ClusterId, Timestamp};
+use quorate_raft::Backup;
 use quorate_wire::api::SaveSnapshotRequest;
 
 use super::cluster::recover;
@@ -17,11 +18,8 @@ use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print};
 use crate::cli::with_client;
-use crate::config;
-use crate::config::flags::ManagerRunArgs;
 use crate::failure::Failure;
 use crate::render::backup::Contents;
-use crate::render::recovery::{founded, founded_json};
 
 const SAVE_EXAMPLES: &str = "\
 Examples:
@@ -32,16 +30,6 @@ const INSPECT_EXAMPLES: &str = "\
 Examples:
   # Verify a backup
   quorate snapshot inspect monday.backup";
-
-const EXAMPLES: &str = "\
-The data directory must be empty. Use the same configuration and flags as for manager run. Jobs, tasks and
-nodes keep their IDs, and running tasks keep running. Start the other managers with empty data directories.
-
-Examples:
-  # Restore using a manager's configuration file
-  quorate snapshot restore monday.backup -c /etc/quorate/manager.toml
-  # Restore a single-manager cluster
-  quorate snapshot restore monday.backup --name m1 --data-dir /var/lib/quorate";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
@@ -61,20 +49,7 @@ pub(crate) enum SnapshotCommand {
         file: PathBuf,
     },
     /// Create a manager's data directory from a backup (offline)
-    Restore(Box<RestoreArgs>),
-}
-
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct RestoreArgs {
-    /// Backup file, or a snapshot from a manager's data directory
-    #[arg(value_hint = ValueHint::FilePath)]
-    file: PathBuf,
-    /// Restore even if managers of this cluster are running; they shut down and their state is discarded
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    manager: ManagerRunArgs,
+    Restore(Box<restore::RestoreArgs>),
 }
 
 /// Deletes a partial file on drop.
@@ -97,8 +72,9 @@ pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(),
     name.push(".part");
     let part = PathBuf::from(name);
     let mut saving = context.client.save_snapshot(SaveSnapshotRequest { read: context.read() }).await?;
-    // Job specs may contain secrets.
-    let open = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&part);
+    // Job specs may contain secrets, and a leftover file would keep its permissions.
+    drop(Unfinished(&part));
+    let open = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part);
     let mut out = open.map_err(failed)?;
     let _unfinished = Unfinished(&part);
     while let Some(bytes) = saving.next().await? {
@@ -152,56 +128,10 @@ fn show(printer: &Printer, global: &Global, backup: &Backup, path: &Path) -> Res
     }
 }
 
-/// Restoring starts a new epoch, which excludes the managers that are running.
-fn still_there(running: &[&str]) -> Failure {
-    let (names, verb) = (running.join(", "), if running.len() == 1 { "is running" } else { "are running" });
-    Failure::new(recover::CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
-        .hint("to replace a manager, start it with an empty data directory: it joins the others")
-        .hint(
-            "to roll back to the backup, stop the other managers first; --force shuts them down and discards their state",
-        )
-}
-
-pub(super) async fn restore(global: &Global, args: &RestoreArgs) -> Result<(), Failure> {
-    let config = config::manager::load(&args.manager, config::environment(), global.security.clone())?.config;
-    let backup = read(&args.file)?;
-    // Check the managers in the backup as well as the configured ones.
-    let listed = config.managers.iter().map(|(name, addr)| (addr.as_str(), name.as_str()));
-    let joined = config.join.iter().map(|addr| (addr.as_str(), addr.as_str()));
-    let known = backup.managers().map(|(name, addr)| (addr, name));
-    let all: BTreeMap<&str, &str> = joined.chain(known).chain(listed).collect();
-    let all = all.into_iter().map(|(addr, name)| (name, addr));
-    let running = match backup.still_running(all, &config.security).await {
-        Err(_) if args.force => Vec::new(),
-        running => running.map_err(|why| recover::cannot_check_peers(&why))?,
-    };
-    if !running.is_empty() && !args.force {
-        return Err(still_there(&running));
-    }
-    let founder = RestoreTarget {
-        path: config.data_dir,
-        name: config.name.to_string(),
-        advertised: quorate_raft::Advertised {
-            api_addr: config.api.advertised(config.api.listen),
-            agent_addr: config.agents.advertised(config.agents.listen),
-            version: config.version,
-        },
-        addr: config.raft.advertised(config.raft.listen),
-        managers: config.managers.into_iter().map(|(name, addr)| (name.to_string(), addr)).collect(),
-    };
-    let new = quorate_raft::restore(backup, founder, Clock::system().now(), &mut Rng::from_entropy()).await;
-    let new = new.map_err(recover::refused)?;
-    match global.output() {
-        Output::Name => print(&new.manager),
-        output if output.is_document() => Printer::new(global).document(&founded_json(&new)),
-        _ => print(&founded(&new)),
-    }
-}
-
 pub(super) fn dispatch(global: Global, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Save { file } => with_client(global, file, save),
         SnapshotCommand::Inspect { file } => inspect(&global, &file),
-        SnapshotCommand::Restore(args) => crate::cli::runtime()?.block_on(restore(&global, &args)),
+        SnapshotCommand::Restore(args) => crate::cli::runtime()?.block_on(restore::run(&global, &args)),
     }
 }

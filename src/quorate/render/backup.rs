@@ -29,6 +29,8 @@ pub(crate) struct Contents {
     tasks: usize,
     nodes: usize,
     requests: usize,
+    /// Whether it holds encrypted secrets or a CA key.
+    needs_unlock_key: bool,
     managers: Vec<Manager>,
 }
 
@@ -63,6 +65,7 @@ impl Contents {
             tasks: state.task_count(),
             nodes: state.nodes().count(),
             requests: state.request_count(),
+            needs_unlock_key: state.keyring_in_use(),
             managers,
         }
     }
@@ -75,9 +78,14 @@ impl Contents {
         };
         let managers: Vec<String> =
             self.managers.iter().map(|one| format!("{} {}", one.name, one.raft_address)).collect();
+        let key = if self.needs_unlock_key {
+            "\nneeds     the unlock key (quorate cluster unlock-key)"
+        } else {
+            ""
+        };
         format!(
             "cluster   {cluster}, epoch {}\nrevision  {} (term {})\nsaved     {saved}\nsize      {}\ndigest    {}\n\
-             managers  {}\nholds     jobs {}, tasks {}, nodes {}, request IDs {}",
+             managers  {}\nholds     jobs {}, tasks {}, nodes {}, request IDs {}{key}",
             self.epoch,
             self.revision,
             self.term,

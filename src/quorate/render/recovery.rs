@@ -134,8 +134,8 @@ fn names(voters: &[Voter]) -> String {
     voters.iter().map(|voter| voter.name.as_str()).collect::<Vec<_>>().join(" and ")
 }
 
-/// Describes the new epoch and the next steps.
-pub(crate) fn founded(new: &NewEpoch) -> String {
+/// Describes the new epoch and the next steps. `command` starts the manager.
+pub(crate) fn founded(new: &NewEpoch, command: Option<&str>, mtls: bool) -> String {
     let mut out = format!(
         "manager {} begins epoch {} of cluster {} at revision {}",
         new.manager, new.epoch, new.cluster, new.revision
@@ -144,7 +144,14 @@ pub(crate) fn founded(new: &NewEpoch) -> String {
         out.push_str(&format!("\nits previous data is kept in {}", kept.display()));
     }
     out.push_str(&format!("\nnext: start {}", new.manager));
-    if !new.others.is_empty() {
+    out.extend(command.map(|command| format!(" with {command}")));
+    if mtls {
+        for other in &new.others {
+            out.push_str(&format!(
+                "\nthen, to bring back {other}: quorate cluster token create --role manager --node {other}"
+            ));
+        }
+    } else if !new.others.is_empty() {
         out.push_str(&format!(
             "; then start {} with empty data directories so that they rejoin",
             new.others.join(", ")

@@ -184,7 +184,7 @@ impl OfflineStore {
     pub async fn answering(&self, security: &Security) -> Result<Vec<Voter>, EndpointError> {
         let asked = self.voters.iter().map(|voter| async {
             let alive = member_at(&voter.addr, self.cluster, security).await?;
-            Ok(alive.filter(|alive| alive.raft_id == voter.id.0).map(|_| voter.clone()))
+            Ok(alive.filter(|alive| [voter.id.0, 0].contains(&alive.raft_id)).map(|_| voter.clone()))
         });
         join_all(asked).await.into_iter().filter_map(Result::transpose).collect()
     }
@@ -204,16 +204,24 @@ impl OfflineStore {
 }
 
 /// Identifies the manager at `addr` if it belongs to `cluster`. Fails if `security` forbids the call.
+///
+/// A manager that has a certificate of the cluster but refuses the caller's is running too. Its response is empty.
 pub(crate) async fn member_at(
     addr: &str,
     cluster: ClusterId,
     security: &Security,
 ) -> Result<Option<pb::IdentifyResponse>, EndpointError> {
-    let endpoint = security.endpoint(Profile::Peer, addr)?;
-    let mut client = RaftServiceClient::new(quorate_pki::open(&endpoint));
+    let dialer = security.dialer(Profile::Peer, addr)?;
+    let mut client = RaftServiceClient::new(dialer.connect_lazy());
     let call = client.identify(Request::new(pb::IdentifyRequest { name: "recovery".to_owned() }));
-    let Ok(Ok(response)) = tokio::time::timeout(RESPONSE_TIMEOUT, call).await else { return Ok(None) };
-    let response = response.into_inner();
+    let response = match tokio::time::timeout(RESPONSE_TIMEOUT, call).await {
+        Ok(Ok(response)) => response.into_inner(),
+        Ok(Err(_)) if security.requires_authentication() => {
+            let handshake = tokio::time::timeout(RESPONSE_TIMEOUT, Box::pin(dialer.stream())).await;
+            return Ok(matches!(handshake, Ok(Ok(_))).then(pb::IdentifyResponse::default));
+        }
+        _ => return Ok(None),
+    };
     Ok(Some(response)
         .filter(|response| matches!(get_cluster(&response.cluster), Ok(Some(theirs)) if theirs == cluster)))
 }

@@ -1,7 +1,7 @@
 //! Resolves image tags to digests at submission, so that every task runs the same image.
 //!
-//! Managers never contact a registry; an agent asks its engine, using the node's credentials. Resolution is best
-//! effort, and failures become warnings.
+//! Managers never contact a registry; an agent asks its engine, using the job's or the node's credentials.
+//! Resolution is best effort, and failures become warnings.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,10 @@ use std::{
 };
 
 use futures::future::join_all;
-use quorate_model::{ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, RuntimeKind};
+use quorate_model::{
+    ClusterVersion, Constraint, ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus,
+    RuntimeKind,
+};
 use quorate_state::State;
 use quorate_wire::{
     agent::{ResolveOrder, relay_order::Order, relay_request::Body},
@@ -105,19 +108,32 @@ pub(in crate::api) fn drop_stale(job: &Job, spec: &mut JobSpec, mask: &[String])
 }
 
 impl Relays {
-    /// Fills in digests, and returns the errors for images that could not be resolved.
+    /// Fills in digests and the versions of secrets and configs, and returns the errors for images that could not be resolved.
     pub(in crate::api) async fn pin(&self, view: &State, spec: &mut JobSpec) -> Unpinned {
+        // The state machine pins these versions again, and reports what is missing.
+        if spec.containers.values().any(|container| container.references().next().is_some())
+            && let Ok(pinned) = quorate_state::secret::pin(view, &Arc::new(spec.clone()))
+        {
+            *spec = Arc::unwrap_or_clone(pinned);
+        }
+        let (namespace, constraints) = (&spec.namespace, spec.placement.constraints.as_slice());
         let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec()).cloned();
         let wait = self.core.at_most(RESOLVE_TIMEOUT + WRITE_MARGIN).saturating_sub(WRITE_MARGIN);
         let asked = spec.containers.iter_mut().map(async |(name, container)| {
-            let order = wants_pin(container)?;
+            let mut order = wants_pin(container)?;
             let before = stored.as_ref().and_then(|spec| spec.containers.get(name));
             if let Some(digest) = before.and_then(|before| still_pinned(before, container)) {
                 container.digest = Some(digest);
                 return None;
             }
             let image = order.image.clone();
-            let why = match tokio::time::timeout(wait, self.resolve(view, order)).await {
+            if let Some(reference) = container.registry_secret() {
+                match crate::secrets::value(&self.core, view, (namespace, &**container), &reference, None) {
+                    Ok(value) => order.registry_secret = value,
+                    Err(error) => return Some((image, error.to_string())),
+                }
+            }
+            let why = match tokio::time::timeout(wait, self.resolve(view, order, constraints)).await {
                 Ok(Ok(digest)) => {
                     container.digest = digest;
                     return None;
@@ -131,9 +147,21 @@ impl Relays {
     }
 
     /// The digest of an image; `None` when it has none, or when there is no node that could be asked.
-    async fn resolve(&self, view: &State, order: ResolveOrder) -> Result<Option<String>, ApiError> {
+    async fn resolve(
+        &self,
+        view: &State,
+        order: ResolveOrder,
+        constraints: &[Constraint],
+    ) -> Result<Option<String>, ApiError> {
         let mut last = None;
-        for (node, name) in self.resolver_nodes(view).await {
+        // Credentials go only to nodes that could run the job.
+        let allowed = |node: &Node| {
+            order.registry_secret.is_empty()
+                || (node.eligible
+                    && node.facts.supports(ClusterVersion::V2)
+                    && constraints.iter().all(|one| one.holds(node)))
+        };
+        for (node, name) in self.resolver_nodes(view, allowed).await {
             let order = Order::Resolve(order.clone());
             let asked = async { self.dispatcher.open_relay(node, &name, order).await?.hear().await };
             match asked.await {
@@ -148,9 +176,9 @@ impl Relays {
     }
 
     /// Connected nodes with Docker. After an election, waits for the first agent to reconnect.
-    async fn resolver_nodes(&self, view: &State) -> Vec<(NodeId, Name)> {
+    async fn resolver_nodes(&self, view: &State, allowed: impl Fn(&Node) -> bool) -> Vec<(NodeId, Name)> {
         let able = |n: &&Arc<Node>| {
-            n.status == NodeStatus::Ready && n.facts.runtimes.contains_key(&RuntimeKind::Docker)
+            n.status == NodeStatus::Ready && n.facts.runtimes.contains_key(&RuntimeKind::Docker) && allowed(n)
         };
         let mut able: Vec<_> = view.nodes().filter(able).map(|n| (n.id, n.name.clone())).collect();
         if !able.is_empty() {
@@ -166,7 +194,7 @@ impl Relays {
 /// The resolve request for a container that needs a digest.
 fn wants_pin(container: &ContainerSpec) -> Option<ResolveOrder> {
     let image = tag(container).filter(|_| container.digest.is_none())?.to_owned();
-    Some(ResolveOrder { image, fresh: container.pull == ImagePull::Always })
+    Some(ResolveOrder { image, fresh: container.pull == ImagePull::Always, ..ResolveOrder::default() })
 }
 
 /// The image reference, if it is a mutable tag that Docker may pull.
@@ -192,7 +220,8 @@ mod tests {
 
     #[test]
     fn only_tags_that_may_be_pulled_are_pinned() {
-        let order = |fresh| Some(ResolveOrder { image: "web:1".to_owned(), fresh });
+        let order =
+            |fresh| Some(ResolveOrder { image: "web:1".to_owned(), fresh, ..ResolveOrder::default() });
         assert_eq!(wants_pin(&container("web:1")), order(false));
         let always = ContainerSpec { pull: ImagePull::Always, ..container("web:1") };
         assert_eq!(wants_pin(&always), order(true), "a node may have an old one under that name");

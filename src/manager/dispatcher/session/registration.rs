@@ -14,6 +14,25 @@ pub(super) struct DeferredFacts {
 }
 
 impl Session {
+    /// Refuses the agent if another one with its identity is alive. Returns false if the agent or the term is gone first.
+    pub(super) async fn claim_identity(&mut self, hello: &pb::Hello) -> Result<bool, SessionError> {
+        let claimed = tokio::select! {
+            biased;
+            claimed = self.dispatcher.claims.claim(hello, &self.dispatcher.core.clock, self.lease) => claimed,
+            () = self.outbox.closed() => return Ok(false),
+            () = self.leading.group.cancelled() => return Ok(false),
+        };
+        match claimed {
+            Ok(claim) => self.claim = Some(claim),
+            Err(refusal) => {
+                let message = refusal.message.clone();
+                self.send_body(pb::session_response::Body::Refusal(refusal)).await?;
+                return Err(SessionError::Refused(message));
+            }
+        }
+        Ok(true)
+    }
+
     /// Validates the agent and writes its facts to the log if they changed.
     pub(super) async fn register(&mut self, hello: &pb::Hello) -> Result<(NodeId, Name), SessionError> {
         let view = self.dispatcher.core.node.view();
@@ -100,11 +119,11 @@ impl Session {
 /// Why a downgraded agent must not get the node's tasks: it would start them without the fields that it does not know.
 fn unsupported_task(view: &State, node: NodeId, facts: &NodeFacts) -> Option<String> {
     let mut specs = view.tasks_on(node).filter(|task| task.is_live()).filter_map(|task| view.spec_of(task));
-    let spec = specs.find(|spec| !facts.supports(spec.required_version()))?;
+    let spec = specs.find(|spec| !facts.supports(spec.agent_version()))?;
     Some(format!(
         "this agent does not support {}, which job {}/{} uses on this node: upgrade the agent, or wait until the node is \
          marked down and its tasks are replaced",
-        spec.newest_fields(),
+        spec.newest_agent_fields(),
         spec.namespace,
         spec.name,
     ))

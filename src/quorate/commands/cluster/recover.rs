@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 use quorate_base::{Clock, Rng};
-use quorate_pki::EndpointError;
+use quorate_pki::{EndpointError, Mode, Security, Tls};
 use quorate_raft::{OfflineStore, RecoveryError, Voter};
 use quorate_storage::{OpenError, StorageError};
 use serde_json::Value;
@@ -15,6 +15,7 @@ use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, confirm, print};
+use crate::config::tls::plaintext;
 use crate::failure::Failure;
 use crate::render::recovery::{Findings, founded, founded_json};
 
@@ -61,8 +62,7 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
         return Err(Failure::new(5, format!("{one} and {two} belong to different clusters"))
             .hint("pass data directories from a single cluster"));
     }
-    let security =
-        crate::cli::context::security(global, &Contexts::load()?.choose(global.context.as_deref())?)?;
+    let security = peer_security(global, &all[best])?;
     let (answering, leader) = tokio::join!(all[best].answering(&security), all[best].leader(&security));
     let (answering, leader) = match (answering, leader) {
         (Ok(answering), Ok(leader)) => (answering, leader),
@@ -112,8 +112,29 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
             printer.document(&found)
         }
         None if global.output() == Output::Name => print(&new.manager),
-        None => print(&format!("\n{}", founded(&new))),
+        None => print(&format!("\n{}", founded(&new, None, security.tls().is_some()))),
     }
+}
+
+/// The transport for checking the other managers. The context's credentials are not accepted on the Raft port.
+fn peer_security(global: &Global, store: &OfflineStore) -> Result<Security, Failure> {
+    if let Some(given) = global.security.and_then(plaintext) {
+        return Ok(given);
+    }
+    let Some(root) = store.state().ok().and_then(|state| Some(state.authority()?.root.clone())) else {
+        let saved =
+            crate::cli::context::security(global, &Contexts::load()?.choose(global.context.as_deref())?)?;
+        return Ok(plaintext(saved.mode()).unwrap_or_default());
+    };
+    let mut identities =
+        ["tls", "../tls"].into_iter().filter_map(|dir| Mode::Mtls.load(&store.path.join(dir)).ok());
+    let own = identities.find(|security| security.tls().is_some_and(|tls| tls.roots().contains(&root)));
+    own.map_or_else(|| trusting(&root), Ok)
+}
+
+/// A transport without credentials that recognizes the managers of the CA `root`.
+pub(crate) fn trusting(root: &str) -> Result<Security, Failure> {
+    Tls::client(Some(root), None).map(Security::Tls).map_err(|error| Failure::new(5, error.to_string()))
 }
 
 /// Other managers could not be checked, and continuing would shut down any that are running.
@@ -151,7 +172,7 @@ type Unusable = (String, String);
 fn inspect_all(args: &RecoverArgs) -> Result<(Vec<OfflineStore>, Vec<Unusable>), Failure> {
     let (mut found, mut unusable) = (Vec::new(), Vec::new());
     for path in &args.data_dirs {
-        match OfflineStore::open(path) {
+        match OfflineStore::open(&manager_dir(path)) {
             Ok(store) => found.push(store),
             Err(error @ RecoveryError::Open(OpenError::Locked { .. })) => return Err(refused(error)),
             Err(RecoveryError::Storage(error) | RecoveryError::Open(OpenError::Storage(error)))
@@ -163,6 +184,12 @@ fn inspect_all(args: &RecoverArgs) -> Result<(Vec<OfflineStore>, Vec<Unusable>),
         }
     }
     Ok((found, unusable))
+}
+
+/// The manager's data directory within a node's directory, or else `path` itself.
+pub(super) fn manager_dir(path: &Path) -> PathBuf {
+    let inner = path.join("manager");
+    if quorate_pki::is_enrolled(&path.join("tls")) && inner.is_dir() { inner } else { path.to_owned() }
 }
 
 /// A transient read error must not cause an older directory to be chosen.

@@ -1,4 +1,4 @@
-//! A minimal HTTP client for admin ports.
+//! Calls admin routes: on the port `HOST:PORT`, or through the API for `manager/NAME` and `node/NAME`.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use hyper::client::conn::http1;
 use hyper::header::HOST;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use quorate_wire::api::CallAdminRouteRequest;
 use tokio::net::TcpStream;
 
 use crate::cli::context::Context;
@@ -37,30 +38,39 @@ impl Response {
     }
 }
 
-impl Context {
-    /// The timeout of one admin request.
-    pub(super) fn admin_limit(&self) -> Duration {
-        self.global.timeout.map_or(LIMIT, |given| given.min(LIMIT))
-    }
+pub(super) async fn get(context: &Context, target: &str, path: &str) -> Result<Response, String> {
+    send(context, target, Method::GET, path, "").await
 }
 
-pub(super) async fn get(address: &str, path: &str, limit: Duration) -> Result<Response, String> {
-    within(address, Method::GET, path, "", limit).await
+pub(super) async fn put(context: &Context, target: &str, path: &str, body: &str) -> Result<Response, String> {
+    send(context, target, Method::PUT, path, body).await
 }
 
-pub(super) async fn put(address: &str, path: &str, body: &str, limit: Duration) -> Result<Response, String> {
-    within(address, Method::PUT, path, body, limit).await
-}
-
-async fn within(
-    address: &str,
+async fn send(
+    context: &Context,
+    target: &str,
     method: Method,
     path: &str,
     body: &str,
-    limit: Duration,
 ) -> Result<Response, String> {
-    let late = || format!("no response within {}", quorate_base::format_duration(limit));
-    tokio::time::timeout(limit, call(address, method, path, body)).await.unwrap_or_else(|_| Err(late()))
+    let limit = context.global.timeout.map_or(LIMIT, |given| given.min(LIMIT));
+    let (manager, node) = match target.split_once('/') {
+        Some(("manager", name)) => (name, ""),
+        Some(("node", name)) => ("", name),
+        _ => {
+            let late = |_| format!("no response within {}", quorate_base::format_duration(limit));
+            return tokio::time::timeout(limit, call(target, method, path, body)).await.map_err(late)?;
+        }
+    };
+    let [manager, node, method, path, body] = [manager, node, method.as_str(), path, body].map(str::to_owned);
+    let request = CallAdminRouteRequest { manager, node, method, path, body };
+    let response = context
+        .client
+        .with_deadline(limit)
+        .call_admin_route(request)
+        .await
+        .map_err(|error| error.to_string())?;
+    Ok(Response { status: u16::try_from(response.status).unwrap_or_default(), body: response.body.into() })
 }
 
 async fn call(address: &str, method: Method, path: &str, body: &str) -> Result<Response, String> {

@@ -145,6 +145,10 @@ impl Bundle {
         self.document("usage.json", usage.map_err(Failure::from));
         let mut addresses: Vec<(String, String)> = Vec::new();
         for node in reported.iter().filter(|node| !node.admin_address.is_empty()) {
+            if context.security.tls().is_some() {
+                addresses.push((format!("node/{}", node.node), node.node.clone()));
+                continue;
+            }
             // For a wildcard address, assume that the node name is its host name.
             let address = reachable(&format!("{}:0", node.node), &node.admin_address);
             match addresses.iter().find(|(taken, _)| *taken == address) {
@@ -177,7 +181,7 @@ impl Bundle {
             .map(|c| if c.is_ascii_alphanumeric() || ".-".contains(c) { c } else { '_' })
             .collect();
         for (path, file) in asked {
-            match admin::get(address, path, context.admin_limit()).await {
+            match admin::get(context, address, path).await {
                 // A failed readiness check is useful too.
                 Ok(response) if response.status == 200 || *path == "/readyz" => {
                     self.add(format!("admin/{dir}/{file}"), response.body.to_vec());
@@ -219,7 +223,7 @@ impl Bundle {
     }
 }
 
-/// Redacts environment values, arguments, and log and volume driver options at any depth.
+/// Redacts environment values, arguments, probe headers, and log and volume driver options at any depth.
 fn hide_secrets(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -235,8 +239,11 @@ fn hide_secrets(value: &mut Value) {
                         options.into_iter().flatten().for_each(|(_, value)| *value = HIDDEN.into());
                         hide_secrets(field);
                     }
+                    Value::Object(headers) if name == "headers" && headers.values().all(Value::is_string) => {
+                        headers.values_mut().for_each(|value| *value = HIDDEN.into());
+                    }
                     // Keep the program name.
-                    Value::Array(words) if name == "command" => {
+                    Value::Array(words) if name == "command" || name == "exec" => {
                         words.iter_mut().skip(1).for_each(|word| *word = HIDDEN.into());
                     }
                     Value::Array(words) if name == "args" => {

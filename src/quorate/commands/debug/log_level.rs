@@ -36,8 +36,8 @@ pub(super) async fn run(context: &Context, args: LogLevelArgs) -> Result<(), Fai
     let (mut levels, mut failures) = (Vec::new(), Vec::new());
     for address in &args.admin.find(context).await {
         let response = match &args.filter {
-            None => admin::get(address, &path, context.admin_limit()).await,
-            Some(filter) => admin::put(address, &path, filter, context.admin_limit()).await,
+            None => admin::get(context, address, &path).await,
+            Some(filter) => admin::put(context, address, &path, filter).await,
         };
         match response {
             Ok(response) if response.status == 200 => {

@@ -7,10 +7,11 @@ mod log_level;
 use std::net::SocketAddr;
 
 use clap::{Args, Subcommand};
+use quorate_wire::api::ListManagersRequest;
 
 use self::bundle::BundleArgs;
 use self::log_level::LogLevelArgs;
-use crate::cli::context::Context;
+use crate::cli::context::{Context, stale};
 use crate::failure::Failure;
 
 /// The default admin port of a manager.
@@ -26,8 +27,8 @@ pub(crate) enum DebugCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct AdminArgs {
-    /// Comma-separated admin addresses [default: as reported by each manager, or port 7480 of an unreachable
-    /// one]
+    /// Comma-separated admin addresses, or manager/NAME and node/NAME to go through the API [default: all
+    /// managers]
     #[arg(long = "admin", env = "QUORATE_ADMIN", value_name = "HOST:PORT", value_delimiter = ',')]
     pub(crate) addresses: Vec<String>,
 }
@@ -37,6 +38,12 @@ impl AdminArgs {
     async fn find(&self, context: &Context) -> Vec<String> {
         if !self.addresses.is_empty() {
             return self.addresses.clone();
+        }
+        // With TLS, admin ports serve only health and metrics.
+        if context.security.tls().is_some()
+            && let Ok(listed) = context.client.list_managers(ListManagersRequest { read: stale() }).await
+        {
+            return listed.managers.iter().map(|manager| format!("manager/{}", manager.name)).collect();
         }
         let responses = context.client.cluster_status_each().await;
         let mut found: Vec<String> = Vec::new();

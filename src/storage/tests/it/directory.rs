@@ -186,3 +186,16 @@ fn a_path_that_is_a_file_is_an_error() {
     let text = open(&file, "m1").unwrap_err().to_string();
     assert!(text.starts_with("creating the data directory failed at"), "{text}");
 }
+
+#[tokio::test]
+async fn new_and_existing_directories_become_private() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("m1");
+    for _ in 0..2 {
+        open(&dir, "m1").unwrap().storage.close().await;
+        assert_eq!(fs::metadata(&dir).unwrap().permissions().mode() & 0o777, 0o700);
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+}

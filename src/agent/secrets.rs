@@ -1,0 +1,131 @@
+//! The secrets and configs of tasks.
+//!
+//! Values are fetched when a task first needs them, and kept on a tmpfs until it ends. They therefore outlive the
+//! agent's process, but not a reboot.
+
+mod registry;
+mod store;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use quorate_pki::{Profile, Security};
+use quorate_wire::agent::secret_delivery_service_client::SecretDeliveryServiceClient;
+use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse};
+use tokio::sync::{Semaphore, watch};
+
+use crate::config::AgentConfig;
+use crate::runtime::{Unit, Work};
+use crate::session::SessionState;
+use crate::step::Fault;
+pub use registry::{Login, RegistrySecret};
+use store::Store;
+pub use store::{read_env, release_node};
+
+/// The time limit of one attempt, including the wait for a session.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of concurrent fetches, each of which has a connection.
+const MAX_FETCHES: usize = 4;
+/// Enough for the maximum number of values of the maximum size.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
+
+/// What a runtime must give a container.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Delivered {
+    /// Environment variables.
+    pub env: BTreeMap<String, String>,
+    /// A file on the tmpfs with the same variables, for [`read_env`].
+    pub env_file: Option<PathBuf>,
+    /// Files on the tmpfs, each with its path in the container.
+    pub mounts: Vec<(PathBuf, String)>,
+    /// Credentials for pulling the image.
+    pub registry: Option<RegistrySecret>,
+}
+
+impl fmt::Debug for Delivered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Delivered")
+            .field("env", &self.env.keys())
+            .field("mounts", &self.mounts)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Fetches and keeps the values of this node's tasks.
+#[derive(Debug)]
+pub(crate) struct Secrets {
+    store: Store,
+    security: Security,
+    agent_id: String,
+    session: OnceLock<watch::Receiver<SessionState>>,
+    fetches: Semaphore,
+}
+
+impl Secrets {
+    pub(crate) fn new(config: &AgentConfig, agent_id: &str) -> Self {
+        Self {
+            store: Store::new(config.secrets_dir.as_deref()),
+            security: config.security.clone(),
+            agent_id: agent_id.to_owned(),
+            session: OnceLock::new(),
+            fetches: Semaphore::new(MAX_FETCHES),
+        }
+    }
+
+    /// Fetches from the manager of this session from now on.
+    pub(crate) fn follow(&self, session: watch::Receiver<SessionState>) {
+        let _already = self.session.set(session);
+    }
+
+    /// Fills in `work.secrets`, fetching the values if the node does not have them. Cancel safe.
+    pub(crate) async fn prepare(&self, work: &mut Work) -> Result<(), Fault> {
+        if work.spec.references().next().is_none() {
+            return Ok(());
+        }
+        if !self.store.contains(&work.unit)? {
+            let fetched = Box::pin(self.fetch(&work.unit)).await;
+            let fetched = fetched
+                .map_err(|why| Fault::unavailable(format!("waiting for secrets and configs: {why}")))?;
+            self.store.write(&work.unit, &work.spec, &fetched)?;
+        }
+        work.secrets = self.store.read(&work.unit, &work.spec)?;
+        Ok(())
+    }
+
+    /// Deletes the values of a container that will not run again.
+    pub(crate) fn release(&self, unit: &Unit) {
+        self.store.remove(unit);
+    }
+
+    async fn fetch(&self, unit: &Unit) -> Result<FetchSecretsResponse, String> {
+        let call = async {
+            let _permit = self.fetches.acquire().await;
+            let address = self.manager().await.ok_or("the agent is stopping")?;
+            let dialer = self.security.dialer(Profile::Agent, &address).map_err(|error| error.to_string())?;
+            let client = SecretDeliveryServiceClient::new(dialer.connect_lazy());
+            let request = FetchSecretsRequest {
+                node: unit.owner.node.to_string(),
+                agent_id: self.agent_id.clone(),
+                task_id: unit.task.0,
+                container: unit.container.to_string(),
+            };
+            let response = client.max_decoding_message_size(MAX_RESPONSE_BYTES).fetch_secrets(request).await;
+            response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
+        };
+        tokio::time::timeout(FETCH_TIMEOUT, call).await.map_err(|_| "no manager responded")?
+    }
+
+    /// Waits for a session and returns its manager's address.
+    async fn manager(&self) -> Option<String> {
+        let mut session = self.session.get()?.clone();
+        loop {
+            if let SessionState::Connected { address, .. } = &*session.borrow_and_update() {
+                return Some(address.clone());
+            }
+            session.changed().await.ok()?;
+        }
+    }
+}

@@ -1,0 +1,267 @@
+//! One directory per container on a tmpfs, written once and then renamed into place.
+//!
+//! ```text
+//! ROOT/CLUSTER+NODE+EPOCH+TASK+CONTAINER/
+//!   env.json, registry    readable only by the agent
+//!   secrets/, configs/    open only to the agent and the user of a process task
+//! ```
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{
+    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown, fchown,
+};
+use std::path::{Path, PathBuf};
+
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use nix::unistd::geteuid;
+use quorate_model::options::format::file_mode;
+use quorate_model::secret::{DataKind, Reference, directory_variable, env_value, is_valid_target};
+use quorate_model::{ContainerSpec, RuntimeKind};
+use quorate_wire::agent::FetchSecretsResponse;
+
+use super::{Delivered, RegistrySecret};
+use crate::runtime::process::user;
+use crate::runtime::{Owner, Unit};
+use crate::step::Fault;
+
+const ENV: &str = "env.json";
+const REGISTRY: &str = "registry";
+const KINDS: [DataKind; 2] = [DataKind::Secret, DataKind::Config];
+
+/// A user and a group; `None` keeps the agent's.
+type FileOwner = (Option<u32>, Option<u32>);
+
+#[derive(Debug)]
+pub(super) struct Store {
+    root: PathBuf,
+}
+
+impl Store {
+    /// A store below `parent`, or a standard tmpfs. Existing containers need the same path after a reboot.
+    pub(super) fn new(parent: Option<&Path>) -> Self {
+        let uid = geteuid();
+        let standard =
+            || Path::new(if uid.is_root() && is_tmpfs(Path::new("/run")) { "/run" } else { "/dev/shm" });
+        Self { root: parent.unwrap_or_else(|| standard()).join(format!("quorate-secrets-{uid}")) }
+    }
+
+    fn dir(&self, unit: &Unit) -> PathBuf {
+        let Unit { owner, epoch, task, container, .. } = unit;
+        self.root.join(format!("{}+{}+{epoch}+{task}+{container}", owner.cluster, owner.node))
+    }
+
+    /// Any user could have created the root, if its parent is `/dev/shm`.
+    fn is_trusted(&self) -> bool {
+        let own = |meta: fs::Metadata| {
+            meta.is_dir() && meta.uid() == geteuid().as_raw() && meta.mode() & 0o066 == 0
+        };
+        fs::symlink_metadata(&self.root).is_ok_and(own)
+    }
+
+    fn fault(&self, why: impl std::fmt::Display) -> Fault {
+        Fault::permanent(format!("cannot keep secrets and configs in {}: {why}", self.root.display()))
+    }
+
+    /// Checks that the store is usable, and returns whether it has the container's values.
+    pub(super) fn contains(&self, unit: &Unit) -> Result<bool, Fault> {
+        if !self.root.parent().is_some_and(is_tmpfs) {
+            return Err(self.fault("it is not on a tmpfs; set the agent's secrets_dir to one"));
+        }
+        create_dir(&self.root, 0o711).map_err(|error| self.fault(error))?;
+        if !self.is_trusted() {
+            return Err(
+                self.fault("another user owns it or has access; remove it, or set the agent's secrets_dir")
+            );
+        }
+        Ok(self.dir(unit).join(ENV).is_file())
+    }
+
+    pub(super) fn write(
+        &self,
+        unit: &Unit,
+        spec: &ContainerSpec,
+        fetched: &FetchSecretsResponse,
+    ) -> Result<(), Fault> {
+        let user = spec.user.as_deref().filter(|_| spec.runtime == RuntimeKind::Process);
+        let owner = user.map(user::resolve).transpose()?.unzip();
+        self.remove(unit);
+        populate(&self.dir(unit), spec, fetched, owner).map_err(|error| {
+            self.remove(unit);
+            self.fault(error)
+        })
+    }
+
+    pub(super) fn read(&self, unit: &Unit, spec: &ContainerSpec) -> Result<Delivered, Fault> {
+        let dir = self.dir(unit);
+        let mount =
+            |reference: Reference<'_>| Some((dir.join(file_of(spec, &reference)?), reference.mount_point()?));
+        let registry = spec.registry_secret().map(|_| fs::read(dir.join(REGISTRY))).transpose();
+        Ok(Delivered {
+            env: read_env(&dir.join(ENV)).map_err(|error| self.fault(error))?,
+            env_file: Some(dir.join(ENV)),
+            mounts: spec.references().filter_map(mount).collect(),
+            registry: registry
+                .map_err(|error| self.fault(error))?
+                .and_then(|value| RegistrySecret::new(&value)),
+        })
+    }
+
+    pub(super) fn remove(&self, unit: &Unit) {
+        if self.is_trusted() {
+            let dir = self.dir(unit);
+            remove_dir(&staging(&dir));
+            remove_dir(&dir);
+        }
+    }
+}
+
+/// Deletes the values of all tasks of a node.
+pub fn release_node(secrets_dir: Option<&Path>, owner: &Owner) {
+    let (store, prefix) = (Store::new(secrets_dir), format!("{}+{}+", owner.cluster, owner.node));
+    let entries =
+        fs::read_dir(&store.root).ok().filter(|_| store.is_trusted()).into_iter().flatten().flatten();
+    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)) {
+        remove_dir(&entry.path());
+    }
+}
+
+/// Reads the variables in [`Delivered::env_file`].
+///
+/// # Errors
+/// The file is missing or damaged. The error never quotes it.
+pub fn read_env(path: &Path) -> io::Result<BTreeMap<String, String>> {
+    serde_json::from_slice(&fs::read(path)?).map_err(|_| io::ErrorKind::InvalidData.into())
+}
+
+fn is_tmpfs(path: &Path) -> bool {
+    statfs(path).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC)
+}
+
+fn staging(dir: &Path) -> PathBuf {
+    let mut path = dir.as_os_str().to_owned();
+    path.push("~");
+    path.into()
+}
+
+fn kind_dir(kind: DataKind) -> PathBuf {
+    format!("{kind}s").into()
+}
+
+/// The file of a reference, relative to the container's directory.
+fn file_of(spec: &ContainerSpec, reference: &Reference<'_>) -> Option<PathBuf> {
+    let path = match spec.runtime {
+        RuntimeKind::Process => reference.target()?.to_owned(),
+        RuntimeKind::Docker | RuntimeKind::Fake => reference.mount_point()?,
+    };
+    Some(kind_dir(reference.kind).join(path.trim_start_matches('/')))
+}
+
+fn populate(
+    dir: &Path,
+    spec: &ContainerSpec,
+    fetched: &FetchSecretsResponse,
+    owner: FileOwner,
+) -> io::Result<()> {
+    // No other user can enter it until it is complete.
+    let draft = staging(dir);
+    create_dir(&draft, 0o700)?;
+    let mut env = BTreeMap::new();
+    for kind in KINDS {
+        create_dir(&draft.join(kind_dir(kind)), 0o700)?;
+        chown(draft.join(kind_dir(kind)), owner.0, None)?;
+        if spec.runtime == RuntimeKind::Process {
+            env.insert(directory_variable(kind), dir.join(kind_dir(kind)).display().to_string());
+        }
+    }
+    for reference in spec.references() {
+        let unusable = |why: &str| io::Error::other(format!("{} {why}", reference.key()));
+        let value = fetched.values.get(&reference.key()).ok_or_else(|| unusable("was not delivered"))?;
+        let Some(options) = reference.options else {
+            create_file(&draft.join(REGISTRY), value, 0o600, (None, None))?;
+            continue;
+        };
+        if let Some(variable) = reference.env() {
+            env.insert(variable, env_value(value).ok_or_else(|| unusable("is not text"))?.to_owned());
+        }
+        let Some(file) = file_of(spec, &reference) else { continue };
+        if !reference.target().is_some_and(is_valid_target) {
+            return Err(unusable("has an invalid target"));
+        }
+        let mut parent = draft.clone();
+        for part in file.parent().into_iter().flatten() {
+            parent.push(part);
+            create_dir(&parent, 0o755)?;
+        }
+        let mode = file_mode(&options.mode).unwrap_or(0o444) & 0o777;
+        create_file(&draft.join(file), value, mode, (options.uid.or(owner.0), options.gid.or(owner.1)))?;
+    }
+    create_file(&draft.join(ENV), &serde_json::to_vec(&env)?, 0o600, (None, None))?;
+    fs::set_permissions(&draft, Permissions::from_mode(0o711))?;
+    fs::rename(&draft, dir)
+}
+
+/// Creates a directory with exactly this mode, whatever the umask. Leaves an existing one as it is.
+fn create_dir(path: &Path, mode: u32) -> io::Result<()> {
+    match DirBuilder::new().mode(mode).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|()| fs::set_permissions(path, Permissions::from_mode(mode))),
+    }
+}
+
+fn create_file(path: &Path, content: &[u8], mode: u32, (uid, gid): FileOwner) -> io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    file.write_all(content)?;
+    file.set_permissions(Permissions::from_mode(mode))?;
+    fchown(&file, uid, gid)
+        .map_err(|error| io::Error::other(format!("uid and gid need an agent that runs as root: {error}")))
+}
+
+fn remove_dir(path: &Path) {
+    if let Err(error) = fs::remove_dir_all(path)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, path = %path.display(), "cannot delete a task's secrets");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::options::DataReference;
+
+    use super::*;
+    use crate::runtime::tests::unit;
+
+    #[test]
+    fn values_are_private_and_leave_nothing_behind() {
+        let parent = tempfile::tempdir_in("/dev/shm").unwrap();
+        let store = Store::new(Some(parent.path()));
+        let mut spec = ContainerSpec::default();
+        let [name, target, env, mode] = ["db", "a/b", "DB", "0400"].map(str::to_owned);
+        spec.options.secrets.push(DataReference { name, target, env, mode, ..DataReference::default() });
+        let fetched = FetchSecretsResponse { values: [("secret/db".to_owned(), "hunter2\n".into())].into() };
+        assert!(!store.contains(&unit(1)).unwrap());
+        store.write(&unit(1), &spec, &fetched).unwrap();
+        let delivered = store.read(&unit(1), &spec).unwrap();
+        let (file, target) = &delivered.mounts[0];
+        assert_eq!((delivered.env["DB"].as_str(), target.as_str()), ("hunter2", "/run/secrets/a/b"));
+        assert_eq!(fs::read_to_string(file).unwrap(), "hunter2\n");
+        let paths = [file.clone(), store.dir(&unit(1)).join(ENV), store.dir(&unit(1)).join("secrets")];
+        assert_eq!(paths.map(|path| fs::metadata(path).unwrap().mode() & 0o777), [0o400, 0o600, 0o700]);
+        assert!(!format!("{delivered:?} {fetched:?}").contains("hunter2"));
+        store.remove(&unit(1));
+        spec.options.secrets[0].target = "../../escaped".to_owned();
+        assert!(store.write(&unit(2), &spec, &fetched).unwrap_err().message.contains("invalid target"));
+        assert_eq!(fs::read_dir(&store.root).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_unsafe_location_is_refused() {
+        let parent = tempfile::tempdir_in("/dev/shm").unwrap();
+        let refusal = |parent: &Path| Store::new(Some(parent)).contains(&unit(1)).unwrap_err().message;
+        assert!(refusal(&parent.path().join("missing")).contains("not on a tmpfs"));
+        create_dir(&Store::new(Some(parent.path())).root, 0o777).unwrap();
+        assert!(refusal(parent.path()).contains("another user"));
+    }
+}

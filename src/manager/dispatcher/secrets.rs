@@ -1,0 +1,54 @@
+//! Delivers secrets and configs to the node of a live task.
+
+use std::collections::BTreeMap;
+
+use quorate_model::TaskId;
+use quorate_pki::Identity;
+use quorate_wire::{
+    agent::{
+        FetchSecretsRequest, FetchSecretsResponse,
+        secret_delivery_service_server::{SecretDeliveryService, SecretDeliveryServiceServer},
+    },
+    status::{ApiError, Reason},
+};
+use tonic::{Request, Response, Status};
+
+use super::Dispatcher;
+
+impl Dispatcher {
+    /// The delivery service, for the agent port.
+    pub(crate) fn secret_service(&self) -> SecretDeliveryServiceServer<Self> {
+        SecretDeliveryServiceServer::new(self.clone())
+    }
+}
+
+#[tonic::async_trait]
+impl SecretDeliveryService for Dispatcher {
+    async fn fetch_secrets(
+        &self,
+        request: Request<FetchSecretsRequest>,
+    ) -> Result<Response<FetchSecretsResponse>, Status> {
+        let (caller, body) = (request.extensions().get::<Identity>(), request.get_ref());
+        crate::ca::speaks_for(caller, &body.node)?;
+        // A stale view could show a task that has since been stopped.
+        let view = self.core.view(None).await?;
+        let id = TaskId(body.task_id);
+        let assigned = || {
+            let task = view.task(id).filter(|task| task.is_live())?;
+            view.node(task.node?)
+                .filter(|node| node.name.as_str() == body.node && node.agent == body.agent_id)?;
+            let spec = view.spec_of(task)?;
+            let (_, container) = spec.containers.iter().find(|(name, _)| name.as_str() == body.container)?;
+            Some((&spec.namespace, &**container))
+        };
+        let (namespace, container) = assigned().ok_or_else(|| {
+            ApiError::new(Reason::PermissionDenied, format!("{id} is not a live task of this node"))
+        })?;
+        let mut values = BTreeMap::new();
+        for reference in container.references() {
+            let value = crate::secrets::value(&self.core, &view, (namespace, container), &reference, caller)?;
+            values.insert(reference.key(), value);
+        }
+        Ok(Response::new(FetchSecretsResponse { values }))
+    }
+}

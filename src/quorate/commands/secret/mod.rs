@@ -1,0 +1,230 @@
+//! `secret` and `config`
+
+mod args;
+pub(crate) mod input;
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::Path;
+
+use quorate_model::secret::{DataKind, check_name, check_object};
+use quorate_wire::api::{self, DataObject};
+use serde_json::{Value, json};
+
+pub(crate) use self::args::{ConfigCommand, SecretCommand};
+use self::args::{RemoveArgs, RotateArgs, ValueArgs};
+use super::job::write::{Accepted, settle};
+use crate::cli::context::{Context, JobKey};
+use crate::cli::global::Global;
+use crate::cli::list::ListArgs;
+use crate::cli::print::{confirm, print};
+use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::{pages, watch, with_client};
+use crate::failure::Failure;
+use crate::render::secret::{COLUMNS, details};
+use crate::render::table::draw;
+
+pub(super) fn dispatch(global: Global, command: SecretCommand) -> Result<(), Failure> {
+    let kind = DataKind::Secret;
+    match command {
+        SecretCommand::Create(args) => with_client(global, (kind, args), create),
+        SecretCommand::Ls(args) => with_client(global, (kind, args), list),
+        SecretCommand::Inspect { name } => with_client(global, name, inspect_secret),
+        SecretCommand::Rotate(args) => with_client(global, (kind, args), rotate),
+        SecretCommand::Rm(args) => with_client(global, (kind, args), remove),
+    }
+}
+
+pub(super) fn dispatch_config(global: Global, command: ConfigCommand) -> Result<(), Failure> {
+    let kind = DataKind::Config;
+    match command {
+        ConfigCommand::Create(args) => with_client(global, (kind, args), create),
+        ConfigCommand::Ls(args) => with_client(global, (kind, args), list),
+        ConfigCommand::Inspect { name, value } => with_client(global, (name, value), inspect_config),
+        ConfigCommand::Rotate(args) => with_client(global, (kind, args), rotate),
+        ConfigCommand::Rm(args) => with_client(global, (kind, args), remove),
+    }
+}
+
+/// Parses `NAME` or `NAMESPACE/NAME`.
+fn qualify(context: &Context, text: &str) -> Result<(String, String), Failure> {
+    let default = context.namespace.as_ref().map_or("default", |namespace| namespace.as_str());
+    let (namespace, name) = text.split_once('/').unwrap_or((default, text));
+    check_name("name", name).map_err(|invalid| Failure::new(5, invalid.reason))?;
+    let namespace = api::namespace(namespace).map_err(|error| Failure::of_api(&error))?;
+    Ok((namespace.to_string(), name.to_owned()))
+}
+
+/// A value to write.
+struct Input {
+    namespace: String,
+    name: String,
+    value: Vec<u8>,
+    labels: BTreeMap<String, String>,
+}
+
+fn load(context: &Context, kind: DataKind, args: &ValueArgs) -> Result<Input, Failure> {
+    let (namespace, name) = qualify(context, &args.name)?;
+    let labels = args.labels.iter().map(|label| label.split_once('=').unwrap_or((label, "")));
+    let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+    let file = match kind {
+        DataKind::Secret => input::require_private(context).map(|()| args.file.as_deref())?,
+        DataKind::Config => args.file.as_deref().or(Some(Path::new("-"))),
+    };
+    let value = input::read(&context.global, file, "value")?;
+    check_object(kind, &name, &labels, value.len())
+        .map_err(|list| Failure::new(5, format!("invalid {kind} {namespace}/{name}: {list}")))?;
+    Ok(Input { namespace, name, value, labels })
+}
+
+async fn create(context: &Context, (kind, args): (DataKind, ValueArgs)) -> Result<(), Failure> {
+    let Input { namespace, name, value, labels } = load(context, kind, &args)?;
+    let (full, value, request_id) = (format!("{namespace}/{name}"), value.into(), context.request_id(1)?);
+    let text = || format!("{kind} {full}: created");
+    match kind {
+        DataKind::Secret => {
+            let request = api::CreateSecretRequest { namespace, name, value, labels, request_id };
+            context.written(&context.client.create_secret(request).await?, &full, text)
+        }
+        DataKind::Config => {
+            let request = api::CreateConfigRequest { namespace, name, value, labels, request_id };
+            context.written(&context.client.create_config(request).await?, &full, text)
+        }
+    }
+}
+
+async fn rotate(context: &Context, (kind, args): (DataKind, RotateArgs)) -> Result<(), Failure> {
+    let Input { namespace, name, value, labels } = load(context, kind, &args.value)?;
+    let (full, value, request_id) = (format!("{namespace}/{name}"), value.into(), context.request_id(1)?);
+    let start = context.clock.monotonic();
+    let (document, object, revision, unchanged, jobs) = match kind {
+        DataKind::Secret => {
+            let request = api::RotateSecretRequest { namespace, name, value, labels, request_id };
+            let done = context.client.rotate_secret(request).await?;
+            (json!(done), done.secret, done.revision, done.unchanged, done.updated_jobs)
+        }
+        DataKind::Config => {
+            let request = api::RotateConfigRequest { namespace, name, value, labels, request_id };
+            let done = context.client.rotate_config(request).await?;
+            (json!(done), done.config, done.revision, done.unchanged, done.updated_jobs)
+        }
+    };
+    let DataObject { namespace, version, .. } = object.unwrap_or_default();
+    context.written(&document, &full, || match Vec::from_iter(jobs.keys().cloned()).join(", ").as_str() {
+        _ if unchanged => format!("{kind} {full}: unchanged at version {version}"),
+        "" => format!("{kind} {full}: rotated to version {version}; no running service follows it"),
+        names => format!("{kind} {full}: rotated to version {version}; updating {names}"),
+    })?;
+    if args.detach {
+        return Ok(());
+    }
+    let deploying = |(name, version)| {
+        Accepted::deploying(JobKey { namespace: namespace.clone(), name }, revision, Some(version))
+    };
+    settle(context, jobs.into_iter().map(deploying).collect(), start).await
+}
+
+async fn remove(context: &Context, (kind, args): (DataKind, RemoveArgs)) -> Result<(), Failure> {
+    let names = args.names.iter().map(|text| qualify(context, text)).collect::<Result<Vec<_>, _>>()?;
+    let request_id = context.request_id(names.len())?;
+    confirm(&context.global, &format!("Delete every version of {kind} {}?", args.names.join(", ")))?;
+    let (client, mut failures) = (&context.client, Vec::new());
+    for (namespace, name) in names {
+        let (full, request_id) = (format!("{namespace}/{name}"), request_id.clone());
+        let deleted = match kind {
+            DataKind::Secret => {
+                let request = api::DeleteSecretRequest { namespace, name, request_id };
+                client.delete_secret(request).await.map(|done| json!(done))
+            }
+            DataKind::Config => {
+                let request = api::DeleteConfigRequest { namespace, name, request_id };
+                client.delete_config(request).await.map(|done| json!(done))
+            }
+        };
+        match deleted {
+            Ok(document) => context.written(&document, &full, || format!("{kind} {full}: deleted"))?,
+            Err(error) => failures.push(error.into()),
+        }
+    }
+    Failure::of_all(failures).map_or(Ok(()), Err)
+}
+
+async fn list(context: &Context, (kind, args): (DataKind, ListArgs)) -> Result<(), Failure> {
+    if !args.watch {
+        return show_list(context, kind, &args).await;
+    }
+    if !redraws(context) {
+        return Err(Failure::new(
+            2,
+            format!("{kind}s have no change events: --watch needs a table on a terminal"),
+        ));
+    }
+    redraw(context, Refresh { watch: None, tick: watch::TICK }, async || {
+        show_list(context, kind, &args).await
+    })
+    .await
+}
+
+async fn show_list(context: &Context, kind: DataKind, args: &ListArgs) -> Result<(), Failure> {
+    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
+    let (printer, read) = (&context.printer, context.read());
+    let (document, rows) = match kind {
+        DataKind::Secret => {
+            let request = api::ListSecretsRequest { namespace, selector, read, ..Default::default() };
+            let mut all = pages::secrets(context, request).await?;
+            printer.choose(COLUMNS, &mut all.secrets, args)?;
+            (json!(all), all.secrets)
+        }
+        DataKind::Config => {
+            let request = api::ListConfigsRequest { namespace, selector, read, ..Default::default() };
+            let mut all = pages::configs(context, request).await?;
+            printer.choose(COLUMNS, &mut all.configs, args)?;
+            (json!(all), all.configs)
+        }
+    };
+    if args.watch {
+        clear()?;
+    }
+    printer.list(&document, &rows, full_name, || match rows.as_slice() {
+        [] => Ok(format!("no {kind}s")),
+        rows => draw(COLUMNS, rows, &printer.layout(args), printer.now()),
+    })
+}
+
+async fn inspect_secret(context: &Context, text: String) -> Result<(), Failure> {
+    let (namespace, name) = qualify(context, &text)?;
+    let found =
+        context.client.get_secret(api::GetSecretRequest { namespace, name, read: context.read() }).await?;
+    show(context, DataKind::Secret, &json!(found), &found.secret.unwrap_or_default())
+}
+
+async fn inspect_config(context: &Context, (text, value): (String, bool)) -> Result<(), Failure> {
+    let (text, version) = text.split_once('@').unwrap_or((&text, "0"));
+    let version = version
+        .parse()
+        .map_err(|_| Failure::new(5, format!("invalid version {version:?}: expected a number")))?;
+    let (namespace, name) = qualify(context, text)?;
+    let request = api::GetConfigRequest { namespace, name, version, read: context.read() };
+    let found = context.client.get_config(request).await?;
+    if !value {
+        return show(context, DataKind::Config, &json!(found), &found.config.unwrap_or_default());
+    }
+    let mut out = io::stdout();
+    if out.is_terminal() {
+        let text = String::from_utf8_lossy(&found.value);
+        return text
+            .lines()
+            .try_for_each(|line| print(&line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}")));
+    }
+    out.write_all(&found.value).and_then(|()| out.flush()).map_err(|error| Failure::output(&error))
+}
+
+fn show(context: &Context, kind: DataKind, document: &Value, object: &DataObject) -> Result<(), Failure> {
+    let (full, layout) = (full_name(object), context.printer.layout(&ListArgs::default()));
+    let details = details(object, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
+    context.written(document, &full, || format!("{kind} {full}: version {}\n{details}", object.version))
+}
+
+fn full_name(object: &DataObject) -> String {
+    format!("{}/{}", object.namespace, object.name)
+}

@@ -6,15 +6,18 @@ use axum::http::HeaderMap;
 use axum::response::Response;
 use quorate_base::{TaskKind, format_duration};
 use quorate_model::Resources;
-use quorate_pki::Listener;
+use quorate_pki::{Listener, Security};
 use quorate_telemetry::logging::LogHandle;
 use quorate_telemetry::process::Process;
-use quorate_telemetry::{admin, recorder};
+use quorate_telemetry::{admin, metrics, recorder};
+use quorate_wire::agent::AdminOrder;
+use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::config::{AgentConfig, Storage};
+use crate::config::{AgentConfig, OUTAGE_GRACE, Storage};
+use crate::runner::Core;
 use crate::{Agent, SessionState};
 
 #[derive(Clone)]
@@ -24,7 +27,8 @@ struct Admin {
 }
 
 impl Agent {
-    /// Serves probes and metrics on `listener` while the agent runs, and the log routes if `log` is given.
+    /// Serves probes and metrics on `listener` while the agent runs, and the log routes if `log` is given. In a cluster
+    /// that authenticates, all but probes and metrics are served only through a manager's API.
     ///
     /// # Errors
     /// The metrics recorder cannot be installed.
@@ -33,21 +37,43 @@ impl Agent {
         listener: Listener,
         log: Option<LogHandle>,
     ) -> Result<(), recorder::InstallError> {
+        let loopback = matches!(self.security, Security::PlaintextLoopback);
+        let exposure = admin::Exposure::new(self.security.requires_authentication(), loopback);
+        let routes = admin::expose(self.admin_routes(log)?, exposure);
+        tracing::info!(address = %listener.local_addr(), "admin server listening");
+        self.set_admin_address(listener.local_addr().to_string());
+        let server = async move { axum::serve(listener.into_tcp(), routes).await };
+        self.watched().1.spawn(TaskKind::critical("admin server"), server);
+        Ok(())
+    }
+
+    /// Serves the admin routes only through the managers' API, for an agent without an admin port.
+    ///
+    /// # Errors
+    /// The metrics recorder cannot be installed.
+    pub fn relay_admin(&self, log: Option<LogHandle>) -> Result<(), recorder::InstallError> {
+        self.admin_routes(log).map(drop)
+    }
+
+    fn admin_routes(&self, log: Option<LogHandle>) -> Result<Router, recorder::InstallError> {
         let process = Process::new(vec![("main", Handle::current().metrics())]);
         let (session, tasks) = self.watched();
-        let common = admin::routes(recorder::install()?, process, log, tasks, || &[]);
+        let common = admin::routes(recorder::install()?, process, log, tasks, metrics::manager_gauges);
         let state = Admin { node: self.status().node.to_string(), session };
         let routes = Router::new()
             .route("/livez", admin::probe_route(livez))
             .route("/readyz", admin::probe_route(readyz));
         let routes = routes.with_state(state).merge(admin::settings(self.settings().clone()));
-        tracing::info!(address = %listener.local_addr(), "admin server listening");
-        self.set_admin_address(listener.local_addr().to_string());
-        tasks.spawn(TaskKind::critical("admin server"), async move {
-            axum::serve(listener.into_tcp(), routes.merge(common)).await
-        });
-        Ok(())
+        Ok(self.core.admin_routes.get_or_init(|| routes.merge(common)).clone())
     }
+}
+
+/// Calls an admin route for a manager, which has authorized the caller. Returns the status and the body.
+pub(crate) async fn call(core: &Core, order: AdminOrder) -> Result<(u16, prost::bytes::Bytes), ApiError> {
+    let routes = core.admin_routes.get().cloned();
+    let routes =
+        routes.ok_or_else(|| ApiError::new(Reason::Unsupported, "this agent has no admin routes"))?;
+    Ok(admin::call(routes, &order.method, &order.path, order.body).await)
 }
 
 /// The effective settings, keyed as in the configuration file. The destructuring is exhaustive so that each new
@@ -66,6 +92,7 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
         orphan_grace,
         standby_after: _,
         pressure,
+        secrets_dir,
     } = config;
     let data_dir = match storage {
         Storage::Directory(path) => Some(path),
@@ -87,7 +114,12 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
         },
         "managers": managers,
         "runtimes": runtimes.wanted().iter().map(|kind| kind.as_str()).collect::<Vec<_>>(),
-        "docker": docker.map(|docker| json!({ "socket": docker.socket, "auth_file": docker.auth_file })),
+        "docker": docker.map(|docker| json!({
+            "socket": docker.socket,
+            "auth_file": docker.auth_file,
+            "outage_grace": format_duration(docker.outage_grace.unwrap_or(OUTAGE_GRACE)),
+        })),
+        "secrets_dir": secrets_dir,
         "logs": { "max_size": logs.file_bytes, "max_files": logs.files },
         "orphan_grace": format_duration(*orphan_grace),
         "pressure": pressure.map(|pressure| json!({

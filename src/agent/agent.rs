@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::config::{AgentConfig, ConfigError, Storage};
 use crate::data_dir::{DataDir, DataDirError, Identity};
 use crate::facts;
+use crate::lease::Lease;
 use crate::ledger::Ledger;
 use crate::machine::Machine;
 use crate::relay::Relays;
@@ -23,8 +24,9 @@ use crate::runtime::docker::DockerRuntime;
 use crate::runtime::fake::FakeRuntime;
 use crate::runtime::process::ProcessRuntime;
 use crate::runtime::set::{Offer, Runtimes};
+use crate::secrets::Secrets;
 use crate::session::{Session, SessionState};
-use crate::worker::Worker;
+use crate::worker::{Orphans, Worker};
 
 /// Shutdown timeout for the agent's own loops. Tasks keep running.
 const SHUTDOWN: Duration = Duration::from_secs(5);
@@ -68,7 +70,8 @@ pub struct AgentStatus {
 pub struct Agent {
     node: Name,
     identity: Identity,
-    core: Arc<Core>,
+    pub(crate) core: Arc<Core>,
+    pub(crate) security: quorate_pki::Security,
     session: watch::Receiver<SessionState>,
     tasks: TaskGroup,
     data_dir: Option<DataDir>,
@@ -105,15 +108,20 @@ impl Agent {
             ledger,
             reporter: Reporter::default(),
             runtimes,
+            lease: Lease::open(data_dir.as_ref().map(DataDir::lease), clock.clone()),
+            orphans: Orphans::new(config.orphan_grace),
+            secrets: Secrets::new(&config, &identity.agent_id),
             clock,
             facts,
             rng: Mutex::new(rng),
             starts: identity.starts,
             admin: std::sync::OnceLock::new(),
+            admin_routes: std::sync::OnceLock::new(),
         });
         let (node, settings) = (config.node.clone(), crate::admin::settings(&config));
+        let security = config.security.clone();
         let group = tasks.child("tasks");
-        let worker = Arc::new(Worker::new(Arc::clone(&core), node.clone(), group, config.orphan_grace));
+        let worker = Arc::new(Worker::new(Arc::clone(&core), node.clone(), group));
         let relays = Arc::new(Relays::new(
             Arc::clone(&core),
             Arc::clone(&worker),
@@ -125,10 +133,11 @@ impl Agent {
         let session =
             Session::new(Arc::clone(&core), session_worker, Arc::clone(&machine), relays, config, identified);
         let state = session.state();
+        core.secrets.follow(session.state());
         worker.resume();
         spawn_loops(&tasks, &core, worker, machine, session);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
-        Ok(Self { node, identity, core, session: state, tasks, data_dir, settings })
+        Ok(Self { node, identity, core, security, session: state, tasks, data_dir, settings })
     }
 
     /// Waits until a session is established and the complete assignment set is applied.
@@ -216,7 +225,11 @@ fn build_runtimes(
 ) -> Vec<Arc<dyn Runtime>> {
     let mut all: Vec<Arc<dyn Runtime>> = Vec::new();
     if let Some(docker) = &config.runtimes.docker {
-        all.push(Arc::new(DockerRuntime::new(docker.clone(), clock.clone())));
+        let runtime = DockerRuntime::new(docker.clone(), clock.clone());
+        all.push(Arc::new(match data_dir {
+            Some(data_dir) => runtime.with_image_list(data_dir.images()),
+            None => runtime,
+        }));
     }
     if let (Some(process), Some(data_dir)) = (&config.runtimes.process, data_dir) {
         let group = tasks.child("shims");
@@ -244,11 +257,6 @@ fn spawn_loops(
     let measuring = Arc::clone(&worker);
     tasks.spawn(TaskKind::critical("measure"), async move {
         machine.measure(&measuring).await;
-        Ok::<_, Infallible>(())
-    });
-    let recording = Arc::clone(&worker);
-    tasks.spawn(TaskKind::critical("health"), async move {
-        recording.watch_health().await;
         Ok::<_, Infallible>(())
     });
     tasks.spawn(TaskKind::critical("sweep"), async move {

@@ -78,6 +78,8 @@ pub struct DockerConfig {
     pub logs: LogLimits,
     /// Registry credentials in the format of Docker's `config.json`. Defaults to the user's file, if any.
     pub auth_file: Option<PathBuf>,
+    /// How long the engine may be unreachable before its tasks are replaced. Defaults to [`OUTAGE_GRACE`].
+    pub outage_grace: Option<Duration>,
 }
 
 /// The runtimes that the agent offers.
@@ -131,8 +133,12 @@ pub struct AgentConfig {
     pub standby_after: [Duration; 2],
     /// Disk and memory pressure thresholds. `None` disables the checks.
     pub pressure: Option<Pressure>,
+    /// A directory on tmpfs for the secrets of tasks. `None` selects the default.
+    pub secrets_dir: Option<PathBuf>,
 }
 
+/// How long a runtime may be unavailable by default. This outlasts an engine restart.
+pub const OUTAGE_GRACE: Duration = Duration::from_secs(60);
 /// How long an orphaned container is kept by default.
 pub const ORPHAN_GRACE: Duration = Duration::from_secs(60);
 /// The default delay before opening standby streams. It avoids tripling the connections while thousands of agents
@@ -198,7 +204,7 @@ impl AgentConfig {
             return Err(ConfigError::NoManager);
         }
         for manager in &self.managers {
-            self.security.endpoint(Profile::Agent, manager)?;
+            self.security.dialer(Profile::Agent, manager)?;
         }
         if self.runtimes.wanted().is_empty() {
             return Err(ConfigError::NoRuntime);
@@ -237,6 +243,7 @@ mod tests {
             orphan_grace: ORPHAN_GRACE,
             standby_after: STANDBY_AFTER,
             pressure: None,
+            secrets_dir: None,
         }
     }
 

@@ -1,10 +1,10 @@
-//! The agent's data directory: identity and locking.
-//!
-//! It contains `lock` (with the agent's PID), `identity.json`, `ledger` and the process runtime's `tasks/`.
+//! The agent's data directory: identity and locking. Only its owner can read it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use nix::fcntl::{Flock, FlockArg};
 use quorate_base::{Clock, Rng, next_incarnation};
@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::durable;
+use crate::ledger::Ledger;
 
 /// The identity file.
 const IDENTITY: &str = "identity.json";
@@ -199,6 +200,10 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Identity::fresh(node, rng),
             Err(error) => return Err(damaged(durable::text(&error))),
         };
+        // This fails in a directory that belongs to another user, where the agent must still supervise its tasks.
+        if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
+            tracing::warn!(path = %path.display(), %error, "cannot make the data directory private");
+        }
         let (first, identity) = (identity.starts == 0, identity.next(clock, rng));
         let bytes = serde_json::to_vec_pretty(&identity).map_err(|error| damaged(error.to_string()))?;
         match durable::replace(&file, &bytes) {
@@ -218,10 +223,27 @@ impl DataDir {
         self.path.join("ledger")
     }
 
+    /// The path of the single-instance lease.
+    pub(crate) fn lease(&self) -> PathBuf {
+        self.path.join("lease")
+    }
+
+    /// The path of the list of pulled images.
+    pub(crate) fn images(&self) -> PathBuf {
+        self.path.join("images.json")
+    }
+
     /// The process runtime's root directory.
     pub(crate) fn tasks(&self) -> PathBuf {
         self.path.join("tasks")
     }
+}
+
+/// The cluster that the agent in `data_dir` has joined, if any.
+#[must_use]
+pub fn stored_cluster(data_dir: &Path) -> Option<Arc<str>> {
+    let cluster = Arc::clone(&Ledger::open(data_dir.join("ledger")).0.read().cluster);
+    (!cluster.is_empty()).then_some(cluster)
 }
 
 /// Describes a directory with unrelated contents. `None` if it is empty or belongs to an agent.
@@ -229,8 +251,8 @@ fn foreign(path: &Path) -> io::Result<Option<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        // Ignore `lost+found` and the leftovers of an interrupted first start.
-        if !matches!(name.as_str(), "lock" | "lost+found" | "identity.tmp" | IDENTITY) {
+        // Ignore `lost+found`, certificates and the leftovers of an interrupted first start.
+        if !matches!(name.as_str(), "lock" | "lost+found" | "tls" | "identity.tmp" | IDENTITY) {
             names.push(name);
         }
     }
@@ -264,10 +286,12 @@ mod tests {
         let path = dir.path().join("deep/agent");
         let (first, a) = open(&path, "n1").unwrap();
         drop(first);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
         let (_second, b) = open(&path, "n1").unwrap();
         assert_eq!(a.agent_id, b.agent_id);
         assert!(b.incarnation > a.incarnation, "also when the clock stands still");
         assert_eq!((a.starts, b.starts), (1, 2));
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     #[test]

@@ -115,5 +115,6 @@ fn member(config: &FleetConfig, node: Name, store: &FakeStore) -> AgentConfig {
         orphan_grace: ORPHAN_GRACE,
         standby_after: STANDBY_AFTER,
         pressure: None,
+        secrets_dir: None,
     }
 }

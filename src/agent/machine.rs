@@ -110,6 +110,9 @@ impl Machine {
                 self.resize(facts::capacity());
             }
             self.evaluate(&worker.data_roots());
+            if self.shape.borrow().conditions.contains_key(&NodeCondition::DiskPressure) {
+                worker.collect_images().await;
+            }
             let tasks = worker.counters().await;
             jobs.sample(&worker.task_infos(), &tasks);
             jobs.export();

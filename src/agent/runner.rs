@@ -1,25 +1,31 @@
 //! Drives one task: gets the next action from `step`, records and reports the status, then performs the action.
 
-use std::future::Future;
+mod operations;
+mod watching;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::sync::lock;
-use quorate_base::{Backoff, Clock, Delays, Rng};
-use quorate_model::{NodeFacts, TaskEventKind, TaskId, TaskState, TraceContext};
-use quorate_telemetry::metrics;
+use quorate_base::{Backoff, Clock, Delays, Mono, Rng, Timestamp};
+use quorate_model::{NodeFacts, TaskId, TaskState, TaskStatus, TraceContext};
 use quorate_wire::agent::Workload;
 use tokio::sync::watch;
 
+use crate::lease::Lease;
 use crate::ledger::{Change, Contents, Ledger};
 use crate::reporter::Reporter;
 use crate::runtime::set::Runtimes;
-use crate::runtime::{Runtime, Unit, Work};
-use crate::start::{Operation, Start};
-use crate::step::{Action, Fault, FaultClass, Goal, Observed, Step, View, needs_report, step};
+use crate::runtime::{Runtime, Unit, Work, within};
+use crate::secrets::Secrets;
+use crate::start::Start;
+use crate::step::{Action, Goal, Observed, Outage, Step, View, needs_report, step};
+use crate::worker::Orphans;
 
 /// Backoff while the runtime is failing.
 const FAULT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
+/// How long a task's calls may fail, although the runtime passes its probes, before the task is unknown.
+const UNKNOWN_AFTER: Duration = Duration::from_secs(5);
 /// Each agent start gets a range of this many bits for report sequence numbers.
 const SEQ_BITS: u32 = 20;
 
@@ -29,6 +35,9 @@ pub(crate) struct Core {
     pub(crate) ledger: Ledger,
     pub(crate) reporter: Reporter,
     pub(crate) runtimes: Runtimes,
+    pub(crate) lease: Lease,
+    pub(crate) orphans: Orphans,
+    pub(crate) secrets: Secrets,
     pub(crate) clock: Clock,
     /// The node facts at startup, for runtime variables.
     pub(crate) facts: NodeFacts,
@@ -37,6 +46,8 @@ pub(crate) struct Core {
     pub(crate) starts: u64,
     /// Its admin port, `host:port`, once it has one.
     pub(crate) admin: std::sync::OnceLock<String>,
+    /// Its admin routes, for calls that a manager relays.
+    pub(crate) admin_routes: std::sync::OnceLock<axum::Router>,
 }
 
 impl Core {
@@ -44,6 +55,21 @@ impl Core {
     /// records, so each start skips to a new range.
     pub(crate) fn next_seq(&self, last: u64) -> u64 {
         last.saturating_add(1).max(self.starts.checked_shl(SEQ_BITS).unwrap_or(u64::MAX))
+    }
+
+    /// Changes and reports the status of a task that has not ended. `change` must leave its state alone.
+    pub(crate) fn amend(&self, task: TaskId, change: impl FnOnce(TaskStatus) -> TaskStatus) {
+        self.ledger.change_if(|contents| {
+            let Some(entry) = contents.tasks.get_mut(&task) else { return ((), false) };
+            let status = &mut entry.record.status;
+            let amended = change(status.clone());
+            if status.state.is_terminal() || amended == *status {
+                return ((), false);
+            }
+            *status = TaskStatus { seq: self.next_seq(status.seq), ..amended };
+            self.reporter.report(task, status.clone());
+            ((), true)
+        });
     }
 
     /// An independent stream of randomness.
@@ -58,13 +84,15 @@ pub(crate) struct Intent {
     pub(crate) desired: TaskState,
     pub(crate) removed: bool,
     pub(crate) restarts_asked: u32,
+    /// Set if another agent runs this node's tasks. A run that began at or after this time is a duplicate.
+    pub(crate) disowned: Option<Timestamp>,
 }
 
 /// The result of one step.
 struct Decision {
     action: Action,
-    /// Whether this step completed a user-requested restart.
-    restarts: bool,
+    /// Whether the record must be on disk before the action.
+    durable: bool,
     change: Change,
 }
 
@@ -82,7 +110,15 @@ pub(crate) struct Runner {
     view: View,
     backoff: Delays,
     /// Times the first start of a new task.
-    start: Option<Start>,
+    start: Option<Box<Start>>,
+    /// Changes that the runtime reports.
+    changes: Option<watch::Receiver<()>>,
+    /// The health checks of the current run.
+    checks: Option<Box<watching::Checks>>,
+    /// Since when the runtime has been unavailable to this task.
+    unavailable: Option<Mono>,
+    /// Whether the preStop hook has run for the current run.
+    hook_done: bool,
 }
 
 impl Runner {
@@ -107,30 +143,67 @@ impl Runner {
             .get(&id)
             .is_some_and(|entry| entry.record.status.state <= TaskState::Accepted);
         let node = unit.owner.node.as_str();
-        let start = fresh.then(|| Start::new(core.clock.clone(), id, node, trace));
+        let start = fresh.then(|| Box::new(Start::new(core.clock.clone(), id, node, trace)));
         let view = View { adopting: !fresh, ..View::default() };
-        Self { core, id, unit, workload, runtime, goal, intent, view, backoff, start }
+        let changes = runtime.changes(&unit);
+        Self {
+            core,
+            id,
+            unit,
+            workload,
+            runtime,
+            goal,
+            intent,
+            view,
+            backoff,
+            start,
+            changes,
+            checks: None,
+            unavailable: None,
+            hook_done: false,
+        }
     }
 
     /// Runs until the task is removed or the worker drops its sender.
     pub(crate) async fn run(&mut self) {
-        loop {
-            let Intent { desired, removed, restarts_asked } = *self.intent.borrow_and_update();
+        // Fails once the worker has dropped its sender.
+        while self.intent.has_changed().is_ok() {
+            Box::pin(self.refresh_health()).await;
+            let Intent { desired, removed, restarts_asked, disowned } = *self.intent.borrow_and_update();
+            if let Some(since) = disowned {
+                return Box::pin(self.give_up(since)).await;
+            }
             (self.goal.desired, self.goal.removed) = (desired, removed);
             self.goal.restarts_asked = restarts_asked;
-            let Some(Decision { action, restarts, change }) = self.decide() else { return };
-            if restarts {
-                // Persist before starting, so that an agent crash cannot repeat the restart.
-                self.core.ledger.durable(change).await;
+            self.view.outage = self.outage();
+            self.view.lease_lapsed = self.workload.single_instance.then(|| self.core.lease.is_lapsed());
+            let Some(Decision { action, durable, change }) = self.decide() else { return };
+            if durable {
+                // A slow disk must not keep a single instance running past its lease.
+                let limit = if action == Action::Stop { Duration::from_secs(1) } else { Duration::MAX };
+                Box::pin(within(&self.core.clock, limit, self.core.ledger.durable(change))).await;
             }
-            if action == Action::Forget {
-                self.forget();
-                return;
-            }
-            if !self.perform(action).await {
-                return;
+            match action {
+                Action::Forget => {
+                    self.core.secrets.release(&self.unit);
+                    return self.forget();
+                }
+                Action::Rest | Action::AwaitExit | Action::Wait(_) | Action::BackOff => {
+                    self.wait(action).await
+                }
+                // Boxed to keep the long-lived future small.
+                _ => Box::pin(self.perform(action)).await,
             }
         }
+    }
+
+    /// The outage behind the last fault, if it was more than a brief failure.
+    fn outage(&self) -> Option<Outage> {
+        self.view.fault.as_ref()?;
+        let (lasted, grace) =
+            (self.core.clock.monotonic().since(self.unavailable?), self.runtime.outage_grace());
+        let confirmed = lasted >= UNKNOWN_AFTER || self.core.runtimes.is_down(self.runtime.kind());
+        confirmed.then_some(if lasted >= grace { Outage::Exceeded(grace) } else { Outage::Recent })
     }
 
     /// Computes, records and reports one step. `None` if the task has left the ledger.
@@ -154,12 +227,18 @@ impl Runner {
             let settled = news && (state == TaskState::Running || state.is_terminal());
             let settled = settled.then(|| (state, Arc::clone(&record.status.reason)));
             let changed = record != entry.record;
-            let restarts = record.restarts_done != entry.record.restarts_done;
+            // After a crash the agent must not repeat a restart, or take the exit of a stopped batch for its result.
+            let durable = record.restarts_done != entry.record.restarts_done
+                || (changed && action == Action::Stop && !self.goal.restart.covers(false));
             entry.record = record;
-            (Some((action, settled, restarts)), changed)
+            (Some((action, settled, durable, state)), changed)
         };
         let (decision, change) = core.ledger.change_if(advance);
-        let (action, settled, restarts) = decision?;
+        let (action, settled, durable, state) = decision?;
+        if state.is_terminal() && action == Action::Rest {
+            core.secrets.release(&self.unit);
+        }
+        self.hook_done &= matches!(self.view.seen, None | Some(Observed::Running { .. }));
         if let Some((state, reason)) = settled
             && let Some(start) = self.start.take()
         {
@@ -167,68 +246,7 @@ impl Runner {
         }
         (self.view.fault, self.view.started, self.view.done) = (None, false, None);
         self.view.adopting &= self.view.seen.is_none();
-        Some(Decision { action, restarts, change })
-    }
-
-    /// Performs an action. Returns false if the worker has dropped its sender.
-    async fn perform(&mut self, action: Action) -> bool {
-        let runtime = Arc::clone(&self.runtime);
-        match action {
-            Action::Inspect => {
-                let seen = runtime.inspect(&self.unit).await;
-                self.record_result("inspect", seen.map_err(unavailable));
-            }
-            Action::Pull => {
-                let part = self.start.as_ref().map(|start| start.begin("pull"));
-                let work = self.work();
-                let pulled = changed_or(&mut self.intent, runtime.pull(&work)).await;
-                let error = pulled.as_ref().map_or(Some("left".to_owned()), fault_of);
-                self.phase(part, "pulled", error);
-                match pulled {
-                    Some(Ok(())) => (self.view.pulled, self.view.done) = (true, Some(TaskEventKind::Pulled)),
-                    Some(Err(fault)) => self.record_result("pull", Err(fault)),
-                    None => {}
-                }
-            }
-            Action::Create => {
-                let part = self.start.as_ref().map(|start| start.begin("create"));
-                let seen = self.create().await;
-                self.phase(part, "created", fault_of(&seen));
-                self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
-                self.record_result("create", seen);
-            }
-            Action::Start => {
-                let part = self.start.as_ref().map(|start| start.begin("start"));
-                let seen = runtime.start(&self.work()).await;
-                self.phase(part, "started", fault_of(&seen));
-                // Absent: there was nothing to start.
-                self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);
-                self.record_result("start", seen);
-            }
-            Action::AwaitExit => {
-                if let Some(seen) = changed_or(&mut self.intent, runtime.wait(&self.unit)).await {
-                    self.record_result("wait", seen.map_err(unavailable));
-                }
-            }
-            Action::Stop => {
-                let seen = runtime.stop(&self.unit, Some(&self.work().spec.stop)).await;
-                self.record_result("stop", seen);
-            }
-            Action::Remove => {
-                let removed = runtime.remove(&self.unit).await;
-                self.record_result("remove", removed.map(|()| Observed::Absent));
-            }
-            Action::Wait(span) => {
-                changed_or(&mut self.intent, self.core.clock.sleep(span)).await;
-            }
-            Action::BackOff => {
-                let span = self.backoff.next_delay();
-                changed_or(&mut self.intent, self.core.clock.sleep(span)).await;
-            }
-            Action::Rest | Action::Forget => return self.intent.changed().await.is_ok(),
-        }
-        // Fails once the worker has dropped its sender.
-        self.intent.has_changed().is_ok()
+        Some(Decision { action, durable, change })
     }
 
     /// The input of one runtime operation, boxed to keep the runner's long-lived future small.
@@ -236,57 +254,10 @@ impl Runner {
         Box::new(Work::new(self.unit.clone(), &self.workload))
     }
 
-    /// Creates the container. Variables are expanded only here, so changing a node label cannot fail a running task.
-    async fn create(&self) -> Result<Observed, Fault> {
-        let work = Box::new(self.work().expand(&self.core.facts)?);
-        self.runtime.create(&work).await
-    }
-
-    /// Records the end of a phase of the task's first start.
-    fn phase(&self, part: Option<Operation>, phase: &str, error: Option<String>) {
-        if let (Some(start), Some(part)) = (&self.start, part) {
-            start.end(part, phase, error);
-        }
-    }
-
-    fn record_result(&mut self, operation: &str, result: Result<Observed, Fault>) {
-        match result {
-            Ok(seen) => {
-                self.view.seen = Some(seen);
-                self.backoff.reset();
-            }
-            Err(fault) => {
-                let runtime = self.runtime.kind().as_str();
-                metrics::agent_driver_errors(runtime, operation, 1);
-                tracing::warn!(task = %self.id, runtime, operation, %fault, "runtime operation failed");
-                self.view.seen = None;
-                self.view.fault = Some(fault);
-            }
-        }
-    }
-
     fn forget(&self) {
         self.core.ledger.change(|contents| contents.tasks.remove(&self.id));
         self.core.reporter.acknowledge(self.id, u64::MAX);
         tracing::info!(task = %self.id, "task removed");
-    }
-}
-
-fn fault_of<T>(result: &Result<T, Fault>) -> Option<String> {
-    result.as_ref().err().map(ToString::to_string)
-}
-
-/// A failed inspection must never fail the task, however the runtime classifies it.
-fn unavailable(fault: Fault) -> Fault {
-    Fault { class: FaultClass::Unavailable, ..fault }
-}
-
-/// Awaits `future`, cancelling it if the desired state changes.
-async fn changed_or<T>(intent: &mut watch::Receiver<Intent>, future: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        biased;
-        _ = intent.changed() => None,
-        result = future => Some(result),
     }
 }
 

@@ -15,7 +15,9 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Mono};
-use quorate_model::NodeFacts;
+use quorate_model::node::MAX_CONDITION;
+use quorate_model::task::cut;
+use quorate_model::{NodeCondition, NodeFacts};
 use quorate_pki::Profile;
 use quorate_telemetry::metrics;
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
@@ -350,7 +352,7 @@ impl Session {
     /// Opens a stream.
     async fn dial(&self, address: &str, hello: Hello) -> Result<Link, End> {
         let broken = |what: &str, error: &dyn std::fmt::Display| End::Broken(format!("{what}: {error}"));
-        let endpoint = self.config.security.endpoint(Profile::Agent, address);
+        let endpoint = self.config.security.dialer(Profile::Agent, address);
         let endpoint = endpoint.map_err(|error| broken("cannot dial", &error))?;
         let channel =
             endpoint.connect().await.map_err(|error| broken("cannot connect", &innermost(&error)))?;
@@ -362,7 +364,13 @@ impl Session {
     /// The current node facts.
     fn facts(&self) -> NodeFacts {
         let (offer, shape) = (self.core.runtimes.offer(), self.machine.shape());
-        facts::gather(&self.config, offer.borrow().clone(), shape.borrow().clone())
+        let mut facts = facts::gather(&self.config, offer.borrow().clone(), shape.borrow().clone());
+        if let Some(problem) = self.core.runtimes.problem(|kind| self.worker.uses(kind)) {
+            facts
+                .conditions
+                .insert(NodeCondition::RuntimeUnavailable, cut(&problem, MAX_CONDITION).to_owned());
+        }
+        facts
     }
 
     fn hello(&self) -> Hello {
@@ -376,6 +384,7 @@ impl Session {
             cluster_id: contents.cluster.to_string(),
             fence: Some(contents.fence),
             standby: false,
+            boot_id: crate::lease::boot_id().to_owned(),
             holds_set: lock(&self.set).is_applied(),
         }
     }
@@ -386,6 +395,10 @@ impl Session {
             session_response::Body::Welcome(welcome) => welcome,
             session_response::Body::Redirect(redirect) => return Err(self.redirected(address, redirect)),
             session_response::Body::Refusal(refusal) => {
+                if refusal.duplicate {
+                    *lock(&self.set) = Set::default();
+                    self.worker.disown(refusal.same_machine).await;
+                }
                 return Err(End::Refused(format!("{}: {}", refusal.reason, refusal.message)));
             }
             _ => {
@@ -480,7 +493,7 @@ async fn reachable(address: Option<String>) {
 }
 
 /// The root cause. tonic's own message is only "transport error".
-fn innermost(error: &dyn std::error::Error) -> String {
+pub(crate) fn innermost(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(source) = cause.source() {
         cause = source;

@@ -4,6 +4,7 @@
 //! reports the returned [`Record`] and performs the [`Action`]. All node-local lifecycle rules are here: state
 //! transitions, in-place restarts, and rejection versus failure.
 
+mod health;
 mod history;
 mod observed;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use quorate_base::{Timestamp, format_duration};
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus};
 
+pub use health::Verdict;
 pub(crate) use history::needs_report;
 use history::with_event;
 pub use observed::{Cause, Exit, Observed};
@@ -22,6 +24,9 @@ const MAX_REMEMBERED: usize = 256;
 
 /// Exit times kept: the final exit and the two that delimit the previous run.
 const MAX_ENDS: usize = 3;
+
+/// Why a single-instance task ends on a node that has lost its leader.
+const LEASE_LAPSED: &str = "stopped because the agent's lease lapsed (onNodeLoss.singleInstance)";
 
 /// The desired state and policies of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,6 +56,8 @@ pub struct Record {
     pub restarts_done: u32,
     /// Recent exit times, oldest first. They delimit the runs in the log.
     pub ends: Vec<Timestamp>,
+    /// Why the agent is stopping the current run: empty if it was asked to, or else the failure.
+    pub stop_cause: Option<String>,
 }
 
 impl Record {
@@ -59,7 +66,14 @@ impl Record {
     pub fn accepted(now: Timestamp) -> Self {
         let mut status = TaskStatus::by_manager(TaskState::Accepted, now);
         with_event(&mut status, TaskEventKind::Received, now, None, "");
-        Self { status, retry_at: None, recent: Vec::new(), restarts_done: 0, ends: Vec::new() }
+        Self {
+            status,
+            retry_at: None,
+            recent: Vec::new(),
+            restarts_done: 0,
+            ends: Vec::new(),
+            stop_cause: None,
+        }
     }
 
     /// The time range of the run before the last in-place restart, if any.
@@ -76,7 +90,7 @@ impl Record {
 /// What an operation's failure means for the task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultClass {
-    /// The runtime is unreachable. Retry indefinitely without failing the task.
+    /// The runtime is unreachable. Retry without using the restart policy.
     Unavailable,
     /// Retry according to the restart policy.
     Transient,
@@ -126,6 +140,23 @@ pub struct View {
     pub adopting: bool,
     /// The last action's fault, if any.
     pub fault: Option<Fault>,
+    /// The health of a running container. `None` if nothing checks it.
+    pub health: Option<Verdict>,
+    /// How a running container differs from its spec.
+    pub drift: Option<&'static str>,
+    /// Whether the runtime has stopped responding.
+    pub outage: Option<Outage>,
+    /// Whether this is a single-instance task and the agent has no lease. `None` for other tasks.
+    pub lease_lapsed: Option<bool>,
+}
+
+/// How long a runtime has been unavailable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// It may only be restarting.
+    Recent,
+    /// For longer than this grace period.
+    Exceeded(Duration),
 }
 
 /// The next action for the runner.
@@ -168,13 +199,20 @@ pub struct Step {
 #[must_use]
 pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
     let ended = record.status.state.is_terminal();
-    let mut transition = Transition { goal, record: record.clone(), ended, now };
+    let mut transition = Transition {
+        goal,
+        record: record.clone(),
+        ended,
+        lease_lapsed: view.lease_lapsed == Some(true),
+        now,
+    };
     // A clock that was set back must not lengthen the window.
     transition.record.recent.iter_mut().for_each(|at| *at = (*at).min(now));
     if let Some(kind) = view.done {
         transition.event(kind, None, "");
     }
     let action = transition.decide(view);
+    transition.reset_health_if_down();
     if needs_report(&record.status, &transition.record.status) {
         transition.record.status.at = now;
     }
@@ -186,6 +224,7 @@ struct Transition<'a> {
     record: Record,
     /// Whether the task was already terminal, in which case no events are added.
     ended: bool,
+    lease_lapsed: bool,
     now: Timestamp,
 }
 
@@ -195,10 +234,17 @@ impl Transition<'_> {
             || self.goal.desired >= TaskState::Shutdown
             || self.record.status.state.is_terminal();
         if let Some(fault) = &view.fault {
-            let ending = winding_down || self.restart_due();
+            if let Some(outage) = view.outage {
+                return self.unreachable(fault, outage, view.lease_lapsed.is_some());
+            }
+            let ending = winding_down || self.restart_due() || self.record.stop_cause.is_some();
             return if ending { self.cannot_end(fault) } else { self.faulted(fault) };
         }
         let Some(seen) = &view.seen else { return Action::Inspect };
+        if self.record.status.unknown && !self.ended {
+            self.record.status.unknown = false;
+            self.reason("");
+        }
         if winding_down {
             return self.wind_down(seen);
         }
@@ -207,6 +253,31 @@ impl Transition<'_> {
             self.record.retry_at = None;
         }
         if self.restart_due() { self.restart(seen, view) } else { self.advance(seen, view) }
+    }
+
+    /// Marks the task unknown, and ends it after the grace period so that the leader replaces it. Its container is
+    /// stopped when the runtime returns. A single instance that may be running is never given up.
+    fn unreachable(&mut self, fault: &Fault, outage: Outage, single_instance: bool) -> Action {
+        if self.ended {
+            return Action::BackOff;
+        }
+        self.event(TaskEventKind::Fault, None, &fault.message);
+        let started = self.record.status.state >= TaskState::Starting;
+        match outage {
+            Outage::Exceeded(grace) if !(single_instance && started) => {
+                let state = match (self.goal.desired >= TaskState::Shutdown, started) {
+                    (true, _) => TaskState::Shutdown,
+                    (false, true) => TaskState::Failed,
+                    (false, false) => TaskState::Rejected,
+                };
+                self.end(state, &format!("{fault}; given up after {}", format_duration(grace)));
+            }
+            _ => {
+                self.record.status.unknown = started;
+                self.reason(&fault.message);
+            }
+        }
+        Action::BackOff
     }
 
     /// Whether a user-requested restart is pending.
@@ -224,6 +295,7 @@ impl Transition<'_> {
             return Action::Stop;
         }
         self.record.restarts_done = self.goal.restarts_asked;
+        self.record.stop_cause = None;
         if self.record.status.state < TaskState::Starting {
             // It is about to start anyway; the next attempt comes at once.
             self.record.retry_at = None;
@@ -252,7 +324,14 @@ impl Transition<'_> {
     fn wind_down(&mut self, seen: &Observed) -> Action {
         if let Observed::Running { .. } = seen {
             self.event(TaskEventKind::Stopping, None, "");
+            self.record.stop_cause.get_or_insert_default();
             return Action::Stop;
+        }
+        // A run that finished before the request arrived keeps its result, or the leader would repeat the work.
+        if let (Observed::Exited(exit), None, None) = (seen, &self.record.stop_cause, self.record.retry_at)
+            && !(self.ended || self.restart_due() || self.goal.restart.covers(exit.is_failure()))
+        {
+            self.ended(exit);
         }
         if !self.record.status.state.is_terminal() {
             if let Observed::Exited(exit) = seen {
@@ -323,14 +402,34 @@ impl Transition<'_> {
             let status = &mut self.record.status;
             status.instance = Arc::clone(instance);
             status.running_since = Some(began);
-            self.reason("");
+            self.record.stop_cause = None;
         }
-        Action::AwaitExit
+        self.set_health(view.health.as_ref());
+        let failed =
+            view.health.as_ref().filter(|health| health.fatal).and_then(|health| health.output.clone());
+        let cause =
+            self.lease_lapsed.then(|| LEASE_LAPSED.to_owned()).or(self.record.stop_cause.take()).or(failed);
+        let Some(cause) = cause else {
+            self.reason(view.drift.unwrap_or_default());
+            return Action::AwaitExit;
+        };
+        self.reason(&cause);
+        self.event(TaskEventKind::Stopping, None, &cause);
+        self.record.stop_cause = Some(cause);
+        Action::Stop
     }
 
     fn start(&mut self) -> Action {
         self.raise(TaskState::Ready);
         if self.goal.desired < TaskState::Running {
+            return Action::Rest;
+        }
+        if self.lease_lapsed {
+            if self.record.status.state >= TaskState::Starting {
+                self.end(TaskState::Failed, LEASE_LAPSED);
+            } else {
+                self.reason("waiting for the leader to grant a lease (onNodeLoss.singleInstance)");
+            }
             return Action::Rest;
         }
         self.raise(TaskState::Starting);
@@ -344,8 +443,15 @@ impl Transition<'_> {
             self.raise(TaskState::Running);
         }
         self.exited(exit);
-        let text = exit.text();
-        match self.grant(exit.is_failure()) {
+        // A run that the agent had to stop has failed, whatever its exit code.
+        let cause = self.record.stop_cause.take();
+        let failure = exit.is_failure() || cause.is_some();
+        let text = cause.unwrap_or_else(|| exit.text());
+        if text == LEASE_LAPSED {
+            self.end(TaskState::Failed, &text);
+            return Action::Rest;
+        }
+        match self.grant(failure) {
             Some((attempt, wait)) => {
                 self.record.status.restarts = self.record.status.restarts.saturating_add(1);
                 // The state cannot go backwards, so clearing `running_since` marks the task as down.
@@ -356,7 +462,7 @@ impl Transition<'_> {
                 self.event(TaskEventKind::Restarting, None, &when);
                 Action::Wait(wait)
             }
-            None => self.give_up(exit, &text),
+            None => self.give_up(failure, &text),
         }
     }
 
@@ -370,16 +476,16 @@ impl Transition<'_> {
         self.event(kind, code, &exit.detail);
     }
 
-    fn give_up(&mut self, exit: &Exit, text: &str) -> Action {
+    fn give_up(&mut self, failure: bool, text: &str) -> Action {
         let policy = self.goal.restart;
-        let used_up = policy.attempts > 0 && policy.covers(exit.is_failure());
+        let used_up = policy.attempts > 0 && policy.covers(failure);
         if used_up {
             let window = format_duration(policy.window);
             self.end(
                 TaskState::Failed,
                 &format!("{text}, all {} restarts in {window} are used up", policy.attempts),
             );
-        } else if exit.is_failure() {
+        } else if failure {
             self.end(TaskState::Failed, text);
         } else {
             self.end(TaskState::Complete, "");
@@ -388,7 +494,7 @@ impl Transition<'_> {
     }
 
     fn faulted(&mut self, fault: &Fault) -> Action {
-        let running = self.record.status.state >= TaskState::Running;
+        let running = self.record.status.state >= TaskState::Running && self.record.retry_at.is_none();
         let end = if self.record.status.state < TaskState::Starting {
             TaskState::Rejected
         } else {
@@ -399,7 +505,7 @@ impl Transition<'_> {
         }
         match fault.class {
             FaultClass::Unavailable => {
-                // A running task is unaffected by an unreachable runtime.
+                // A running task is unaffected by a brief failure.
                 if !running {
                     self.reason(&fault.message);
                 }
@@ -448,6 +554,7 @@ impl Transition<'_> {
 
     fn end(&mut self, state: TaskState, reason: &str) {
         self.raise(state);
+        self.record.status.unknown = false;
         self.record.retry_at = None;
         self.reason(reason);
     }

@@ -1,17 +1,16 @@
 //! Applies assignments to the ledger and manages one runner per task.
 
-mod events;
 mod measure;
 mod orphans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use quorate_base::sync::lock;
-use quorate_base::{TaskGroup, TaskKind};
-use quorate_model::{Name, TaskId, TaskState, TaskStatus};
+use quorate_base::{TaskGroup, TaskKind, Timestamp};
+use quorate_model::{Name, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus};
 use quorate_wire::agent::{AssignedTask, Fence};
 use tokio::sync::watch;
 use tracing::Instrument as _;
@@ -21,7 +20,7 @@ use crate::ledger::{Contents, TaskEntry};
 use crate::runner::{Core, Intent, Runner};
 use crate::runtime::{Owner, Runtime, Unit, Work};
 use crate::step::Record;
-use orphans::Orphans;
+pub(crate) use orphans::Orphans;
 
 /// Maximum terminal tasks kept for their logs, in addition to live tasks.
 const MAX_ENDED: usize = MAX_TASKS;
@@ -55,23 +54,35 @@ pub(crate) struct Worker {
     node: Name,
     tasks: TaskGroup,
     intents: Mutex<BTreeMap<TaskId, watch::Sender<Intent>>>,
-    orphans: Orphans,
+    /// When this agent started.
+    started: Timestamp,
+    /// The highest cluster version seen since then.
+    version: AtomicU32,
     /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
     synced_epoch: watch::Sender<Option<u64>>,
 }
 
 impl Worker {
-    /// Creates a worker that removes orphans after `grace`.
-    pub(crate) fn new(core: Arc<Core>, node: Name, tasks: TaskGroup, grace: Duration) -> Self {
+    pub(crate) fn new(core: Arc<Core>, node: Name, tasks: TaskGroup) -> Self {
         let synced_epoch = watch::Sender::new(None);
-        Self { core, node, tasks, intents: Mutex::default(), orphans: Orphans::new(grace), synced_epoch }
+        Self {
+            started: core.clock.now(),
+            version: AtomicU32::new(1),
+            core,
+            node,
+            tasks,
+            intents: Mutex::default(),
+            synced_epoch,
+        }
     }
 
     /// Resumes the tasks in the ledger. Needs no manager.
     pub(crate) fn resume(self: &Arc<Self>) {
         let entry: Vec<TaskEntry> = self.core.ledger.read().tasks.values().cloned().collect();
         for entry in entry {
-            self.core.reporter.report(entry.assigned.id, entry.record.status.clone());
+            if entry.record.status.state.may_be_reported() {
+                self.core.reporter.report(entry.assigned.id, entry.record.status.clone());
+            }
             self.drive(&entry);
         }
     }
@@ -79,6 +90,52 @@ impl Worker {
     /// The number of tasks in the ledger.
     pub(crate) fn count(&self) -> usize {
         self.core.ledger.read().tasks.len()
+    }
+
+    /// Whether a task needs the single-instance lease.
+    pub(crate) fn needs_lease(&self) -> bool {
+        let contents = self.core.ledger.read();
+        let mut live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
+        live.any(|entry| entry.assigned.workload.as_ref().is_some_and(|workload| workload.single_instance))
+    }
+
+    /// Reports health again when the cluster version rises, because version 1 discards it.
+    pub(crate) fn follow_version(&self, version: u32) {
+        if self.version.fetch_max(version, Relaxed) >= version {
+            return;
+        }
+        let tasks: Vec<TaskId> = self.core.ledger.read().tasks.keys().copied().collect();
+        for task in tasks {
+            self.core.amend(task, |status| {
+                let discarded = status.health.is_some() || status.unknown;
+                TaskStatus { seq: status.seq.saturating_add(discarded.into()), ..status }
+            });
+        }
+    }
+
+    /// Records and reports an event without changing the task's state.
+    pub(crate) fn record_event(&self, task: TaskId, kind: TaskEventKind, code: Option<i32>, detail: &str) {
+        let detail = Some(detail).filter(|text| !text.is_empty()).map(Into::into);
+        let event = TaskEvent { kind, at: self.core.clock.now(), code, detail };
+        self.core.amend(task, |status| status.with_event(event));
+    }
+
+    /// Leaves all tasks to another agent with this identity. On the `same_machine`, the containers that this agent only
+    /// adopted are the other's, and keep running.
+    pub(crate) async fn disown(&self, same_machine: bool) {
+        self.synced_epoch.send_replace(None);
+        let since = if same_machine { self.started } else { Timestamp::EPOCH };
+        let runners: Vec<_> = lock(&self.intents).values().cloned().collect();
+        for runner in &runners {
+            runner.send_modify(|intent| intent.disowned = Some(since));
+        }
+        for runner in &runners {
+            runner.closed().await;
+        }
+        // Statuses of the duplicates must never reach the managers.
+        for (task, _) in self.core.reporter.take(usize::MAX) {
+            self.core.reporter.acknowledge(task, u64::MAX);
+        }
     }
 
     /// Persists the changes and notifies the runners.
@@ -90,6 +147,10 @@ impl Worker {
         let complete_epoch = changes.complete.then_some(changes.fence.epoch);
         let (touched, change) = self.core.ledger.change(|contents| self.merge(contents, changes, &adopted));
         self.core.ledger.durable(change).await;
+        if complete_epoch.is_some() && complete_epoch != *self.synced_epoch.borrow() {
+            // Runners must know the orphans in their slots before they start anything.
+            self.sweep().await;
+        }
         for (id, removed) in touched {
             let entry = self.core.ledger.read().tasks.get(&id).cloned();
             match entry {
@@ -114,7 +175,7 @@ impl Worker {
             return Vec::new();
         }
         if !changes.complete {
-            return self.orphans.units();
+            return self.core.orphans.units();
         }
         let found = self.core.runtimes.list(&self.owner()).await;
         found.into_iter().map(|(_, unit)| unit).collect()
@@ -345,5 +406,10 @@ fn abandon(contents: &mut Contents, unwanted: impl Fn(&TaskId) -> bool) -> Vec<T
 /// A task's desired state according to the ledger.
 fn intent_of(entry: &TaskEntry) -> Intent {
     let assigned = &entry.assigned;
-    Intent { desired: assigned.desired, removed: false, restarts_asked: assigned.restarts_asked }
+    Intent {
+        desired: assigned.desired,
+        removed: false,
+        restarts_asked: assigned.restarts_asked,
+        disowned: None,
+    }
 }

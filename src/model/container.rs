@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 pub use crate::port::Port;
-use crate::{ContainerOptions, InvalidList, Limits, Name, Resources, VolumeOptions, quantity};
+use crate::{
+    ClusterVersion, ContainerOptions, InvalidList, JobSpec, Limits, Name, Resources, VolumeOptions, quantity,
+};
 
 /// The runtime that executes a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -53,7 +55,7 @@ pub enum ImagePull {
 /// How a container is stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StopPolicy {
-    /// Signal name, e.g. `SIGTERM`.
+    /// Signal name, e.g. `SIGTERM`. If empty, the image decides.
     pub signal: String,
     /// Time between the signal and SIGKILL.
     pub grace: Duration,
@@ -62,6 +64,33 @@ pub struct StopPolicy {
 impl Default for StopPolicy {
     fn default() -> Self {
         Self { signal: "SIGTERM".to_owned(), grace: Duration::from_secs(10) }
+    }
+}
+
+impl StopPolicy {
+    /// The signal of a container whose job sets none: empty if there is an image to decide.
+    #[must_use]
+    pub fn default_signal(runtime: RuntimeKind) -> String {
+        if runtime == RuntimeKind::Docker { String::new() } else { Self::default().signal }
+    }
+}
+
+impl JobSpec {
+    /// Replaces unset stop signals with SIGTERM if the cluster cannot store an unset one, or if that keeps the tasks of
+    /// the `stored` spec. Version 1 stored SIGTERM for an unset signal, and an unchanged job must restart nothing.
+    pub fn settle_stop_signals(&mut self, stored: Option<&Self>, version: ClusterVersion) {
+        if self.containers.values().all(|container| !container.stop.signal.is_empty()) {
+            return;
+        }
+        let mut filled = self.clone();
+        for container in filled.containers.values_mut().filter(|container| container.stop.signal.is_empty()) {
+            container.stop.signal = StopPolicy::default().signal;
+        }
+        if version < ClusterVersion::V2
+            || stored.is_some_and(|stored| filled.runs_like(stored) || filled.written_like(stored))
+        {
+            *self = filled;
+        }
     }
 }
 
@@ -187,7 +216,7 @@ impl ContainerSpec {
         }
         self.check_mounts(path, volumes, out);
         quantity::check(&format!("{path}.resources"), self.reserve, self.limit, out);
-        if !STOP_SIGNALS.contains(&self.stop.signal.as_str()) {
+        if !self.stop.signal.is_empty() && !STOP_SIGNALS.contains(&self.stop.signal.as_str()) {
             out.push(
                 format!("{path}.stop.signal"),
                 format!("unknown signal {:?}: expected one of {}", self.stop.signal, STOP_SIGNALS.join(", ")),
@@ -231,18 +260,11 @@ impl ContainerSpec {
             if self.command.is_empty() {
                 out.push(format!("{path}.command"), "required: the process runtime needs a program");
             }
-            for (field, given) in [
-                ("resources.limit.cpu", self.limit.cpu_millis != 0),
-                ("resources.limit.memory", self.limit.memory_bytes != 0),
-                ("resources.limit.pids", self.limit.pids != 0),
-                ("mounts", !self.mounts.is_empty()),
-            ] {
-                if given {
-                    out.push(
-                        format!("{path}.{field}"),
-                        "the process runtime cannot enforce this: remove it or use docker",
-                    );
-                }
+            if !self.mounts.is_empty() {
+                out.push(
+                    format!("{path}.mounts"),
+                    "the process runtime cannot enforce this: remove it or use docker",
+                );
             }
         }
         if self.command.first().is_some_and(String::is_empty) {
@@ -282,5 +304,29 @@ fn is_digest(text: &str) -> bool {
 fn check_text(path: &str, text: &str, out: &mut InvalidList) {
     if text.contains('\0') {
         out.push(path, "must not contain a NUL byte");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::tests::service;
+
+    #[test]
+    fn an_unset_signal_stays_unset_unless_that_would_replace_tasks_or_need_a_newer_cluster() {
+        let signal = |replicas, image: &str, stored: Option<&JobSpec>, version| {
+            let mut spec = service(replicas);
+            let app = spec.containers.values_mut().next().unwrap();
+            (app.stop.signal, app.image) = (String::new(), Some(image.to_owned()));
+            spec.settle_stop_signals(stored, version);
+            assert_eq!(spec.validate(), Ok(()));
+            spec.containers.pop_first().unwrap().1.stop.signal
+        };
+        let stored = service(1);
+        assert_eq!(signal(1, "web:1", None, ClusterVersion::V1), "SIGTERM");
+        assert_eq!(signal(1, "web:1", None, ClusterVersion::V2), "");
+        assert_eq!(signal(1, "web:1", Some(&stored), ClusterVersion::V2), "SIGTERM");
+        assert_eq!(signal(5, "web:1", Some(&stored), ClusterVersion::V2), "SIGTERM");
+        assert_eq!(signal(1, "web:2", Some(&stored), ClusterVersion::V2), "");
     }
 }

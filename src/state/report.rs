@@ -19,6 +19,12 @@ impl From<&Report> for pb::TaskStatus {
             instance: status.instance.to_string(),
             reason: status.reason.to_string(),
             events: status.events.iter().map(Into::into).collect(),
+            health: status.health.as_ref().map(|health| pb::TaskHealth {
+                state: health.state.number().into(),
+                output: health.output.to_string(),
+                lapses: health.lapses,
+            }),
+            unknown: status.unknown,
         }
     }
 }

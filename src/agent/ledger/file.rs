@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use prost::Message as _;
 use quorate_base::Timestamp;
-use quorate_model::{Epoch, TaskId};
+use quorate_model::{Epoch, TaskId, TaskState};
 use quorate_wire::agent;
 use quorate_wire::agent::{AssignedTask, Report};
 use thiserror::Error;
@@ -61,6 +61,8 @@ struct Task {
     /// Milliseconds since 1970.
     #[prost(uint64, repeated, tag = "7")]
     ends: Vec<u64>,
+    #[prost(string, optional, tag = "8")]
+    stop_cause: Option<String>,
 }
 
 /// Encodes the whole file.
@@ -89,6 +91,7 @@ fn encode_task(id: TaskId, entry: &TaskEntry) -> Task {
         retry_at: entry.record.retry_at.map(Timestamp::as_millis),
         recent: entry.record.recent.iter().map(|at| at.as_millis()).collect(),
         restarts_done: entry.record.restarts_done,
+        stop_cause: entry.record.stop_cause.clone(),
         ends: entry.record.ends.iter().map(|at| at.as_millis()).collect(),
     }
 }
@@ -130,8 +133,16 @@ fn decode(bytes: &[u8]) -> Result<Contents, String> {
 fn decode_task(task: Task) -> Result<(TaskId, TaskEntry), String> {
     let assignment = task.assignment.ok_or("a task without an assignment")?;
     let assigned = AssignedTask::try_from(assignment).map_err(|error| error.to_string())?;
-    let status = task.status.ok_or("a task without a status")?;
-    let Report { task: id, status } = Report::try_from(status).map_err(|error| error.to_string())?;
+    let mut status = task.status.ok_or("a task without a status")?;
+    // The agent takes this state over from the managers, but no report may carry it.
+    let orphaned = status.state == u32::from(TaskState::Orphaned.number());
+    if orphaned {
+        status.state = TaskState::Failed.number().into();
+    }
+    let Report { task: id, mut status } = Report::try_from(status).map_err(|error| error.to_string())?;
+    if orphaned {
+        status.state = TaskState::Orphaned;
+    }
     if assigned.workload.is_none() || id != assigned.id {
         return Err(format!("task {id} is incomplete"));
     }
@@ -140,6 +151,7 @@ fn decode_task(task: Task) -> Result<(TaskId, TaskEntry), String> {
         retry_at: task.retry_at.map(Timestamp::from_millis),
         recent: task.recent.into_iter().map(Timestamp::from_millis).collect(),
         restarts_done: task.restarts_done,
+        stop_cause: task.stop_cause,
         ends: task.ends.into_iter().map(Timestamp::from_millis).collect(),
     };
     Ok((id, TaskEntry { assigned, epoch: Epoch(task.epoch), record }))

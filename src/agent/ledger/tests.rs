@@ -20,6 +20,7 @@ fn contents() -> Contents {
         ports: [(name("http"), port)].into(),
         options: from_value(json!({"network": {"mode": "host"}})).unwrap(),
         restart: RestartPolicy::default(),
+        single_instance: true,
     };
     let assigned = AssignedTask {
         id: TaskId(7),
@@ -40,6 +41,8 @@ fn contents() -> Contents {
     record.retry_at = Some(Timestamp::from_millis(2_000));
     record.recent = vec![Timestamp::from_millis(1_000)];
     record.restarts_done = 2;
+    record.stop_cause = Some(String::new());
+    record.status.state = TaskState::Orphaned;
     record.ends = vec![Timestamp::from_millis(700), Timestamp::from_millis(900)];
     Contents {
         cluster: "01ARYZ6S41TSV4RRFFQ69G5FAV".into(),

@@ -117,7 +117,8 @@ mod tests {
             jobs.export();
             let text = recorder.render();
             ["cpu_seconds_total", "restarts_total", "memory_bytes"].map(|name| {
-                let series = format!("quorate_task_{name}{{namespace=\"default\",job=\"web\"}} ");
+                let series =
+                    format!("quorate_task_{name}{{namespace=\"default\",job=\"web\",job_name=\"web\"}} ");
                 let line = text.lines().find_map(|line| line.strip_prefix(&series)).unwrap();
                 line.parse::<u64>().unwrap()
             })

@@ -4,15 +4,18 @@
 //! read the exit code. Exits are detected with the engine's wait call, without polling.
 
 mod auth;
+mod collect;
 mod create;
+mod details;
+mod events;
 mod exec;
 mod fault;
-mod health;
 mod image;
 mod inspect;
 mod logs;
 mod oom;
 mod options;
+mod reference;
 mod stats;
 mod tty;
 
@@ -24,7 +27,8 @@ use std::time::Duration;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, KillContainerOptionsBuilder,
-    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder,
+    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder,
+    WaitContainerOptionsBuilder,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
@@ -33,11 +37,12 @@ use nix::sys::signal::Signal;
 use quorate_base::Clock;
 use quorate_model::{ContainerSpec, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::status::ApiError;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
-use super::streams::{Exec, LogItem, LogRead};
-use super::{Counters, Health, Owner, PullProgress, Runtime, Unit, Work};
-use crate::config::DockerConfig;
+use super::streams::{Exec, LogItem, LogRead, failed};
+use super::{Counters, Details, Owner, PullProgress, Runtime, Unit, Work};
+use crate::config::{DockerConfig, OUTAGE_GRACE};
+use crate::secrets::RegistrySecret;
 use crate::step::{Fault, Observed};
 use fault::{Operation, is_status};
 
@@ -61,7 +66,8 @@ pub struct DockerRuntime {
     host: RwLock<Host>,
     images: image::Images,
     ooms: oom::Ooms,
-    health: health::HealthEvents,
+    pulled: collect::PulledImages,
+    watchers: events::Watchers,
 }
 
 /// The parts of `docker info` that the agent uses.
@@ -71,6 +77,8 @@ struct Host {
     root: Option<PathBuf>,
     /// The key under which credentials for the default registry are stored.
     index: String,
+    /// The number of processors.
+    cpus: Option<i64>,
 }
 
 impl DockerRuntime {
@@ -84,8 +92,15 @@ impl DockerRuntime {
             host: RwLock::default(),
             images: image::Images::default(),
             ooms: oom::Ooms::default(),
-            health: health::HealthEvents::default(),
+            pulled: collect::PulledImages::default(),
+            watchers: events::Watchers::default(),
         }
+    }
+
+    /// Keeps the list of pulled images in `file`, so that they can be collected after a restart.
+    #[must_use]
+    pub fn with_image_list(self, file: PathBuf) -> Self {
+        Self { pulled: collect::PulledImages::open(file), ..self }
     }
 
     async fn connect(&self) -> Result<String, Fault> {
@@ -94,14 +109,15 @@ impl DockerRuntime {
             None => Docker::connect_with_defaults(),
         };
         let client = client.map_err(|error| Operation::Connect.fault(&error))?;
-        let client = client.with_timeout(Duration::from_secs(CALL_SECONDS));
+        let client =
+            client.with_timeout(Duration::from_secs(CALL_SECONDS)).with_request_modifier(auth::url_safe);
         // Older engines reject the newest API version.
         let client = client.negotiate_version().await.map_err(|error| Operation::Connect.fault(&error))?;
         let version = client.version().await.map_err(|error| Operation::Connect.fault(&error))?;
         let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
         let (root, index) = (info.docker_root_dir.map(PathBuf::from), info.index_server_address);
         *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
-            Host { root, index: index.unwrap_or_default() };
+            Host { root, index: index.unwrap_or_default(), cpus: info.ncpu };
         *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client);
         Ok(version.version.unwrap_or_default())
     }
@@ -121,18 +137,18 @@ impl DockerRuntime {
         self.host.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
     }
 
-    /// Ensures that the image of `spec` is present, using the credentials for its registry.
-    async fn provide(&self, spec: &ContainerSpec) -> Result<(), Fault> {
-        let engine = self.engine().await?;
-        let reference = image::reference(spec);
-        let login = || auth::find(self.config.auth_file.as_deref(), &reference, &self.host().index);
-        self.images.provide(&engine, &reference, spec.pull, login).await
-    }
-
     async fn inspect_container(&self, unit: &Unit) -> Result<Option<ContainerInspectResponse>, Fault> {
-        let engine = self.engine().await?;
-        match engine.inspect_container(&unit.to_string(), None).await {
-            Ok(container) => Ok(Some(container)),
+        let (engine, name) = (self.engine().await?, unit.to_string());
+        let mut inspected = engine.inspect_container(&name, None).await;
+        if inspected.as_ref().is_err_and(|error| is_status(error, 404)) && restore_name(&engine, unit).await?
+        {
+            inspected = engine.inspect_container(&name, None).await;
+        }
+        match inspected {
+            Ok(container) => {
+                self.watchers.identify(unit, container.id.as_deref().unwrap_or_default());
+                Ok(Some(container))
+            }
             Err(error) if is_status(&error, 404) => Ok(None),
             Err(error) => Err(Operation::Inspect.fault(&error)),
         }
@@ -184,10 +200,12 @@ impl DockerRuntime {
     async fn create_container(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string()).build();
-        match engine.create_container(Some(options), create::body(work, self.config.logs)?).await {
+        let mut body = create::body(work, self.config.logs)?;
+        create::fit_cpu_limit(body.host_config.get_or_insert_default(), self.host().cpus);
+        match engine.create_container(Some(options), body).await {
             Ok(_) => Ok(Observed::Created),
             Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
-            Err(error) => Err(Operation::Create(&image::reference(&work.spec)).fault(&error)),
+            Err(error) => Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error)),
         }
     }
 
@@ -227,8 +245,9 @@ impl DockerRuntime {
         let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
         let seen = inspect::seen(&container, false)?;
         let Observed::Running { .. } = seen else { return Ok(seen) };
-        let StopPolicy { signal, grace } =
-            policy.cloned().unwrap_or_else(|| inspect::stop_policy(&container));
+        let created = inspect::stop_policy(&container);
+        let StopPolicy { signal, grace } = policy.unwrap_or(&created).clone();
+        let signal = if signal.is_empty() { created.signal } else { signal };
         for (signal, timeout) in [(signal.as_str(), grace), ("SIGKILL", KILL_DEADLINE)] {
             let options = KillContainerOptionsBuilder::new().signal(signal).build();
             match engine.kill_container(&unit.to_string(), Some(options)).await {
@@ -267,25 +286,33 @@ impl DockerRuntime {
         all.sort();
         Ok(all)
     }
+}
 
-    /// Follows the engine's events until the stream closes.
-    async fn follow(&self) {
-        let Ok(engine) = self.engine().await else { return };
-        let kinds = vec!["oom", "health_status"];
-        let filters = HashMap::from([("label", vec!["quorate.task"]), ("event", kinds)]);
-        let options = EventsOptionsBuilder::new().filters(&filters).build();
-        let mut events = engine.events(Some(options));
-        let following = async {
-            while let Some(Ok(event)) = events.next().await {
-                if !self.health.take(&engine, &event).await
-                    && let Some(id) = event.actor.and_then(|actor| actor.id)
-                {
-                    self.ooms.record(id);
-                }
-            }
-        };
-        tokio::join!(following, self.health.catch_up(&engine));
+/// Finds a renamed container by its labels and gives it its name back. Returns false if there is none.
+async fn restore_name(engine: &Docker, unit: &Unit) -> Result<bool, Fault> {
+    let labels: Vec<String> =
+        create::labels(unit).iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let options =
+        ListContainersOptionsBuilder::new().all(true).filters(&HashMap::from([("label", labels)])).build();
+    let listed =
+        engine.list_containers(Some(options)).await.map_err(|error| Operation::List.fault(&error))?;
+    for container in listed {
+        let (Some(id), Some(image)) = (container.id, container.image_id) else { continue };
+        // `docker commit` copies the labels to an image, whose containers are not the agent's.
+        let inherited = engine.inspect_image(&image).await.ok().and_then(|image| image.config?.labels);
+        if inherited.is_some_and(|labels| create::read_labels(&labels).as_ref() == Some(unit)) {
+            continue;
+        }
+        let options = RenameContainerOptionsBuilder::new().name(&unit.to_string()).build();
+        match engine.rename_container(&id, options).await {
+            Ok(()) => tracing::warn!(%unit, "the container was renamed; restored its name"),
+            // A concurrent call restored the name, or the container is gone.
+            Err(error) if is_status(&error, 400) || is_status(&error, 404) => {}
+            Err(error) => return Err(Operation::Inspect.fault(&error)),
+        }
+        return Ok(true);
     }
+    Ok(false)
 }
 
 /// bollard takes the path as a string. Configured paths are always UTF-8.
@@ -311,7 +338,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn pull<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
-        Box::pin(self.provide(&work.spec))
+        Box::pin(self.provide(work))
     }
 
     fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
@@ -323,7 +350,17 @@ impl Runtime for DockerRuntime {
     }
 
     fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
-        Box::pin(self.observe(unit))
+        Box::pin(async move {
+            let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
+            // An event can prompt an inspection that sees the exit before the wait call does.
+            if inspect::may_be_oom_kill(&container)
+                && inspect::finished_at(&container)
+                    .is_some_and(|at| self.clock.now().since(at) < OOM_EVENT_DELAY)
+            {
+                return self.observe_exit(unit).await;
+            }
+            inspect::seen(&container, self.ooms.has(container.id.as_deref().unwrap_or_default()))
+        })
     }
 
     fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
@@ -342,12 +379,28 @@ impl Runtime for DockerRuntime {
         Box::pin(self.delete(unit))
     }
 
-    fn health(&self) -> BoxFuture<'_, Health> {
-        Box::pin(self.health.next())
+    fn details<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {
+        Box::pin(self.describe(work))
+    }
+
+    fn changes(&self, unit: &Unit) -> Option<watch::Receiver<()>> {
+        Some(self.watchers.subscribe(unit))
+    }
+
+    fn outage_grace(&self) -> Duration {
+        self.config.outage_grace.unwrap_or(OUTAGE_GRACE)
+    }
+
+    fn collect_images<'a>(&'a self, needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Ok(engine) = self.engine().await {
+                self.pulled.collect(&engine, needed).await;
+            }
+        })
     }
 
     fn pulling(&self, spec: &ContainerSpec) -> Option<PullProgress> {
-        self.images.progress(&image::reference(spec), spec.pull)
+        self.images.progress(&reference::pinned(spec), spec.pull)
     }
 
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>> {
@@ -377,7 +430,18 @@ impl Runtime for DockerRuntime {
     }
 
     fn resolve<'a>(&'a self, image: &'a str, fresh: bool) -> BoxFuture<'a, Result<String, ApiError>> {
-        Box::pin(self.digest_of(image, fresh))
+        self.resolve_as(image, fresh, None)
+    }
+
+    fn resolve_as<'a>(
+        &'a self,
+        image: &'a str,
+        fresh: bool,
+        secret: Option<RegistrySecret>,
+    ) -> BoxFuture<'a, Result<String, ApiError>> {
+        Box::pin(
+            async move { self.digest(image, fresh, secret.as_ref()).await.map_err(|fault| failed(&fault)) },
+        )
     }
 
     fn data_root(&self) -> Option<PathBuf> {

@@ -9,6 +9,8 @@
 //! | `FAKE_FAIL_PULL` | the pull fails for good with this text | it succeeds |
 //! | `FAKE_FAIL_START` | the start fails for good with this text | it succeeds |
 //! | `FAKE_IGNORE_STOP` | any value: only SIGKILL ends it | it ends at once |
+//! | `FAKE_HEALTHY_AFTER` | probes fail for this long after a start; `never` is allowed | they pass at once |
+//! | `FAKE_UNHEALTHY_AFTER` | probes fail from this long after a start | they keep passing |
 //!
 //! The [`FakeStore`] is the machine: it outlives the runtime that an agent holds, so a test can "restart" an agent and
 //! let it adopt what ran.
@@ -49,6 +51,8 @@ struct Fake {
     output: Vec<streams::Written>,
     /// The signals received.
     signals: Vec<Signal>,
+    /// Overrides the result of probes until the next start.
+    healthy: Option<bool>,
     /// Wakes waiters on any change.
     changed: Arc<Notify>,
 }
@@ -76,6 +80,13 @@ impl FakeStore {
                 true
             }
             _ => false,
+        }
+    }
+
+    /// Makes a container's probes pass or fail until it restarts.
+    pub fn set_healthy(&self, unit: &Unit, healthy: bool) {
+        if let Some(fake) = lock(&self.0.containers).get_mut(unit) {
+            fake.healthy = Some(healthy);
         }
     }
 
@@ -118,7 +129,7 @@ impl FakeStore {
 impl Fake {
     fn new(spec: Work) -> Self {
         let (output, signals, changed) = (Vec::new(), Vec::new(), Arc::default());
-        Self { spec, starts: 0, state: State::Created, output, signals, changed }
+        Self { spec, starts: 0, state: State::Created, output, signals, healthy: None, changed }
     }
 
     fn env(&self, key: &str) -> Option<&str> {
@@ -148,10 +159,20 @@ impl Fake {
             Some(Err(error)) => return Err(Fault::permanent(format!("FAKE_RUN_FOR: {error}"))),
         };
         self.starts += 1;
+        self.healthy = None;
         self.write(clock.now(), false, &format!("started {}", self.starts));
         let ends = span.map(|span| clock.monotonic().saturating_add(span));
         self.state = State::Running { ends, since: clock.now() };
         Ok(())
+    }
+
+    fn is_healthy(&self, clock: &Clock) -> bool {
+        let State::Running { since, .. } = self.state else { return false };
+        let reached = |text| parse_duration(text).is_ok_and(|span| clock.now().since(since) >= span);
+        self.healthy.unwrap_or_else(|| {
+            self.env("FAKE_HEALTHY_AFTER").is_none_or(reached)
+                && !self.env("FAKE_UNHEALTHY_AFTER").is_some_and(reached)
+        })
     }
 
     fn seen(&self, unit: &Unit) -> Observed {
@@ -280,6 +301,12 @@ impl Runtime for FakeRuntime {
         policy: Option<&'a StopPolicy>,
     ) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(async move { Ok(self.stop_gracefully(unit, policy).await) })
+    }
+
+    fn simulated_probe(&self, unit: &Unit) -> Option<Result<(), String>> {
+        let healthy =
+            lock(&self.store.0.containers).get(unit).is_some_and(|fake| fake.is_healthy(&self.clock));
+        Some(if healthy { Ok(()) } else { Err("simulated failure".to_owned()) })
     }
 
     /// A hundredth of a core and a mebibyte each.

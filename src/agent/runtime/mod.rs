@@ -12,6 +12,7 @@ pub mod streams;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,8 +26,10 @@ use quorate_model::{
 };
 use quorate_wire::agent::Workload;
 use quorate_wire::status::ApiError;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
+use crate::config::OUTAGE_GRACE;
+use crate::secrets::{Delivered, RegistrySecret};
 use crate::step::{Cause, Exit, Fault, Observed};
 use streams::{Exec, LogItem, LogRead};
 
@@ -91,14 +94,23 @@ pub struct Work {
     pub ports: BTreeMap<Name, Port>,
     /// The options of the whole task.
     pub options: TaskOptions,
+    /// The values of its secrets and configs.
+    pub secrets: Delivered,
 }
 
 impl Work {
     /// Copies the container that `unit` names out of its task's workload.
     pub(crate) fn new(unit: Unit, workload: &Workload) -> Self {
-        let Workload { containers, volumes, ports, options, restart: _ } = workload;
+        let Workload { containers, volumes, ports, options, restart: _, single_instance: _ } = workload;
         let spec = containers.get(&unit.container).map(|spec| (**spec).clone()).unwrap_or_default();
-        Self { unit, spec, volumes: volumes.clone(), ports: ports.clone(), options: options.clone() }
+        Self {
+            unit,
+            spec,
+            volumes: volumes.clone(),
+            ports: ports.clone(),
+            options: options.clone(),
+            secrets: Delivered::default(),
+        }
     }
 
     /// A copy with the runtime variables expanded for this node.
@@ -134,15 +146,28 @@ pub struct Counters {
     pub pids: u64,
 }
 
-/// The result of an image's health check.
+/// What a runtime knows about a running container beyond its state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Details {
+    /// Where this node reaches the container. Probes connect to no other address.
+    pub address: Option<IpAddr>,
+    /// Why it cannot serve, whatever its probes say.
+    pub impaired: Option<&'static str>,
+    /// How it differs from its spec.
+    pub drift: Option<&'static str>,
+    /// The image's health check.
+    pub image_check: Option<ImageCheck>,
+}
+
+/// An image's `HEALTHCHECK`, which the engine runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Health {
-    /// The container.
-    pub unit: Unit,
-    /// Whether the check passed.
-    pub healthy: bool,
-    /// The output of a failed check.
-    pub detail: String,
+pub struct ImageCheck {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The time limit of one attempt.
+    pub timeout: Duration,
+    /// The engine's result, with the output of a failure. `None` until it has one.
+    pub result: Option<Result<(), String>>,
 }
 
 /// The progress of an image pull.
@@ -156,7 +181,7 @@ pub struct PullProgress {
 
 /// Runs containers. All operations are idempotent.
 ///
-/// `pull` and `wait` are cancel safe. The others must run to completion.
+/// `pull` and `wait` are cancel safe. The others are cancelled only while [`Runtime::probe`] fails.
 pub trait Runtime: Send + Sync + fmt::Debug {
     /// Which runtime it is.
     fn kind(&self) -> RuntimeKind;
@@ -198,9 +223,29 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// Removes the container and its private data.
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// Waits for the next health change. The current health is repeated after a reconnect.
-    fn health(&self) -> BoxFuture<'_, Health> {
-        Box::pin(std::future::pending())
+    /// Describes a running container. By default it shares the node's network.
+    fn details<'a>(&'a self, _work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {
+        Box::pin(async { Ok(Details { address: Some(Ipv4Addr::LOCALHOST.into()), ..Details::default() }) })
+    }
+
+    /// Subscribes to changes that [`Runtime::wait`] does not report, such as an operator pausing the container.
+    fn changes(&self, _unit: &Unit) -> Option<watch::Receiver<()>> {
+        None
+    }
+
+    /// The result of any probe, if the runtime only simulates containers.
+    fn simulated_probe(&self, _unit: &Unit) -> Option<Result<(), String>> {
+        None
+    }
+
+    /// How long the runtime may be unavailable before its tasks are given up.
+    fn outage_grace(&self) -> Duration {
+        OUTAGE_GRACE
+    }
+
+    /// Removes the images that this agent pulled, except those of `needed` or of any container.
+    fn collect_images<'a>(&'a self, _needed: &'a [ContainerSpec]) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
     }
 
     /// The progress of the pull for this container, if one is running.
@@ -230,6 +275,16 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// the registry.
     fn resolve<'a>(&'a self, _image: &'a str, _fresh: bool) -> BoxFuture<'a, Result<String, ApiError>> {
         Box::pin(async { Err(streams::unsupported("this runtime has no images")) })
+    }
+
+    /// [`Runtime::resolve`] with a job's credentials, if it has any, instead of the node's.
+    fn resolve_as<'a>(
+        &'a self,
+        image: &'a str,
+        fresh: bool,
+        _secret: Option<RegistrySecret>,
+    ) -> BoxFuture<'a, Result<String, ApiError>> {
+        self.resolve(image, fresh)
     }
 
     /// The runtime's own data directory, if any, to monitor for disk pressure.

@@ -12,30 +12,39 @@ use tokio::sync::watch;
 use super::{Owner, Runtime, Unit};
 use crate::step::Fault;
 
-/// Timeout of the probe at startup.
-const FIRST_PROBE: Duration = Duration::from_secs(5);
+/// Timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
+/// Timeout of the probe at startup, which delays the session and must end well within a lease.
+const FIRST_PROBE: Duration = Duration::from_secs(2);
 /// Timeout for listing containers, which blocks applying assignments.
 const LIST: Duration = Duration::from_secs(10);
 /// Backoff between probes of an unavailable runtime.
-const PROBE: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_secs(15));
-/// How long a runtime may be unavailable before the node stops offering it. This outlasts an engine restart.
-const LOST_AFTER: Duration = Duration::from_secs(30);
+const PROBE: Backoff = Backoff::doubling(Duration::from_millis(500), Duration::from_secs(2));
 
 /// The available runtimes and their versions.
 pub(crate) type Offer = BTreeMap<RuntimeKind, String>;
+
+/// A runtime that fails its probes.
+#[derive(Debug)]
+struct Outage {
+    message: String,
+    /// False on a machine that may not have the runtime at all.
+    was_offered: bool,
+}
 
 /// The enabled runtimes.
 #[derive(Debug)]
 pub(crate) struct Runtimes {
     all: BTreeMap<RuntimeKind, Arc<dyn Runtime>>,
     offer: watch::Sender<Offer>,
+    outages: watch::Sender<BTreeMap<RuntimeKind, Outage>>,
     clock: Clock,
 }
 
 impl Runtimes {
     pub(crate) fn new(all: Vec<Arc<dyn Runtime>>, clock: Clock) -> Self {
         let all = all.into_iter().map(|runtime| (runtime.kind(), runtime)).collect();
-        Self { all, offer: watch::Sender::default(), clock }
+        Self { all, offer: watch::Sender::default(), outages: watch::Sender::default(), clock }
     }
 
     /// The runtime of this kind if it is enabled, even if it is unavailable.
@@ -53,27 +62,49 @@ impl Runtimes {
         self.offer.subscribe()
     }
 
+    /// Whether the runtime failed its last probe.
+    pub(crate) fn is_down(&self, kind: RuntimeKind) -> bool {
+        self.outages.borrow().contains_key(&kind)
+    }
+
+    /// Completes as soon as the runtime is down.
+    pub(crate) async fn down(&self, kind: RuntimeKind) -> Fault {
+        let mut outages = self.outages.subscribe();
+        let found = outages.wait_for(|outages| outages.contains_key(&kind)).await;
+        Fault::unavailable(
+            found.ok().and_then(|all| Some(all.get(&kind)?.message.clone())).unwrap_or_default(),
+        )
+    }
+
+    /// Describes the outage of a runtime that was available or is `in_use`.
+    pub(crate) fn problem(&self, in_use: impl Fn(RuntimeKind) -> bool) -> Option<String> {
+        let outages = self.outages.borrow();
+        let found = outages.iter().find(|(kind, outage)| outage.was_offered || in_use(**kind));
+        found.map(|(_, outage)| outage.message.clone())
+    }
+
     /// Lists the containers of `owner` with their runtimes, skipping unavailable runtimes.
     pub(crate) async fn list(&self, owner: &Owner) -> Vec<(Arc<dyn Runtime>, Unit)> {
-        let lists = self.all.values().map(|runtime| async move {
-            let listed = tokio::time::timeout(LIST, runtime.list(owner)).await;
-            match listed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
-                Ok(units) => units.into_iter().map(|unit| (Arc::clone(runtime), unit)).collect(),
-                Err(fault) => {
-                    tracing::warn!(runtime = runtime.kind().as_str(), %fault, "cannot list containers");
-                    Vec::new()
+        let lists =
+            self.all.values().filter(|runtime| !self.is_down(runtime.kind())).map(|runtime| async move {
+                let listed = tokio::time::timeout(LIST, runtime.list(owner)).await;
+                match listed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
+                    Ok(units) => units.into_iter().map(|unit| (Arc::clone(runtime), unit)).collect(),
+                    Err(fault) => {
+                        tracing::warn!(runtime = runtime.kind().as_str(), %fault, "cannot list containers");
+                        Vec::new()
+                    }
                 }
-            }
-        });
+            });
         join_all(lists).await.concat()
     }
 
     /// Probes each runtime once.
     pub(crate) async fn probe_once(&self) {
         let probes = self.all.values().map(|runtime| async move {
-            let response = tokio::time::timeout(FIRST_PROBE, runtime.probe()).await;
-            let late = || Err(Fault::unavailable("timed out"));
-            self.record(runtime.kind(), response.unwrap_or_else(|_| late()).as_ref());
+            if let Ok(response) = tokio::time::timeout(FIRST_PROBE, runtime.probe()).await {
+                self.record(runtime.kind(), response);
+            }
         });
         join_all(probes).await;
     }
@@ -87,36 +118,41 @@ impl Runtimes {
 
     async fn watch(&self, runtime: &dyn Runtime, rng: Rng) {
         let mut delays = PROBE.delays(rng);
-        let mut answered = self.clock.monotonic();
         loop {
-            let response = runtime.probe().await;
-            if response.is_ok() {
-                self.record(runtime.kind(), response.as_ref());
+            let response = tokio::time::timeout(PROBE_TIMEOUT, runtime.probe()).await.unwrap_or_else(|_| {
+                Err(Fault::unavailable(format!("the {} runtime does not respond", runtime.kind().as_str())))
+            });
+            self.record(runtime.kind(), response);
+            if self.is_down(runtime.kind()) {
+                self.clock.sleep(delays.next_delay()).await;
+            } else {
                 delays.reset();
                 runtime.changed().await;
-                answered = self.clock.monotonic();
-                continue;
             }
-            let offered = self.offer.borrow().contains_key(&runtime.kind());
-            if offered && self.clock.monotonic().since(answered) >= LOST_AFTER {
-                self.record(runtime.kind(), response.as_ref());
-            }
-            self.clock.sleep(delays.next_delay()).await;
         }
     }
 
-    fn record(&self, kind: RuntimeKind, response: Result<&String, &Fault>) {
-        let name = kind.as_str();
-        let changed = self.offer.send_if_modified(|offer| match response {
-            Ok(version) => offer.insert(kind, version.clone()).as_ref() != Some(version),
-            Err(_) => offer.remove(&kind).is_some(),
-        });
+    fn record(&self, kind: RuntimeKind, response: Result<String, Fault>) {
+        let runtime = kind.as_str();
         match response {
-            Ok(version) if changed => tracing::info!(runtime = name, version, "runtime is available"),
-            Err(fault) => {
-                tracing::warn!(runtime = name, %fault, "runtime is unavailable and will not be offered until it recovers");
+            Ok(version) => {
+                self.outages.send_if_modified(|outages| outages.remove(&kind).is_some());
+                if self
+                    .offer
+                    .send_if_modified(|offer| offer.insert(kind, version.clone()).as_ref() != Some(&version))
+                {
+                    tracing::info!(runtime, version, "runtime is available");
+                }
             }
-            Ok(_) => {}
+            // An outage keeps its first message, so that tasks report it once.
+            Err(_) if self.is_down(kind) => {}
+            Err(fault) => {
+                tracing::warn!(runtime, %fault, "runtime is unavailable and will not be offered until it recovers");
+                let was_offered = self.offer.borrow().contains_key(&kind);
+                let outage = Outage { message: fault.message, was_offered };
+                self.outages.send_modify(|outages| drop(outages.insert(kind, outage)));
+                self.offer.send_modify(|offer| drop(offer.remove(&kind)));
+            }
         }
     }
 }

@@ -1,9 +1,12 @@
 //! The message loop of a session: receives assignments, sends heartbeats and statuses.
 
+use std::time::Duration;
+
 use futures::future::BoxFuture;
 use quorate_base::sync::lock;
 use quorate_base::{Mono, Timestamp};
 use quorate_model::TaskId;
+use quorate_model::health::instance_lease;
 use quorate_wire::agent::{
     AssignmentSet, Heartbeat, Report, SessionRequest, SetWanted, StatusBatch, session_request,
     session_response,
@@ -31,6 +34,8 @@ const MAX_LEASES: u32 = 6;
 enum Effect {
     /// Statuses were acknowledged.
     Acknowledged,
+    /// The leader granted this lease request, unless it is 0.
+    Granted(u64),
     /// Nothing is left to do.
     Passed,
     /// These changes are to be applied, resulting in this set.
@@ -65,6 +70,10 @@ struct Exchange<'a> {
     unacknowledged: Option<Mono>,
     /// Unacknowledged batches. Limiting them gives a busy leader fewer, larger batches.
     open: u32,
+    /// The start of the session. A lease request is the milliseconds since then, plus one.
+    began: Mono,
+    /// How long a granted lease lasts from the time of its request.
+    instance_lease: Duration,
 }
 
 impl Exchange<'_> {
@@ -79,6 +88,8 @@ impl Exchange<'_> {
             silence: Silence::since(now, welcome.lease),
             unacknowledged: None,
             open: 0,
+            began: now,
+            instance_lease: instance_lease(welcome.lease),
         }
     }
 }
@@ -177,7 +188,13 @@ impl Session {
 
     fn follow<'a>(&'a self, exchange: &mut Exchange<'a>, taken: Effect) {
         match taken {
-            Effect::Passed | Effect::Fits(_) | Effect::Differs => {}
+            Effect::Passed | Effect::Fits(_) | Effect::Differs | Effect::Granted(0) => {}
+            Effect::Granted(request) => {
+                let sent = exchange.began.saturating_add(Duration::from_millis(request - 1));
+                self.core
+                    .lease
+                    .renew(sent.min(self.core.clock.monotonic()).saturating_add(exchange.instance_lease));
+            }
             Effect::Acknowledged => {
                 exchange.open = exchange.open.saturating_sub(1);
                 let open = self.core.reporter.sent() > 0;
@@ -196,6 +213,9 @@ impl Session {
     /// Records that a set has been applied.
     fn applied(&self, exchange: &mut Exchange<'_>, applied: Applied, complete: bool, leader: (&str, &str)) {
         exchange.applied = applied;
+        if (!exchange.established || self.core.lease.is_lapsed()) && self.worker.needs_lease() {
+            exchange.beat = self.core.clock.monotonic();
+        }
         if complete && !std::mem::replace(&mut exchange.established, true) {
             self.established(leader.0, leader.1);
         }
@@ -212,7 +232,14 @@ impl Session {
         if let Some(usage) = &usage {
             exchange.measured = Some(usage.at);
         }
+        // Until this leader's set is applied, the tasks may have been replaced.
+        let needs_lease = exchange.established && self.worker.needs_lease();
+        let elapsed = self.core.clock.monotonic().since(exchange.began).as_millis();
+        let ledger_error =
+            self.core.ledger.write_error().map(|error| format!("cannot write the ledger: {error}"));
         Heartbeat {
+            lease_request: if needs_lease { u64::try_from(elapsed + 1).unwrap_or(0) } else { 0 },
+            warnings: ledger_error.into_iter().collect(),
             applied_sequence: exchange.applied.number,
             set_hash: exchange.applied.hash,
             usage: usage.map(|usage| usage.usage),
@@ -264,7 +291,9 @@ impl Session {
             }
             session_response::Body::Heard(heard) => {
                 self.learn(heard.managers);
-                Ok(Effect::Passed)
+                self.worker.follow_version(heard.cluster_version);
+                self.core.orphans.expire(|unit| heard.replaced_orphans.contains(&unit.to_string()));
+                Ok(Effect::Granted(heard.lease_granted))
             }
             session_response::Body::Welcome(_) => Err(End::Broken("received a second welcome".to_owned())),
         }

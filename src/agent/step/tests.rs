@@ -420,6 +420,60 @@ fn a_restart_that_was_asked_for_ends_a_wait_and_does_not_revive() {
     assert_eq!((faulty.action, faulty.record.status.state), (Action::BackOff, TaskState::Running));
 }
 
+fn batch(desired: TaskState) -> Goal {
+    Goal {
+        restart: RestartPolicy { condition: RestartCondition::Never, ..RestartPolicy::default() },
+        ..goal(desired)
+    }
+}
+
+#[test]
+fn a_batch_completes_only_if_it_exited_by_itself() {
+    let (run, stop, up) = (batch(TaskState::Running), batch(TaskState::Shutdown), record(TaskState::Running));
+    let state =
+        |goal, record: &Record, code| step(goal, record, &view(exited(code)), NOW).record.status.state;
+    assert_eq!((state(&stop, &up, 0), state(&stop, &up, 1)), (TaskState::Complete, TaskState::Failed));
+    let dead = Verdict {
+        fatal: true,
+        ..Verdict::new(quorate_model::HealthState::Unhealthy, Some("dead".to_owned()))
+    };
+    for (goal, seen, expected) in [
+        (&stop, view(running()), TaskState::Shutdown),
+        (&run, View { health: Some(dead), ..view(running()) }, TaskState::Failed),
+        (&run, View { lease_lapsed: Some(true), ..view(running()) }, TaskState::Failed),
+    ] {
+        let stopping = step(goal, &up, &seen, NOW);
+        assert_eq!((stopping.action, state(goal, &stopping.record, 0)), (Action::Stop, expected));
+    }
+}
+
+#[test]
+fn a_long_outage_ends_every_task_but_a_started_single_instance() {
+    use TaskState::*;
+    let long = Outage::Exceeded(Duration::from_secs(60));
+    for (desired, observed, outage, lease_lapsed, expected) in [
+        (Running, Running, Outage::Recent, None, (Running, true)),
+        (Running, Running, long, None, (Failed, false)),
+        (Running, Preparing, long, Some(false), (Rejected, false)),
+        (Shutdown, Running, long, None, (Shutdown, false)),
+        (Running, Running, long, Some(false), (Running, true)),
+        (Shutdown, Starting, long, Some(true), (Starting, true)),
+    ] {
+        let view = View { outage: Some(outage), lease_lapsed, ..fault(FaultClass::Unavailable) };
+        let status = step(&goal(desired), &record(observed), &view, NOW).record.status;
+        assert_eq!((status.state, status.unknown), expected, "{desired} {observed} {view:?}");
+        assert!(!status.reason.is_empty());
+    }
+}
+
+#[test]
+fn after_a_reboot_a_single_instance_does_not_restart_without_a_lease() {
+    let (goal, rebooted) = (goal(TaskState::Running), View { lease_lapsed: Some(true), ..view(exited(255)) });
+    let waiting = step(&goal, &record(TaskState::Running), &rebooted, NOW).record;
+    let due = step(&goal, &waiting, &rebooted, NOW.saturating_add(Duration::from_secs(2)));
+    assert_eq!((due.action, due.record.status.state), (Action::Rest, TaskState::Failed));
+}
+
 fn any_seen() -> impl Strategy<Value = Observed> {
     let exit = (prop::option::of(-1_i32..4), "[a-z]{0,4}");
     prop_oneof![

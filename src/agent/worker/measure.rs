@@ -1,4 +1,4 @@
-//! Task resource usage and pull progress.
+//! Resource usage, pull progress and image collection.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -46,10 +46,29 @@ impl Worker {
             }
         }
         let counted = running.iter().filter_map(|(kind, units)| {
-            let runtime = self.core.runtimes.get(*kind)?;
+            let runtime = self.core.runtimes.get(*kind).filter(|_| !self.core.runtimes.is_down(*kind))?;
             Some(async move { runtime.usage(units).await })
         });
         join_all(counted.collect::<Vec<_>>()).await.into_iter().flatten().collect()
+    }
+
+    /// Whether a task in the ledger uses this runtime.
+    pub(crate) fn uses(&self, runtime: RuntimeKind) -> bool {
+        self.core.ledger.read().tasks.values().filter_map(spec_of).any(|spec| spec.runtime == runtime)
+    }
+
+    /// Removes the pulled images that no unfinished task needs.
+    pub(crate) async fn collect_images(&self) {
+        let needed: Vec<ContainerSpec> = {
+            let contents = self.core.ledger.read();
+            let live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
+            live.filter_map(spec_of).cloned().collect()
+        };
+        for runtime in self.core.runtimes.all() {
+            if !self.core.runtimes.is_down(runtime.kind()) {
+                runtime.collect_images(&needed).await;
+            }
+        }
     }
 
     /// The metric attributes of all tasks.

@@ -2,7 +2,7 @@
 //! period.
 //!
 //! The grace period covers restores from an old snapshot and assignments in flight. An orphan that is assigned in
-//! time is adopted under its existing name.
+//! time is adopted under its existing name. One whose slot has another task gets no grace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -15,10 +15,11 @@ use quorate_model::RuntimeKind;
 use quorate_telemetry::metrics;
 use quorate_wire::agent;
 use quorate_wire::common::timestamp;
+use tokio::sync::Notify;
 
 use super::Worker;
 use crate::runtime::{Runtime, Unit};
-use crate::step::Observed;
+use crate::step::{Fault, Observed};
 
 /// Backoff between removal attempts.
 const PURGE: Backoff = Backoff::doubling(Duration::from_secs(1), Duration::from_secs(60));
@@ -33,20 +34,50 @@ struct Found {
     runtime: RuntimeKind,
     since: Timestamp,
     due: Mono,
+    /// Whether its slot has another task.
+    replaced: bool,
 }
 
 /// The known orphans.
 #[derive(Debug)]
-pub(super) struct Orphans {
+pub(crate) struct Orphans {
     grace: Duration,
     known: Mutex<BTreeMap<Unit, Found>>,
     /// Those that are being removed.
     purging: Mutex<BTreeSet<Unit>>,
+    /// Signals that a grace period was cut short.
+    expired: Notify,
 }
 
 impl Orphans {
-    pub(super) fn new(grace: Duration) -> Self {
-        Self { grace, known: Mutex::default(), purging: Mutex::default() }
+    pub(crate) fn new(grace: Duration) -> Self {
+        Self { grace, known: Mutex::default(), purging: Mutex::default(), expired: Notify::new() }
+    }
+
+    /// Ends the grace period of the matching orphans, and returns one of them.
+    pub(crate) fn expire(&self, matches: impl Fn(&Unit) -> bool) -> Option<Unit> {
+        let mut last = None;
+        for (unit, found) in lock(&self.known).iter_mut().filter(|(unit, _)| matches(unit)) {
+            found.replaced = true;
+            last = Some(unit.clone());
+            self.expired.notify_one();
+        }
+        last
+    }
+
+    /// Has the orphans in the slot of `unit` removed.
+    ///
+    /// # Errors
+    /// Unavailable until they are gone.
+    pub(crate) fn vacate(&self, unit: &Unit) -> Result<(), Fault> {
+        let slot = (&unit.namespace, &unit.job, unit.slot);
+        match self.expire(|other| other != unit && (&other.namespace, &other.job, other.slot) == slot) {
+            Some(other) => Err(Fault::unavailable(format!(
+                "waiting for orphaned task {} of this slot to stop",
+                other.task
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Lists the orphans.
@@ -69,12 +100,16 @@ impl Orphans {
             let new = || {
                 tracing::warn!(%unit, grace = ?self.grace, "found an orphaned container; it will be removed unless it is assigned within the grace \
                  period");
-                Found { runtime: *runtime, since: now.0, due }
+                Found { runtime: *runtime, since: now.0, due, replaced: false }
             };
             known.entry(unit.clone()).or_insert_with(new);
         }
         metrics::agent_orphans(known.len());
-        known.iter().filter(|(_, found)| found.due <= now.1).map(|(unit, _)| unit.clone()).collect()
+        known
+            .iter()
+            .filter(|(_, found)| found.replaced || found.due <= now.1)
+            .map(|(unit, _)| unit.clone())
+            .collect()
     }
 
     /// When the next orphan expires.
@@ -87,12 +122,15 @@ impl Orphans {
 impl Worker {
     /// The orphans to report in a heartbeat.
     pub(crate) fn orphans(&self) -> Vec<agent::Orphan> {
-        let known = lock(&self.orphans.known);
+        let known = lock(&self.core.orphans.known);
         let orphans = known.iter().take(MAX_REPORTED).map(|(unit, found)| agent::Orphan {
             task_id: unit.task.0,
             name: unit.to_string(),
             runtime: found.runtime.as_str().to_owned(),
             since: Some(timestamp(found.since)),
+            namespace: unit.namespace.to_string(),
+            job: unit.job.to_string(),
+            slot: unit.slot.0,
         });
         orphans.collect()
     }
@@ -105,10 +143,11 @@ impl Worker {
             if synced_epoch.borrow_and_update().is_some() {
                 self.sweep().await;
             }
-            let due = self.orphans.next_due();
+            let due = self.core.orphans.next_due().filter(|_| synced_epoch.borrow().is_some());
             tokio::select! {
                 changed = synced_epoch.changed() => if changed.is_err() { return },
                 changed = offer.changed() => if changed.is_err() { return },
+                () = self.core.orphans.expired.notified() => {}
                 () = self.core.clock.sleep(SCAN_INTERVAL) => {}
                 () = async { match due {
                     Some(due) => self.core.clock.sleep_until(due).await,
@@ -118,21 +157,21 @@ impl Worker {
         }
     }
 
-    async fn sweep(self: &Arc<Self>) {
+    pub(super) async fn sweep(self: &Arc<Self>) {
         let owner = self.owner();
         let found = self.core.runtimes.list(&owner).await;
         let kinds = found.iter().map(|(runtime, unit)| (unit.clone(), runtime.kind())).collect();
         let now = (self.core.clock.now(), self.core.clock.monotonic());
-        let due = self.orphans.update(&kinds, &self.assigned_units(), now);
+        let due = self.core.orphans.update(&kinds, &self.assigned_units(), now);
         for (runtime, unit) in found.into_iter().filter(|(_, unit)| due.contains(unit)) {
-            if !lock(&self.orphans.purging).insert(unit.clone()) {
+            if !lock(&self.core.orphans.purging).insert(unit.clone()) {
                 continue;
             }
             tracing::warn!(%unit, "removing an orphaned container");
             let worker = Arc::clone(self);
             self.tasks.spawn(TaskKind::best_effort("purge"), async move {
                 worker.purge(runtime.as_ref(), &unit).await;
-                lock(&worker.orphans.purging).remove(&unit);
+                lock(&worker.core.orphans.purging).remove(&unit);
                 Ok::<_, Infallible>(())
             });
         }
@@ -153,7 +192,8 @@ impl Worker {
                 Err(fault) => Err(fault),
             };
             let Err(fault) = gone else {
-                let mut known = lock(&self.orphans.known);
+                self.core.secrets.release(unit);
+                let mut known = lock(&self.core.orphans.known);
                 known.remove(unit);
                 metrics::agent_orphans(known.len());
                 return;

@@ -6,7 +6,8 @@ use quorate_proto::agent as pb;
 
 use super::{moment, timestamp};
 use crate::{
-    InvalidList, NodeCondition, NodeFacts, RuntimeKind, TaskEvent, TaskEventKind, TaskState, TaskStatus,
+    HealthState, InvalidList, NodeCondition, NodeFacts, RuntimeKind, TaskEvent, TaskEventKind, TaskHealth,
+    TaskState, TaskStatus,
     task::{MAX_DETAIL, MAX_EVENTS, MAX_REASON, cut},
 };
 
@@ -127,6 +128,15 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             instance: value.instance.into(),
             reason: cut(&value.reason, MAX_REASON).into(),
             events: events(value.events),
+            health: value.health.map(|health| {
+                Arc::new(TaskHealth {
+                    // A state that only newer managers know must not count as ready.
+                    state: HealthState::from_number(health.state).unwrap_or(HealthState::Unhealthy),
+                    output: cut(&health.output, MAX_REASON).into(),
+                    lapses: health.lapses,
+                })
+            }),
+            unknown: value.unknown,
         })
     }
 }

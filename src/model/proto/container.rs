@@ -86,15 +86,15 @@ fn container(path: &str, value: pb::ContainerSpec, out: &mut InvalidList) -> Con
         mounts,
         reserve: value.reserve.unwrap_or_default().into(),
         limit: Limits { cpu_millis: limit.cpu_millis, memory_bytes: limit.memory_bytes, pids: limit.pids },
-        stop: stop(&format!("{path}.stop"), value.stop.unwrap_or_default(), out),
+        stop: stop(&format!("{path}.stop"), value.stop.unwrap_or_default(), runtime, out),
         options: value.options.unwrap_or_default(),
     }
 }
 
-fn stop(path: &str, value: pb::StopPolicy, out: &mut InvalidList) -> StopPolicy {
+fn stop(path: &str, value: pb::StopPolicy, runtime: RuntimeKind, out: &mut InvalidList) -> StopPolicy {
     let default = StopPolicy::default();
     StopPolicy {
-        signal: given(value.signal).unwrap_or(default.signal),
+        signal: given(value.signal).unwrap_or_else(|| StopPolicy::default_signal(runtime)),
         grace: span(&format!("{path}.grace"), value.grace, default.grace, out),
     }
 }

@@ -25,6 +25,8 @@ pub struct Workload {
     pub restart: RestartPolicy,
     /// Settings of the task as a whole.
     pub options: TaskOptions,
+    /// Whether the task must stop when the agent's lease lapses.
+    pub single_instance: bool,
 }
 
 /// A task as an agent receives it.
@@ -85,6 +87,7 @@ impl TryFrom<pb::TaskSpec> for Workload {
             ports: ports(value.ports, &mut out),
             restart: restart(value.restart, RestartCondition::Any, &mut out),
             options: value.options.unwrap_or_default(),
+            single_instance: value.single_instance,
         };
         out.into_result().map(|()| workload)
     }

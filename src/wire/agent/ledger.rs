@@ -13,6 +13,7 @@ impl From<&Workload> for pb::TaskSpec {
             ports: by_text(&value.ports),
             restart: Some((&value.restart).into()),
             options: options::if_set(&value.options),
+            single_instance: value.single_instance,
         }
     }
 }
@@ -67,6 +68,7 @@ mod tests {
                 Port { container: 80, host: Some(8080), udp: false, options: Default::default() },
             )]),
             restart: RestartPolicy { attempts: 0, ..RestartPolicy::default() },
+            single_instance: true,
             options: serde_json::from_str(r#"{"network": {"mode": "host"}}"#).unwrap(),
         };
         let task = AssignedTask {

@@ -3,16 +3,20 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountTmpfsOptions, MountType};
+use bollard::models::{
+    ContainerCreateBody, HostConfig, Mount, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+};
 use quorate_model::{Epoch, JobVersion, Name, Slot, Volume};
 
-use super::{image, options};
+use super::{options, reference};
 use crate::config::LogLimits;
 use crate::runtime::{Owner, Unit, Work};
 use crate::step::Fault;
 
 /// The smallest CPU weight that the engine accepts.
 const MIN_SHARES: u64 = 2;
+/// One processor, in the unit of the engine's CPU limit.
+const CPU: i64 = 1_000_000_000;
 
 /// Builds the create request.
 ///
@@ -21,15 +25,17 @@ const MIN_SHARES: u64 = 2;
 pub(super) fn body(work: &Work, logs: LogLimits) -> Result<ContainerCreateBody, Fault> {
     let spec = &work.spec;
     let some = |list: &[String]| (!list.is_empty()).then(|| list.to_vec());
+    let mut env = spec.env.clone();
+    env.extend(work.secrets.env.clone());
     let mut body = ContainerCreateBody {
-        image: spec.image.is_some().then(|| image::reference(spec)),
+        image: spec.image.is_some().then(|| reference::pinned(spec)),
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),
-        env: Some(spec.env.iter().map(|(key, value)| format!("{key}={value}")).collect()),
+        env: Some(env.iter().map(|(key, value)| format!("{key}={value}")).collect()),
         user: spec.user.clone(),
         working_dir: spec.workdir.clone(),
         labels: Some(labels(&work.unit)),
-        stop_signal: Some(spec.stop.signal.clone()),
+        stop_signal: Some(spec.stop.signal.clone()).filter(|signal| !signal.is_empty()),
         stop_timeout: i64::try_from(spec.stop.grace.as_secs()).ok(),
         host_config: Some(host_config(work)),
         ..ContainerCreateBody::default()
@@ -39,7 +45,13 @@ pub(super) fn body(work: &Work, logs: LogLimits) -> Result<ContainerCreateBody, 
     Ok(body)
 }
 
-fn host_config(work: &Work) -> HostConfig {
+/// Brings the CPU limit into the range that an engine with `cpus` processors accepts.
+pub(super) fn fit_cpu_limit(host: &mut HostConfig, cpus: Option<i64>) {
+    let max = cpus.filter(|cpus| *cpus > 0).map_or(i64::MAX, |cpus| cpus.saturating_mul(CPU));
+    host.nano_cpus = host.nano_cpus.map(|limit| limit.clamp(CPU / 100, max));
+}
+
+pub(super) fn host_config(work: &Work) -> HostConfig {
     let (limit, reserve) = (work.spec.limit, work.spec.reserve);
     // 0 means unlimited, so leave the field out.
     let amount = |value: u64| (value > 0).then(|| i64::try_from(value).unwrap_or(i64::MAX));
@@ -72,13 +84,35 @@ fn mounts(work: &Work) -> Vec<Mount> {
                 ..base
             },
             Volume::Tmpfs { size_bytes } => {
-                let size_bytes = i64::try_from(size_bytes).ok().filter(|size| *size > 0);
-                let tmpfs_options = Some(MountTmpfsOptions { size_bytes, ..MountTmpfsOptions::default() });
-                Mount { typ: Some(MountType::TMPFS), tmpfs_options, ..base }
+                // The engine refuses a read-only anonymous volume.
+                if mount.read_only {
+                    return Mount { typ: Some(MountType::TMPFS), ..base };
+                }
+                Mount { typ: Some(MountType::VOLUME), volume_options: Some(tmpfs(size_bytes)), ..base }
             }
         }
     });
-    mounts.collect()
+    let secrets = work.secrets.mounts.iter().map(|(source, target)| Mount {
+        typ: Some(MountType::BIND),
+        source: Some(source.to_string_lossy().into_owned()),
+        target: Some(target.clone()),
+        read_only: Some(true),
+        ..Mount::default()
+    });
+    mounts.chain(secrets).collect()
+}
+
+/// A tmpfs as an anonymous volume, which the engine mounts for each run. Older versions of runc give a plain tmpfs mount
+/// the mode of its mount point, which is 755 from the second start on.
+fn tmpfs(size_bytes: u64) -> MountVolumeOptions {
+    let size = if size_bytes > 0 { format!(",size={size_bytes}") } else { String::new() };
+    let flags = format!("nosuid,nodev,noexec,mode=1777{size}");
+    let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", flags.as_str())];
+    let driver = MountVolumeOptionsDriverConfig {
+        name: Some("local".to_owned()),
+        options: Some(options.map(|(key, value)| (key.to_owned(), value.to_owned())).into()),
+    };
+    MountVolumeOptions { no_copy: Some(true), driver_config: Some(driver), ..MountVolumeOptions::default() }
 }
 
 /// Label filters that match all containers of a node.
@@ -86,7 +120,7 @@ pub(super) fn owner_labels(owner: &Owner) -> Vec<String> {
     vec![format!("quorate.cluster={}", owner.cluster), format!("quorate.node={}", owner.node)]
 }
 
-fn labels(unit: &Unit) -> HashMap<String, String> {
+pub(super) fn labels(unit: &Unit) -> HashMap<String, String> {
     let labels = [
         ("quorate.cluster", unit.owner.cluster.to_string()),
         ("quorate.node", unit.owner.node.to_string()),
@@ -159,6 +193,7 @@ mod tests {
         ];
         Work {
             unit: unit(7),
+            secrets: Default::default(),
             options: Default::default(),
             spec,
             volumes: volumes.into_iter().map(|(key, volume)| (name(key), volume)).collect(),
@@ -167,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_without_options_gets_exactly_the_request_of_0_1_0() {
+    fn a_job_without_options_sets_nothing_else_in_the_request() {
         let body = body(&work(), LogLimits { file_bytes: 1_000, files: 2 }).unwrap();
         let expected = serde_json::json!({
             "Image": "busybox:1", "Entrypoint": ["httpd"], "Env": ["A=b=c"], "User": "1000:1000",
@@ -179,7 +214,7 @@ mod tests {
                 "Mounts": [
                     {"Type": "bind", "Source": "/srv", "Target": "/host", "ReadOnly": true},
                     {"Type": "volume", "Source": "shop-data", "Target": "/data", "ReadOnly": false},
-                    {"Type": "tmpfs", "Target": "/scratch", "ReadOnly": false, "TmpfsOptions": {"SizeBytes": 1 << 20}},
+                    {"Type": "volume", "Target": "/scratch", "ReadOnly": false, "VolumeOptions": tmpfs(1 << 20)},
                 ],
                 "LogConfig": {"Type": "json-file", "Config": {"max-size": "1000", "max-file": "2"}},
             },

@@ -1,138 +1,200 @@
-//! Image pulls, shared between tasks.
+//! Image pulls, shared between tasks, and digest lookups.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::auth::DockerCredentials;
+use bollard::errors::Error;
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _};
 use quorate_base::sync::lock;
-use quorate_model::{ContainerSpec, ImagePull};
+use quorate_base::{Clock, format_duration};
+use quorate_model::{ImagePull, JobVersion, Name};
 
-use super::auth::Login;
-use super::fault::{Operation, is_status, needs_login};
-use crate::runtime::PullProgress;
+use super::fault::{Operation, is_status};
+use super::reference::{self, Image};
+use super::{DockerRuntime, collect};
+use crate::runtime::{PullProgress, Work, within};
+use crate::secrets::RegistrySecret;
 use crate::step::Fault;
 
-/// Timeout for the first response to a pull.
-const PULL_TIMEOUT: Duration = Duration::from_secs(300);
+/// A pull fails after this long without progress.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The limit while a layer is unpacked, for which some engines report no progress.
+const EXTRACT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for resolving an image reference at its registry.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Downloaded and total bytes per layer.
+type Layers = Mutex<BTreeMap<String, (u64, u64)>>;
 
 /// Pulls in progress. Tasks that need the same image share one pull and its result.
 #[derive(Debug, Default)]
-pub(super) struct Images(Mutex<BTreeMap<String, Arc<SharedPull>>>);
+pub(super) struct Images {
+    pulls: Mutex<BTreeMap<Key, Arc<SharedPull>>>,
+    /// Counts the download progress of all pulls.
+    downloads: AtomicU64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    image: String,
+    policy: ImagePull,
+    /// A job with its own credentials shares no result with other jobs.
+    job: Option<(Name, Name, JobVersion)>,
+}
 
 /// One shared pull. Whichever waiter holds the lock performs it, so cancelling a task does not fail the others.
 #[derive(Debug, Default)]
 struct SharedPull {
     result: tokio::sync::Mutex<Option<Result<(), Fault>>>,
-    /// Downloaded and total bytes per layer.
-    layers: Mutex<BTreeMap<String, (u64, u64)>>,
+    layers: Layers,
 }
 
 impl Images {
-    /// Ensures that `image` is present according to `policy`. `login` is called only for a pull.
-    ///
-    /// # Errors
-    /// As classified by [`Operation::Pull`]. Permanent if the image is missing and the policy forbids pulling.
-    pub(super) async fn provide(
-        &self,
-        engine: &Docker,
-        image: &str,
-        policy: ImagePull,
-        login: impl FnOnce() -> Result<Login, Fault>,
-    ) -> Result<(), Fault> {
-        let key = key(image, policy);
-        let entry = Arc::clone(lock(&self.0).entry(key.clone()).or_default());
-        let result = {
-            let mut result = entry.result.lock().await;
-            match result.as_ref() {
-                Some(shared) => shared.clone(),
-                None => {
-                    let done = provide(engine, image, policy, login, &entry.layers).await;
-                    // Later callers start a new pull. Current waiters share this result.
-                    lock(&self.0).retain(|known, other| *known != key || !Arc::ptr_eq(other, &entry));
-                    *result = Some(done.clone());
-                    done
-                }
-            }
-        };
-        drop(entry);
-        // Drop cancelled pulls that have no waiters.
-        lock(&self.0).retain(|_, entry| Arc::strong_count(entry) > 1);
-        result
-    }
-
     /// The progress of the pull, if one is running.
     pub(super) fn progress(&self, image: &str, policy: ImagePull) -> Option<PullProgress> {
-        let entry = Arc::clone(lock(&self.0).get(&key(image, policy))?);
-        let layers = lock(&entry.layers);
+        let pulls = lock(&self.pulls);
+        let (_, entry) = pulls.iter().find(|(key, _)| key.image == image && key.policy == policy)?;
         let add = |(done, total): (u64, u64), layer: &(u64, u64)| {
             (done.saturating_add(layer.0), total.saturating_add(layer.1))
         };
-        let (done_bytes, total_bytes) = layers.values().fold((0, 0), add);
+        let (done_bytes, total_bytes) = lock(&entry.layers).values().fold((0, 0), add);
         Some(PullProgress { done_bytes, total_bytes })
     }
-}
 
-fn key(image: &str, policy: ImagePull) -> String {
-    format!("{policy:?} {image}")
-}
-
-async fn provide(
-    engine: &Docker,
-    image: &str,
-    policy: ImagePull,
-    login: impl FnOnce() -> Result<Login, Fault>,
-    layers: &Mutex<BTreeMap<String, (u64, u64)>>,
-) -> Result<(), Fault> {
-    if policy != ImagePull::Always {
-        match engine.inspect_image(image).await {
-            Ok(_) => return Ok(()),
-            Err(error) if !is_status(&error, 404) => return Err(Operation::Pull(image).fault(&error)),
-            Err(_) if policy == ImagePull::Never => {
-                return Err(Fault::permanent(format!(
-                    "image {image} is not on this node, and the pull policy is never"
-                )));
+    /// Reads the engine's reports until the pull ends or stalls. Some engines repeat a report during a stall.
+    async fn follow(
+        &self,
+        mut reports: impl Stream<Item = Result<CreateImageInfo, Error>> + Unpin,
+        image: &str,
+        layers: &Layers,
+        clock: &Clock,
+    ) -> Result<(), Fault> {
+        let mut latest: BTreeMap<Option<String>, (String, Option<i64>)> = BTreeMap::new();
+        let (mut progressed, mut downloads) = (clock.monotonic(), self.downloads.load(Relaxed));
+        loop {
+            let any = |wanted: &str| latest.values().any(|(status, _)| status == wanted);
+            let limit = if any("Extracting") { EXTRACT_TIMEOUT } else { STALL_TIMEOUT };
+            match within(clock, limit.saturating_sub(clock.monotonic().since(progressed)), reports.next())
+                .await
+            {
+                Some(None) => return Ok(()),
+                Some(Some(report)) => {
+                    let report = report.map_err(|error| Operation::Pull(image).fault(&error))?;
+                    record_progress(&mut lock(layers), &report);
+                    let state =
+                        (report.status.unwrap_or_default(), report.progress_detail.and_then(|at| at.current));
+                    if latest.get(&report.id) == Some(&state) {
+                        continue;
+                    }
+                    self.downloads.fetch_add(u64::from(state.0 == "Downloading"), Relaxed);
+                    latest.insert(report.id, state);
+                }
+                // The engine limits concurrent downloads, and others are advancing.
+                None if any("Waiting") && self.downloads.load(Relaxed) != downloads => {}
+                None => {
+                    let limit = format_duration(limit);
+                    return Err(Fault::transient(format!("cannot pull {image}: no progress for {limit}")));
+                }
             }
-            Err(_) => {}
+            (progressed, downloads) = (clock.monotonic(), self.downloads.load(Relaxed));
         }
     }
-    match login()? {
-        Login::Anonymous => pull(engine, image, None, layers).await,
-        Login::Known(credentials) => pull(engine, image, Some(credentials), layers).await,
-        // The image may be public.
-        Login::Helper { file, name } => pull(engine, image, None, layers).await.map_err(|fault| {
-            if !needs_login(&fault) {
-                return fault;
-            }
-            let message = format!(
-                "{}; {file} uses the credential helper {name:?}, which agents do not run: put the \
-                 credentials under `auths`",
-                fault.message
-            );
-            Fault { message, ..fault }
-        }),
-    }
 }
 
-async fn pull(
-    engine: &Docker,
-    image: &str,
-    credentials: Option<DockerCredentials>,
-    layers: &Mutex<BTreeMap<String, (u64, u64)>>,
-) -> Result<(), Fault> {
-    let (name, tag) = split(image);
-    let options = CreateImageOptionsBuilder::new().from_image(name).tag(tag).build();
-    let engine = engine.clone().with_timeout(PULL_TIMEOUT);
-    let mut progress = engine.create_image(Some(options), None, credentials);
-    while let Some(report) = progress.next().await {
-        let report = report.map_err(|error| Operation::Pull(image).fault(&error))?;
-        record_progress(&mut lock(layers), &report);
+impl DockerRuntime {
+    /// Ensures that the image is present according to the pull policy.
+    ///
+    /// # Errors
+    /// As classified by [`Operation::Pull`]. Permanent if the image is missing and the policy forbids pulling.
+    pub(super) async fn provide(&self, work: &Work) -> Result<(), Fault> {
+        let (engine, unit, secret) = (self.engine().await?, &work.unit, work.secrets.registry.as_ref());
+        let job = secret.map(|_| (unit.namespace.clone(), unit.job.clone(), unit.version));
+        let key = Key { image: reference::pinned(&work.spec), policy: work.spec.pull, job };
+        let pulls = &self.images.pulls;
+        // Drop cancelled pulls that have no waiters.
+        lock(pulls).retain(|_, entry| Arc::strong_count(entry) > 1);
+        let entry = Arc::clone(lock(pulls).entry(key.clone()).or_default());
+        let mut result = entry.result.lock().await;
+        if let Some(shared) = result.as_ref() {
+            return shared.clone();
+        }
+        let done = self.pull_if_needed(&engine, &key, secret, &entry.layers).await;
+        // Later callers start a new pull. Current waiters share this result.
+        lock(pulls).remove(&key);
+        result.insert(done).clone()
     }
-    Ok(())
+
+    async fn pull_if_needed(
+        &self,
+        engine: &Docker,
+        Key { image, policy, .. }: &Key,
+        secret: Option<&RegistrySecret>,
+        layers: &Layers,
+    ) -> Result<(), Fault> {
+        if *policy != ImagePull::Always {
+            match engine.inspect_image(image).await {
+                Ok(_) => return Ok(()),
+                Err(error) if !is_status(&error, 404) => return Err(Operation::Pull(image).fault(&error)),
+                Err(_) if *policy == ImagePull::Never => {
+                    return Err(Fault::permanent(format!(
+                        "image {image} is not on this node, and the pull policy is never"
+                    )));
+                }
+                Err(_) => {}
+            }
+        }
+        let parsed = Image::parse(image).await?;
+        let login = self.login(&parsed, secret).await?;
+        let before = collect::image_ids(engine).await;
+        let options =
+            CreateImageOptionsBuilder::new().from_image(&parsed.repository).tag(&parsed.version).build();
+        // A silent registry must count as a stall, not as an unreachable engine.
+        let patient = engine.clone().with_timeout(STALL_TIMEOUT * 2);
+        let reports = patient.create_image(Some(options), None, login.credentials.clone()).boxed();
+        self.images
+            .follow(reports, image, layers, &self.clock)
+            .await
+            .map_err(|fault| login.explain(fault))?;
+        if let Some(before) = before {
+            self.pulled.record(engine, image, &before).await;
+        }
+        Ok(())
+    }
+
+    /// Resolves a reference to a digest, from the local image or the registry. `fresh` skips the local image, which may
+    /// be stale.
+    pub(super) async fn digest(
+        &self,
+        image: &str,
+        fresh: bool,
+        secret: Option<&RegistrySecret>,
+    ) -> Result<String, Fault> {
+        let engine = self.engine().await?;
+        if !fresh {
+            match engine.inspect_image(image).await {
+                Ok(found) => {
+                    return Ok(reference::known_digest(image, &found.repo_digests.unwrap_or_default()).await);
+                }
+                Err(error) if is_status(&error, 404) => {}
+                Err(error) => return Err(Operation::Pull(image).fault(&error)),
+            }
+        }
+        let login = self.login(&Image::parse(image).await?, secret).await?;
+        let asked = engine.inspect_registry_image(image, login.credentials.clone());
+        let found = within(&self.clock, RESOLVE_TIMEOUT, asked).await;
+        let found = found
+            .ok_or_else(|| Fault::transient(format!("the registry of {image} did not respond within 5s")))?;
+        let found = found.map_err(|error| login.explain(Operation::Pull(image).fault(&error)))?;
+        found
+            .descriptor
+            .digest
+            .ok_or_else(|| Fault::transient(format!("the registry of {image} returned no digest")))
+    }
 }
 
 /// Records a layer's progress.
@@ -154,48 +216,10 @@ fn record_progress(layers: &mut BTreeMap<String, (u64, u64)>, report: &CreateIma
     }
 }
 
-/// The image reference of `spec`, pinned to the digest if there is one.
-pub(super) fn reference(spec: &ContainerSpec) -> String {
-    let image = spec.image.as_deref().unwrap_or_default();
-    match &spec.digest {
-        Some(digest) => format!("{}@{digest}", split(image).0),
-        None => image.to_owned(),
-    }
-}
-
-/// Splits a reference into repository and tag or digest. Without a tag the engine would pull all tags.
-fn split(image: &str) -> (&str, &str) {
-    let (name, digest) = match image.split_once('@') {
-        Some((name, digest)) => (name, Some(digest)),
-        None => (image, None),
-    };
-    let path_at = name.rfind('/').map_or(0, |slash| slash + 1);
-    let (name, tag) = match name[path_at..].rfind(':') {
-        Some(colon) => (&name[..path_at + colon], Some(&name[path_at + colon + 1..])),
-        None => (name, None),
-    };
-    (name, digest.or(tag).unwrap_or("latest"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use bollard::models::ProgressDetail;
-
-    #[test]
-    fn a_digest_outweighs_the_tag() {
-        let spec = |image: &str, digest: Option<&str>| ContainerSpec {
-            image: Some(image.to_owned()),
-            digest: digest.map(str::to_owned),
-            ..ContainerSpec::default()
-        };
-        assert_eq!(
-            reference(&spec("127.0.0.1:5000/a/b:2", Some("sha256:00"))),
-            "127.0.0.1:5000/a/b@sha256:00"
-        );
-        assert_eq!(reference(&spec("a/b:2@sha256:11", Some("sha256:00"))), "a/b@sha256:00");
-        assert_eq!(reference(&spec("a/b:2", None)), "a/b:2");
-    }
 
     #[test]
     fn progress_counts_what_is_downloaded() {
@@ -220,19 +244,28 @@ mod tests {
         assert_eq!(layers, BTreeMap::from([("a".to_owned(), (100, 100)), ("c".to_owned(), (0, 50))]));
     }
 
-    #[test]
-    fn references_are_split_at_their_tag_or_digest() {
-        let table = [
-            ("busybox", ("busybox", "latest")),
-            ("busybox:1", ("busybox", "1")),
-            ("127.0.0.1:5000/a/b", ("127.0.0.1:5000/a/b", "latest")),
-            ("127.0.0.1:5000/a/b:2", ("127.0.0.1:5000/a/b", "2")),
-            ("a/b@sha256:00", ("a/b", "sha256:00")),
-            ("a/b:3@sha256:00", ("a/b", "sha256:00")),
-            ("", ("", "latest")),
-        ];
-        for (image, parts) in table {
-            assert_eq!(split(image), parts, "{image}");
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_pull_finishes_and_a_stalled_one_fails() {
+        let stalled = Err(Fault::transient("cannot pull a:1: no progress for 1m"));
+        for (status, step, pause, expected) in [
+            ("Downloading", 1, 50, Ok(())),
+            ("Downloading", 1, 70, stalled.clone()),
+            ("Downloading", 0, 25, stalled.clone()),
+            ("Waiting", 0, 25, stalled),
+            ("Extracting", 0, 25, Ok(())),
+        ] {
+            let reports = futures::stream::iter(0..10).then(move |index| async move {
+                tokio::time::sleep(Duration::from_secs(if index == 0 { 0 } else { pause })).await;
+                Ok(CreateImageInfo {
+                    id: Some("layer".to_owned()),
+                    status: Some(status.to_owned()),
+                    progress_detail: Some(ProgressDetail { current: Some(index * step), total: Some(10) }),
+                    ..CreateImageInfo::default()
+                })
+            });
+            let result =
+                Images::default().follow(reports.boxed(), "a:1", &Layers::default(), &Clock::system()).await;
+            assert_eq!(result, expected, "{status} {step} {pause}");
         }
     }
 }

@@ -43,6 +43,11 @@ pub(super) fn may_be_oom_kill(container: &ContainerInspectResponse) -> bool {
     limited && state.is_some_and(|state| state.exit_code == Some(KILLED) && state.oom_killed != Some(true))
 }
 
+/// When the container last exited.
+pub(super) fn finished_at(container: &ContainerInspectResponse) -> Option<Timestamp> {
+    parse_timestamp(container.state.as_ref()?.finished_at.as_deref()?)
+}
+
 fn exit(state: &ContainerState, was_oom_killed: bool) -> Exit {
     let code = state.exit_code.and_then(|code| i32::try_from(code).ok());
     if state.oom_killed == Some(true) || (was_oom_killed && state.exit_code == Some(KILLED)) {

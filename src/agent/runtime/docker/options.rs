@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bollard::models::{
-    ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, MountVolumeOptions,
+    ContainerCreateBody, DeviceMapping, HealthConfig, HostConfig, HostConfigLogConfig, MountVolumeOptions,
     MountVolumeOptionsDriverConfig, PortBinding, PortMap, ResourcesUlimits,
 };
 use quorate_model::options::{
@@ -48,11 +48,22 @@ pub(super) fn apply_container(
         logs,
         // The runner expands variables for every runtime.
         expand_variables: _,
+        health,
+        // The runner runs hooks and delivers secrets, configs and registry credentials.
+        stop: _,
+        secrets: _,
+        configs: _,
+        image_pull: _,
+        pinned_versions: _,
     } = options;
     // Managers cannot fully validate a host name that contains variables.
     let hostname = if_set(hostname).map(|name| format::canonical(Format::Hostname, &name));
     body.hostname = hostname.transpose().map_err(Fault::permanent)?;
     body.tty = if_set(tty);
+    if health.is_some_and(|health| health.ignore_image) {
+        body.healthcheck =
+            Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() });
+    }
     for (key, value) in container_labels {
         // Adoption depends on the agent's own labels, so they win.
         body.labels.get_or_insert_default().entry(key).or_insert(value);

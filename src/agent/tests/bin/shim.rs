@@ -39,6 +39,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         orphan_grace: Duration::from_millis(100),
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
+        secrets_dir: None,
     };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return ExitCode::FAILURE;

@@ -2,8 +2,10 @@
 
 mod health;
 mod images;
+mod operator;
 mod options;
 mod recovery;
+mod registry;
 mod streams;
 
 use std::time::Duration;
@@ -34,7 +36,7 @@ async fn outcome(runtime: &DockerRuntime, work: &Work) -> (Exit, String) {
     };
     let exit = tokio::select! {
         // Follow the engine's events, as an agent does.
-        () = runtime.changed() => panic!("the engine ended"),
+        never = async { loop { runtime.changed().await; } } => never,
         exit = end => exit,
     };
     (exit, docker(&["logs", &work.unit.to_string()]))
@@ -114,6 +116,25 @@ async fn the_container_matches_its_spec() {
     assert_eq!(docker(&["inspect", "--format", format, &id]), "500000000 67108864 50 256");
     let format = "{{index .Config.Labels \"quorate.job\"}} {{index .Config.Labels \"quorate.task\"}}";
     assert_eq!(docker(&["inspect", "--format", format, &id]), "web t1");
+}
+
+#[tokio::test]
+async fn a_tmpfs_is_empty_and_writable_in_every_run_and_a_cpu_limit_fits_the_node() {
+    let (cluster, runtime) = (Cluster::new(), engine());
+    let mut work =
+        cluster.shell(1, "mkdir /scratch/new && grep -q '^tmpfs /scratch tmpfs .*noexec' /proc/mounts");
+    work.spec.user = Some("10001".to_owned());
+    work.spec.limit.cpu_millis = 4_096_000;
+    work.spec.mounts =
+        vec![Mount { volume: name("scratch"), target: "/scratch".to_owned(), read_only: false }];
+    work.volumes = [(name("scratch"), Volume::Tmpfs { size_bytes: 0 })].into();
+    runtime.create(&work).await.unwrap();
+    for _ in 0..2 {
+        runtime.start(&work).await.unwrap();
+        assert_eq!(exit(runtime.wait(&work.unit).await.unwrap()).code, Some(0));
+    }
+    let limit = docker(&["inspect", "--format", "{{.HostConfig.NanoCpus}}", &work.unit.to_string()]);
+    assert_eq!(limit, docker(&["info", "--format", "{{.NCPU}}000000000"]));
 }
 
 #[tokio::test]

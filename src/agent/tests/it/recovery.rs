@@ -31,10 +31,11 @@ pub(crate) fn config(dir: &Path, manager: &str, runtimes: RuntimeConfig) -> Agen
         orphan_grace: Duration::from_millis(100),
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
+        secrets_dir: None,
     }
 }
 
-fn processes() -> RuntimeConfig {
+pub(crate) fn processes() -> RuntimeConfig {
     let process = Some(ProcessConfig { shim: shim(), logs: LogLimits::default() });
     RuntimeConfig { process, ..RuntimeConfig::default() }
 }

@@ -2,6 +2,8 @@
 
 mod admin;
 mod assignments;
+mod fencing;
+mod health;
 mod silence;
 mod standby;
 
@@ -36,6 +38,7 @@ fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig
         orphan_grace: Duration::from_millis(100),
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
+        secrets_dir: None,
     }
 }
 

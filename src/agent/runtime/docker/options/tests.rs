@@ -53,6 +53,15 @@ fn each_option_sets_only_its_own_fields() {
 }
 
 #[test]
+fn the_images_health_check_can_be_disabled() {
+    assert_eq!(
+        request(json!({"health": {"ignoreImage": true}})).unwrap()["Healthcheck"],
+        json!({"Test": ["NONE"]})
+    );
+    assert_eq!(request(json!({"health": {}})).unwrap()["Healthcheck"], Value::Null);
+}
+
+#[test]
 fn user_labels_never_override_the_agents() {
     let body = request(json!({"containerLabels": {"quorate.task": "t1", "team": "shop"}})).unwrap();
     assert_eq!(body["Labels"], json!({"quorate.task": "t7", "team": "shop"}));

@@ -12,13 +12,13 @@ use quorate_model::ImagePull;
 use crate::support::engine::{Cluster, IMAGE, Registry, docker, engine};
 use crate::support::soon;
 
-fn pulled(cluster: &Cluster, image: &str) -> Work {
+pub(super) fn pulled(cluster: &Cluster, image: &str) -> Work {
     let mut work = cluster.shell(1, "");
     (work.spec.image, work.spec.pull) = (Some(image.to_owned()), ImagePull::Always);
     work
 }
 
-fn with_logins(file: &Path, text: &str) -> DockerRuntime {
+pub(super) fn with_logins(file: &Path, text: &str) -> DockerRuntime {
     std::fs::write(file, text).unwrap();
     let config = DockerConfig { auth_file: Some(file.to_owned()), ..DockerConfig::default() };
     DockerRuntime::new(config, Clock::system())
@@ -39,9 +39,9 @@ async fn basic_authentication_works_and_failures_have_a_reason() {
     std::fs::write(&file, auths("YW5uOndyb25n")).unwrap();
     let refused = soon("the pull", runtime.pull(&work)).await.unwrap_err();
     assert!(refused.message.contains("login") && !refused.message.contains("wrong"), "{refused}");
-    std::fs::write(&file, r#"{"credsStore":"vault"}"#).unwrap();
+    std::fs::write(&file, r#"{"credsStore":"absent"}"#).unwrap();
     let refused = soon("the pull", runtime.pull(&work)).await.unwrap_err();
-    assert!(refused.message.contains("credential helper \"vault\", which agents do not run"), "{refused}");
+    assert!(refused.message.contains("docker-credential-absent cannot be run"), "{refused}");
     std::fs::write(&file, auths("YW5uOnNlY3JldA==")).unwrap();
     soon("the pull", runtime.pull(&work)).await.unwrap();
     docker(&["rmi", &registry.image]);
@@ -111,7 +111,7 @@ async fn an_image_with_a_digest_is_run_by_it_and_never_another() {
     soon("the pull", runtime.pull(&work)).await.unwrap();
     assert_eq!(runtime.create(&work).await, Ok(Observed::Created));
     let image = docker(&["inspect", "--format", "{{.Config.Image}}", &work.unit.to_string()]);
-    assert_eq!(image, named);
+    assert_eq!(image, named.replace('@', ":2@"));
     runtime.remove(&work.unit).await.unwrap();
     docker(&["rmi", &named]);
     // The registry returns the same image for every digest, which must be detected.
@@ -133,6 +133,26 @@ async fn tasks_that_want_one_image_at_once_share_its_pull() {
     assert_eq!(soon("the pulls", all).await, (Ok(()), Ok(()), Ok(())));
     assert_eq!(registry.asked() - before, one);
     docker(&["rmi", &registry.image]);
+}
+
+#[tokio::test]
+async fn only_unused_images_that_the_agent_brought_are_collected() {
+    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
+    let (ours, theirs) = (Registry::start().await, Registry::start().await);
+    let runtime = || engine().with_image_list(dir.path().join("images.json"));
+    let exists = |image: &str| !docker(&["images", "--quiet", image]).is_empty();
+    let work = pulled(&cluster, &ours.image);
+    engine().pull(&pulled(&cluster, &theirs.image)).await.unwrap();
+    runtime().pull(&pulled(&cluster, &theirs.image)).await.unwrap();
+    runtime().pull(&work).await.unwrap();
+    runtime().collect_images(std::slice::from_ref(&work.spec)).await;
+    runtime().create(&work).await.expect("a task needs the image");
+    runtime().collect_images(&[]).await;
+    assert!(exists(&ours.image), "a container uses it");
+    runtime().remove(&work.unit).await.unwrap();
+    runtime().collect_images(&[]).await;
+    assert!(!exists(&ours.image) && exists(&theirs.image));
+    docker(&["rmi", &theirs.image]);
 }
 
 #[tokio::test]

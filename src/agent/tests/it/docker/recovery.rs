@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use quorate_agent::Agent;
 use quorate_agent::config::{DockerConfig, RuntimeConfig};
@@ -12,6 +11,7 @@ use quorate_model::TaskState;
 use quorate_wire::agent::session_request;
 use quorate_wire::common;
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
 
 use crate::recovery::{Killable, config, running};
 use crate::support::engine::{Cluster, IMAGE, docker};
@@ -19,7 +19,7 @@ use crate::support::manager::{Manager, assignment};
 use crate::support::{group, until};
 
 /// `sh -c SCRIPT` in the test image.
-fn container(script: &str) -> common::ContainerSpec {
+pub(super) fn container(script: &str) -> common::ContainerSpec {
     common::ContainerSpec {
         runtime: common::Runtime::Docker.into(),
         image: IMAGE.to_owned(),
@@ -67,25 +67,34 @@ async fn a_killed_agent_stops_no_container_and_its_successor_adopts_it() {
     assert_eq!(seen[&2], (instances[1].clone(), 1, Some(137)));
 }
 
-/// Passes connections on to the engine while the switch is on.
-fn proxy(socket: &Path) -> Arc<AtomicBool> {
-    let switch = Arc::new(AtomicBool::new(true));
-    let (listener, on) = (UnixListener::bind(socket).unwrap(), Arc::clone(&switch));
+/// How the engine appears through the proxy.
+#[derive(Clone, Copy, PartialEq)]
+enum Engine {
+    Up,
+    Dead,
+    Hung,
+}
+
+/// Passes connections on to the engine while the switch says that it is up.
+fn proxy(socket: &Path) -> watch::Sender<Engine> {
+    let (listener, (switch, state)) = (UnixListener::bind(socket).unwrap(), watch::channel(Engine::Up));
     let tasks = group();
     let connections = tasks.clone();
     tasks.spawn::<std::io::Error>(TaskKind::critical("proxy"), async move {
         loop {
             let (mut agent, _) = listener.accept().await?;
-            let on = Arc::clone(&on);
+            let mut state = state.clone();
             connections.spawn(TaskKind::best_effort("connection"), async move {
-                if !on.load(Ordering::SeqCst) {
-                    return Ok(());
-                }
                 let mut engine = UnixStream::connect("/var/run/docker.sock").await?;
-                let off = until("the switch", || (!on.load(Ordering::SeqCst)).then_some(()));
-                tokio::select! {
-                    copied = tokio::io::copy_bidirectional(&mut agent, &mut engine) => copied.map(drop),
-                    () = off => Ok(()),
+                let mut copy = std::pin::pin!(tokio::io::copy_bidirectional(&mut agent, &mut engine));
+                loop {
+                    let now = *state.borrow_and_update();
+                    tokio::select! {
+                        biased;
+                        Ok(()) = state.changed(), if now != Engine::Dead => {}
+                        copied = &mut copy, if now == Engine::Up => return copied.map(drop),
+                        else => return Ok(()),
+                    }
                 }
             });
         }
@@ -106,11 +115,17 @@ async fn tasks_survive_an_engine_outage() {
     let config = config(&dir.path().join("data"), &manager.address, runtimes);
     let agent = Agent::start(config, Clock::system(), group()).await.unwrap();
     let mut conn = manager.accept().await;
-    assert!(conn.hello.facts.as_ref().unwrap().runtimes.contains_key("docker"));
+    until("the engine", || agent.status().runtimes.pop_first()).await;
     conn.welcome_with(|welcome| welcome.cluster_id = cluster.0.clone()).await;
     conn.complete(vec![assignment(1, container("exec sleep 600"))]).await;
     let before = conn.reaches(1, TaskState::Running).await;
-    switch.store(false, Ordering::SeqCst);
+    // The container keeps running, as with live-restore.
+    switch.send_replace(Engine::Dead);
+    conn.status(1, |status| status.unknown).await;
+    switch.send_replace(Engine::Up);
+    let after = conn.status(1, |status| !status.unknown).await;
+    assert_eq!((after.running_since, after.restarts, after.reason.as_str()), (before.running_since, 0, ""));
+    switch.send_replace(Engine::Dead);
     // A task that comes meanwhile waits, and says for what.
     conn.increment(vec![assignment(2, container("exec sleep 600"))], Vec::new()).await;
     let waiting = conn.status(2, |status| !status.reason.is_empty()).await;
@@ -118,9 +133,45 @@ async fn tasks_survive_an_engine_outage() {
     assert!(waiting.state < u32::from(TaskState::Starting.number()));
     assert_eq!(agent.status().tasks[0].1.state, TaskState::Running, "silence is no end");
     docker(&["kill", "--signal", "KILL", &before.instance]);
-    switch.store(true, Ordering::SeqCst);
+    switch.send_replace(Engine::Up);
     let restarted = conn.status(1, |status| status.restarts == 1 && status.reason.is_empty()).await;
     assert_eq!((restarted.exit_code, restarted.instance), (Some(137), before.instance));
     conn.reaches(2, TaskState::Running).await;
     agent.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_hung_engine_is_withdrawn_and_its_tasks_are_given_up_and_later_stopped() {
+    let (cluster, manager, dir) = (Cluster::new(), Manager::start().await, tempfile::tempdir().unwrap());
+    let socket = dir.path().join("docker.sock");
+    let switch = proxy(&socket);
+    let engine = DockerConfig {
+        socket: Some(socket),
+        outage_grace: Some(Duration::from_secs(1)),
+        ..DockerConfig::default()
+    };
+    let runtimes = RuntimeConfig { docker: Some(engine), ..RuntimeConfig::default() };
+    let config = config(&dir.path().join("data"), &manager.address, runtimes);
+    let _agent = Agent::start(config, Clock::system(), group()).await.unwrap();
+    let mut conn = super::health::welcomed(&manager, &cluster).await;
+    let task = |id| assignment(id, container("trap exit TERM; sleep 600 & wait"));
+    conn.complete(vec![task(1)]).await;
+    let id = conn.reaches(1, TaskState::Running).await.instance;
+    switch.send_replace(Engine::Hung);
+    conn.increment(vec![task(2)], Vec::new()).await;
+    let facts = loop {
+        match conn.next().await.unwrap() {
+            session_request::Body::Facts(facts) if facts.runtimes.is_empty() => break facts,
+            _ => {}
+        }
+    };
+    assert_eq!(facts.conditions["runtime-unavailable"], "the docker runtime does not respond");
+    let failed = conn.reaches(1, TaskState::Failed).await;
+    assert_eq!(failed.reason, "the docker runtime does not respond; given up after 1s");
+    conn.reaches(2, TaskState::Rejected).await;
+    switch.send_replace(Engine::Up);
+    until("its stop", || {
+        (docker(&["inspect", "--format", "{{.State.Status}}", &id]) == "exited").then_some(())
+    })
+    .await;
 }

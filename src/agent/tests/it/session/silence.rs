@@ -123,7 +123,7 @@ async fn managers_that_came_during_a_session_are_dialled_when_its_leader_is_gone
     let mut conn = old.accept().await;
     lead(&mut conn, Duration::from_secs(30), &[&old.address]).await;
     let managers = vec![old.address.clone(), new.address.clone()];
-    conn.send(session_response::Body::Heard(Heard { managers })).await;
+    conn.send(session_response::Body::Heard(Heard { managers, ..Heard::default() })).await;
     // Messages are ordered, so applying this set proves that the list arrived.
     conn.complete(Vec::new()).await;
     conn.applied(2).await;

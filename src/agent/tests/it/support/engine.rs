@@ -52,7 +52,14 @@ impl Cluster {
             ..ContainerSpec::default()
         };
         let unit = Unit { owner: self.owner(), ..unit(task) };
-        Work { unit, spec, volumes: BTreeMap::new(), ports: BTreeMap::new(), options: Default::default() }
+        Work {
+            unit,
+            spec,
+            volumes: BTreeMap::new(),
+            ports: BTreeMap::new(),
+            options: Default::default(),
+            secrets: Default::default(),
+        }
     }
 }
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use quorate_base::test_util::ReservedPort;
 use quorate_base::{TaskGroup, TaskKind};
-use quorate_model::{TaskId, TaskState};
+use quorate_model::{HealthState, TaskId, TaskState};
 use quorate_pki::{Profile, Security};
 use quorate_wire::agent::agent_service_server::{AgentService, AgentServiceServer};
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
-    Assignment, AssignmentSet, Fence, Heard, Hello, OpenRelay, Redirect, Refusal, RelayFault, RelayHello,
-    RelayLine, RelayOrder, RelayRequest, RelayResponse, SessionRequest, SessionResponse, SetCheck, StatusAck,
-    StatusMark, TaskSpec, TaskStatus, Wanted, Welcome, relay_request, relay_response, session_request,
-    session_response, set_hash,
+    Assignment, AssignmentSet, Fence, Heard, Heartbeat, Hello, OpenRelay, Redirect, Refusal, RelayFault,
+    RelayHello, RelayLine, RelayOrder, RelayRequest, RelayResponse, SessionRequest, SessionResponse,
+    SetCheck, StatusAck, StatusMark, TaskSpec, TaskStatus, Wanted, Welcome, relay_request, relay_response,
+    session_request, session_response, set_hash,
 };
 use quorate_wire::common;
 use tokio::sync::mpsc;
@@ -276,7 +276,8 @@ impl Conn {
     }
 
     pub(crate) async fn refuse(&self, reason: &str, message: &str) {
-        let refusal = Refusal { reason: reason.to_owned(), message: message.to_owned() };
+        let refusal =
+            Refusal { reason: reason.to_owned(), message: message.to_owned(), ..Refusal::default() };
         self.send(session_response::Body::Refusal(refusal)).await;
     }
 
@@ -371,6 +372,17 @@ impl Conn {
         }
     }
 
+    /// The next heartbeat that `wanted` takes. Statuses are kept for later.
+    pub(crate) async fn heartbeat(&mut self, wanted: impl Fn(&Heartbeat) -> bool) -> Heartbeat {
+        loop {
+            match self.next().await.expect("the session is open") {
+                session_request::Body::Heartbeat(beat) if wanted(&beat) => return beat,
+                session_request::Body::Status(batch) => self.backlog.extend(batch.statuses),
+                _ => {}
+            }
+        }
+    }
+
     /// The next status of `task` that `wanted` takes; those of other tasks are kept for later. Acknowledges nothing.
     pub(crate) async fn status(&mut self, task: u64, wanted: impl Fn(&TaskStatus) -> bool) -> TaskStatus {
         loop {
@@ -448,4 +460,16 @@ pub(crate) fn with_variable(mut assignment: Assignment, value: &str) -> Assignme
     container.options.get_or_insert_default().expand_variables = true;
     container.env.insert("VALUE".to_owned(), value.to_owned());
     assignment
+}
+
+/// Sets the container's options, given in the API's JSON form.
+pub(crate) fn with_options(mut assignment: Assignment, options: serde_json::Value) -> Assignment {
+    let container = assignment.spec.as_mut().unwrap().containers.get_mut("main").unwrap();
+    container.options = Some(serde_json::from_value(options).unwrap());
+    assignment
+}
+
+/// Matches a status with this health.
+pub(crate) fn is(state: HealthState) -> impl Fn(&TaskStatus) -> bool {
+    move |status| status.health.as_ref().is_some_and(|health| health.state == u32::from(state.number()))
 }

@@ -73,6 +73,7 @@ pub(crate) fn shell(task: u64, script: &str) -> Work {
         volumes: BTreeMap::new(),
         ports: BTreeMap::new(),
         options: Default::default(),
+        secrets: Default::default(),
     }
 }
 

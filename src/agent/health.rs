@@ -1,0 +1,175 @@
+//! Runs the health checks of one run of a container.
+//!
+//! `tracker` turns results into verdicts without I/O. `network` and `command` make single attempts.
+
+pub(crate) mod command;
+mod network;
+mod tracker;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use quorate_base::{Clock, Mono, format_duration};
+use quorate_model::HealthState;
+use quorate_model::health::Timing;
+use quorate_model::options::Probe;
+
+use crate::runtime::{Details, Runtime, Work, within};
+use crate::step::Verdict;
+use tracker::{Role, Tracker};
+
+/// The most output that is read from a probe or hook.
+const MAX_OUTPUT: usize = 1024;
+/// The engine may run an image's check for the first time after 30 s. Until it passes, the agent runs it at least this
+/// often.
+const IMAGE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The result of an attempt. `None` if the runtime failed, which says nothing about the container.
+type Attempt = Option<Result<(), String>>;
+
+/// The container to check.
+#[derive(Debug)]
+pub(crate) struct Target {
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) work: Box<Work>,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) clock: Clock,
+}
+
+impl Target {
+    async fn attempt(&self, probe: &Probe, timeout: Duration) -> Attempt {
+        if let Some(result) = self.runtime.simulated_probe(&self.work.unit) {
+            return Some(result);
+        }
+        if !probe.exec.is_empty() {
+            return command::run(self, &probe.exec, timeout).await;
+        }
+        let Some(address) = self.address else {
+            return Some(Err("the container has no address on this node".to_owned()));
+        };
+        let result = within(&self.clock, timeout, network::probe(probe, address, &self.work.ports)).await;
+        Some(result.unwrap_or_else(|| Err(format!("no response within {}", format_duration(timeout)))))
+    }
+}
+
+/// The checks of one run.
+#[derive(Debug)]
+pub(crate) struct Monitor {
+    target: Arc<Target>,
+    /// When monitoring began, and how long the container had run by then.
+    began: (Mono, Duration),
+    trackers: Vec<Tracker>,
+    /// For each tracker, its probe, unless an attempt has taken it.
+    idle: Vec<Option<Probe>>,
+    attempts: FuturesUnordered<BoxFuture<'static, (usize, Probe, Attempt)>>,
+}
+
+impl Monitor {
+    /// Starts checking a container of this `age`, continuing from the health last reported for the same run. `None` if it
+    /// has no checks.
+    pub(crate) fn new(
+        target: Target,
+        details: &Details,
+        age: Duration,
+        reported: Option<HealthState>,
+    ) -> Option<Self> {
+        let health = target.work.spec.options.health.clone().unwrap_or_default();
+        let image = details.image_check.as_ref().filter(|_| health.readiness.is_none()).map(|check| {
+            let probe = Probe { exec: check.command.clone(), ..Probe::default() };
+            // Only the engine decides that the check has failed.
+            let timing = Timing {
+                interval: IMAGE_INTERVAL,
+                timeout: check.timeout,
+                failures: u32::MAX,
+                start_period: Duration::ZERO,
+            };
+            (Role::Image, timing, probe)
+        });
+        let probes = [
+            (Role::Startup, health.startup),
+            (Role::Liveness, health.liveness),
+            (Role::Readiness, health.readiness),
+        ];
+        let (trackers, idle): (Vec<_>, Vec<_>) = probes
+            .into_iter()
+            .filter_map(|(role, probe)| probe.map(|probe| (role, Timing::from(&probe), probe)))
+            .chain(image)
+            .map(|(role, timing, probe)| (Tracker::new(role, timing, reported), Some(probe)))
+            .unzip();
+        let began = (target.clock.monotonic(), age);
+        (!trackers.is_empty()).then(|| Self {
+            target: Arc::new(target),
+            began,
+            trackers,
+            idle,
+            attempts: FuturesUnordered::new(),
+        })
+    }
+
+    /// The address that it probes.
+    pub(crate) fn address(&self) -> Option<IpAddr> {
+        self.target.address
+    }
+
+    /// The current verdict, with the engine's result for the image's check.
+    pub(crate) fn verdict(&mut self, details: &Details) -> Verdict {
+        if let Some(result) = details.image_check.as_ref().and_then(|check| check.result.as_ref()) {
+            self.trackers.iter_mut().for_each(|tracker| tracker.take_engine_result(result));
+        }
+        tracker::verdict(&self.trackers)
+    }
+
+    /// Probes until the verdict changes. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        let before = tracker::verdict(&self.trackers);
+        while tracker::verdict(&self.trackers) == before {
+            self.schedule();
+            let Some((index, probe, result)) = self.attempts.next().await else {
+                return std::future::pending().await;
+            };
+            let age = self.age();
+            self.trackers[index].record(result, age);
+            self.idle[index] = Some(probe);
+        }
+    }
+
+    fn age(&self) -> Duration {
+        self.target.clock.monotonic().since(self.began.0).saturating_add(self.began.1)
+    }
+
+    fn schedule(&mut self) {
+        let (age, starting) = (self.age(), self.trackers.iter().any(Tracker::delays_others));
+        for (index, tracker) in self.trackers.iter().enumerate() {
+            if (!starting || tracker.delays_others())
+                && let Some(pause) = tracker.pause(age)
+                && let Some(probe) = self.idle[index].take()
+            {
+                let (target, timeout) = (Arc::clone(&self.target), tracker.timing.timeout);
+                self.attempts.push(Box::pin(async move {
+                    target.clock.sleep(pause).await;
+                    let result = Box::pin(target.attempt(&probe, timeout)).await;
+                    (index, probe, result)
+                }));
+            }
+        }
+    }
+}
+
+/// Output as one short line without control characters.
+fn one_line(text: &str) -> String {
+    let words: Vec<&str> =
+        text.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty()).collect();
+    quorate_model::task::cut(&words.join(" "), 300).to_owned()
+}
+
+/// A failure, followed by its output if there is any.
+fn with_output(failure: String, output: &[u8]) -> String {
+    match one_line(&String::from_utf8_lossy(output)).as_str() {
+        "" => failure,
+        output => format!("{failure}: {output}"),
+    }
+}

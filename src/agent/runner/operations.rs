@@ -1,0 +1,216 @@
+//! The actions that call the runtime.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use quorate_base::Timestamp;
+use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskStatus, health};
+use quorate_telemetry::metrics;
+
+use super::{Core, Runner};
+use crate::health::{Target, command};
+use crate::runtime::{Work, within};
+use crate::start::Operation;
+use crate::step::{Action, Fault, FaultClass, Observed};
+
+/// An operation that takes longer is shown as the task's reason. Quicker ones are not worth a write to the log.
+const SLOW: Duration = Duration::from_secs(5);
+
+impl Runner {
+    /// Performs an action that calls the runtime.
+    pub(super) async fn perform(&mut self, action: Action) {
+        let (runtime, unit) = (Arc::clone(&self.runtime), self.unit.clone());
+        match action {
+            Action::Pull => self.pull().await,
+            Action::Create => {
+                // Variables are expanded only here, so changing a node label cannot fail a running task.
+                let expanded = self.work().expand(&self.core.facts).map(Box::new);
+                let Some(work) = self.with_secrets(expanded).await else { return };
+                let part = self.start.as_ref().map(|start| start.begin("create"));
+                let seen = self.call("creating the container", runtime.create(&work)).await;
+                self.phase(part, "created", &seen);
+                self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
+                // If the container disappears later, its image may be gone too.
+                self.view.pulled &= seen.is_err();
+                self.record_result("create", seen);
+            }
+            Action::Start => {
+                let work = self.core.orphans.vacate(&unit).map(|()| self.work());
+                let Some(work) = self.with_secrets(work).await else { return };
+                if self.workload.single_instance && self.core.lease.is_lapsed() {
+                    return;
+                }
+                let part = self.start.as_ref().map(|start| start.begin("start"));
+                let seen = self.call("starting", runtime.start(&work)).await;
+                self.phase(part, "started", &seen);
+                // Absent: there was nothing to start.
+                self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);
+                self.record_result("start", seen);
+            }
+            Action::Stop => {
+                self.checks = None;
+                self.pre_stop().await;
+                let work = self.work();
+                let seen =
+                    self.call("waiting for it to exit", runtime.stop(&unit, Some(&work.spec.stop))).await;
+                self.record_result("stop", seen);
+            }
+            Action::Remove => {
+                let removed = self.call("", runtime.remove(&unit)).await;
+                self.record_result("remove", removed.map(|()| Observed::Absent));
+            }
+            // An inspection that succeeds does not show that a failing operation has recovered.
+            _ => match self.call("", runtime.inspect(&unit)).await {
+                Ok(seen) => self.view.seen = Some(seen),
+                Err(fault) => self.record_result("inspect", Err(Fault::unavailable(fault.message))),
+            },
+        }
+    }
+
+    async fn pull(&mut self) {
+        let work = self.work();
+        let Some(work) = self.with_secrets(Ok(work)).await else { return };
+        let part = self.start.as_ref().map(|start| start.begin("pull"));
+        let activity = format!("pulling {}", work.spec.image.as_deref().unwrap_or_default());
+        let pull = self.call(&activity, self.runtime.pull(&work));
+        let pulled = tokio::select! {
+            biased;
+            _ = self.intent.changed() => None,
+            result = pull => Some(result),
+        };
+        self.phase(part, "pulled", pulled.as_ref().unwrap_or(&Err(Fault::transient("left"))));
+        if let Some(result) = pulled {
+            self.view.pulled = result.is_ok();
+            self.view.done = result.is_ok().then_some(TaskEventKind::Pulled);
+            self.record_result("pull", result.map(|()| Observed::Absent));
+        }
+    }
+
+    /// Adds the task's secrets. Records a fault, which is not the runtime's, if the task cannot go ahead.
+    async fn with_secrets(&mut self, work: Result<Box<Work>, Fault>) -> Option<Box<Work>> {
+        let fault = match work {
+            Ok(mut work) => match self.core.secrets.prepare(&mut work).await {
+                Ok(()) => return Some(work),
+                Err(fault) => fault,
+            },
+            Err(fault) => fault,
+        };
+        (self.view.seen, self.view.fault, self.unavailable) = (None, Some(fault), None);
+        None
+    }
+
+    /// Runs the preStop hook. The stop goes ahead whatever its result, and at once if a needed lease lapses.
+    async fn pre_stop(&mut self) {
+        let target = self.target(None);
+        let Some(hook) = target.work.spec.pre_stop() else { return };
+        if std::mem::replace(&mut self.hook_done, true) {
+            return;
+        }
+        let run = command::run(&target, &hook.exec, health::hook_timeout(hook)).map(Ok).boxed();
+        let run = self.call("running the preStop hook", run);
+        let result = tokio::select! {
+            biased;
+            () = self.core.lease.changed_from(self.workload.single_instance.then_some(false)) => return,
+            result = run => result,
+        };
+        match result {
+            Ok(Some(Ok(()))) => {}
+            Ok(Some(Err(output))) => {
+                let detail = Some(format!("preStop hook failed: {output}").into());
+                let event =
+                    TaskEvent { kind: TaskEventKind::Fault, at: self.core.clock.now(), code: None, detail };
+                self.core.amend(self.id, |status| status.with_event(event));
+            }
+            Ok(None) | Err(_) => self.hook_done = false,
+        }
+    }
+
+    /// Leaves the task to another agent. A run that began before `since` is that agent's and must keep running.
+    pub(super) async fn give_up(&mut self, since: Timestamp) {
+        let (runtime, unit) = (Arc::clone(&self.runtime), self.unit.clone());
+        let seen = self.call("", runtime.inspect(&unit)).await;
+        if matches!(seen, Ok(Observed::Running { since: began, .. }) if began.unwrap_or_default() >= since) {
+            let stopped = self.call("", runtime.stop(&unit, None)).await;
+            self.record_result("stop", stopped);
+        }
+        self.forget();
+    }
+
+    pub(super) fn target(&self, address: Option<std::net::IpAddr>) -> Target {
+        Target {
+            runtime: Arc::clone(&self.runtime),
+            work: self.work(),
+            address,
+            clock: self.core.clock.clone(),
+        }
+    }
+
+    /// Awaits an operation unless the runtime is down. If it is slow, `activity` is the task's reason meanwhile.
+    pub(super) fn call<'a, T: Send + 'a>(
+        &self,
+        activity: &'a str,
+        operation: BoxFuture<'a, Result<T, Fault>>,
+    ) -> BoxFuture<'a, Result<T, Fault>> {
+        Box::pin(call(Arc::clone(&self.core), self.id, self.runtime.kind(), activity, operation))
+    }
+
+    /// Records the end of a phase of the task's first start.
+    fn phase<T>(&self, part: Option<Operation>, phase: &str, result: &Result<T, Fault>) {
+        if let (Some(start), Some(part)) = (&self.start, part) {
+            start.end(part, phase, result.as_ref().err().map(ToString::to_string));
+        }
+    }
+
+    pub(super) fn record_result(&mut self, operation: &str, result: Result<Observed, Fault>) {
+        match result {
+            Ok(seen) => {
+                (self.view.seen, self.unavailable) = (Some(seen), None);
+                self.backoff.reset();
+            }
+            Err(fault) => {
+                let kind = self.runtime.kind();
+                // The outage of a whole runtime is logged once, not for each task and retry.
+                if self.unavailable.is_none() || !self.core.runtimes.is_down(kind) {
+                    let runtime = kind.as_str();
+                    metrics::agent_driver_errors(runtime, operation, 1);
+                    tracing::warn!(task = %self.id, runtime, operation, %fault, "runtime operation failed");
+                }
+                let since = self.unavailable.unwrap_or_else(|| self.core.clock.monotonic());
+                self.unavailable = (fault.class == FaultClass::Unavailable).then_some(since);
+                // The container's address may now belong to another one.
+                (self.view.seen, self.view.fault, self.checks) = (None, Some(fault), None);
+            }
+        }
+    }
+}
+
+async fn call<T>(
+    core: Arc<Core>,
+    task: TaskId,
+    kind: RuntimeKind,
+    activity: &str,
+    operation: BoxFuture<'_, Result<T, Fault>>,
+) -> Result<T, Fault> {
+    let mut guarded = std::pin::pin!(async {
+        tokio::select! {
+            biased;
+            fault = core.runtimes.down(kind) => Err(fault),
+            result = operation => result,
+        }
+    });
+    if let Some(result) = within(&core.clock, SLOW, &mut guarded).await {
+        return result;
+    }
+    let replace = |old: &str, new: &str| {
+        core.amend(
+            task,
+            |status: TaskStatus| if *status.reason == *old { status.with_reason(new) } else { status },
+        );
+    };
+    replace("", activity);
+    let result = guarded.await;
+    replace(activity, "");
+    result
+}

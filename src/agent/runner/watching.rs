@@ -1,0 +1,97 @@
+//! The actions that wait, and the health checks that run meanwhile.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use quorate_model::HealthState;
+
+use super::Runner;
+use crate::health::Monitor;
+use crate::step::{Action, Fault, Observed, Verdict};
+
+/// How often a task looks whether its runtime is back. This makes no call to the runtime.
+const OUTAGE_POLL: Duration = Duration::from_millis(500);
+
+/// The health checks of a run.
+#[derive(Debug)]
+pub(super) struct Checks {
+    run: Observed,
+    monitor: Monitor,
+}
+
+impl Runner {
+    /// Brings the health in the view up to date, so that a task is never reported running without it.
+    pub(super) async fn refresh_health(&mut self) {
+        (self.view.health, self.view.drift) = (None, None);
+        let Some(run) = self.view.seen.clone() else { return };
+        let checks = self.checks.take();
+        let Observed::Running { instance, since } = &run else { return };
+        let mut target = self.target(None);
+        let described = self.call("", target.runtime.details(&target.work)).await;
+        let details = match described {
+            Ok(details) => details,
+            Err(fault) => return self.record_result("inspect", Err(Fault::unavailable(fault.message))),
+        };
+        target.address = details.address;
+        let current =
+            checks.filter(|checks| checks.run == run && checks.monitor.address() == details.address);
+        self.checks = current.or_else(|| {
+            let status = self.core.ledger.read().tasks.get(&self.id)?.record.status.clone();
+            let same_run = status.instance == *instance && status.running_since == *since;
+            // An older agent reported no health, and its running tasks count as ready.
+            let reported =
+                same_run.then(|| status.health.map_or(HealthState::Healthy, |health| health.state));
+            let age = since.map(|since| self.core.clock.now().since(since)).unwrap_or_default();
+            Some(Box::new(Checks {
+                run: run.clone(),
+                monitor: Monitor::new(target, &details, age, reported)?,
+            }))
+        });
+        self.view.drift = details.drift;
+        self.view.health = self.checks.as_mut().map(|checks| checks.monitor.verdict(&details));
+        if let Some(why) = details.impaired
+            && !self.view.health.as_ref().is_some_and(|health| health.fatal)
+        {
+            self.view.health = Some(Verdict::new(HealthState::Unhealthy, Some(why.to_owned())));
+        }
+    }
+
+    /// Waits as the action says, or until anything changes that a step depends on.
+    pub(super) async fn wait(&mut self, action: Action) {
+        let (core, kind) = (Arc::clone(&self.core), self.runtime.kind());
+        if action != Action::BackOff {
+            self.unavailable = None;
+        }
+        let sleep = |span| core.clock.sleep(span).map(|()| None).boxed();
+        let (runtime, unit) = (&self.runtime, &self.unit);
+        let until = match action {
+            Action::AwaitExit => async {
+                tokio::select! {
+                    seen = runtime.wait(unit) => Some(seen),
+                    fault = core.runtimes.down(kind) => Some(Err(fault)),
+                }
+            }
+            .boxed(),
+            Action::Wait(span) => sleep(span),
+            Action::BackOff if core.runtimes.is_down(kind) => sleep(OUTAGE_POLL),
+            Action::BackOff => sleep(self.backoff.next_delay()),
+            _ => pending().boxed(),
+        };
+        let (changes, checks) = (self.changes.as_mut(), self.checks.as_mut());
+        let ended = tokio::select! {
+            biased;
+            _ = self.intent.changed() => None,
+            () = core.lease.changed_from(self.view.lease_lapsed) => None,
+            ended = until => ended,
+            Some(()) = async move { changes?.changed().await.ok() } => None,
+            Some(()) = async move { checks?.monitor.changed().map(Some).await } => None,
+        };
+        match ended {
+            // A failed wait must not use up the restart policy, however the runtime classifies it.
+            Some(seen) => self.record_result("wait", seen.map_err(|fault| Fault::unavailable(fault.message))),
+            None => self.view.seen = None,
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! A running container's address, its image's health check, and what an operator did to it.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use bollard::models::{
+    ContainerInspectResponse, ContainerUpdateBody, HealthStatusEnum, HostConfig, RestartPolicy,
+    RestartPolicyNameEnum,
+};
+
+use super::{DockerRuntime, create};
+use crate::runtime::{Details, ImageCheck, Work};
+use crate::step::Fault;
+
+/// The engine's default time limit for a health check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl DockerRuntime {
+    pub(super) async fn describe(&self, work: &Work) -> Result<Details, Fault> {
+        let container = self.inspect_container(&work.unit).await?;
+        let container = container.ok_or_else(|| Fault::unavailable("the container is being removed"))?;
+        let actual = container.host_config.clone().unwrap_or_default();
+        self.disable_restarts(work, &actual).await?;
+        let mut wanted = create::host_config(work);
+        create::fit_cpu_limit(&mut wanted, self.host().cpus);
+        let limits =
+            |host: &HostConfig| [host.nano_cpus, host.memory, host.pids_limit].map(|n| n.unwrap_or(0).max(0));
+        // The image's check has no meaningful result once the container has exited.
+        let running = container.state.as_ref().is_some_and(|state| state.running == Some(true));
+        Ok(Details {
+            address: address(&container).filter(|_| self.is_local()),
+            impaired: impairment(&container),
+            drift: (limits(&actual) != limits(&wanted))
+                .then_some("the container's resource limits differ from the job's"),
+            image_check: image_check(&container)
+                .map(|check| ImageCheck { result: check.result.filter(|_| running), ..check }),
+        })
+    }
+
+    /// Undoes `docker update --restart`. The engine would revive tasks that have moved to another node.
+    async fn disable_restarts(&self, work: &Work, host: &HostConfig) -> Result<(), Fault> {
+        let policy = host.restart_policy.as_ref().and_then(|policy| policy.name);
+        if !matches!(policy, None | Some(RestartPolicyNameEnum::EMPTY | RestartPolicyNameEnum::NO)) {
+            let never = RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: None };
+            let update =
+                ContainerUpdateBody { restart_policy: Some(never), ..ContainerUpdateBody::default() };
+            let result = self.engine().await?.update_container(&work.unit.to_string(), update).await;
+            tracing::warn!(unit = %work.unit, ?result, "removing the engine's restart policy from the container");
+        }
+        Ok(())
+    }
+
+    /// On this machine, the addresses of a remote engine's containers belong to something else.
+    fn is_local(&self) -> bool {
+        let remote = |host: String| !host.is_empty() && !host.starts_with("unix:");
+        self.config.socket.is_some() || !std::env::var("DOCKER_HOST").is_ok_and(remote)
+    }
+}
+
+fn address(container: &ContainerInspectResponse) -> Option<IpAddr> {
+    let networks = container.network_settings.as_ref()?.networks.as_ref()?;
+    if networks.contains_key("host") {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    let (_, endpoint) = networks.iter().min_by_key(|(name, _)| (*name != "bridge", *name))?;
+    [&endpoint.ip_address, &endpoint.global_ipv6_address]
+        .into_iter()
+        .find_map(|text| text.as_ref()?.parse().ok())
+}
+
+fn impairment(container: &ContainerInspectResponse) -> Option<&'static str> {
+    let state = container.state.as_ref()?;
+    if state.paused == Some(true) {
+        return Some("the container is paused");
+    }
+    if state.restarting == Some(true) {
+        return Some("the engine is restarting the container");
+    }
+    let networks = container.network_settings.as_ref()?.networks.as_ref()?;
+    networks.is_empty().then_some("the container is disconnected from its network")
+}
+
+fn image_check(container: &ContainerInspectResponse) -> Option<ImageCheck> {
+    let config = container.config.as_ref()?;
+    let check = config.healthcheck.as_ref()?;
+    let (form, words) = check.test.as_ref()?.split_first()?;
+    let mut command = match form.as_str() {
+        "CMD" => Vec::new(),
+        "CMD-SHELL" => config.shell.clone().unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]),
+        _ => return None,
+    };
+    command.extend_from_slice(words);
+    let nanos = check.timeout.and_then(|nanos| u64::try_from(nanos).ok()).filter(|nanos| *nanos > 0);
+    let health = container.state.as_ref().and_then(|state| state.health.clone()).unwrap_or_default();
+    let last = health.log.unwrap_or_default().pop().unwrap_or_default();
+    let result = match health.status {
+        Some(HealthStatusEnum::HEALTHY) => Some(Ok(())),
+        // The engine also marks a container unhealthy from a pause until its next check.
+        Some(HealthStatusEnum::UNHEALTHY) => last.exit_code.filter(|code| *code != 0).map(|code| {
+            let output = last.output.filter(|text| !text.trim().is_empty());
+            Err(output.unwrap_or_else(|| format!("health check exited with code {code}")))
+        }),
+        _ => None,
+    };
+    Some(ImageCheck { command, timeout: nanos.map_or(CHECK_TIMEOUT, Duration::from_nanos), result })
+}

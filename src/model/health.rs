@@ -1,0 +1,225 @@
+//! Probes, hooks and the timing of single-instance leases.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    ContainerSpec, InvalidList, JobSpec, Name, Port,
+    options::{Hook, HttpProbe, Probe, format},
+    task::cut,
+};
+
+/// The shortest interval and timeout of a probe.
+const MIN_INTERVAL: Duration = Duration::from_millis(100);
+/// The longest timeout of a probe or hook.
+const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The longest path or header of an HTTP probe, in bytes.
+const MAX_HTTP_BYTES: usize = 8192;
+/// Covers clock drift and the time that a runtime takes to deliver signals.
+const FENCING_MARGIN: Duration = Duration::from_secs(5);
+
+/// How long a single-instance task may run after its agent sent a heartbeat that the leader confirmed. Finding the
+/// successor of a frozen leader can take more than one node lease.
+#[must_use]
+pub fn instance_lease(node_lease: Duration) -> Duration {
+    node_lease.saturating_mul(3)
+}
+
+/// How long after its node was marked down a working agent has stopped a single-instance task. A node is marked down
+/// no sooner than one node lease after its last heartbeat.
+#[must_use]
+pub fn fencing_delay(spec: &JobSpec, node_lease: Duration) -> Duration {
+    let grace = spec.containers.values().map(|container| container.stop.grace).max().unwrap_or_default();
+    instance_lease(node_lease).saturating_sub(node_lease).saturating_add(grace).saturating_add(FENCING_MARGIN)
+}
+
+/// The schedule of a probe, with defaults applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Timing {
+    /// The time between attempts.
+    pub interval: Duration,
+    /// The time limit of one attempt.
+    pub timeout: Duration,
+    /// How many attempts in a row must fail.
+    pub failures: u32,
+    /// How long after the start failures do not count.
+    pub start_period: Duration,
+}
+
+impl From<&Probe> for Timing {
+    fn from(probe: &Probe) -> Self {
+        Self {
+            interval: format::duration(&probe.interval).unwrap_or(Duration::from_secs(10)),
+            timeout: format::duration(&probe.timeout).unwrap_or(Duration::from_secs(2)),
+            failures: if probe.failures == 0 { 3 } else { probe.failures },
+            start_period: format::duration(&probe.start_period).unwrap_or_default(),
+        }
+    }
+}
+
+/// The time limit of a hook.
+#[must_use]
+pub fn hook_timeout(hook: &Hook) -> Duration {
+    format::duration(&hook.timeout).unwrap_or(Duration::from_secs(10))
+}
+
+/// Resolves the port of a probe: a name from `ports`, or a number.
+///
+/// # Errors
+/// A message that lists the choices.
+pub fn port(text: &str, ports: &BTreeMap<Name, Port>) -> Result<u16, String> {
+    let shown = cut(text, 100);
+    match ports.iter().find(|(name, _)| name.as_str() == text) {
+        Some((_, port)) if port.udp => Err(format!("port {shown:?} is UDP: use a TCP port or an exec probe")),
+        Some((_, port)) => Ok(port.container),
+        None => text.parse().ok().filter(|number| *number != 0).ok_or_else(|| {
+            let names: Vec<String> = ports.keys().map(ToString::to_string).collect();
+            let known = if names.is_empty() {
+                "declare it under ports".to_owned()
+            } else {
+                format!("use one of the job's ports ({})", crate::explain::abbreviate(&names))
+            };
+            format!("unknown port {shown:?}: {known}, or give a number from 1 to 65535")
+        }),
+    }
+}
+
+impl ContainerSpec {
+    /// The startup, liveness and readiness probes that are set, with their names.
+    pub fn probes(&self) -> impl Iterator<Item = (&'static str, &Probe)> {
+        let all = self.options.health.iter().flat_map(|health| {
+            [("startup", &health.startup), ("liveness", &health.liveness), ("readiness", &health.readiness)]
+        });
+        all.filter_map(|(name, probe)| Some((name, probe.as_ref()?)))
+    }
+
+    /// The hook that runs before the stop signal.
+    #[must_use]
+    pub fn pre_stop(&self) -> Option<&Hook> {
+        self.options.stop.as_ref()?.pre_stop.as_ref()
+    }
+}
+
+pub(crate) fn check(spec: &JobSpec, path: &str, container: &ContainerSpec, out: &mut InvalidList) {
+    for (name, probe) in container.probes() {
+        check_probe(spec, &format!("{path}.health.{name}"), probe, out);
+    }
+    if let Some(hook) = container.pre_stop() {
+        check_action(&format!("{path}.stop.preStop"), &hook.exec, hook_timeout(hook), out);
+    }
+}
+
+fn check_probe(spec: &JobSpec, path: &str, probe: &Probe, out: &mut InvalidList) {
+    let ports = [
+        probe.http.as_ref().map(|http| ("http", &http.port)),
+        probe.tcp.as_ref().map(|tcp| ("tcp", &tcp.port)),
+        probe.grpc.as_ref().map(|grpc| ("grpc", &grpc.port)),
+    ];
+    if ports.iter().flatten().count() + usize::from(!probe.exec.is_empty()) != 1 {
+        out.push(path, "needs exactly one of http, tcp, grpc and exec");
+    }
+    // The field's own rule reports a missing port.
+    for (kind, text) in ports.into_iter().flatten().filter(|(_, text)| !text.is_empty()) {
+        if spec.network_mode() == "none" {
+            out.push(format!("{path}.{kind}"), "network mode none has no address to probe: use exec");
+        } else if let Err(reason) = port(text, &spec.ports) {
+            out.push(format!("{path}.{kind}.port"), reason);
+        }
+    }
+    if let Some(http) = &probe.http {
+        check_http(&format!("{path}.http"), http, out);
+    }
+    let timing = Timing::from(probe);
+    if timing.interval < MIN_INTERVAL {
+        out.push(format!("{path}.interval"), "must be at least 100ms");
+    }
+    check_action(path, &probe.exec, timing.timeout, out);
+}
+
+fn check_action(path: &str, command: &[String], timeout: Duration, out: &mut InvalidList) {
+    if command.first().is_some_and(String::is_empty) {
+        out.push(format!("{path}.exec[0]"), "the program must not be empty");
+    }
+    if !(MIN_INTERVAL..=MAX_TIMEOUT).contains(&timeout) {
+        out.push(format!("{path}.timeout"), "must be 100ms to 1h");
+    }
+}
+
+fn check_http(path: &str, http: &HttpProbe, out: &mut InvalidList) {
+    let in_url = |byte: u8| byte.is_ascii_graphic() && !b"\"<>`#".contains(&byte);
+    if http.path.len() > MAX_HTTP_BYTES || !http.path.bytes().all(in_url) {
+        out.push(
+            format!("{path}.path"),
+            format!("must be a URL path of up to {MAX_HTTP_BYTES} bytes: percent-encode special characters, as in %20"),
+        );
+    }
+    for (name, value) in &http.headers {
+        if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)) {
+            out.push(format!("{path}.headers"), format!("invalid header name {:?}", cut(name, 100)));
+        } else if value.len() > MAX_HTTP_BYTES || value.chars().any(char::is_control) {
+            out.push(
+                format!("{path}.headers.{name}"),
+                format!("must have at most {MAX_HTTP_BYTES} bytes and no control characters"),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+    use crate::job::tests::service;
+
+    fn errors(probe: &Value, mode: &str) -> String {
+        let mut spec = service(1);
+        let port = |udp| Port { container: 80, udp, ..Port::default() };
+        spec.ports = [("web".parse().unwrap(), port(false)), ("dns".parse().unwrap(), port(true))].into();
+        spec.task_options = from_value(json!({"network": {"mode": mode}})).unwrap();
+        spec.containers.values_mut().next().unwrap().options =
+            from_value(json!({"health": {"readiness": probe}})).unwrap();
+        spec.validate().err().map(|list| list.to_string()).unwrap_or_default()
+    }
+
+    #[test]
+    fn invalid_probes_are_refused_at_their_path() {
+        for good in [
+            json!({"http": {"port": "web", "path": "/a?b=%20", "headers": {"Host": "a"}}}),
+            json!({"grpc": {"port": "9000"}, "interval": "100ms"}),
+        ] {
+            assert_eq!(errors(&good, "bridge"), "");
+            assert!(errors(&good, "none").contains("no address to probe"));
+        }
+        assert_eq!(errors(&json!({"exec": ["true"]}), "none"), "");
+        for (probe, text) in [
+            (
+                json!({"tcp": {"port": "wbe"}}),
+                "readiness.tcp.port: unknown port \"wbe\": use one of the job's ports (dns",
+            ),
+            (json!({"tcp": {"port": "0"}}), "unknown port"),
+            (json!({"tcp": {"port": "65536"}}), "unknown port"),
+            (json!({"tcp": {"port": "localhost:80"}}), "unknown port"),
+            (json!({"tcp": {"port": "dns"}}), "is UDP"),
+            (json!({"interval": "1s"}), "exactly one"),
+            (json!({"tcp": {"port": "web"}, "exec": ["true"]}), "exactly one"),
+            (json!({"exec": [""]}), "must not be empty"),
+            (json!({"exec": ["true"], "interval": "0s"}), "interval: must be at least"),
+            (json!({"exec": ["true"], "timeout": "2h"}), "timeout: must be"),
+            (json!({"http": {"port": "web", "path": "/a b"}}), "percent-encode"),
+            (json!({"http": {"port": "web", "headers": {"A": "b\r\nC: d"}}}), "no control characters"),
+            (json!({"http": {"port": "web", "headers": {"A:": "b"}}}), "invalid header name"),
+        ] {
+            let found = errors(&probe, "bridge");
+            assert!(found.contains(text), "{probe}: {found}");
+        }
+    }
+
+    #[test]
+    fn the_leader_waits_longer_than_the_agent_takes() {
+        for lease in [3, 5, 600].map(Duration::from_secs) {
+            assert!(
+                lease + fencing_delay(&service(1), lease) > instance_lease(lease) + Duration::from_secs(10)
+            );
+        }
+    }
+}

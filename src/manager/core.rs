@@ -38,6 +38,8 @@ pub struct Core {
     pub proposer: Proposer,
     /// The transport security mode.
     pub security: Security,
+    /// This manager's copy of the data key.
+    pub keys: crate::secrets::Keys,
     /// The clock.
     pub clock: Clock,
     /// Cancelled when this manager starts draining.

@@ -12,16 +12,17 @@ use quorate_base::{
     tasks::{ShutdownReport, TaskGroup, TaskKind},
     time::{Clock, format_duration},
 };
-use quorate_pki::{ListenError, Listener, Profile};
+use quorate_pki::{ListenError, Listener, PkiError, Profile};
 use quorate_raft::{Advertised, FatalError, Node, Setup, StartError as ConsensusError};
 use quorate_storage::{LogOptions, OpenError, Opened, Storage};
 use quorate_telemetry::{metrics, process::Process, recorder};
 use quorate_wire::{
     agent::agent_service_server::AgentServiceServer,
     api::{
-        cluster_service_server::ClusterServiceServer, job_service_server::JobServiceServer,
-        node_service_server::NodeServiceServer, raft_service_server::RaftServiceServer,
-        snapshot_service_server::SnapshotServiceServer, task_service_server::TaskServiceServer,
+        cluster_service_server::ClusterServiceServer, deployment_service_server::DeploymentServiceServer,
+        job_service_server::JobServiceServer, node_service_server::NodeServiceServer,
+        raft_service_server::RaftServiceServer, snapshot_service_server::SnapshotServiceServer,
+        task_service_server::TaskServiceServer,
     },
 };
 use tokio::{runtime::Handle, sync::watch};
@@ -30,8 +31,12 @@ use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 use tracing::{error, info, warn};
 
 use crate::{
-    admin,
-    api::{ClusterApi, JobApi, NodeApi, RaftApi, Relays, SnapshotApi, TaskApi, WatchApi, WatchServer},
+    access, admin,
+    api::{
+        ClusterApi, DeploymentApi, JobApi, NodeApi, RaftApi, Relays, SnapshotApi, TaskApi, WatchApi,
+        WatchServer,
+    },
+    ca,
     config::ManagerConfig,
     core::{Core, Leading},
     dispatcher::Dispatcher,
@@ -41,7 +46,7 @@ use crate::{
     observer,
     proposer::Proposer,
     routing::Router,
-    rpc,
+    rpc, secrets,
 };
 
 /// Maximum size of an API request message.
@@ -83,6 +88,9 @@ pub enum StartError {
     /// The Raft node failed to start.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),
+    /// The certificate does not fit the configuration.
+    #[error(transparent)]
+    Tls(#[from] PkiError),
     /// Metrics cannot be exported.
     #[error(transparent)]
     Metrics(#[from] recorder::InstallError),
@@ -175,6 +183,7 @@ impl Manager {
         let metrics = recorder::install()?;
         metrics::record_build_info(&config.version, option_env!("QUORATE_COMMIT"));
         let addresses = listeners.addresses();
+        prepare_tls(&config, addresses)?;
         let mut rng = Rng::from_entropy();
         let opened = open_store(&config, rng.fork("raft id")).await?;
         let snapshots = opened.storage.snapshots.clone();
@@ -212,6 +221,7 @@ impl Manager {
             node,
             proposer,
             security: config.security.clone(),
+            keys: secrets::Keys::open(&config.data_dir),
             clock,
             leaving: CancellationToken::new(),
         };
@@ -299,6 +309,24 @@ fn fatal_message(fatal: &FatalError, data_dir: &Path) -> String {
     }
 }
 
+/// Checks the certificate's name, and requests the manager's host names for its next renewal.
+fn prepare_tls(config: &ManagerConfig, bound: Addresses) -> Result<(), PkiError> {
+    let Some(tls) = config.security.tls() else { return Ok(()) };
+    let holder = tls.identity().map(|identity| identity.name).unwrap_or_default();
+    if holder != config.name.as_str() {
+        return Err(PkiError::Invalid(format!(
+            "this manager is named {}, but its certificate is for {holder}; correct its name or tls.dir",
+            config.name
+        )));
+    }
+    let (api, agents) = (config.api.advertised(bound.api), config.agents.advertised(bound.agents));
+    let hosts =
+        [&api, &agents].into_iter().filter_map(|address| address.rsplit_once(':')?.0.rsplit('/').next());
+    tls.add_names(&hosts.chain(["localhost", "127.0.0.1", "::1"]).map(str::to_owned).collect::<Vec<_>>())?;
+    tls.set_local_manager(agents);
+    Ok(())
+}
+
 /// Opens the data directory on a blocking thread and logs any damage.
 async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, StartError> {
     let (path, name) = (config.data_dir.clone(), config.name.to_string());
@@ -347,12 +375,14 @@ async fn serve(
         ClusterApi::new(core.clone(), router.clone(), config.admin.advertised(listeners.admin.local_addr()));
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
     let jobs = JobServiceServer::new(JobApi::new(core.clone(), router.clone(), relays));
-    let nodes = NodeApi::new(core.clone(), router, dispatcher.clone());
+    let nodes = NodeApi::new(core.clone(), router.clone(), dispatcher.clone());
+    let deployments = DeploymentApi::new(core.clone(), router.clone());
     let snapshots = SnapshotApi::new(core.clone(), calls.clone());
     // Some clients compress requests by default. tonic applies the size limit to the decompressed message too.
     let api = Routes::new(jobs.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
         .add_service(TaskServiceServer::new(tasks).accept_compressed(Gzip))
         .add_service(NodeServiceServer::new(nodes).accept_compressed(Gzip))
+        .add_service(DeploymentServiceServer::new(deployments).accept_compressed(Gzip))
         .add_service(ClusterServiceServer::new(cluster).accept_compressed(Gzip))
         .add_service(SnapshotServiceServer::new(snapshots).accept_compressed(Gzip))
         .add_service(RaftServiceServer::new(raft).accept_compressed(Gzip))
@@ -360,12 +390,14 @@ async fn serve(
         .add_service(describe().build_v1()?.accept_compressed(Gzip))
         .add_service(describe().build_v1alpha()?.accept_compressed(Gzip))
         .add_service(WatchServer::new(WatchApi::new(core.clone(), hub, config.watches, calls.clone())));
-    let agents =
-        Routes::new(AgentServiceServer::new(dispatcher.clone()).max_decoding_message_size(MAX_AGENT_MESSAGE));
-    let peers = Routes::new(core.node.service());
+    let api = ca::api_routes(secrets::api_routes(api, core, &router), core, &router);
+    let admin = admin::routes(core.clone(), sources, group.clone());
+    let api = access::serve(api, core, &router, dispatcher, admin.clone(), group);
+    let (agents, peers) = node_routes(core, dispatcher, &listeners, group);
+    secrets::start(core, group);
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
     observer::start(core.node.clone(), group);
-    let api = http::routes_for(measured(api));
+    let api = http::routes_for(measured(api), &core.security);
     spawn_api(config, api, listeners.api, calls);
     spawn_grpc(config, Profile::Agent, "agent server", measured(agents), listeners.agents, group);
     // Serve peers on the consensus runtime, so that Raft traffic never queues behind clients and agents.
@@ -374,12 +406,33 @@ async fn serve(
         spawn_grpc(config, Profile::Peer, "peer server", measured(peers), listener, group);
         Ok::<_, ListenError>(())
     })?;
-    let http = admin::routes(core.clone(), sources, group.clone());
+    let http = admin::exposed(admin, &core.security);
     group.spawn(TaskKind::critical("admin server"), async move {
         axum::serve(listeners.admin.into_tcp(), http).await
     });
     health::follow(core, reporter, group);
     Ok(())
+}
+
+/// The services of the agent port and of the peer port.
+fn node_routes(
+    core: &Core,
+    dispatcher: &Dispatcher,
+    listeners: &Listeners,
+    group: &TaskGroup,
+) -> (Routes, Routes) {
+    let sessions = AgentServiceServer::new(dispatcher.clone()).max_decoding_message_size(MAX_AGENT_MESSAGE);
+    let agents = Routes::new(sessions).add_service(dispatcher.secret_service());
+    let peers = secrets::peer_routes(Routes::new(core.node.service()), core);
+    let ports = [
+        (Profile::Api, &listeners.api),
+        (Profile::Agent, &listeners.agents),
+        (Profile::Peer, &listeners.raft),
+    ];
+    match ca::Gate::start(core, ports.map(|(port, listener)| (port, listener.connections())), group) {
+        Some(gate) => (gate.agents(agents), gate.peers(peers)),
+        None => (agents, peers),
+    }
 }
 
 /// Serves the API until `calls` is cancelled, then sends GOAWAY and finishes in-flight requests.

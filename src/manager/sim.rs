@@ -47,7 +47,15 @@ impl Replica {
         };
         let (node, (hub, baseline)) = Node::start_watched(setup, group, watch).await?;
         let proposer = Proposer::start(node.clone(), clock.clone(), group);
-        let core = Core { name, node, proposer, security, clock, leaving: CancellationToken::new() };
+        let core = Core {
+            name,
+            node,
+            proposer,
+            security,
+            keys: crate::secrets::Keys::default(),
+            clock,
+            leaving: CancellationToken::new(),
+        };
         let (leading, duties_on) = watch::channel(None);
         let dispatcher = Dispatcher::new(core.clone(), duties_on, RESYNC);
         let router = Router::new(core.clone());

@@ -67,7 +67,8 @@ impl<T: AsyncWrite + Unpin> Coalesced<T> {
             self.written += written;
         }
         (self.waiting, self.written) = (Vec::new(), 0);
-        Poll::Ready(Ok(()))
+        // TLS keeps what the socket did not take.
+        Pin::new(&mut self.inner).poll_flush(cx)
     }
 }
 

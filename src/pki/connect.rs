@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use thiserror::Error;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{Profile, Security};
+use crate::{Dialer, Profile, Security};
 
 /// Why an address cannot be dialled.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -52,19 +52,33 @@ pub enum EndpointError {
 }
 
 impl Security {
-    /// Builds an endpoint for `HOST:PORT` or `http://HOST:PORT` without connecting. The caller sets per-call
-    /// deadlines.
+    /// Builds a plaintext endpoint. [`Self::dialer`] works in every mode.
+    ///
+    /// # Errors
+    /// As [`Self::dialer`], and always under TLS, which a bare endpoint would bypass.
+    pub fn endpoint(&self, profile: Profile, address: &str) -> Result<Endpoint, EndpointError> {
+        if self.tls().is_some() {
+            let reason = "TLS connections need Security::dialer".to_owned();
+            return Err(EndpointError::Invalid { profile, address: address.to_owned(), reason });
+        }
+        Ok(*self.dialer(profile, address)?.endpoint)
+    }
+
+    /// Prepares connections to `HOST:PORT` or a URL. Under TLS, an `http://` URL is dialled with TLS too. The caller
+    /// sets per-call deadlines.
     ///
     /// # Errors
     /// [`EndpointError`] if the address is invalid or not allowed by the security mode.
-    pub fn endpoint(&self, profile: Profile, address: &str) -> Result<Endpoint, EndpointError> {
+    pub fn dialer(&self, profile: Profile, address: &str) -> Result<Dialer, EndpointError> {
         let invalid =
             |reason: String| EndpointError::Invalid { profile, address: address.to_owned(), reason };
-        let uri = if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
+        let scheme = if self.tls().is_some() { "https" } else { "http" };
+        let uri = if address.contains("://") { address.to_owned() } else { format!("{scheme}://{address}") };
         let endpoint = Endpoint::from_shared(uri).map_err(|_| invalid("not a valid URL".to_owned()))?;
         let uri = endpoint.uri();
         match uri.scheme_str() {
             Some("http") => {}
+            Some("https") if self.tls().is_some() => {}
             Some("https") => {
                 let security = self.clone();
                 return Err(EndpointError::TlsUnavailable { profile, address: address.to_owned(), security });
@@ -82,15 +96,15 @@ impl Security {
         if !self.allows_host(host) {
             return Err(EndpointError::Unprotected { profile, address: address.to_owned() });
         }
-        Ok(tune(endpoint, profile))
+        Ok(Dialer { endpoint: Box::new(tune(endpoint, profile)), tls: self.tls().cloned() })
     }
 
-    /// Whether traffic with `host` may go unprotected. A name other than `localhost` may resolve to anywhere.
+    /// Whether the mode allows traffic with `host`. A name other than `localhost` may resolve to anywhere.
     fn allows_host(&self, host: &str) -> bool {
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         match bare.parse::<IpAddr>() {
             Ok(ip) => self.allows(ip),
-            Err(_) => *self == Self::PlaintextAnywhere || host.eq_ignore_ascii_case("localhost"),
+            Err(_) => *self != Self::PlaintextLoopback || host.eq_ignore_ascii_case("localhost"),
         }
     }
 }

@@ -1,16 +1,32 @@
 //! Transport security and tuning for every server and client.
 //!
 //! Each process has one [`Security`] mode. All servers use [`Security::listen`] and [`Security::server`], and all
-//! clients use [`Security::endpoint`], so transport security is implemented only here. A [`Profile`] selects the
+//! clients use [`Security::dialer`], so transport security is implemented only here. A [`Profile`] selects the
 //! trust zone and its transport settings.
 
+pub mod access_token;
+mod authority;
+mod certificate;
 mod coalesce;
 mod connect;
+mod connection;
+mod credentials;
+mod dialer;
+mod directory;
+mod enroll;
+mod error;
+mod handshake;
+mod join_token;
+pub mod keyring;
 mod listen;
+mod mode;
 mod preface;
 mod profile;
+mod renew;
 #[cfg(quorate_sim)]
 mod sim;
+mod tls;
+mod verify;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -18,9 +34,22 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
+pub use authority::{Authority, DEFAULT_LIFETIME, LIFETIMES, PrivateKey, PublicKey, Subject};
+pub use certificate::{Certificate, Identity, MANAGER_NAME, Role, check_name};
 pub use connect::{EndpointError, connect, knock, open};
+pub use connection::{Connection, Connections};
+pub use credentials::{CredentialFiles, Credentials};
+pub use dialer::{Dialer, Io, tls_failure};
+pub use directory::{Bootstrap, enroll_offline, init, is_enrolled};
+pub use enroll::join;
+pub use error::PkiError;
+pub use join_token::JoinToken;
 pub use listen::{ListenError, Listener};
+pub use mode::{Mode, UnknownMode};
 pub use profile::Profile;
+pub use quorate_proto::ca::ManagerAddresses;
+pub use renew::{Membership, RENEWAL_POLL};
+pub use tls::Tls;
 
 /// A process's transport security mode.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,9 +59,40 @@ pub enum Security {
     PlaintextLoopback,
     /// Plain text on any address, for trusted networks.
     PlaintextAnywhere,
+    /// TLS on any address.
+    Tls(Tls),
 }
 
 impl Security {
+    /// The mode's name in configuration.
+    pub const fn mode(&self) -> Mode {
+        match self {
+            Self::PlaintextLoopback => Mode::PlaintextLoopback,
+            Self::PlaintextAnywhere => Mode::PlaintextAnywhere,
+            Self::Tls(tls) if tls.permissive => Mode::MtlsPermissive,
+            Self::Tls(_) => Mode::Mtls,
+        }
+    }
+
+    /// The TLS credentials, if the mode has any.
+    pub const fn tls(&self) -> Option<&Tls> {
+        match self {
+            Self::Tls(tls) => Some(tls),
+            Self::PlaintextLoopback | Self::PlaintextAnywhere => None,
+        }
+    }
+
+    /// Whether callers without credentials are refused.
+    pub const fn requires_authentication(&self) -> bool {
+        matches!(self.mode(), Mode::Mtls)
+    }
+
+    /// The same credentials, without the permissive mode's fallback to plain text.
+    #[must_use]
+    pub fn strict(&self) -> Self {
+        self.tls().map_or_else(|| self.clone(), |tls| Self::Tls(Tls { permissive: false, ..tls.clone() }))
+    }
+
     /// The warning to log at startup if traffic is unprotected.
     pub const fn warning(&self) -> Option<&'static str> {
         match self {
@@ -44,24 +104,26 @@ impl Security {
                 "traffic is plain text without authentication on every address: anyone who can reach these \
                  ports can read it and control the cluster",
             ),
+            Self::Tls(tls) if tls.permissive => Some(
+                "plain text without authentication is still accepted: anyone who can reach these ports can \
+                 control the cluster; set tls.mode to mtls once every node has a certificate",
+            ),
+            Self::Tls(_) => None,
         }
     }
 
-    /// Whether traffic with `ip` may go unprotected.
+    /// Whether the mode allows traffic with `ip`.
     const fn allows(&self, ip: IpAddr) -> bool {
         match self {
             Self::PlaintextLoopback => ip.is_loopback(),
-            Self::PlaintextAnywhere => true,
+            Self::PlaintextAnywhere | Self::Tls(_) => true,
         }
     }
 }
 
 impl fmt::Display for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::PlaintextLoopback => "plaintext-loopback",
-            Self::PlaintextAnywhere => "plaintext-anywhere",
-        })
+        fmt::Display::fmt(&self.mode(), f)
     }
 }
 

@@ -4,22 +4,24 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use futures::{Stream, StreamExt as _};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio_stream::{Stream, StreamExt as _};
 use tonic::transport::Server;
 use tonic::transport::server::{Connected, TcpIncoming};
 
 use crate::coalesce::Coalesced;
-use crate::preface::PrefaceTimeout;
-use crate::{Profile, Security};
+use crate::{Connections, Profile, Security, Tls, handshake};
 
 /// Maximum size of a request's headers.
 const MAX_HEADER_BYTES: u32 = 16 * 1024;
 
 /// Idle time before TCP keepalive probes start.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
+
+/// Pause after a failed `accept`, which would otherwise spin while file descriptors are exhausted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A failure to bind a listener.
 #[derive(Debug, Error)]
@@ -87,9 +89,16 @@ pub struct Listener {
     tcp: TcpListener,
     address: SocketAddr,
     profile: Profile,
+    tls: Option<Tls>,
+    connections: Connections,
 }
 
 impl Listener {
+    /// The connections that [`Self::incoming`] accepts.
+    pub fn connections(&self) -> Connections {
+        self.connections.clone()
+    }
+
     /// The bound address, with port 0 resolved.
     pub const fn local_addr(&self) -> SocketAddr {
         self.address
@@ -100,23 +109,42 @@ impl Listener {
     /// # Errors
     /// [`ListenError::Io`].
     pub fn moved_here(self) -> Result<Self, ListenError> {
-        let Self { tcp, address, profile } = self;
+        let Self { tcp, address, profile, tls, connections } = self;
         let tcp = tcp.into_std().and_then(TcpListener::from_std);
         let tcp = tcp.map_err(|source| ListenError::Io { profile, address, source })?;
-        Ok(Self { tcp, address, profile })
+        Ok(Self { tcp, address, profile, tls, connections })
     }
 
     /// Accepted connections for tonic's `serve_with_incoming`, with `TCP_NODELAY`, TCP keepalive and a timeout for
-    /// the client's first bytes.
+    /// the handshake and the client's first bytes. Connections over the limit are closed at once.
     pub fn incoming(
         self,
     ) -> impl Stream<Item = io::Result<impl AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static>> + Send
     {
+        let Self { tcp, profile, tls, connections, .. } = self;
         // HTTP/1.1 has no pings of its own.
-        let incoming = TcpIncoming::from(self.tcp).with_nodelay(Some(true)).with_keepalive(Some(KEEP_ALIVE));
-        // An agent has one session on its connection.
-        let alone = self.profile == Profile::Agent;
-        incoming.map(move |accepted| accepted.map(|tcp| Coalesced::new(PrefaceTimeout::new(tcp), alone)))
+        let incoming = TcpIncoming::from(tcp).with_nodelay(Some(true)).with_keepalive(Some(KEEP_ALIVE));
+        let sockets = incoming.filter_map(|accepted| async move {
+            if accepted.is_err() {
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+            accepted.ok()
+        });
+        let handshakes = sockets.map(move |tcp| {
+            let (tls, connections) = (tls.clone(), connections.clone());
+            async move {
+                let client = tcp.peer_addr().ok()?;
+                let accepted = match connections.admit(client, profile.max_connections()) {
+                    Some(slot) => handshake::accept(tcp, slot, tls, profile).await,
+                    None => Err(io::Error::other("too many connections")),
+                };
+                let accepted = accepted
+                    .inspect_err(|error| tracing::debug!(%error, %client, %profile, "refused a connection"));
+                // An agent has one session on its connection.
+                Some(Ok(Coalesced::new(accepted.ok()?, profile == Profile::Agent)))
+            }
+        });
+        handshakes.buffer_unordered(profile.max_connections() + 1).filter_map(std::future::ready).boxed()
     }
 
     /// The bare socket, for plain HTTP ([`Profile::Admin`]).
@@ -142,7 +170,7 @@ impl Security {
         };
         let tcp = TcpListener::bind(address).await.map_err(failed)?;
         let address = tcp.local_addr().map_err(failed)?;
-        Ok(Listener { tcp, address, profile })
+        Ok(Listener { tcp, address, profile, tls: self.tls().cloned(), connections: Connections::default() })
     }
 
     /// A gRPC server with the profile's keepalive settings and limits. [`Profile::Api`] also accepts HTTP/1.1.

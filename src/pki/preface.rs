@@ -7,9 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::Sleep;
-use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// How long a client may take to send its first bytes.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,23 +16,23 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const PREFACE_BYTES: usize = 24;
 
 /// A connection that fails unless the client sends its first bytes in time.
-pub(crate) struct PrefaceTimeout {
-    tcp: TcpStream,
+pub(crate) struct PrefaceTimeout<T> {
+    inner: T,
     received: usize,
     silence: Option<Pin<Box<Sleep>>>,
 }
 
-impl PrefaceTimeout {
-    pub(crate) fn new(tcp: TcpStream) -> Self {
-        Self { tcp, received: 0, silence: Some(Box::pin(tokio::time::sleep(TIMEOUT))) }
+impl<T> PrefaceTimeout<T> {
+    pub(crate) fn new(inner: T) -> Self {
+        Self { inner, received: 0, silence: Some(Box::pin(tokio::time::sleep(TIMEOUT))) }
     }
 }
 
-impl AsyncRead for PrefaceTimeout {
+impl<T: AsyncRead + Unpin> AsyncRead for PrefaceTimeout<T> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let before = buf.filled().len();
-        let read = Pin::new(&mut this.tcp).poll_read(cx, buf);
+        let read = Pin::new(&mut this.inner).poll_read(cx, buf);
         let Some(silence) = this.silence.as_mut() else { return read };
         this.received += buf.filled().len() - before;
         if this.received >= PREFACE_BYTES {
@@ -46,9 +44,9 @@ impl AsyncRead for PrefaceTimeout {
     }
 }
 
-impl AsyncWrite for PrefaceTimeout {
+impl<T: AsyncWrite + Unpin> AsyncWrite for PrefaceTimeout<T> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().tcp).poll_write(cx, bytes)
+        Pin::new(&mut self.get_mut().inner).poll_write(cx, bytes)
     }
 
     fn poll_write_vectored(
@@ -56,26 +54,18 @@ impl AsyncWrite for PrefaceTimeout {
         cx: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().tcp).poll_write_vectored(cx, parts)
+        Pin::new(&mut self.get_mut().inner).poll_write_vectored(cx, parts)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.tcp.is_write_vectored()
+        self.inner.is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().tcp).poll_flush(cx)
+        Pin::new(&mut self.get_mut().inner).poll_flush(cx)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().tcp).poll_shutdown(cx)
-    }
-}
-
-impl Connected for PrefaceTimeout {
-    type ConnectInfo = TcpConnectInfo;
-
-    fn connect_info(&self) -> TcpConnectInfo {
-        self.tcp.connect_info()
+        Pin::new(&mut self.get_mut().inner).poll_shutdown(cx)
     }
 }

@@ -40,6 +40,15 @@ impl Profile {
     /// All zones.
     pub const ALL: [Self; 4] = [Self::Api, Self::Agent, Self::Peer, Self::Admin];
 
+    /// The maximum number of open connections to one listener.
+    pub(crate) const fn max_connections(self) -> usize {
+        match self {
+            Self::Api => 16_384,
+            Self::Agent => 65_536,
+            Self::Peer | Self::Admin => 1_024,
+        }
+    }
+
     pub(crate) const fn tuning(self) -> Tuning {
         let lan = Tuning {
             connect_timeout: Duration::from_secs(2),

@@ -42,4 +42,4 @@ pub use recovery::offline::{OfflineStore, Voter};
 pub use status::{LeaderInfo, Leadership, MemberStatus, PeerCalls, RaftStatus, Role};
 pub use store::entries::{Content, LogEntry, LogPart};
 pub use store::state_machine::{Baseline, Update};
-pub use transport::service::Service;
+pub use transport::service::{Caller, Service};

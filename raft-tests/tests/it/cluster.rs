@@ -349,6 +349,7 @@ pub(crate) fn put(id: u64) -> Envelope {
         actor: Actor::User(Arc::from("test")),
         request: None,
         trace: None,
+        audit: None,
         command: Command::UpsertManager { manager },
     }
 }

@@ -188,7 +188,7 @@ impl ClusterApi {
     }
 
     fn check_address(&self, path: &str, address: &str) -> Result<(), ApiError> {
-        let checked = self.core.security.endpoint(Profile::Peer, address);
+        let checked = self.core.security.dialer(Profile::Peer, address);
         checked.map(drop).map_err(|error| invalid(Invalid::new(path, error.to_string())))
     }
 }
@@ -207,7 +207,7 @@ fn at(managers: &[pb::Manager], who: &str) -> String {
 }
 
 /// Converts a membership error into an API error.
-fn refused(core: &Core, error: MembershipError) -> ApiError {
+pub(crate) fn refused(core: &Core, error: MembershipError) -> ApiError {
     let text = error.to_string();
     let with_reason = |reason| ApiError::new(reason, text.clone());
     let error = match error {

@@ -117,6 +117,7 @@ impl Duties {
         members::start(&self.core, term, group);
         peer_health::start(&self.core, group);
         version::start(&self.core, term, group);
+        crate::ca::duty::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.compare, group);
         controller::start(&self.core, term, liveness, group);
         self.dispatcher.start_term(&self.core, group);

@@ -69,7 +69,15 @@ pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
     let clock = Clock::system();
     let proposer = Proposer::start(node.clone(), clock.clone(), group);
     let leaving = Default::default();
-    Core { name: "m1".parse().expect("a name"), node, proposer, security, clock, leaving }
+    Core {
+        name: "m1".parse().expect("a name"),
+        node,
+        proposer,
+        security,
+        keys: crate::secrets::Keys::default(),
+        clock,
+        leaving,
+    }
 }
 
 /// A service whose tasks the controller has to create.

@@ -95,6 +95,14 @@ impl Core {
         Ok(pb::JoinResponse { cluster: put_cluster(cluster), epoch: header.epoch.max(1), voter, waits_for })
     }
 
+    /// Adds a manager at its own request, unless its name is in the membership.
+    pub(crate) async fn add_invited(&self, member: &pb::Member) -> Result<(), Status> {
+        if !self.metrics().membership_config.nodes().any(|(_, peer)| peer.name == member.name) {
+            self.add(&member.addr, false, ChangeOptions::default()).await.map_err(|e| self.refused(e))?;
+        }
+        Ok(())
+    }
+
     fn refused(&self, e: MembershipError) -> Status {
         match e {
             MembershipError::NotLeader { .. } => not_leader(&self.metrics()),

@@ -162,7 +162,9 @@ impl Core {
         let others: Vec<(&u64, &Peer)> =
             metrics.membership_config.nodes().filter(|(id, _)| **id != self.id && !removed).collect();
         lock(&self.peer_statuses).others.retain(|id, _| others.iter().any(|(other, _)| *other == id));
-        join_all(others.into_iter().map(|(id, peer)| self.exchange_status(*id, peer))).await;
+        let warm = join_all(others.iter().map(|(_, peer)| self.peers.warm(&peer.addr, INTERVAL)));
+        let exchange = join_all(others.iter().map(|(id, peer)| self.exchange_status(**id, peer)));
+        futures::future::join(exchange, warm).await;
     }
 
     /// Exchanges status with one member. On failure its previous status is kept.

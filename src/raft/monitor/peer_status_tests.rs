@@ -60,7 +60,15 @@ async fn managers(formed: usize, clocks: &[Clock], group: &TaskGroup) -> Vec<Mem
 fn consistency_check() -> Envelope {
     let actor = Actor::User("test".into());
     let proposed_at = Timestamp::EPOCH;
-    Envelope { proposed_at, fence: None, actor, request: None, trace: None, command: Command::MarkState }
+    Envelope {
+        proposed_at,
+        fence: None,
+        actor,
+        request: None,
+        trace: None,
+        audit: None,
+        command: Command::MarkState,
+    }
 }
 
 async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {

@@ -359,6 +359,7 @@ mod tests {
             actor: Actor::User(Arc::from("test")),
             request: None,
             trace: None,
+            audit: None,
             command: Command::UpsertManager { manager },
         };
         Entry::new(

@@ -189,13 +189,25 @@ impl Peers {
         Ok(RaftServiceClient::new(self.channel(addr, Lane::Control)?))
     }
 
+    /// Opens the replication connection to `addr` ahead of need, so that a new leader does not wait for a TLS
+    /// handshake.
+    pub(crate) async fn warm(&self, addr: &str, limit: Duration) {
+        if self.security.tls().is_some()
+            && let Ok(channel) = self.channel(addr, Lane::Append)
+        {
+            let mut client = RaftServiceClient::new(channel);
+            let call = client.identify(quorate_wire::raft::IdentifyRequest::default());
+            let _best_effort = tokio::time::timeout(limit, call).await;
+        }
+    }
+
     fn channel(&self, addr: &str, lane: Lane) -> Result<Channel, EndpointError> {
         let mut pool = lock(&self.pool);
         let channels = match pool.get(addr) {
             Some(channels) => channels.clone(),
             None => {
-                let endpoint = self.security.endpoint(Profile::Peer, addr)?;
-                let open = || quorate_pki::open(&endpoint);
+                let dialer = self.security.dialer(Profile::Peer, addr)?;
+                let open = || dialer.connect_lazy();
                 let channels = Channels { append: open(), control: open(), bulk: open() };
                 if pool.len() >= POOLED {
                     pool.clear();

@@ -38,6 +38,15 @@ pub struct Service {
     pub(crate) broken: mpsc::Sender<u64>,
 }
 
+/// A request extension that names the authenticated manager behind a call.
+#[derive(Debug, Clone)]
+pub struct Caller {
+    /// Its name, the only one under which it may join.
+    pub name: String,
+    /// Whether it may become a member without being added by an operator.
+    pub invited: bool,
+}
+
 /// Reports the end of a replication stream, however it came.
 struct EndOfStream {
     from: u64,
@@ -273,6 +282,19 @@ impl RaftService for Service {
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+        if let (Some(caller), Some(member)) =
+            (request.extensions().get::<Caller>(), &request.get_ref().member)
+        {
+            if caller.name != member.name {
+                return Err(Status::failed_precondition(format!(
+                    "the certificate of manager {} is not valid for {}",
+                    caller.name, member.name
+                )));
+            }
+            if caller.invited {
+                self.core.add_invited(member).await?;
+            }
+        }
         self.core.join(request.into_inner()).await.map(Response::new)
     }
 }

@@ -115,8 +115,7 @@ impl Cluster {
     /// Waits until every running member has the leader's first writes, and returns the leader's index.
     pub(crate) async fn leader(&self) -> usize {
         until("a leader that serves", async || {
-            let running = || self.members.iter().filter_map(|m| m.manager.as_ref());
-            let all = running().all(|m| m.node().view().managers().count() == self.members.len());
+            let all = self.running().all(|m| m.node().view().managers().count() == self.members.len());
             let leads = |m: &Member| m.manager.as_ref().is_some_and(|m| m.node().leadership().borrow().me);
             self.members.iter().position(leads).filter(|_| all)
         })
@@ -127,6 +126,10 @@ impl Cluster {
     pub(crate) async fn follower(&self) -> usize {
         let leader = self.leader().await;
         (0..self.members.len()).find(|i| *i != leader && self.members[*i].manager.is_some()).unwrap()
+    }
+
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Manager> {
+        self.members.iter().filter_map(|m| m.manager.as_ref())
     }
 
     pub(crate) fn manager(&self, at: usize) -> &Manager {

@@ -2,13 +2,16 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod fuzz;
+mod tls;
+
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use quorate_base::test_util::ReservedPort;
 use quorate_pki::{EndpointError, ListenError, Profile, Security};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_stream::StreamExt as _;
 use tonic::codegen::Service as _;
 use tonic::codegen::http;
 use tonic::service::Routes;

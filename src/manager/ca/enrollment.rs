@@ -1,0 +1,226 @@
+//! `EnrollmentService`. Any manager renews certificates from its own state, so that managers with outdated ones can
+//! regain a quorum. Whatever must be written is redirected to the leader.
+
+use std::time::Duration;
+
+use quorate_pki::{Certificate, Connection, Identity, JoinToken, Profile, PublicKey, RENEWAL_POLL, Subject};
+use quorate_state::{
+    Actor, State,
+    ca::{authority, unknown_token},
+    pb::{AuditContext, CaJoin, CaJoinToken, CaNode, ca_node_update::Change, ca_operation::Kind as Op},
+};
+use quorate_wire::{
+    ca::{self as pb, enrollment_service_server::EnrollmentService},
+    status::{ApiError, Reason},
+};
+use tonic::{Request, Response, Status};
+
+use super::{
+    Gate, OPERATION_BYTES,
+    authenticate::{not_ready, refused},
+    bad_request,
+    gate::client_certificate,
+    node_role,
+    signer::signer,
+    update_node, views,
+};
+use crate::api::name;
+
+#[tonic::async_trait]
+impl EnrollmentService for Gate {
+    async fn get_root(
+        &self,
+        _: Request<pb::GetRootRequest>,
+    ) -> Result<Response<pb::GetRootResponse>, Status> {
+        let root = self.core.view(None).await?.authority().ok_or_else(not_ready)?.root.clone();
+        Ok(Response::new(pb::GetRootResponse { root }))
+    }
+
+    async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
+        Ok(Response::new(self.join_node(&request).await?))
+    }
+
+    async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
+        let (certificate, request) = (client_certificate(request.extensions())?, request.get_ref());
+        let (mut changed, mut leadership) = (self.changed.subscribe(), self.core.node.leadership());
+        let response = self.renewal(certificate, request).await?;
+        let current = |now: &pb::Enrollment| now.certificate.is_empty() && now.roots == request.roots;
+        if !request.wait
+            || !response.redirect.is_empty()
+            || !response.enrollment.as_ref().is_some_and(current)
+        {
+            return Ok(Response::new(response));
+        }
+        let leaderless = async {
+            drop(leadership.wait_for(|now| now.leader.is_none()).await);
+            // Most elections are over by then, and need not compete with every node reconnecting.
+            self.core.clock.sleep(Duration::from_secs(1)).await;
+        };
+        tokio::select! {
+            _ = changed.changed() => {}
+            () = leaderless => {}
+            () = self.core.leaving.cancelled() => {}
+            () = self.core.clock.sleep(RENEWAL_POLL) => {}
+        }
+        Ok(Response::new(self.renewal(certificate, request).await?))
+    }
+
+    async fn leave(&self, request: Request<pb::LeaveRequest>) -> Result<Response<pb::LeaveResponse>, Status> {
+        let certificate = client_certificate(request.extensions())?;
+        let view = self.core.view(None).await?;
+        let who = self.admit(Profile::Agent, &view, certificate)?;
+        let redirect = self.leader_address(&view)?;
+        if redirect.is_none() {
+            self.write_audited(audit(&request, "Leave", &who.name, &who.id), Op::Revoke(who.id)).await?;
+        }
+        Ok(Response::new(pb::LeaveResponse { redirect: redirect.unwrap_or_default() }))
+    }
+}
+
+impl Gate {
+    async fn join_node(&self, request: &Request<pb::JoinRequest>) -> Result<pb::JoinResponse, ApiError> {
+        let pb::JoinRequest { token, name: node, csr } = request.get_ref();
+        let token: JoinToken = token.parse().map_err(|error| refused(&bad_request(error).message))?;
+        let view = self.core.view(None).await?;
+        let stored = view.get::<CaJoinToken>(token.id()).filter(|stored| token.matches(&stored.hash));
+        quorate_state::ca::check_expiry(stored.ok_or_else(unknown_token)?, self.core.clock.now())?;
+        name("name", node)?;
+        let key = PublicKey::from_csr(csr).map_err(bad_request)?;
+        if let Some(redirect) = self.leader_address(&view)? {
+            return Ok(pb::JoinResponse { enrollment: None, redirect });
+        }
+        // A locked manager must fail before the name is taken.
+        signer(&self.core, &view)?;
+        let migrating = !self.core.security.requires_authentication();
+        let join = CaJoin { token_id: token.id().to_owned(), name: node.clone(), id: key.id(), migrating };
+        let audit =
+            AuditContext { detail: token.role().to_string(), ..audit(request, "Join", node, token.id()) };
+        self.write_audited(audit, Op::Join(join)).await?;
+        let view = self.core.view(None).await?;
+        let certificate = self.issue(&view, node, &key, &[])?;
+        Ok(pb::JoinResponse {
+            enrollment: Some(views::enrollment(&view, certificate)),
+            redirect: String::new(),
+        })
+    }
+
+    async fn renewal(
+        &self,
+        certificate: &Certificate,
+        request: &pb::RenewRequest,
+    ) -> Result<pb::RenewResponse, ApiError> {
+        let mut view = self.core.node.view();
+        if view.authority().is_none()
+            || view.applied().index.0 < request.revision
+            || self.core.leaving.is_cancelled()
+        {
+            return Err(not_ready());
+        }
+        if self.admit(Profile::Agent, &view, certificate).is_err() {
+            // Only the latest state proves that a node was removed.
+            view = self.core.view(None).await?;
+        }
+        let who = self.admit(Profile::Agent, &view, certificate)?;
+        let leader = self.leader_address(&view);
+        let mut response = pb::RenewResponse { stale: leader.is_err(), ..pb::RenewResponse::default() };
+        if let Some(operation) = self.unrecorded(&view, &who, certificate) {
+            let unregistered = matches!(operation, Op::RegisterManager(_));
+            if let Ok(None) = leader {
+                let written = self.core.proposer.submit(
+                    Actor::Agent(name("name", &who.name)?),
+                    None,
+                    operation.into(),
+                    OPERATION_BYTES,
+                );
+                written.await.map_err(|error| self.core.write_failed(error))?;
+                view = self.core.view(None).await?;
+            } else {
+                response.redirect = leader.ok().flatten().unwrap_or_default();
+                if unregistered {
+                    return Ok(response);
+                }
+            }
+        }
+        let current = certificate.role() == Some(who.role)
+            && certificate.revision.is_some()
+            && certificate.names_issuer(&authority(&view)?.root);
+        let renewed = match request.reissue || !current {
+            true => self.issue(&view, &who.name, &PublicKey::of(certificate), &request.names)?,
+            false => String::new(),
+        };
+        Ok(pb::RenewResponse { enrollment: Some(views::enrollment(&view, renewed)), ..response })
+    }
+
+    /// What the certificate shows that the state lacks: a restored manager's key, or a node's move to the new root.
+    fn unrecorded(&self, view: &State, who: &Identity, certificate: &Certificate) -> Option<Op> {
+        let (ca, node) = (view.authority()?, view.get::<CaNode>(&who.name).filter(|node| node.id == who.id));
+        let generation = ca.generation;
+        if node.is_none_or(|node| !node.manager) && self.is_restored(certificate) {
+            let (name, id, created_ms) =
+                (who.name.clone(), who.id.clone(), self.core.clock.now().as_millis());
+            return Some(Op::RegisterManager(CaNode {
+                name,
+                id,
+                manager: true,
+                joining: false,
+                generation,
+                created_ms,
+            }));
+        }
+        (node?.generation != generation && certificate.names_issuer(&ca.root))
+            .then(|| update_node(&who.name, Change::Generation(generation)))
+    }
+
+    /// A certificate chain for a registered node, in the role that `view` gives it.
+    fn issue(&self, view: &State, name: &str, key: &PublicKey, hosts: &[String]) -> Result<String, ApiError> {
+        let ca = authority(view)?;
+        let node = view.get::<CaNode>(name).filter(|node| node.id == key.id());
+        let node = node
+            .ok_or_else(|| ApiError::new(Reason::StateMoved, format!("node {name} was removed meanwhile")))?;
+        let subject = Subject {
+            name,
+            role: node_role(node.manager),
+            key,
+            hosts,
+            revision: Some(view.applied().index.0),
+        };
+        let leaf = signer(&self.core, view)?.issue(
+            subject,
+            self.core.clock.now(),
+            Duration::from_millis(ca.lifetime_ms),
+        );
+        Ok(leaf.map_err(bad_request)? + &ca.cross_certificates.concat())
+    }
+
+    /// The leader's agent port, or `None` on the leader.
+    fn leader_address(&self, view: &State) -> Result<Option<String>, ApiError> {
+        let now = self.core.node.leadership().borrow().clone();
+        if now.me {
+            return Ok(None);
+        }
+        let leader =
+            now.leader.filter(|_| !self.core.node.is_removed()).and_then(|leader| view.manager(leader.id));
+        leader.map(|leader| Some(leader.agent_addr.clone())).ok_or_else(|| self.core.no_leader())
+    }
+
+    async fn write_audited(&self, audit: AuditContext, operation: Op) -> Result<(), ApiError> {
+        let actor = Actor::Agent(name("name", &audit.target)?);
+        let written =
+            self.core.proposer.submit_audited(actor, None, operation.into(), OPERATION_BYTES, audit).await;
+        written.map(drop).map_err(|error| self.core.write_failed(error))
+    }
+}
+
+fn audit<T>(request: &Request<T>, action: &str, node: &str, credential: &str) -> AuditContext {
+    AuditContext {
+        source: request
+            .extensions()
+            .get::<Connection>()
+            .map(|from| from.address().to_string())
+            .unwrap_or_default(),
+        credential_id: credential.to_owned(),
+        action: action.to_owned(),
+        target: node.to_owned(),
+        ..AuditContext::default()
+    }
+}

@@ -1,0 +1,171 @@
+//! Admits only nodes to the agent port and only managers to the peer port, and closes the connections of keys that
+//! have lost their access.
+
+use std::{convert::Infallible, time::Duration};
+
+use axum::{extract::Request, http::Extensions, middleware::map_request, response::Response};
+use quorate_base::tasks::{TaskGroup, TaskKind};
+use quorate_model::Revision;
+use quorate_pki::{Certificate, Connection, Connections, Identity, Profile, Role, Tls};
+use quorate_state::{
+    Resource as _, State,
+    pb::{CaAuthority, CaNode},
+};
+use quorate_wire::{
+    ca::enrollment_service_server::EnrollmentServiceServer,
+    status::{ApiError, Reason},
+};
+use tokio::sync::watch;
+use tonic::{Status, service::Routes};
+
+use super::authenticate::{Peer, holder, is_ahead, refused};
+use crate::core::{Core, RETRY_AFTER};
+
+/// The minimum time between checks for changes.
+const DEBOUNCE: Duration = Duration::from_millis(20);
+/// How often connections are checked for expired user certificates.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The size limit of an enrollment request, which anyone may send.
+const MAX_ENROLLMENT_MESSAGE: usize = 64 << 10;
+
+/// Guards the ports of a manager that uses TLS.
+#[derive(Clone)]
+pub(crate) struct Gate {
+    pub(super) core: Core,
+    tls: Tls,
+    /// The revision of the last change to a root, a role or a key's validity.
+    pub(super) changed: watch::Sender<Option<Revision>>,
+}
+
+impl Gate {
+    /// Starts watching the listeners' connections. Returns `None` in a plaintext mode.
+    pub(crate) fn start(
+        core: &Core,
+        listeners: [(Profile, Connections); 3],
+        group: &TaskGroup,
+    ) -> Option<Self> {
+        let gate =
+            Self { core: core.clone(), tls: core.security.tls()?.clone(), changed: watch::Sender::default() };
+        group.spawn(TaskKind::critical("revocations"), gate.clone().follow(listeners));
+        Some(gate)
+    }
+
+    /// Guards the services of the agent port, and adds enrollment, which checks its own callers.
+    pub(crate) fn agents(&self, routes: Routes) -> Routes {
+        let enrollment =
+            EnrollmentServiceServer::new(self.clone()).max_decoding_message_size(MAX_ENROLLMENT_MESSAGE);
+        self.guard(Profile::Agent, routes).add_service(enrollment)
+    }
+
+    /// Guards the services of the peer port.
+    pub(crate) fn peers(&self, routes: Routes) -> Routes {
+        self.guard(Profile::Peer, routes)
+    }
+
+    fn guard(&self, port: Profile, routes: Routes) -> Routes {
+        let gate = std::sync::Arc::new(self.clone());
+        let check = move |mut request: Request| {
+            let checked = gate.check(port, request.extensions_mut());
+            std::future::ready(
+                checked.map(|()| request).map_err(|error| -> Response { Status::from(error).into_http() }),
+            )
+        };
+        routes.into_axum_router().layer(map_request(check)).into()
+    }
+
+    /// Checks a request, and adds the caller's identity to it.
+    fn check(&self, port: Profile, extensions: &mut Extensions) -> Result<(), ApiError> {
+        let (view, strict) = (self.core.node.view(), self.core.security.requires_authentication());
+        let certificate = match client_certificate(extensions) {
+            Err(_) if !strict => return Ok(()),
+            found => found?,
+        };
+        let identity = self.admit(port, &view, certificate)?;
+        if port == Profile::Peer {
+            let invited = view.get::<CaNode>(&identity.name).is_some_and(|node| node.joining);
+            extensions.insert(quorate_raft::Caller { name: identity.name.clone(), invited });
+        } else if identity.role == Role::Agent && !self.tls.trusts(certificate, self.core.clock.now()) {
+            let text = "the node's certificate has expired or its root was replaced; waiting for its renewal";
+            return Err(ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER));
+        }
+        if let Some(connection) = extensions.get::<Connection>() {
+            connection.mark_authenticated();
+        }
+        extensions.insert(identity);
+        Ok(())
+    }
+
+    /// The holder of a certificate, if it may use the port.
+    pub(super) fn admit(
+        &self,
+        port: Profile,
+        view: &State,
+        certificate: &Certificate,
+    ) -> Result<Identity, ApiError> {
+        let registered =
+            holder(view, certificate, self.core.clock.now()).and_then(|Peer { name, role, id, .. }| {
+                match (port, role) {
+                    (_, Role::Manager) | (Profile::Agent, Role::Agent) | (Profile::Api, Role::User) => {
+                        Ok(Identity { name, role, id })
+                    }
+                    _ => Err(ApiError::new(
+                        Reason::PermissionDenied,
+                        format!("{role} {name} may not use the {port} port"),
+                    )),
+                }
+            });
+        registered.or_else(|error| {
+            // A manager that is behind can learn of a new manager only from the log that one sends it.
+            let unknown =
+                view.authority().is_none() || (port == Profile::Peer && is_ahead(view, certificate));
+            let vouched = (unknown && self.tls.trusts_manager(certificate)) || self.is_restored(certificate);
+            certificate.identity.clone().filter(|_| vouched).ok_or(error)
+        })
+    }
+
+    /// Whether this is a Raft member's certificate that was signed offline with the CA key.
+    pub(super) fn is_restored(&self, certificate: &Certificate) -> bool {
+        let is_member =
+            |who: &Identity| self.core.node.status().members.iter().any(|member| member.name == who.name);
+        certificate.revision.is_none()
+            && certificate.identity.as_ref().is_some_and(is_member)
+            && self.tls.trusts_manager(certificate)
+    }
+
+    async fn follow(self, listeners: [(Profile, Connections); 3]) -> Result<(), Infallible> {
+        let mut applied = self.core.node.applied();
+        let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
+        expiry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let due = tokio::select! {
+                Ok(()) = applied.changed() => false,
+                _ = expiry.tick() => true,
+            };
+            let revision = self.core.node.view().stored(CaAuthority::KIND, "").map(|stored| stored.changed);
+            let changed =
+                self.changed.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+            if changed || due {
+                listeners.iter().for_each(|(port, connections)| self.close_refused(*port, connections));
+            }
+            tokio::time::sleep(DEBOUNCE).await;
+        }
+    }
+
+    fn close_refused(&self, port: Profile, connections: &Connections) {
+        let (open, view) = (connections.list(), self.core.node.view());
+        for connection in open {
+            // One that never had access stays open for the error response that explains why.
+            if let Some(certificate) = connection.certificate().filter(|_| connection.was_authenticated())
+                && let Err(reason) = self.admit(port, &view, certificate)
+            {
+                tracing::debug!(client = %connection.address(), %port, %reason, "closed a connection");
+                connection.close();
+            }
+        }
+    }
+}
+
+pub(super) fn client_certificate(extensions: &Extensions) -> Result<&Certificate, ApiError> {
+    let certificate = extensions.get::<Connection>().and_then(Connection::certificate);
+    certificate.ok_or_else(|| refused("this port requires a node's certificate"))
+}

@@ -1,0 +1,6 @@
+//! Clusters with mutual TLS.
+
+pub(crate) mod cluster;
+mod join;
+mod lifecycle;
+mod ports;

@@ -1,0 +1,225 @@
+//! Creates keys and signs certificates.
+
+use std::{ops::RangeInclusive, time::Duration};
+
+use quorate_base::{Rng, Timestamp};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType,
+    SubjectPublicKeyInfo,
+};
+use time::OffsetDateTime;
+use zeroize::Zeroizing;
+
+use crate::{
+    Certificate, JoinToken, MANAGER_NAME, PkiError, Role,
+    certificate::{OFFLINE, ORGANIZATION, canonical_hosts, check_name, key_id, tidy_pem},
+};
+
+const DAY: u64 = 24 * 3600;
+/// The default lifetime of a certificate.
+pub const DEFAULT_LIFETIME: Duration = Duration::from_secs(90 * DAY);
+/// The allowed lifetimes of node certificates.
+pub const LIFETIMES: RangeInclusive<Duration> = Duration::from_secs(60)..=Duration::from_secs(3650 * DAY);
+const ROOT_LIFETIME: Duration = Duration::from_secs(7300 * DAY);
+/// Certificates are valid from this long before they were issued, to tolerate clock skew.
+pub(crate) const BACKDATE: Duration = Duration::from_secs(3600);
+const MAX_CSR_BYTES: usize = 16 << 10;
+
+/// A private key.
+pub struct PrivateKey(KeyPair);
+
+impl PrivateKey {
+    /// Generates an ECDSA P-256 key.
+    ///
+    /// # Errors
+    /// The system has no randomness.
+    pub fn generate() -> Result<Self, PkiError> {
+        Ok(Self(KeyPair::generate()?))
+    }
+
+    /// Reads a PKCS #8 key.
+    ///
+    /// # Errors
+    /// The text does not start with one.
+    pub fn from_pem(pem: &str) -> Result<Self, PkiError> {
+        KeyPair::from_pem(pem).map(Self).map_err(|_| PkiError::invalid("expected a PEM private key"))
+    }
+
+    /// The key as PKCS #8.
+    pub fn to_pem(&self) -> Zeroizing<String> {
+        Zeroizing::new(self.0.serialize_pem())
+    }
+
+    /// The public half.
+    pub fn public(&self) -> PublicKey {
+        PublicKey(self.0.subject_public_key_info())
+    }
+
+    /// A PEM certificate signing request, which proves possession of the key.
+    ///
+    /// # Errors
+    /// Signing failed.
+    pub fn csr(&self) -> Result<String, PkiError> {
+        Ok(CertificateParams::default().serialize_request(&self.0)?.pem()?)
+    }
+}
+
+/// A public key to certify.
+#[derive(Clone, Debug)]
+pub struct PublicKey(Vec<u8>);
+
+impl PublicKey {
+    /// The key of a PEM certificate signing request. The subject and extensions that it asks for are ignored.
+    ///
+    /// # Errors
+    /// The request is malformed, too large or wrongly signed.
+    pub fn from_csr(pem: &str) -> Result<Self, PkiError> {
+        if pem.len() > MAX_CSR_BYTES {
+            return Err(PkiError::invalid("the certificate signing request is larger than 16 KiB"));
+        }
+        let invalid = |error| PkiError::invalid(format!("invalid certificate signing request: {error}"));
+        let request = CertificateSigningRequestParams::from_pem(&tidy_pem(pem)).map_err(invalid)?;
+        Ok(Self(request.public_key.subject_public_key_info()))
+    }
+
+    /// The key of a certificate.
+    pub fn of(certificate: &Certificate) -> Self {
+        Self(certificate.public_key.clone())
+    }
+
+    /// The ID of its holder.
+    pub fn id(&self) -> String {
+        key_id(&self.0)
+    }
+}
+
+/// The contents of a certificate to issue.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The holder's name.
+    pub name: &'a str,
+    /// The holder's role.
+    pub role: Role,
+    /// The holder's key.
+    pub key: &'a PublicKey,
+    /// Host names and IP addresses. Only managers get them.
+    pub hosts: &'a [String],
+    /// See [`Certificate::revision`].
+    pub revision: Option<u64>,
+}
+
+/// A root certificate with its private key.
+pub struct Authority {
+    root: String,
+    key: PrivateKey,
+}
+
+impl Authority {
+    /// Creates a new root.
+    ///
+    /// # Errors
+    /// Key generation or signing failed.
+    pub fn generate(now: Timestamp) -> Result<Self, PkiError> {
+        let key = PrivateKey::generate()?;
+        Ok(Self { root: root_params(&key, now)?.self_signed(&key.0)?.pem(), key })
+    }
+
+    /// Combines a PEM root and its key.
+    ///
+    /// # Errors
+    /// They do not belong together.
+    pub fn new(root: &str, key: PrivateKey) -> Result<Self, PkiError> {
+        if Certificate::from_pem(root)?.public_key != key.public().0 {
+            return Err(PkiError::invalid("the CA key does not match the root certificate"));
+        }
+        Ok(Self { root: root.to_owned(), key })
+    }
+
+    /// The PEM root certificate.
+    pub fn root(&self) -> &str {
+        &self.root
+    }
+
+    /// The private key.
+    pub const fn key(&self) -> &PrivateKey {
+        &self.key
+    }
+
+    /// Signs `next`, so that clients that trust only this root accept the certificates of the next.
+    ///
+    /// # Errors
+    /// Signing failed.
+    pub fn cross_sign(&self, next: &Self, now: Timestamp) -> Result<String, PkiError> {
+        Ok(root_params(&next.key, now)?.signed_by(&next.key.0, &self.issuer()?)?.pem())
+    }
+
+    /// Issues a PEM certificate. Only a manager's is valid for a server.
+    ///
+    /// # Errors
+    /// A name or the key is not valid.
+    pub fn issue(
+        &self,
+        subject: Subject<'_>,
+        now: Timestamp,
+        lifetime: Duration,
+    ) -> Result<String, PkiError> {
+        let Subject { name, role, key, hosts, revision } = subject;
+        check_name(name)?;
+        let mut params = params(&role.to_string(), name, now, lifetime)?;
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if role == Role::Manager {
+            let mut hosts = canonical_hosts(hosts)?;
+            hosts.insert(MANAGER_NAME.to_owned());
+            params.subject_alt_names = CertificateParams::new(Vec::from_iter(hosts))?.subject_alt_names;
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        let revision = revision.map_or_else(|| OFFLINE.to_owned(), |revision| revision.to_string());
+        params
+            .subject_alt_names
+            .push(SanType::URI(format!("quorate:{role}/{}/{revision}", key.id()).try_into()?));
+        Ok(params.signed_by(&SubjectPublicKeyInfo::from_der(&key.0)?, &self.issuer()?)?.pem())
+    }
+
+    /// The join token with this ID. Its secret is derived from the CA key, so that a retried request gets the same
+    /// token although only a hash is stored.
+    ///
+    /// # Errors
+    /// The root is malformed.
+    pub fn join_token(&self, role: Role, id: &str) -> Result<JoinToken, PkiError> {
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.key.0.serialized_der());
+        let secret = ring::hmac::sign(&key, format!("join token {role} {id}").as_bytes());
+        Ok(JoinToken::new(role, id, &Certificate::from_pem(&self.root)?, secret.as_ref()))
+    }
+
+    fn issuer(&self) -> Result<Issuer<'static, &KeyPair>, PkiError> {
+        Ok(Issuer::from_ca_cert_pem(&self.root, &self.key.0)?)
+    }
+}
+
+fn root_params(key: &PrivateKey, now: Timestamp) -> Result<CertificateParams, PkiError> {
+    let mut params = params("ca", &format!("Quorate CA {}", key.public().id()), now, ROOT_LIFETIME)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
+}
+
+fn params(unit: &str, name: &str, now: Timestamp, lifetime: Duration) -> Result<CertificateParams, PkiError> {
+    let date = |at: Timestamp| {
+        OffsetDateTime::from_unix_timestamp((at.as_millis() / 1000).cast_signed())
+            .map_err(|_| PkiError::invalid("the certificate's validity is out of range"))
+    };
+    let mut params = CertificateParams::default();
+    params.not_before = date(now.saturating_sub(BACKDATE))?;
+    params.not_after = date(now.saturating_add(lifetime))?;
+    // The default is derived from the key, which a renewal keeps.
+    params.serial_number = Some(Rng::from_entropy().bytes::<16>().to_vec().into());
+    params.use_authority_key_identifier_extension = true;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, ORGANIZATION);
+    params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+    params.distinguished_name.push(DnType::CommonName, name);
+    Ok(params)
+}

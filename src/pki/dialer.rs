@@ -1,0 +1,142 @@
+//! Opens connections in any security mode.
+
+use std::{error::Error, io, sync::Arc};
+
+use hyper_util::rt::TokioIo;
+use rustls::CertificateError;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use tokio_rustls::TlsConnector;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tower::Service;
+
+use crate::Tls;
+
+/// A byte stream, with or without TLS.
+pub trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
+
+/// A validated address with the credentials to connect to it.
+#[derive(Clone, Debug)]
+pub struct Dialer {
+    pub(crate) endpoint: Box<Endpoint>,
+    pub(crate) tls: Option<Tls>,
+}
+
+impl Dialer {
+    /// Changes the transport settings.
+    #[must_use]
+    pub fn tune(self, change: impl FnOnce(Endpoint) -> Endpoint) -> Self {
+        Self { endpoint: Box::new(change(*self.endpoint)), ..self }
+    }
+
+    /// A channel that connects at its first call, and again after each failure.
+    pub fn connect_lazy(&self) -> Channel {
+        match self.tls {
+            Some(_) => self.endpoint.connect_with_connector_lazy(self.connector()),
+            None => crate::open(&self.endpoint),
+        }
+    }
+
+    /// Like [`Self::connect_lazy`], but connects immediately.
+    ///
+    /// # Errors
+    /// The connection or the handshake failed or timed out.
+    pub async fn connect(&self) -> Result<Channel, tonic::transport::Error> {
+        match self.tls {
+            Some(_) => Box::pin(self.endpoint.connect_with_connector(self.connector())).await,
+            None => crate::connect(&self.endpoint).await,
+        }
+    }
+
+    /// Opens a byte stream. The caller sets the deadline.
+    ///
+    /// # Errors
+    /// The connection or the handshake failed.
+    pub async fn stream(&self) -> io::Result<Box<dyn Io>> {
+        let tcp = self.tcp().await?;
+        let Some(tls) = &self.tls else { return Ok(Box::new(tcp)) };
+        let (config, name) = tls.client_config(self.host())?;
+        match TlsConnector::from(Arc::new(config)).connect(name, tcp).await {
+            Ok(stream) => Ok(Box::new(stream)),
+            // A plaintext server responds with something else or hangs up.
+            Err(error)
+                if tls.permissive
+                    && matches!(cause(&error), None | Some(rustls::Error::InvalidMessage(_))) =>
+            {
+                Ok(Box::new(self.tcp().await?))
+            }
+            Err(error) => Err(match cause(&error) {
+                Some(cause) => io::Error::new(error.kind(), HandshakeError(describe(cause))),
+                None => error,
+            }),
+        }
+    }
+
+    fn host(&self) -> &str {
+        self.endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']'])
+    }
+
+    async fn tcp(&self) -> io::Result<TcpStream> {
+        let tcp =
+            TcpStream::connect((self.host(), self.endpoint.uri().port_u16().unwrap_or_default())).await?;
+        tcp.set_nodelay(true)?;
+        Ok(tcp)
+    }
+
+    fn connector(&self) -> Connector {
+        Connector(self.clone())
+    }
+}
+
+struct Connector(Dialer);
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Box<dyn Io>>;
+    type Error = io::Error;
+    type Future = futures::future::BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<io::Result<()>> {
+        std::task::Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let dialer = self.0.clone();
+        Box::pin(async move { Ok(TokioIo::new(dialer.stream().await?)) })
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct HandshakeError(String);
+
+fn cause(error: &io::Error) -> Option<&rustls::Error> {
+    error.get_ref()?.downcast_ref()
+}
+
+fn describe(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "the server's certificate is not signed by the trusted CA; check that the address and the CA certificate \
+             belong to the same cluster".to_owned()
+        }
+        rustls::Error::InvalidCertificate(why) => format!("the server's certificate is not valid: {why}"),
+        rustls::Error::InvalidMessage(_) => "the server does not use TLS; check the address and its security mode".to_owned(),
+        other => format!("the TLS handshake failed: {other}"),
+    }
+}
+
+/// Describes the failed TLS handshake behind `error`, if there is one.
+pub fn tls_failure(error: &(dyn Error + 'static)) -> Option<String> {
+    if let Some(failure) = error.downcast_ref::<HandshakeError>() {
+        return Some(failure.0.clone());
+    }
+    // `io::Error::source` skips the error that it wraps.
+    match error.downcast_ref::<io::Error>() {
+        Some(error) => tls_failure(error.get_ref()?),
+        None => tls_failure(error.source()?),
+    }
+}

@@ -1,0 +1,168 @@
+//! Joining and leaving a cluster.
+
+use std::{path::Path, time::Duration};
+
+use quorate_proto::ca::{self as pb, enrollment_service_client::EnrollmentServiceClient};
+use tonic::{Code, Status, transport::Channel};
+
+use crate::{Certificate, JoinToken, Membership, PkiError, Profile, Security, Tls, directory, tls::Material};
+
+/// Time limit for one call that does not wait for changes.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long to keep trying while no manager is available.
+const RETRY_WINDOW: Duration = Duration::from_secs(15);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Registers the key in `dir`, creating it if necessary, and stores the node's certificate there. `addresses` are
+/// managers' agent ports. Repeating a join is harmless.
+///
+/// # Errors
+/// The token or the name was refused, no manager is available, or `dir` cannot be written.
+pub async fn join(
+    dir: &Path,
+    name: &str,
+    token: &JoinToken,
+    addresses: &[String],
+) -> Result<Membership, PkiError> {
+    let enrollment = at_any(addresses, |address| join_at(address, dir, name, token)).await?;
+    directory::remove_bootstrap(dir)?;
+    directory::write_managers(dir, &enrollment.managers)?;
+    directory::write(dir, directory::ROOTS, &enrollment.roots)?;
+    directory::write(dir, directory::CERTIFICATE, &enrollment.certificate)?;
+    Ok(Tls::load(dir, false)?.membership().borrow().clone())
+}
+
+async fn join_at(
+    address: String,
+    dir: &Path,
+    name: &str,
+    token: &JoinToken,
+) -> Result<pb::Enrollment, PkiError> {
+    let tls = pinned(&address, token).await?;
+    let request = pb::JoinRequest {
+        token: token.to_string(),
+        name: name.to_owned(),
+        csr: directory::node_key(dir)?.csr()?,
+    };
+    let mut response = client(&tls, &address)?.join(request.clone()).await?.into_inner();
+    if !response.redirect.is_empty() {
+        response = client(&tls, &response.redirect)?.join(request).await?.into_inner();
+    }
+    response.enrollment.ok_or_else(|| PkiError::Unavailable("the leader changed".to_owned()))
+}
+
+/// Downloads the root from a server that is not trusted yet, and trusts it if the token pins it.
+async fn pinned(address: &str, token: &JoinToken) -> Result<Tls, PkiError> {
+    let unverified = Tls::new(None, false, Material::default());
+    let pem = match client(&unverified, address)?.get_root(pb::GetRootRequest {}).await {
+        Err(status)
+            if matches!(
+                status.code(),
+                Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied
+            ) =>
+        {
+            return Err(PkiError::invalid(format!(
+                "{address} is not a manager's agent port, which is 7421 by default"
+            )));
+        }
+        response => response?.into_inner().root,
+    };
+    trust_pinned(&pem, token).ok_or_else(|| {
+        PkiError::Refused(format!(
+            "the join token does not match the CA at {address}: it is for another cluster, or the CA has been \
+             rotated; create a new one with: quorate cluster token create"
+        ))
+    })
+}
+
+fn trust_pinned(pem: &str, token: &JoinToken) -> Option<Tls> {
+    // The pin covers only the first certificate, so no other may become a root.
+    Certificate::from_pem(pem).ok().filter(|root| token.pins(root) && root.intermediates.is_empty())?;
+    Tls::client(Some(pem), None).ok()
+}
+
+impl Tls {
+    /// Revokes this agent's own key. A key that the cluster does not know counts as revoked.
+    ///
+    /// # Errors
+    /// The node is a manager, or no manager is available.
+    pub async fn leave(&self, seeds: &[String]) -> Result<(), PkiError> {
+        at_any(&self.addresses(seeds), |address| self.leave_at(address)).await
+    }
+
+    async fn leave_at(&self, mut address: String) -> Result<(), PkiError> {
+        for _hop in 0..2 {
+            match client(self, &address)?.leave(pb::LeaveRequest {}).await.map(tonic::Response::into_inner) {
+                Ok(response) if !response.redirect.is_empty() => address = response.redirect,
+                Err(status) if status.code() != Code::Unauthenticated => return Err(status.into()),
+                _ => return Ok(()),
+            }
+        }
+        Err(PkiError::Unavailable("the leader changed".to_owned()))
+    }
+}
+
+/// Tries the addresses in turn until one gives a definite response.
+async fn at_any<T, F>(addresses: &[String], call: impl Fn(String) -> F) -> Result<T, PkiError>
+where
+    F: Future<Output = Result<T, PkiError>>,
+{
+    let clock = quorate_base::Clock::system();
+    let started = clock.monotonic();
+    loop {
+        let mut failures = Vec::new();
+        for address in addresses {
+            match tokio::time::timeout(CALL_TIMEOUT, Box::pin(call(address.clone()))).await {
+                Ok(Err(PkiError::Unavailable(why))) => failures.push(format!("{address}: {why}")),
+                Ok(result) => return result,
+                Err(_) => failures.push(format!("{address}: timed out")),
+            }
+        }
+        if failures.is_empty() {
+            return Err(PkiError::invalid("a manager's address is required"));
+        }
+        if clock.monotonic().since(started) > RETRY_WINDOW {
+            return Err(PkiError::Unavailable(format!("no manager is available ({})", failures.join("; "))));
+        }
+        clock.sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// A client that never falls back to plain text, since the responses decide whom this node trusts.
+pub(crate) fn client(tls: &Tls, address: &str) -> Result<EnrollmentServiceClient<Channel>, PkiError> {
+    let dialer = Security::Tls(tls.clone()).strict().dialer(Profile::Agent, address);
+    Ok(EnrollmentServiceClient::new(
+        dialer.map_err(|error| PkiError::invalid(error.to_string()))?.connect_lazy(),
+    ))
+}
+
+impl From<Status> for PkiError {
+    fn from(status: Status) -> Self {
+        if let Some(failure) = crate::tls_failure(&status) {
+            return Self::Invalid(failure);
+        }
+        // The server may be untrusted.
+        let text = status.message().replace(char::is_control, " ");
+        match status.code() {
+            Code::Unauthenticated | Code::PermissionDenied => Self::Refused(text),
+            Code::AlreadyExists | Code::InvalidArgument | Code::FailedPrecondition => Self::Invalid(text),
+            _ => Self::Unavailable(text),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Authority, Role};
+
+    #[test]
+    fn only_the_pinned_root_is_trusted() {
+        let [ours, other] =
+            [(); 2].map(|()| Authority::generate(quorate_base::Clock::system().now()).unwrap());
+        let token = ours.join_token(Role::Agent, &JoinToken::new_id()).unwrap();
+        assert!(trust_pinned(ours.root(), &token).is_some());
+        assert!(trust_pinned(other.root(), &token).is_none());
+        assert!(trust_pinned(&[ours.root(), other.root()].concat(), &token).is_none());
+    }
+}

@@ -237,8 +237,6 @@ calls! {
     Write label_node(LabelNodeRequest) -> LabelNodeResponse, NodeServiceClient;
     /// Deletes a node that is down.
     Write remove_node(RemoveNodeRequest) -> RemoveNodeResponse, NodeServiceClient;
-    /// Returns the state digests that this manager has computed.
-    Ask list_state_digests(ListStateDigestsRequest) -> ListStateDigestsResponse, RaftServiceClient;
     /// Creates a secret at version 1.
     Write create_secret(CreateSecretRequest) -> CreateSecretResponse, SecretServiceClient;
     /// Adds a version and updates the running services that follow the secret.

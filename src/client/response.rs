@@ -36,7 +36,6 @@ responses!(
     GetSecretResponse,
     RotateSecretResponse,
     CreateSecretResponse,
-    ListStateDigestsResponse,
     RemoveNodeResponse,
     LabelNodeResponse,
     PlanDrainResponse,

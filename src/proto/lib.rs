@@ -18,6 +18,7 @@ mod generated {
 }
 
 pub mod codec;
+mod deployment;
 pub mod fields;
 mod impls;
 pub mod mask;

@@ -447,23 +447,6 @@ fn bounded(list: &InvalidList) -> Vec<Invalid> {
     out
 }
 
-impl From<ErrorKind> for Reason {
-    fn from(kind: ErrorKind) -> Self {
-        match kind {
-            ErrorKind::NotFound => Self::ResourceNotFound,
-            ErrorKind::AlreadyExists => Self::ResourceExists,
-            ErrorKind::InUse => Self::ResourceInUse,
-            ErrorKind::WrongState => Self::WrongState,
-            ErrorKind::Invalid => Self::ArgumentInvalid,
-            ErrorKind::PermissionDenied => Self::PermissionDenied,
-            ErrorKind::Unauthenticated => Self::Unauthenticated,
-            ErrorKind::NodeNotFound => Self::NodeNotFound,
-            ErrorKind::Conflict => Self::StateMoved,
-            ErrorKind::Unspecified => Self::Internal,
-        }
-    }
-}
-
 impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         let message = rejection.to_string();
@@ -511,6 +494,23 @@ impl From<Rejection> for ApiError {
             | Rejection::StaleFence { .. }
             | Rejection::AlreadyInitialised
             | Rejection::ManagerTooOld { .. } => Self::new(Reason::StateMoved, message),
+        }
+    }
+}
+
+impl From<ErrorKind> for Reason {
+    fn from(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::NotFound => Self::ResourceNotFound,
+            ErrorKind::AlreadyExists => Self::ResourceExists,
+            ErrorKind::InUse => Self::ResourceInUse,
+            ErrorKind::WrongState => Self::WrongState,
+            ErrorKind::Invalid => Self::ArgumentInvalid,
+            ErrorKind::PermissionDenied => Self::PermissionDenied,
+            ErrorKind::Unauthenticated => Self::Unauthenticated,
+            ErrorKind::NodeNotFound => Self::NodeNotFound,
+            ErrorKind::Conflict => Self::StateMoved,
+            ErrorKind::Unspecified => Self::Internal,
         }
     }
 }

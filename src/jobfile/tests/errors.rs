@@ -53,7 +53,7 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     (
         "image: a\nplacement: {constraints: [zone == a]}",
         &["4:27: placement.constraints[0]: column 1 of \"zone == a\": unknown attribute \"zone\": expected \
-               node.name, node.os, node.arch or node.labels.KEY"],
+               node.name, node.role, node.os, node.arch or node.labels.KEY"],
     ),
     (
         "image: a\nplacement: {constraint: [node.os == a]}",
@@ -127,11 +127,9 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     ("runtime: dcoker\nimage: a", &["3:10: runtime: unknown value \"dcoker\"; did you mean \"docker\"?"]),
     ("command: [x]", &["1:1: containers.app.image: required: the docker runtime needs an image"]),
     (
-        "runtime: process\ncommand: [x]\nresources: {limit: {memory: 64MiB}}",
-        &[
-            "5:29: containers.app.resources.limit.memory: the process runtime cannot enforce this: remove it or use \
-               docker",
-        ],
+        "runtime: process\ncommand: [x]\ntty: true",
+        &["5:6: containers.app.tty: the process runtime does not support this field: remove it or use \
+               docker"],
     ),
     (
         "image: a\nstop: {signal: SIGTREM}",

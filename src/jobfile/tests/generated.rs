@@ -33,7 +33,8 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
     let mounted = json!({"x": {"image": "a", "mounts": [{"volume": "x", "target": "/x"}]}});
     let probes = |probe: Value| {
         let health = json!({"readiness": probe, "liveness": probe, "startup": probe});
-        let mut job = json!({"containers": mounted, "dependsOn": [{"job": "y"}], "update": {"canary": 1}});
+        let mut job =
+            json!({"containers": mounted, "dependsOn": [{"job": "y"}], "update": {"canary": 2}, "ports": {}});
         let more = json!({
             "health": health, "stop": {"preStop": {"exec": "a"}}, "secrets": [{"name": "a"}], "configs": [{"name": "a"}],
         });

@@ -129,7 +129,16 @@ fn released_defaults_are_unchanged() {
     );
     assert_eq!((&explicit.restart, &explicit.reschedule), (&plain.restart, &plain.reschedule));
     let (explicit, plain) = (&explicit.containers["app"], &plain.containers["app"]);
-    assert_eq!((explicit.runtime, explicit.pull, &explicit.stop), (plain.runtime, plain.pull, &plain.stop));
+    assert_eq!(
+        (explicit.runtime, explicit.pull, explicit.stop.grace),
+        (plain.runtime, plain.pull, plain.stop.grace)
+    );
+    // The image now chooses the stop signal. That must not replace the tasks that 0.1.0 stored with SIGTERM.
+    let [stored, mut resubmitted] = ["stop: {signal: SIGTERM}", ""].map(|stop| {
+        jobs("web.yaml", &format!("apiVersion: quorate/v1\nname: web\nimage: web:1\n{stop}")).remove(0)
+    });
+    resubmitted.settle_stop_signals(Some(&stored), quorate_model::ClusterVersion::V2);
+    assert_eq!(resubmitted, stored);
 }
 
 #[test]

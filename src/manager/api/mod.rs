@@ -13,7 +13,7 @@ mod relays;
 mod snapshot;
 mod task_ref;
 mod tasks;
-mod version_gate;
+pub(crate) mod version_gate;
 mod watch;
 mod written;
 

@@ -155,7 +155,10 @@ impl JobSpec {
     /// The version that the cluster must have to store the spec. Does not allocate.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        self.agent_version().max(ClusterVersion(self.job_options.required_version())).max(self.kind.since())
+        self.agent_version()
+            .max(ClusterVersion(self.job_options.required_version()))
+            .max(self.kind.since())
+            .max(self.placement.since())
     }
 
     /// Whether a task must stop when its agent loses its lease. Agents need no other job option.
@@ -197,10 +200,11 @@ impl JobSpec {
     #[must_use]
     pub fn newest_fields(&self) -> String {
         let kind = (self.kind.since() > ClusterVersion::V1).then(|| format!("type {}", self.kind.as_str()));
+        let role = (self.placement.since() > ClusterVersion::V1).then(|| "node.role".to_owned());
         introduced_in(
             self.required_version(),
             self.set_fields(),
-            kind.or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
+            kind.or(role).or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
         )
     }
 

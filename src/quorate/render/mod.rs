@@ -1,5 +1,6 @@
 //! Pure functions that render API responses as text.
 
+pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod change;
 pub(crate) mod cluster;

@@ -213,3 +213,17 @@ fn every_reason_is_documented_as_it_is() {
     let rows = book.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| reason"));
     assert_eq!(rows.count(), Reason::ALL.len(), "errors.md has a row that is no reason");
 }
+
+#[test]
+fn a_rejected_operation_keeps_its_message_and_gets_the_reason_of_its_kind() {
+    for (kind, reason, exit) in [
+        (ErrorKind::NotFound, Reason::ResourceNotFound, 6),
+        (ErrorKind::AlreadyExists, Reason::ResourceExists, 7),
+        (ErrorKind::InUse, Reason::ResourceInUse, 7),
+        (ErrorKind::WrongState, Reason::WrongState, 7),
+        (ErrorKind::Unauthenticated, Reason::Unauthenticated, 8),
+    ] {
+        let error = ApiError::from_status(&ApiError::from(Rejection::new(kind, "why")).into());
+        assert_eq!((error.reason, error.reason.exit_code(), error.message.as_str()), (reason, exit, "why"));
+    }
+}

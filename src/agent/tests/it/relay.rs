@@ -47,6 +47,7 @@ impl Fixture {
         let process = matches!(storage, Storage::Directory(_));
         let processes = process.then(|| ProcessConfig { shim: shim(), logs: LogLimits::default() });
         let config = AgentConfig {
+            secrets_dir: None,
             node: name("n1"),
             storage,
             labels: BTreeMap::new(),
@@ -246,7 +247,7 @@ async fn a_signal_is_sent_once_and_recorded() {
     assert_eq!(fixture.store.signals(&unit).len(), 1);
     let kind = u32::from(TaskEventKind::Signaled as u16);
     fixture.conn.status(1, |status| status.events.iter().any(|event| event.kind == kind)).await;
-    let resolve = Order::Resolve(ResolveOrder { image: "busybox:1".to_owned(), fresh: false });
+    let resolve = Order::Resolve(ResolveOrder { image: "busybox:1".to_owned(), ..ResolveOrder::default() });
     let response = fixture.relay(resolve).await.next().await;
     assert!(matches!(response, Some(relay_request::Body::Image(image)) if image.digest.is_empty()));
 
@@ -318,7 +319,7 @@ async fn exec_inherits_the_task_context_and_ends_on_disconnect() {
     log.line("ready").await;
     let shell = |script: &'static str| ["sh", "-c", script];
     let out = fixture.exec(&shell("pwd; echo err >&2; exit 3"), false).await.outcome().await;
-    assert_eq!((out.0.trim_end().ends_with("tasks/t1/main"), out.1.as_str(), out.2), (true, "err\n", 3));
+    assert_eq!((out.0.trim_end().ends_with("tasks/t1/main/work"), out.1.as_str(), out.2), (true, "err\n", 3));
     let mut cat = fixture.exec(&["cat"], true).await;
     cat.say(relay_response::Body::Stdin("some input".into())).await;
     cat.say(relay_response::Body::StdinClosed(true)).await;

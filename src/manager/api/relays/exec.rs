@@ -20,6 +20,7 @@ use super::{
     running, signal_name,
 };
 use crate::{
+    access,
     api::{
         invalid,
         output::{Disconnected, Output, ResponseStream},
@@ -89,16 +90,24 @@ impl Relays {
         let leading = self.on_duty().await?;
         let (placed, meta) = {
             let view = self.core.view(None).await?;
-            (running(&view, &start.task)?, Some(self.core.meta(&view)))
+            let placed = running(&view, &start.task)?;
+            // The slot may have a newer task than the one that was authorized.
+            view.spec_of(&placed.task).map_or(Ok(()), |spec| access::check_spec(&view, spec))?;
+            (placed, Some(self.core.meta(&view)))
         };
         let permit = self.permit()?;
+        access::audit_start(&self.core).await?;
+        let call = access::current();
         let started =
             pb::ExecStarted { meta, task: placed.task.id.to_string(), node: placed.name.to_string() };
         let order = Order::Exec(order(placed.task.id.0, start));
         let link = self.dispatcher.open_relay(placed.node, &placed.name, order).await?;
         let (output, responses) = Output::or_else(STALL_TIMEOUT, || may_have_run("leadership was lost"));
         leading.group.spawn(TaskKind::best_effort("exec"), async move {
-            relay_session(link, inbound, output, started).await;
+            let outcome = relay_session(link, inbound, output, started).await;
+            if let Some((call, outcome)) = call.zip(outcome) {
+                call.finish(outcome.as_ref().map(|code| format!("exit code {code}")));
+            }
             drop(permit);
             Ok::<(), Infallible>(())
         });
@@ -106,13 +115,13 @@ impl Relays {
     }
 }
 
-/// Relays both directions until the command exits or the client disconnects.
+/// Relays both directions and returns the exit code, or `None` if the client disconnects.
 async fn relay_session(
     link: Link,
     inbound: Streaming<pb::ExecRequest>,
     mut output: Output<pb::ExecResponse>,
     started: pb::ExecStarted,
-) {
+) -> Option<Result<i32, ApiError>> {
     let (speaker, mut listener) = link.split();
     let hearing = hear(&mut listener, &mut output, started);
     let ended = tokio::select! {
@@ -120,11 +129,13 @@ async fn relay_session(
         // Dropping the relay ends the command.
         () = relay_input(&speaker, inbound) => None,
     };
-    match ended {
-        Some(Ok(())) => output.end(None),
-        Some(Err(Ended::Failed(error))) => output.end(Some(error)),
-        Some(Err(Ended::Disconnected)) | None => {}
-    }
+    let outcome = match ended? {
+        Ok(code) => Ok(code),
+        Err(Ended::Failed(error)) => Err(error),
+        Err(Ended::Disconnected) => return None,
+    };
+    output.end(outcome.clone().err());
+    Some(outcome)
 }
 
 enum Ended {
@@ -142,7 +153,7 @@ async fn hear(
     listener: &mut Listener,
     output: &mut Output<pb::ExecResponse>,
     started: pb::ExecStarted,
-) -> Result<(), Ended> {
+) -> Result<i32, Ended> {
     use relay_request::Body as AgentMessage;
     let mut started = Some(started);
     loop {
@@ -156,7 +167,7 @@ async fn hear(
             Some(AgentMessage::Stderr(bytes)) => Some(exec_response::Body::Stderr(bytes)),
             Some(AgentMessage::ExitCode(code)) => {
                 output.send(pb::ExecResponse { body: Some(exec_response::Body::ExitCode(code)) }).await?;
-                return Ok(());
+                return Ok(code);
             }
             None => {
                 let text = "the agent closed the stream before the command exited";

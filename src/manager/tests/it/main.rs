@@ -2,13 +2,16 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+mod access;
 mod admin;
 mod agents;
 mod backup;
 mod bad_input;
 mod bad_table;
+mod ca;
 mod cluster;
 mod deadlines;
+mod fencing;
 mod followed;
 mod http;
 mod images;
@@ -18,6 +21,7 @@ mod reads;
 mod relays;
 mod reports;
 mod retries;
+mod secrets;
 mod semantics;
 mod signals;
 mod slow_watch;

@@ -5,11 +5,14 @@
 
 mod cli;
 mod completion;
+mod deployments;
 mod dev;
 mod job_files;
 mod recovery;
 mod released;
 mod screens;
+mod secrets;
+mod secure;
 mod support;
 mod terminal;
 #[cfg(feature = "otel")]

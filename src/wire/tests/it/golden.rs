@@ -156,7 +156,7 @@ mod tests {
         let kinds: BTreeSet<CommandKind> = story().iter().map(|envelope| envelope.command.kind()).collect();
         assert_eq!(kinds, CommandKind::ALL.into_iter().collect(), "the story has a command of every kind");
         let records: BTreeSet<&str> = ending().records().map(|record| kind(&record)).collect();
-        assert_eq!(records.len(), 6, "the story leaves a record of every kind: {records:?}");
+        assert_eq!(records.len(), 7, "the story leaves a record of every kind: {records:?}");
     }
 
     #[test]

@@ -123,6 +123,8 @@ pub(crate) fn facts(zone: &str) -> NodeFacts {
 pub(crate) fn seen(state: TaskState, seq: u64) -> TaskStatus {
     let running = state >= TaskState::Running;
     TaskStatus {
+        health: None,
+        unknown: false,
         state,
         seq,
         at: START.saturating_add(Duration::from_secs(seq)),
@@ -256,9 +258,62 @@ fn version_2() -> Vec<Command> {
     ]
 }
 
+/// An operation of each area.
+fn operations() -> Vec<Command> {
+    use quorate_state::pb;
+    let drain = pb::NodeDrain {
+        node: "n1".into(),
+        deadline_ms: Some(60_000),
+        message: "disk".into(),
+        ignore_global: true,
+    };
+    let restart = pb::RolloutRestart { namespace: "shop".into(), job: "web".into(), ..Default::default() };
+    let import = pb::CaImport {
+        authority: Some(pb::CaAuthority {
+            root: "root".into(),
+            sealed_key: "sealed".into(),
+            generation: 1,
+            lifetime_ms: 60_000,
+            ..Default::default()
+        }),
+        manager: Some(pb::CaNode {
+            name: "m1".into(),
+            id: "key-1".into(),
+            manager: true,
+            generation: 1,
+            ..Default::default()
+        }),
+        admin: Some(pb::CaUser {
+            name: "admin".into(),
+            id: "key-2".into(),
+            policies: vec!["admin".into()],
+            ..Default::default()
+        }),
+    };
+    let config = pb::SecretWrite {
+        id: Some(pb::SecretName { config: true, namespace: "shop".into(), name: "site".into() }),
+        content: Some(pb::SecretContent {
+            data: "a=1".into(),
+            size: 3,
+            fits_env: true,
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let exec =
+        quorate_wire::api::AuditEvent { action: "Exec".into(), target: "t0".into(), ..Default::default() };
+    vec![
+        pb::rollout_operation::Kind::Drain(drain).into(),
+        pb::rollout_operation::Kind::Restart(restart).into(),
+        pb::CaOperation { kind: Some(pb::ca_operation::Kind::Import(import)) }.into(),
+        pb::SecretOperation { action: Some(pb::secret_operation::Action::Create(config)) }.into(),
+        pb::AccessOperation { kind: Some(pb::access_operation::Kind::RecordAction(exec)) }.into(),
+    ]
+}
+
 /// Every kind of command, some from users with a request id, some from controllers with a fence.
 pub(crate) fn story() -> Vec<Envelope> {
-    let commands = members().into_iter().chain(work()).chain(version_2());
+    let commands = members().into_iter().chain(work()).chain(version_2()).chain(operations());
     commands
         .enumerate()
         .map(|(i, command)| {

@@ -233,7 +233,8 @@ impl Watch {
         Box::pin(async move {
             let clock = client.clock();
             clock.sleep(delay).await;
-            let first = tokio::time::timeout(limit, first_message(channel.clone(), request)).await;
+            let first =
+                tokio::time::timeout(limit, first_message(channel.clone(), client.message(request))).await;
             let opened = match first {
                 Ok(Ok((stream, first))) => {
                     client.discover_managers(channel, limit).await;
@@ -411,7 +412,7 @@ impl Watch {
 /// Opens a stream and waits for its first message.
 async fn first_message(
     channel: Channel,
-    request: WatchRequest,
+    request: tonic::Request<WatchRequest>,
 ) -> Result<(Streaming<WatchResponse>, WatchResponse), Failure> {
     let mut client = WatchServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
     let mut stream = client.watch(request).await.map_err(Failure::of)?.into_inner();

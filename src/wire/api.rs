@@ -1,7 +1,9 @@
 //! The public API's messages and views of the state.
 
+mod deployment;
 mod diff;
 mod etag;
+mod job_summary;
 mod spec;
 mod tally;
 mod token;
@@ -9,10 +11,12 @@ mod version;
 mod view;
 
 pub use crate::generated::api::*;
+pub use deployment::deployment;
 pub use diff::{merge_spec, spec_diff};
 pub use etag::{
     SeenJob, etag, image_fingerprint, matches_fingerprint, parse_etag, parse_task_etag, plan_etag, task_etag,
 };
+pub use job_summary::JobSummary;
 pub use spec::{accept_spec, namespace};
 pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};

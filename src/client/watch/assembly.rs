@@ -118,6 +118,7 @@ fn key(object: &Object) -> (u8, String, String) {
         Object::Node(node) => (1, node.name.clone(), String::new()),
         Object::Job(job) => (2, job.namespace.clone(), job.name.clone()),
         Object::Task(task) => (3, task.id.clone(), String::new()),
+        Object::Deployment(one) => (4, one.namespace.clone(), format!("{}@{:010}", one.job, one.version)),
     }
 }
 

@@ -1,5 +1,7 @@
 //! `JobService`.
 
+mod versions;
+
 use std::sync::Arc;
 
 use prost::Message;
@@ -21,7 +23,7 @@ use crate::{
         principal,
         relays::{Unpinned, as_planned, drop_stale},
         replayed, request_hash_of, version_gate,
-        written::{self, WrittenJob, with_request_id},
+        written::{self, WrittenJob, on_leader, with_request_id},
     },
     core::Core,
     proposer::{Committed, WriteError},
@@ -101,12 +103,14 @@ impl JobApi {
             return Ok(self.applied(&receipt, record.revision, (&key.0, &key.1), &Unpinned::default()));
         }
         let (mut spec, edited) = merged(&view, request.spec, &paths)?;
+        crate::access::check_spec(&view, &spec)?;
         let (ns, job_name) = (spec.namespace.clone(), spec.name.clone());
         let unpinned = if request.validate_only && images.is_empty() {
             Unpinned::default()
         } else {
             self.relays.pin(&view, &mut spec).await
         };
+        settle_stop_signals(&view, &mut spec);
         // If the job itself changed, the state machine rejects the write and names the editor.
         if expect == Some(view.job_named(&ns, &job_name).map_or(Revision(0), |job| job.edited)) {
             as_planned(&images, &spec, &unpinned)?;
@@ -302,6 +306,17 @@ pub(super) fn merged(
     Ok((spec, Some(found.edited)))
 }
 
+/// Fills in the stop signals that cannot be left to the image. Must follow pinning, since it compares digests too.
+pub(super) fn settle_stop_signals(view: &State, spec: &mut JobSpec) {
+    let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec());
+    spec.settle_stop_signals(stored.map(AsRef::as_ref), view.settings().version);
+}
+
+/// The job that a request names.
+pub(super) fn find<'a>(view: &'a State, (ns, job): &(Name, Name)) -> Result<&'a Arc<Job>, ApiError> {
+    view.job_named(ns, job).ok_or_else(|| not_found(ns, job))
+}
+
 /// Looks up the stored job.
 fn stored(view: &State, (ns, name): (&Name, &Name)) -> pb::Job {
     let gone = || pb::Job { namespace: ns.to_string(), name: name.to_string(), ..pb::Job::default() };
@@ -372,6 +387,34 @@ impl JobService for JobApi {
             return self.router.forward_page(&keeper, request.into_inner(), forward).await;
         }
         Ok(Response::new(self.list(request.into_inner(), &page).await?))
+    }
+
+    async fn list_job_versions(
+        &self,
+        request: Request<pb::ListJobVersionsRequest>,
+    ) -> Result<Response<pb::ListJobVersionsResponse>, Status> {
+        Ok(Response::new(self.versions(request.into_inner()).await?))
+    }
+
+    async fn diff_job_versions(
+        &self,
+        request: Request<pb::DiffJobVersionsRequest>,
+    ) -> Result<Response<pb::DiffJobVersionsResponse>, Status> {
+        Ok(Response::new(self.diff(request.into_inner()).await?))
+    }
+
+    async fn revert_job(
+        &self,
+        request: Request<pb::RevertJobRequest>,
+    ) -> Result<Response<pb::RevertJobResponse>, Status> {
+        on_leader!(self.revert(request), JobServiceClient::revert_job)
+    }
+
+    async fn restart_job(
+        &self,
+        request: Request<pb::RestartJobRequest>,
+    ) -> Result<Response<pb::RestartJobResponse>, Status> {
+        on_leader!(self.restart(request), JobServiceClient::restart_job)
     }
 
     async fn scale_job(

@@ -1,8 +1,10 @@
 //! `NodeService`.
 
+mod maintenance;
+
 use std::sync::Arc;
 
-use quorate_model::{Name, Node, NodeId, Selector};
+use quorate_model::{Name, Node, NodeId, Selector, TaskId};
 use quorate_state::State;
 use quorate_wire::{
     api::{self as pb, Page, node_service_client::NodeServiceClient, node_service_server::NodeService},
@@ -12,7 +14,8 @@ use quorate_wire::{
 use tonic::{Request, Response, Status};
 
 use crate::{
-    api::{MAX_RESPONSE_BYTES, invalid, name, pages::choices},
+    access::can_see_task,
+    api::{MAX_RESPONSE_BYTES, invalid, name, pages::choices, written::on_leader},
     core::Core,
     dispatcher::Dispatcher,
     routing::Router,
@@ -40,6 +43,7 @@ impl NodeApi {
             reported.last_heard = Some(duration(leading.liveness.quiet(node.id)));
             reported.orphans =
                 u32::try_from(self.dispatcher.heartbeats().orphans(node.id)).unwrap_or(u32::MAX);
+            reported.warnings = self.dispatcher.heartbeats().warnings(node.id);
         }
         reported
     }
@@ -57,7 +61,11 @@ impl NodeApi {
         let connected = self.dispatcher.connected().into_iter().filter_map(|id| view.node(id));
         let wanted = connected.filter(|node| request.node.is_empty() || node.name.as_str() == request.node);
         let reported = wanted.map(|node| {
-            let reported = self.dispatcher.heartbeats().of(node.id);
+            let mut reported = self.dispatcher.heartbeats().of(node.id);
+            reported.progress.retain(|task| can_see_task(&view, TaskId(task.task_id)));
+            if let Some(usage) = &mut reported.usage {
+                usage.tasks.retain(|task| can_see_task(&view, TaskId(task.task_id)));
+            }
             pb::NamedUsage {
                 node: node.name.to_string(),
                 usage: reported.usage,
@@ -85,7 +93,7 @@ impl NodeApi {
         let view = pages.view(page, request.read.as_ref()).await?;
         let wanted = |node: &&Arc<Node>| {
             (statuses.is_empty() || statuses.contains(&pb::node_status(node.status)))
-                && selector.matches(&node.facts.labels)
+                && (selector.is_empty() || selector.matches(&node.all_labels()))
         };
         let rest = view.nodes_from(first).filter(wanted);
         let (nodes, next_page_token) = pages.cut(&view, rest, page, |n| n.id.0.to_string());
@@ -108,6 +116,41 @@ impl NodeService for NodeApi {
         let forward =
             |channel, request| async move { NodeServiceClient::new(channel).list_usage(request).await };
         self.router.write(request, local, forward).await
+    }
+
+    async fn cordon_node(
+        &self,
+        request: Request<pb::CordonNodeRequest>,
+    ) -> Result<Response<pb::CordonNodeResponse>, Status> {
+        on_leader!(self.cordon(request), NodeServiceClient::cordon_node)
+    }
+
+    async fn drain_node(
+        &self,
+        request: Request<pb::DrainNodeRequest>,
+    ) -> Result<Response<pb::DrainNodeResponse>, Status> {
+        on_leader!(self.drain(request), NodeServiceClient::drain_node)
+    }
+
+    async fn plan_drain(
+        &self,
+        request: Request<pb::PlanDrainRequest>,
+    ) -> Result<Response<pb::PlanDrainResponse>, Status> {
+        Ok(Response::new(self.drain_plan(request.into_inner()).await?))
+    }
+
+    async fn label_node(
+        &self,
+        request: Request<pb::LabelNodeRequest>,
+    ) -> Result<Response<pb::LabelNodeResponse>, Status> {
+        on_leader!(self.label(request), NodeServiceClient::label_node)
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<pb::RemoveNodeRequest>,
+    ) -> Result<Response<pb::RemoveNodeResponse>, Status> {
+        on_leader!(self.remove(request), NodeServiceClient::remove_node)
     }
 
     async fn get_node(

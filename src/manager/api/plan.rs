@@ -10,7 +10,11 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use crate::api::{JobApi, jobs::merged, relays::image_fingerprints};
+use crate::api::{
+    JobApi,
+    jobs::{merged, settle_stop_signals},
+    relays::image_fingerprints,
+};
 
 /// The maximum number of slots in a response.
 const MAX_SLOTS: usize = 1000;
@@ -20,7 +24,9 @@ impl JobApi {
     pub(super) async fn plan(&self, request: pb::PlanJobRequest) -> Result<pb::PlanJobResponse, ApiError> {
         let view = self.core.view(request.read.as_ref()).await?;
         let (mut spec, _) = merged(&view, request.spec, &request.update_mask.unwrap_or_default().paths)?;
+        crate::access::check_spec(&view, &spec)?;
         let warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
+        settle_stop_signals(&view, &mut spec);
         let (meta, now) = (self.core.meta(&view), self.core.clock.now());
         // A dry run of a large job is slow, so keep it off the async workers.
         let planned = tokio::task::spawn_blocking(move || {
@@ -38,12 +44,14 @@ impl JobApi {
 
 fn response(view: &State, spec: &JobSpec, outcome: &DryRun) -> Result<pb::PlanJobResponse, ApiError> {
     let stored = view.job_named(&spec.namespace, &spec.name);
+    // Applying a spec adds the versions of its secrets and configs.
+    let planned = outcome.state.job(outcome.job).and_then(|job| job.spec()).map_or(spec, AsRef::as_ref);
     let mut out = pb::PlanJobResponse {
         etag: plan_etag(&SeenJob {
             edited: stored.map_or(Revision(0), |job| job.edited),
             images: image_fingerprints(spec),
         }),
-        diff: spec_diff(stored.and_then(|job| job.spec()).map(AsRef::as_ref), spec)?,
+        diff: spec_diff(stored.and_then(|job| job.spec()).map(AsRef::as_ref), planned)?,
         version: stored.map_or(0, |job| job.version.0),
         new_version: outcome.state.job(outcome.job).map_or(0, |job| job.version.0),
         ..pb::PlanJobResponse::default()
@@ -111,6 +119,13 @@ fn warnings(view: &State, spec: &JobSpec, outcome: &DryRun) -> Vec<String> {
         warnings.push(format!(
             "the rollout would stall: {stuck} tasks would stay on an older version because their replacements cannot be placed"
         ));
+    }
+    let unmet = job.map(|job| outcome.state.unmet_dependencies(job)).unwrap_or_default();
+    warnings.extend(unmet.iter().map(|dependency| format!("the job would wait for {dependency}")));
+    let policy = spec.update_policy();
+    let replaces = outcome.slots.iter().any(|slot| action(slot) == pb::TaskAction::Replace);
+    if replaces && policy.has_canaries() && !policy.auto_promote {
+        warnings.push("the deployment would wait for promotion after its canaries".to_owned());
     }
     if !outcome.settled {
         warnings.push("the plan is incomplete: the dry run reached its round limit".to_owned());

@@ -15,7 +15,7 @@ use crate::api::{invalid, jobs, name};
 ///
 /// # Errors
 /// `ARGUMENT_INVALID` for a malformed reference, `JOB_NOT_FOUND` or `TASK_NOT_FOUND`.
-pub(super) fn find_task(view: &State, text: &str) -> Result<Arc<Task>, ApiError> {
+pub(crate) fn find_task(view: &State, text: &str) -> Result<Arc<Task>, ApiError> {
     let found = match slot_of(view, text)? {
         Some((job, slot)) => view.tasks_of_slot(job.id, slot).next_back(),
         None => view.task(text.parse::<TaskId>().map_err(|_| no_reference(text))?),

@@ -6,12 +6,57 @@
 use std::sync::Arc;
 
 use quorate_model::{JobSpec, Name};
-use quorate_state::{Receipt, SeenTask, State};
+use quorate_state::{Command, Receipt, Request, SeenTask, State};
 use quorate_wire::{
     api::{self as pb, etag, task_etag},
     status::{ApiError, Reason},
 };
 use tonic::Status;
+
+use crate::{
+    api::{dry_run, principal},
+    core::Core,
+};
+
+/// The approximate encoded size of an operation, in bytes.
+const OPERATION_BYTES: usize = 512;
+
+/// The outcome of an operation.
+pub(super) struct Written {
+    /// A state that includes it.
+    pub(super) view: State,
+    pub(super) receipt: Receipt,
+    /// 0 if it was only validated.
+    pub(super) revision: u64,
+}
+
+/// Commits or only validates an operation.
+pub(super) async fn operation(
+    core: &Core,
+    command: Command,
+    idempotency: Option<Request>,
+    validate_only: bool,
+) -> Result<Written, ApiError> {
+    if validate_only {
+        let (view, receipt) = dry_run(core, command)?;
+        return Ok(Written { view, receipt, revision: 0 });
+    }
+    let committed = core.proposer.submit(principal(), idempotency, command, OPERATION_BYTES).await;
+    let committed = committed.map_err(|error| core.write_failed(error))?;
+    Ok(Written { view: core.node.view(), receipt: committed.receipt, revision: committed.revision.0 })
+}
+
+/// Serves a write that needs cluster version 2 on the leader: `$local` runs it there, and `$client::$call` forwards it.
+macro_rules! on_leader {
+    ($api:ident.$local:ident($request:ident), $client:ident::$call:ident) => {{
+        $crate::api::version_gate::require(&$api.core, &stringify!($call).replace('_', " ")).await?;
+        let forward = async |channel, request| $client::new(channel).$call(request).await;
+        let id = $request.get_ref().request_id.clone();
+        let response = $api.router.write($request, |body| $api.$local(body), forward).await;
+        response.map_err($crate::api::written::with_request_id(id))
+    }};
+}
+pub(super) use on_leader;
 
 /// A job after a write.
 pub(super) struct WrittenJob {

@@ -1,14 +1,18 @@
 //! Derives a revision's watch changes from the states before and after it. Pure logic.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_model::{Job, JobId, NodeId, RaftId, TaskId};
-use quorate_state::{Change, Event, Object, State};
-use quorate_wire::api::{self as pb, Tally};
+use quorate_state::{Change, Event, Object, State, Stored};
+use quorate_wire::api::{self as pb, JobSummary};
 
 use super::{
     filter::{Tags, labelled},
     lazy_object::LazyObject,
+    resources::{WATCHED, Watched},
     ring::Tagged,
     tallies::{Slots, Tallies},
 };
@@ -43,13 +47,14 @@ impl<'a> Lookup<'a> {
 }
 
 /// An object's permanent identity.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     Job(JobId),
     Task(TaskId),
     Node(NodeId),
     Manager(RaftId),
     Settings,
+    Resource(u32, String),
 }
 
 impl Key {
@@ -60,6 +65,7 @@ impl Key {
             Object::Node(node) => Self::Node(node.id),
             Object::Manager(manager) => Self::Manager(manager.id),
             Object::Settings(_) => Self::Settings,
+            Object::Resource(stored) => Self::Resource(stored.kind(), stored.key()),
         }
     }
 }
@@ -72,6 +78,7 @@ pub(super) fn in_state(state: &State, object: &Object) -> Option<Object> {
         Object::Node(node) => state.node(node.id).cloned().map(Object::Node),
         Object::Manager(manager) => state.manager(manager.id).cloned().map(Object::Manager),
         Object::Settings(_) => Some(Object::Settings(state.settings().clone())),
+        Object::Resource(stored) => state.stored(stored.kind(), &stored.key()).cloned().map(Object::Resource),
     }
 }
 
@@ -83,25 +90,52 @@ pub(super) fn of_revision(lookup: &Lookup<'_>, tallies: &mut Tallies) -> Vec<Tag
     let mut changes = Vec::with_capacity(lookup.events.len());
     let (tasks, slots) = touched(lookup);
     let counted = tallies.advance(lookup.before, lookup.now, &slots);
-    let tally = |job: &Job| tallies.of(job.id);
+    let summary = |job: &Job| JobSummary::counted(lookup.now, job, &tallies.of(job.id));
     for event in lookup.events {
         let was = match emitted.insert(Key::of(&event.object), &event.object) {
             Some(earlier) => Tags::of(earlier, lookup),
             None => in_state(lookup.before, &event.object).and_then(|object| Tags::of(&object, &past)),
         };
-        changes.extend(tagged(event, was, lookup, tally));
+        changes.extend(tagged(event, was, lookup, summary));
     }
     for (id, touch) in tasks.into_iter().filter(|(id, _)| !emitted.contains_key(&Key::Task(*id))) {
         let (Some(old), Some(new)) = (lookup.before.task(id), lookup.now.task(id)) else { continue };
         let was = Tags::of(&Object::Task(old.clone()), &past);
-        let change = updated(Object::Task(new.clone()), was, lookup, tally);
+        let change = updated(Object::Task(new.clone()), was, lookup, summary);
         changes.extend(change.map(|change| Tagged { same: touch == Touch::Labels, ..change }));
+    }
+    for stored in relabelled_resources(lookup) {
+        let object = Object::Resource(stored.clone());
+        if !emitted.contains_key(&Key::of(&object)) {
+            let was = Tags::of(&object, &past);
+            changes
+                .extend(updated(object, was, lookup, summary).map(|change| Tagged { same: true, ..change }));
+        }
     }
     for id in counted.into_iter().filter(|id| !emitted.contains_key(&Key::Job(*id))) {
         let Some(job) = lookup.now.job(id) else { continue };
-        changes.extend(updated(Object::Job(job.clone()), None, lookup, tally));
+        changes.extend(updated(Object::Job(job.clone()), None, lookup, summary));
     }
     changes
+}
+
+/// Whether the revision changed a job's labels.
+fn is_relabelled(lookup: &Lookup<'_>, id: JobId) -> bool {
+    let (Some(old), Some(new)) = (lookup.before.job(id), lookup.now.job(id)) else { return false };
+    labelled(old).map(|spec| &spec.labels) != labelled(new).map(|spec| &spec.labels)
+}
+
+/// The resources of jobs whose labels changed.
+fn relabelled_resources<'a>(lookup: &Lookup<'a>) -> Vec<&'a Stored> {
+    let jobs = lookup.events.iter().filter_map(|event| match &event.object {
+        Object::Job(job) if is_relabelled(lookup, job.id) => Some(format!("{}/", job.key())),
+        _ => None,
+    });
+    let mut found = Vec::new();
+    for prefix in jobs.collect::<BTreeSet<_>>() {
+        found.extend(WATCHED.iter().flat_map(|watched| lookup.now.scan(watched.stored, &prefix, None)));
+    }
+    found
 }
 
 /// How a change to another object affects a task.
@@ -121,10 +155,7 @@ fn touched(lookup: &Lookup<'_>) -> (BTreeMap<TaskId, Touch>, Slots) {
             Object::Task(task) => drop(slots.entry(task.job).or_default().insert(task.slot)),
             Object::Job(job) => {
                 slots.entry(job.id).or_default();
-                let (Some(old), Some(new)) = (lookup.before.job(job.id), lookup.now.job(job.id)) else {
-                    continue;
-                };
-                if labelled(old).map(|spec| &spec.labels) != labelled(new).map(|spec| &spec.labels) {
+                if is_relabelled(lookup, job.id) {
                     for task in lookup.now.tasks_of(job.id) {
                         tasks.entry(task.id).or_insert(Touch::Labels);
                     }
@@ -139,7 +170,18 @@ fn touched(lookup: &Lookup<'_>) -> (BTreeMap<TaskId, Touch>, Slots) {
                     }
                 }
             }
+            Object::Resource(stored) => {
+                if let Some(job) = Watched::of(stored).and_then(|watched| (watched.job)(stored)) {
+                    slots.entry(job).or_default();
+                }
+            }
             Object::Manager(_) | Object::Settings(_) => {}
+        }
+    }
+    // The desired count of a global job follows the nodes.
+    if lookup.events.iter().any(|event| matches!(event.object, Object::Node(_))) {
+        for job in lookup.now.jobs().filter(|job| job.spec().is_some_and(|spec| spec.kind.is_global())) {
+            slots.entry(job.id).or_default();
         }
     }
     (tasks, slots)
@@ -150,27 +192,27 @@ fn tagged(
     event: &Event,
     was: Option<Tags>,
     lookup: &Lookup<'_>,
-    tally: impl Fn(&Job) -> Tally,
+    summary: impl Fn(&Job) -> JobSummary,
 ) -> Option<Tagged> {
     let (kind, known) = match event.change {
-        Change::Updated => return updated(event.object.clone(), was, lookup, tally),
+        Change::Updated => return updated(event.object.clone(), was, lookup, summary),
         Change::Created => (pb::ChangeKind::Created, None),
         // Use the previous tags, so that every watcher that saw the object sees its deletion.
         Change::Deleted => (pb::ChangeKind::Deleted, was),
     };
     let tags = known.or_else(|| Tags::of(&event.object, lookup))?;
-    Some(Tagged::new(tags, kind, LazyObject::of(&event.object, lookup, tally)?))
+    Some(Tagged::new(tags, kind, LazyObject::of(&event.object, lookup, summary)?))
 }
 
 fn updated(
     changed: Object,
     was: Option<Tags>,
     lookup: &Lookup<'_>,
-    tally: impl Fn(&Job) -> Tally,
+    summary: impl Fn(&Job) -> JobSummary,
 ) -> Option<Tagged> {
     let tags = Tags::of(&changed, lookup)?;
     let was = was.filter(|was| *was != tags).map(Box::new);
-    let object = LazyObject::of(&changed, lookup, tally)?;
+    let object = LazyObject::of(&changed, lookup, summary)?;
     Some(Tagged { was, ..Tagged::new(tags, pb::ChangeKind::Updated, object) })
 }
 

@@ -5,7 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use quorate_model::{Invalid, InvalidList, Job, JobSpec, Name, Selector, TaskId};
 use quorate_state::Object;
 
-use super::{changes::Lookup, ring::Tagged};
+use super::{
+    changes::Lookup,
+    resources::{WATCHED, Watched},
+    ring::Tagged,
+};
 use quorate_wire::{
     api::{self as pb, namespace},
     status::{ApiError, Reason},
@@ -28,7 +32,7 @@ pub(crate) enum Labels {
     /// The job's labels.
     OfJob(Arc<JobSpec>),
     /// The node's labels.
-    OfNode(Arc<quorate_model::Node>),
+    OfNode(Arc<BTreeMap<String, String>>),
 }
 
 impl Labels {
@@ -36,7 +40,7 @@ impl Labels {
         match self {
             Self::None => None,
             Self::OfJob(spec) => Some(&spec.labels),
-            Self::OfNode(node) => Some(&node.facts.labels),
+            Self::OfNode(labels) => Some(labels),
         }
     }
 }
@@ -86,10 +90,20 @@ impl Tags {
             Object::Node(node) => Self {
                 kind: pb::ObjectKind::Node,
                 node: Some(node.name.clone()),
-                labels: Labels::OfNode(node.clone()),
+                labels: Labels::OfNode(Arc::new(node.all_labels())),
                 ..Self::default()
             },
             Object::Manager(_) => Self { kind: pb::ObjectKind::Manager, ..Self::default() },
+            Object::Resource(stored) => {
+                let watched = Watched::of(stored)?;
+                let job = (watched.job)(stored).and_then(|id| lookup.job(id));
+                Self {
+                    kind: watched.kind,
+                    job: job.map(|job| (job.namespace.clone(), job.name.clone())),
+                    labels: job.map_or(Labels::None, of_job),
+                    ..Self::default()
+                }
+            }
             Object::Settings(_) => return None,
         })
     }
@@ -120,7 +134,7 @@ impl Filter {
                 Ok(pb::ObjectKind::Unspecified) | Err(_) => {
                     wrong.push(
                         format!("kinds[{i}]"),
-                        format!("unknown kind {kind}: use job, task, node or manager"),
+                        format!("unknown kind {kind}: use job, task, node, manager or deployment"),
                     );
                 }
                 Ok(kind) => kinds.push(kind),
@@ -168,7 +182,8 @@ impl Filter {
 
     /// Whether objects of this kind can match.
     pub(super) fn wants(&self, kind: pb::ObjectKind) -> bool {
-        self.kinds.is_empty() || self.kinds.contains(&kind)
+        (self.kinds.is_empty() && WATCHED.iter().all(|watched| watched.kind != kind))
+            || self.kinds.contains(&kind)
     }
 
     /// Whether the object matches.

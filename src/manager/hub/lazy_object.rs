@@ -11,17 +11,19 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_model::{Job, JobSpec, Manager, Node, NodeStatus, Resources, Task};
 use quorate_state::Object;
-use quorate_wire::api::{self as pb, Tally, TaskSetting, change};
+use quorate_wire::api::{self as pb, JobSummary, TaskSetting, change};
 
-use super::changes::Lookup;
+use super::{changes::Lookup, resources::Watched};
 
 /// An object and the derived data shown with it.
 #[derive(Debug, Clone, PartialEq)]
 enum Subject {
-    Job(Arc<Job>, Tally),
+    Job(Arc<Job>, JobSummary),
     Task(Arc<Task>, TaskSetting),
     Node(Arc<Node>, Resources, u32),
     Manager(Arc<Manager>),
+    /// Converted at once, since resources are small and change rarely.
+    Resource(Box<change::Object>),
 }
 
 /// An object with a cached API encoding.
@@ -40,9 +42,13 @@ impl PartialEq for LazyObject {
 
 impl LazyObject {
     /// Returns `None` for kinds that cannot be watched.
-    pub(super) fn of(object: &Object, lookup: &Lookup<'_>, tally: impl Fn(&Job) -> Tally) -> Option<Self> {
+    pub(super) fn of(
+        object: &Object,
+        lookup: &Lookup<'_>,
+        summary: impl Fn(&Job) -> JobSummary,
+    ) -> Option<Self> {
         let subject = match object {
-            Object::Job(job) => Subject::Job(job.clone(), tally(job)),
+            Object::Job(job) => Subject::Job(job.clone(), summary(job)),
             Object::Task(task) => {
                 let now = task.node.and_then(|id| lookup.now.node(id));
                 let setting = TaskSetting {
@@ -56,6 +62,7 @@ impl LazyObject {
                 Subject::Node(node.clone(), lookup.now.usage(node.id), lookup.now.active_task_count(node.id))
             }
             Object::Manager(manager) => Subject::Manager(manager.clone()),
+            Object::Resource(stored) => Subject::Resource(Box::new((Watched::of(stored)?.object)(stored)?)),
             Object::Settings(_) => return None,
         };
         Some(Self { subject, encoded: OnceLock::new() })
@@ -82,10 +89,15 @@ impl LazyObject {
             + match &self.subject {
                 Subject::Job(job, _) => job.spec().map_or(0, |spec| text(spec)),
                 Subject::Task(task, _) => task.status.reason.len() + EVENT * task.status.events.len(),
-                Subject::Node(node, ..) => {
-                    node.facts.labels.iter().map(|(key, value)| key.len() + value.len()).sum()
-                }
+                Subject::Node(node, ..) => node
+                    .facts
+                    .labels
+                    .iter()
+                    .chain(&node.labels)
+                    .map(|(key, value)| key.len() + value.len())
+                    .sum(),
                 Subject::Manager(_) => 0,
+                Subject::Resource(object) => size_of::<change::Object>() + object.encoded_len(),
             }
     }
 }
@@ -93,9 +105,10 @@ impl LazyObject {
 impl Subject {
     fn object(&self) -> change::Object {
         match self {
-            Self::Job(job, tally) => change::Object::Job(pb::counted_job(job, tally)),
+            Self::Job(job, summary) => change::Object::Job(pb::counted_job(job, summary)),
             Self::Task(task, setting) => change::Object::Task(pb::task_in(task, setting)),
             Self::Node(node, reserved, tasks) => change::Object::Node(pb::node_with(node, *reserved, *tasks)),
+            Self::Resource(object) => (**object).clone(),
             // Leadership is not part of the replicated state.
             Self::Manager(manager) => {
                 let role = if manager.voter { pb::ManagerRole::Voter } else { pb::ManagerRole::Learner };

@@ -10,6 +10,7 @@ pub(crate) mod filter;
 mod lazy_object;
 pub(crate) mod object_view;
 pub(crate) mod registry;
+mod resources;
 pub(crate) mod ring;
 mod tallies;
 mod throttle;

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use quorate_model::{Job, NodeStatus, Revision, Task};
 use quorate_state::{Object, State};
-use quorate_wire::api::{ObjectKind, Tally, change};
+use quorate_wire::api::{JobSummary, ObjectKind, change};
 
 use super::{
     changes::{Lookup, in_state},
     filter::{Filter, Tags},
     lazy_object::LazyObject,
+    resources::WATCHED,
 };
 
 /// A state as watchers see it.
@@ -24,7 +25,7 @@ impl<'a> ObjectView<'a> {
         Self { state, lookup: Lookup::of(state) }
     }
 
-    /// Candidate managers, nodes, jobs and tasks for a filter. Uses the most selective index, so watching one job
+    /// Candidate objects for a filter. Uses the most selective index, so watching one job
     /// does not scan every task.
     pub(crate) fn objects(&self, filter: &'a Filter) -> impl Iterator<Item = Object> + Send + use<'a> {
         let state = self.state;
@@ -33,7 +34,13 @@ impl<'a> ObjectView<'a> {
         let jobs = filter.wants(ObjectKind::Job).then(|| jobs(state, filter)).into_iter().flatten();
         let tasks = filter.wants(ObjectKind::Task).then(|| tasks(state, filter)).into_iter().flatten();
         let (jobs, tasks) = (jobs.cloned().map(Object::Job), tasks.cloned().map(Object::Task));
-        managers.chain(nodes).chain(jobs).chain(tasks)
+        let wanted = WATCHED.iter().filter(|watched| filter.wants(watched.kind));
+        let resources: Vec<_> = wanted
+            .flat_map(|watched| state.scan(watched.stored, "", None))
+            .cloned()
+            .map(Object::Resource)
+            .collect();
+        managers.chain(nodes).chain(jobs).chain(tasks).chain(resources)
     }
 
     /// The object's filter attributes, or `None` if it cannot be watched.
@@ -43,7 +50,8 @@ impl<'a> ObjectView<'a> {
 
     /// The object as clients see it.
     pub(crate) fn object(&self, object: &Object) -> Option<change::Object> {
-        LazyObject::of(object, &self.lookup, |job| Tally::of(self.state, job)).map(|object| object.object())
+        LazyObject::of(object, &self.lookup, |job| JobSummary::of(self.state, job))
+            .map(|object| object.object())
     }
 
     /// Finds this state's version of an object from another state.
@@ -59,9 +67,9 @@ impl<'a> ObjectView<'a> {
         };
         changed(object) <= known
             && match object {
-                Object::Job(job) => Tally::of(earlier.state, job) == Tally::of(self.state, job),
+                Object::Job(job) => JobSummary::of(earlier.state, job) == JobSummary::of(self.state, job),
                 Object::Task(task) => down(earlier.state, task) == down(self.state, task),
-                Object::Node(_) | Object::Manager(_) | Object::Settings(_) => true,
+                Object::Node(_) | Object::Manager(_) | Object::Settings(_) | Object::Resource(_) => true,
             }
     }
 }
@@ -94,6 +102,7 @@ fn changed(object: &Object) -> Revision {
         Object::Node(node) => node.changed,
         Object::Job(job) => job.changed,
         Object::Task(task) => task.changed,
+        Object::Resource(stored) => stored.changed,
         Object::Settings(_) => Revision(0),
     }
 }

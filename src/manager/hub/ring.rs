@@ -160,7 +160,7 @@ mod tests {
     use proptest::prelude::*;
     use quorate_model::{ClusterVersion, Manager, RaftId};
     use quorate_state::{Object, State};
-    use quorate_wire::api::Tally;
+    use quorate_wire::api::JobSummary;
 
     use super::*;
     use crate::hub::changes::Lookup;
@@ -181,7 +181,7 @@ mod tests {
             changed: Revision(1),
         };
         let state = State::new();
-        LazyObject::of(&Object::Manager(Arc::new(manager)), &Lookup::of(&state), |_| Tally::default())
+        LazyObject::of(&Object::Manager(Arc::new(manager)), &Lookup::of(&state), |_| JobSummary::default())
             .unwrap()
     }
 

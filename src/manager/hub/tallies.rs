@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{Job, JobId, Slot};
+use quorate_model::{JobId, Slot};
 use quorate_state::State;
-use quorate_wire::api::Tally;
+use quorate_wire::api::{JobSummary, Tally};
 
 /// For each job, the slots in which a task or its node changed.
 pub(super) type Slots = BTreeMap<JobId, BTreeSet<Slot>>;
@@ -15,7 +15,7 @@ pub(super) type Slots = BTreeMap<JobId, BTreeSet<Slot>>;
 pub(super) struct Tallies(BTreeMap<JobId, Tally>);
 
 impl Tallies {
-    /// Advances from `before` to `now`. Returns the jobs whose user-visible counts changed.
+    /// Advances from `before` to `now`. Returns the jobs whose summaries changed.
     pub(super) fn advance(&mut self, before: &State, now: &State, changed: &Slots) -> Vec<JobId> {
         let mut updated = Vec::new();
         for (id, slots) in changed {
@@ -37,8 +37,9 @@ impl Tallies {
                 _ => Tally::of(now, new),
             };
             self.0.insert(*id, tally);
-            let shown = |job: &Job, tally: Tally| (tally.counts(job), tally.is_converged(job));
-            if known.is_none_or(|(old, was)| shown(old, was) != shown(new, tally)) {
+            if known.is_none_or(|(old, was)| {
+                JobSummary::counted(before, old, &was) != JobSummary::counted(now, new, &tally)
+            }) {
                 updated.push(*id);
             }
         }

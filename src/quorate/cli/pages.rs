@@ -58,3 +58,15 @@ all!(
     /// All nodes.
     nodes, list_nodes, ListNodesRequest -> ListNodesResponse.nodes
 );
+all!(
+    /// All deployments that the request asks for.
+    deployments, list_deployments, ListDeploymentsRequest -> ListDeploymentsResponse.deployments
+);
+all!(
+    /// All secrets that the request asks for.
+    secrets, list_secrets, ListSecretsRequest -> ListSecretsResponse.secrets
+);
+all!(
+    /// All configs that the request asks for.
+    configs, list_configs, ListConfigsRequest -> ListConfigsResponse.configs
+);

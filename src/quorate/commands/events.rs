@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{ListManagersRequest, ObjectKind, WatchRequest};
+use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;
 use crate::cli::{complete, watch};
@@ -51,15 +52,21 @@ pub(crate) enum Kind {
     Node,
     /// Managers
     Manager,
+    /// Deployments
+    Deployment,
 }
 
 /// Prints changes.
 pub(super) async fn run(context: &Context, args: EventsArgs) -> Result<(), Failure> {
-    let kinds = args.kinds.iter().map(|kind| match kind {
+    // As in the API, programs get the kinds that were added after the first release only if they ask for them.
+    let all = args.kinds.is_empty() && !context.json() && !context.names_only();
+    let kinds = if all { Kind::value_variants() } else { &args.kinds };
+    let kinds = kinds.iter().map(|kind| match kind {
         Kind::Job => ObjectKind::Job.into(),
         Kind::Task => ObjectKind::Task.into(),
         Kind::Node => ObjectKind::Node.into(),
         Kind::Manager => ObjectKind::Manager.into(),
+        Kind::Deployment => ObjectKind::Deployment.into(),
     });
     let job = args.job.as_deref().map(|text| context.job(text)).transpose()?;
     let (namespace, job) = match job {
@@ -81,7 +88,13 @@ pub(super) async fn run(context: &Context, args: EventsArgs) -> Result<(), Failu
         (false, None | Some(0)) => Some(0),
         (false, Some(_)) => Some(current_revision(context).await?),
     };
-    watch::follow(context, request, end, |_| Ok(true)).await
+    match watch::follow(context, request.clone(), end, |_| Ok(true)).await {
+        // An older manager refuses the kinds that it does not know.
+        Err(failure) if all && failure.exit == Reason::ArgumentInvalid.exit_code() => {
+            watch::follow(context, WatchRequest { kinds: Vec::new(), ..request }, end, |_| Ok(true)).await
+        }
+        end => end,
+    }
 }
 
 /// The newest revision.

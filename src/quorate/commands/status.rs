@@ -2,6 +2,7 @@
 
 use clap::Args;
 use clap_complete::ArgValueCandidates;
+use quorate_wire::api::ListNodesRequest;
 
 use super::job;
 use crate::cli::context::Context;
@@ -40,7 +41,15 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
     if !context.json() && !context.names_only() {
         let responses = context.client.cluster_status_each().await;
         let headline = View::new(&responses).headline(&context.printer.layout(&args));
-        print(&format!("{headline}\n"))?;
+        print(&headline)?;
+        // The caller may not be allowed to list nodes.
+        let nodes =
+            pages::nodes(context, ListNodesRequest { read: context.read(), ..ListNodesRequest::default() })
+                .await;
+        for node in nodes.iter().flat_map(|list| &list.nodes).filter(|node| !node.warnings.is_empty()) {
+            print(&format!("warning: node {}: {}", node.name, crate::render::node::reason(node)))?;
+        }
+        print("")?;
     }
     job::ls::show(context, &mut response, &args)
 }

@@ -6,7 +6,7 @@ use quorate_wire::api::{Change, ChangeKind, ManagerRole};
 use serde_json::{Value, json};
 
 use super::words::{or_none, word};
-use super::{job, node, task};
+use super::{deployment, job, node, task};
 
 /// Formats an event: revision, time, object kind, change, name and new state.
 pub(crate) fn line(change: &Change, revision: u64, time: Option<Timestamp>, now: Timestamp) -> String {
@@ -18,15 +18,23 @@ pub(crate) fn line(change: &Change, revision: u64, time: Option<Timestamp>, now:
         }
         Some(Object::Task(task)) => {
             let on = if task.node.is_empty() { String::new() } else { format!(" on {}", task.node) };
-            let state = task::state(task);
+            let state = match task::health(task).as_str() {
+                "" => task::state(task),
+                health => format!("{} ({health})", task::state(task)),
+            };
             let why = task::why(task, now);
             let why = if why.is_empty() { why } else { format!(": {why}") };
             ("task", format!("{} {}", task.id, task::name(task)), format!("{state}{on}{why}"))
         }
         Some(Object::Node(node)) => {
-            let why = if node.reason.is_empty() { String::new() } else { format!(": {}", node.reason) };
-            ("node", node.name.clone(), format!("{}{why}", node::status_word(node)))
+            let mut what = node::status_word(node);
+            if !node.eligible {
+                what = format!("{what}, {}", node::scheduling(node));
+            }
+            let why = node::reason(node);
+            ("node", node.name.clone(), if why.is_empty() { what } else { format!("{what}: {why}") })
         }
+        Some(Object::Deployment(one)) => ("deploy", deployment::name(one), deployment::summary(one)),
         Some(Object::Manager(manager)) => {
             let role = word(manager.role().as_str_name(), "MANAGER_ROLE");
             let role = if manager.role() == ManagerRole::Unspecified { String::new() } else { role };
@@ -73,6 +81,7 @@ mod tests {
             name: "n3".into(),
             status: NodeStatus::Down.into(),
             reason: "unheard".into(),
+            eligible: true,
             ..Node::default()
         };
         let manager = Manager { name: "m1".into(), role: ManagerRole::Voter.into(), ..Manager::default() };

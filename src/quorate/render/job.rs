@@ -2,9 +2,10 @@
 
 use quorate_base::Timestamp;
 use quorate_wire::api::job_spec::Kind;
-use quorate_wire::api::{Job, JobStatus, Task, TaskCounts};
+use quorate_wire::api::{DeploymentStatus, Job, JobStatus, Task, TaskCounts};
 use quorate_wire::common::moment;
 
+use super::deployment;
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
 use super::words::{NONE, ago, flow, job_name, since, word};
@@ -38,8 +39,8 @@ fn tint(job: &Job) -> Tint {
     let counts = job.counts.unwrap_or_default();
     match job.status() {
         JobStatus::Failed => Tint::Bad,
-        _ if counts.given_up > 0 => Tint::Bad,
-        JobStatus::Active if job.converged || kind(job) == "batch" => Tint::Good,
+        _ if counts.given_up > 0 || status(job) == "deploy-failed" => Tint::Bad,
+        JobStatus::Active if status(job) == "active" => Tint::Good,
         JobStatus::Active | JobStatus::Purging => Tint::Warn,
         _ => Tint::None,
     }
@@ -65,6 +66,16 @@ pub(crate) fn details(
     ];
     let mut out = flow(parts.iter().map(String::as_str), " · ", "  ", layout.width);
     out.push_str(&format!("\netag {}", job.etag));
+    let notable = job.deployment.iter().filter(|_| job.status() == JobStatus::Active && !job.converged);
+    for one in notable {
+        out.push_str(&format!("\ndeployment {}: {}", deployment::name(one), deployment::summary(one)));
+        for step in deployment::next_steps(one) {
+            out.push_str(&format!("\n  {step}"));
+        }
+    }
+    for dependency in &job.waiting_for {
+        out.push_str(&format!("\nwaiting for {dependency}"));
+    }
     if !tasks_of_job.is_empty() {
         let rows = super::task::rows(tasks_of_job, super::task::Show::Slots, now);
         out.push_str(&format!("\n\n{}", super::task::table(&rows, layout, now)?));
@@ -72,34 +83,51 @@ pub(crate) fn details(
     Ok(out)
 }
 
-/// `service` or `batch`.
+/// The job type, as in job files.
 pub(crate) fn kind(job: &Job) -> &'static str {
     match job.spec.as_ref().and_then(|spec| spec.kind.as_ref()) {
         Some(Kind::Service(_)) => "service",
         Some(Kind::Batch(_)) => "batch",
+        Some(Kind::Global(_)) => "global",
+        Some(Kind::GlobalBatch(_)) => "global-batch",
         None => NONE,
     }
 }
 
-/// The job status. An active service that has not converged is shown as `converging`.
-pub(crate) fn status(job: &Job) -> String {
-    let status = word(job.status().as_str_name(), "JOB_STATUS");
-    match status.as_str() {
-        "active" if kind(job) == "service" && !job.converged => "converging".to_owned(),
-        _ => status,
+/// The number of successful runs that a batch needs. `None` for jobs that keep running.
+pub(crate) fn completions(job: &Job) -> Option<u32> {
+    match job.spec.as_ref()?.kind.as_ref()? {
+        Kind::Batch(batch) => Some(batch.completions),
+        Kind::GlobalBatch(_) => job.counts.map(|counts| counts.succeeded + counts.desired),
+        Kind::Service(_) | Kind::Global(_) => None,
     }
+}
+
+/// The job status. For an active job that has not converged, what keeps it from that.
+pub(crate) fn status(job: &Job) -> String {
+    if job.status() != JobStatus::Active || job.converged {
+        return word(job.status().as_str_name(), "JOB_STATUS");
+    }
+    let status = match job.deployment.as_ref().map(|deployment| deployment.status()) {
+        _ if !job.waiting_for.is_empty() => "waiting",
+        _ if completions(job).is_some() => "active",
+        _ if job.settled => "rolled-back",
+        Some(DeploymentStatus::AwaitingPromotion) => "awaiting-promotion",
+        Some(DeploymentStatus::Paused) => "paused",
+        Some(DeploymentStatus::Failed) => "deploy-failed",
+        _ => "converging",
+    };
+    status.to_owned()
 }
 
 /// Counts of tasks: `4/6`, of a batch `3/5 done, 2 running`.
 pub(crate) fn tasks(job: &Job) -> String {
     let counts = job.counts.unwrap_or_default();
     let up = counts.running + counts.outdated;
-    let mut out = match job.spec.as_ref().and_then(|spec| spec.kind.as_ref()) {
-        Some(Kind::Batch(batch)) if up > 0 => {
-            format!("{}/{} done, {up} running", counts.succeeded, batch.completions)
-        }
-        Some(Kind::Batch(batch)) => format!("{}/{} done", counts.succeeded, batch.completions),
-        _ => format!("{up}/{}", counts.desired),
+    let mut out = match completions(job) {
+        Some(completions) if up > 0 => format!("{}/{completions} done, {up} running", counts.succeeded),
+        Some(completions) => format!("{}/{completions} done", counts.succeeded),
+        None => format!("{up}/{}", counts.desired),
     };
     for (count, what) in others(&counts) {
         out.push_str(&format!(", {count} {what}"));
@@ -114,6 +142,8 @@ pub(crate) fn others(counts: &TaskCounts) -> impl Iterator<Item = (u32, &'static
         (counts.starting, "starting"),
         (counts.stopping, "stopping"),
         (counts.outdated, "outdated"),
+        (counts.unready, "not ready"),
+        (counts.unknown, "unknown"),
         (counts.given_up, "gave up"),
     ]
     .into_iter()

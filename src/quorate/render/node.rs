@@ -9,19 +9,18 @@ use quorate_wire::common::{Resources, moment};
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
-use super::words::{NONE, age, or_none, percent, span, word};
+use super::words::{NONE, age, or_none, percent, printable, span, word};
 
 pub(crate) const COLUMNS: &[Column<Node>] = &[
     column("name", "NAME", Align::Left, Keep::Always, |node, _| node.name.as_str().into()),
+    column("role", "ROLE", Align::Left, Keep::Until(5), |node, _| node.role.as_str().into()),
     column("zone", "ZONE", Align::Left, Keep::Until(3), |node, _| {
         node.labels.get("zone").map_or(NONE, String::as_str).into()
     }),
     column("status", "STATUS", Align::Left, Keep::Always, |node, now| {
         Cell::from(status(node, now)).by(Key::Word(status_word(node))).tint(tint(node))
     }),
-    column("sched", "SCHED", Align::Left, Keep::Until(4), |node, _| {
-        if node.eligible { "eligible" } else { "ineligible" }.into()
-    }),
+    column("sched", "SCHED", Align::Left, Keep::Until(4), |node, _| scheduling(node).into()),
     column("tasks", "TASKS", Align::Right, Keep::Always, |node, _| Cell::number(node.tasks)),
     column("cpu", "CPU (res/cap)", Align::Left, Keep::Until(2), |node, _| {
         share(node, |of| of.cpu_millis, quantity::cpu)
@@ -71,18 +70,32 @@ fn last_seen(node: &Node, now: Timestamp) -> Option<Duration> {
     }
 }
 
-/// Why the node does not accept tasks.
-fn reason(node: &Node) -> String {
-    let conditions = node.conditions.iter().map(|condition| condition.message.as_str());
-    let all: Vec<&str> =
-        [node.reason.as_str()].into_iter().chain(conditions).filter(|why| !why.is_empty()).collect();
-    all.join("; ")
+/// Whether the node takes new tasks, and the state of its drain.
+pub(super) fn scheduling(node: &Node) -> &'static str {
+    match &node.drain {
+        Some(drain) if drain.complete => "drained",
+        Some(_) => "draining",
+        None if node.eligible => "eligible",
+        None => "ineligible",
+    }
+}
+
+/// What is wrong with the node, and the note of its drain.
+pub(crate) fn reason(node: &Node) -> String {
+    let conditions = node.conditions.iter().map(|condition| &condition.message);
+    let all = [&node.reason].into_iter().chain(conditions).chain(&node.warnings);
+    let all = all.chain(node.drain.as_ref().map(|drain| &drain.message));
+    let mut all: Vec<&str> = all.map(String::as_str).filter(|why| !why.is_empty()).collect();
+    all.dedup();
+    printable(&all.join("; "))
 }
 
 fn tint(node: &Node) -> Tint {
     match node.status() {
         NodeStatus::Down => Tint::Bad,
-        NodeStatus::Ready if node.eligible && node.conditions.is_empty() => Tint::Good,
+        NodeStatus::Ready if node.eligible && node.conditions.is_empty() && node.warnings.is_empty() => {
+            Tint::Good
+        }
         _ => Tint::Warn,
     }
 }

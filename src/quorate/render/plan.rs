@@ -81,7 +81,7 @@ fn unplaced(count: u32, style: Style) -> String {
 }
 
 /// The fields that differ, under the container that they belong to.
-fn diff(fields: &[FieldDiff], style: Style) -> Vec<String> {
+pub(crate) fn diff(fields: &[FieldDiff], style: Style) -> Vec<String> {
     let mut groups: BTreeMap<String, Vec<(&str, &FieldDiff)>> = BTreeMap::new();
     for field in fields {
         let (group, rest) = match field.path.strip_prefix("containers.").and_then(|rest| rest.split_once('.'))

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use quorate_base::Timestamp;
-use quorate_wire::api::{Job, Task, TaskState};
+use quorate_wire::api::{Deployment, DeploymentStatus, Job, JobStatus, Task, TaskState};
 use quorate_wire::common::TaskProgress;
 use serde_json::{Value, json};
 
-use super::job::{kind, others, tasks};
-use super::task::{is_restarting, last_of_idle_slots, name, state, summary};
+use super::deployment;
+use super::job::{completions, others, tasks};
+use super::task::{is_ended, is_ready, is_restarting, last_of_idle_slots, name, state, summary};
 use super::usage::describe_progress;
 use super::words::or_none;
 
@@ -26,12 +27,23 @@ pub(crate) struct Observation {
 }
 
 impl Observation {
-    /// Tasks that are not running yet, least advanced first.
+    /// The latest deployment of an active job.
+    pub(crate) fn deployment(&self) -> Option<&Deployment> {
+        self.job.deployment.as_ref().filter(|_| self.job.status() == JobStatus::Active)
+    }
+
+    /// The deployment, if it replaces an earlier version and has not succeeded yet.
+    pub(crate) fn update(&self) -> Option<&Deployment> {
+        self.deployment()
+            .filter(|one| one.previous_version > 0 && one.status() != DeploymentStatus::Successful)
+    }
+
+    /// Wanted tasks that are not ready yet, least advanced first.
     pub(crate) fn unsettled(&self) -> Vec<&Task> {
         let mut out: Vec<&Task> = self
             .tasks
             .iter()
-            .filter(|task| task.state() < TaskState::Running || is_restarting(task))
+            .filter(|task| task.desired_state() <= TaskState::Running && !is_ended(task) && !is_ready(task))
             .collect();
         out.sort_by_key(|task| (task.state, task.slot));
         out
@@ -48,8 +60,12 @@ impl Observation {
         summary
     }
 
-    /// Tasks that cannot be placed.
+    /// Tasks that cannot be placed. There are none while surplus tasks await removal, since those may be the ones.
     pub(crate) fn unplaced(&self) -> Vec<&Task> {
+        let counts = self.job.counts.unwrap_or_default();
+        if counts.pending + counts.running > counts.desired {
+            return Vec::new();
+        }
         self.unsettled().into_iter().filter(|task| task.placement_failure.is_some()).collect()
     }
 
@@ -78,14 +94,26 @@ impl Observation {
         self.tasks.iter().filter(wanted).any(failed) && self.unplaced().is_empty()
     }
 
-    /// The most recently failed task.
+    /// The most recently failed task, not counting versions before the latest deployment.
     pub(crate) fn last_failure(&self) -> Option<&Task> {
-        self.tasks.iter().filter(|task| ended_badly(task)).max_by_key(|task| task.revision)
+        let since = self.deployment().map_or(0, |deployment| deployment.version);
+        self.tasks
+            .iter()
+            .filter(|task| ended_badly(task) && task.job_version >= since)
+            .max_by_key(|task| task.revision)
     }
 }
 
 fn ended_badly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Failed | TaskState::Rejected | TaskState::Orphaned)
+}
+
+/// A line with a progress bar and the elapsed time.
+pub(super) fn bar(name: &str, (done, wanted): (u32, u32), text: &str, elapsed: Duration) -> String {
+    let filled = (done.min(wanted) * BAR).checked_div(wanted).unwrap_or(BAR);
+    let bar: String = (0..BAR).map(|cell| if cell < filled { '▰' } else { '▱' }).collect();
+    let seconds = elapsed.as_secs();
+    format!("  {name}  {bar}  {text}   {:02}:{:02}", seconds / 60, seconds % 60)
 }
 
 /// Renders the lines of the terminal display.
@@ -97,16 +125,18 @@ pub(crate) fn frame(
 ) -> Vec<String> {
     let job = &observed.job;
     let counts = job.counts.unwrap_or_default();
-    let (done, wanted) = progress(job);
-    let filled = (done.min(wanted) * BAR).checked_div(wanted).unwrap_or(BAR);
-    let bar: String = (0..BAR).map(|cell| if cell < filled { '▰' } else { '▱' }).collect();
-    let seconds = elapsed.as_secs();
-    let clock = format!("{:02}:{:02}", seconds / 60, seconds % 60);
-    let mut text = format!("  {}  {bar}  {}", job.name, tasks(job));
-    if counts.failed > 0 {
-        text.push_str(&format!(", {} failed so far", counts.failed));
-    }
-    let mut lines = vec![format!("{text}   {clock}")];
+    let (text, (done, wanted)) = match observed.update() {
+        Some(update) => (
+            format!("{} · tasks {}", deployment::counts(update), tasks(job)),
+            (update.healthy, update.desired),
+        ),
+        None if counts.failed > 0 => {
+            (format!("{}, {} failed so far", tasks(job), counts.failed), progress(job))
+        }
+        None => (tasks(job), progress(job)),
+    };
+    let mut lines = vec![bar(&job.name, (done, wanted), &text, elapsed)];
+    lines.extend(job.waiting_for.iter().map(|dependency| format!("    waiting for {dependency}")));
     let unsettled = observed.unsettled();
     for task in unsettled.iter().take(SHOWN) {
         lines.push(format!("    {}  {}  {}", name(task), or_none(&task.node), summary(task, now)));
@@ -128,7 +158,7 @@ pub(crate) fn frame(
 pub(crate) fn line(observed: &Observation) -> String {
     let job = &observed.job;
     let (done, wanted) = progress(job);
-    let what = if kind(job) == "batch" { "succeeded" } else { "running" };
+    let what = if completions(job).is_some() { "succeeded" } else { "running" };
     let mut out =
         format!("job={}/{} version={} {what}={done} desired={wanted}", job.namespace, job.name, job.version);
     let counts = job.counts.unwrap_or_default();
@@ -137,6 +167,12 @@ pub(crate) fn line(observed: &Observation) -> String {
         out.push_str(&format!(" {}={count}", what.replace(' ', "_")));
     }
     out.push_str(&format!(" failed={}", counts.failed));
+    if let Some(update) = observed.update() {
+        out.push_str(&format!(" deployment={} healthy={}", deployment::status(update), update.healthy));
+    }
+    if !job.waiting_for.is_empty() {
+        out.push_str(&format!(" waiting_for={:?}", job.waiting_for.join("; ")));
+    }
     if let Some(unplaced) = observed.unplaced().first() {
         let why = unplaced.placement_failure.as_ref().map_or("", |failure| failure.summary.as_str());
         out.push_str(&format!(" unplaced={:?}", format!("{}: {why}", name(unplaced))));
@@ -166,6 +202,8 @@ pub(crate) fn document(observed: &Observation, verifying: bool) -> Value {
         "counts": job.counts,
         "converged": job.converged,
         "verifying": verifying,
+        "deployment": job.deployment,
+        "waitingFor": job.waiting_for,
         "unsettled": unsettled,
     })
 }
@@ -173,9 +211,9 @@ pub(crate) fn document(observed: &Observation, verifying: bool) -> Value {
 /// The current and desired task counts.
 fn progress(job: &Job) -> (u32, u32) {
     let counts = job.counts.unwrap_or_default();
-    match job.spec.as_ref().and_then(|spec| spec.kind.as_ref()) {
-        Some(quorate_wire::api::job_spec::Kind::Batch(batch)) => (counts.succeeded, batch.completions),
-        _ => (counts.running + counts.outdated, counts.desired),
+    match completions(job) {
+        Some(completions) => (counts.succeeded, completions),
+        None => (counts.running + counts.outdated, counts.desired),
     }
 }
 

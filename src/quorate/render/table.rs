@@ -6,7 +6,7 @@ use quorate_base::Timestamp;
 use quorate_jobfile::document::did_you_mean;
 
 use super::style::{Style, Tint};
-use super::words::shortened;
+use super::words::{printable, shortened};
 
 /// Column alignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +64,7 @@ impl Cell {
 
 impl<T: Into<String>> From<T> for Cell {
     fn from(text: T) -> Self {
-        // A line end inside a cell would break the table.
-        let text = text.into().replace(['\n', '\r'], " ");
+        let text = printable(&text.into());
         Self { key: Key::Word(text.clone()), text, tint: Tint::None }
     }
 }

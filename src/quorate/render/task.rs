@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use quorate_base::Timestamp;
-use quorate_wire::api::{Task, TaskState};
+use quorate_wire::api::{Task, TaskHealth, TaskState};
 use quorate_wire::common::moment;
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Key, Layout, column, draw};
-use super::words::{age, ago, job_name, or_none, word};
+use super::words::{age, ago, job_name, or_none, printable, word};
 
 /// Which tasks a table shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +62,9 @@ pub(crate) const COLUMNS: &[Column<Row>] = &[
     column("desired", "DESIRED", Align::Left, Keep::Until(5), |row, _| desired(&row.task).into()),
     column("state", "STATE", Align::Left, Keep::Always, |row, _| {
         Cell::from(state(&row.task)).by(Key::Word(state_word(&row.task))).tint(tint(row))
+    }),
+    column("health", "HEALTH", Align::Left, Keep::Always, |row, _| {
+        Cell::from(health(&row.task)).tint(tint(row))
     }),
     column("last", "LAST STATE", Align::Left, Keep::Wide, |row, _| {
         word(row.task.state().as_str_name(), "TASK_STATE").into()
@@ -133,7 +136,8 @@ pub(super) fn tint(row: &Row) -> Tint {
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned if row.below => Tint::Dim,
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Tint::Bad,
         _ if is_ended(&row.task) => Tint::Dim,
-        TaskState::Running if !is_restarting(&row.task) => Tint::Good,
+        _ if row.task.health() == TaskHealth::Unhealthy => Tint::Bad,
+        _ if is_ready(&row.task) => Tint::Good,
         _ => Tint::Warn,
     }
 }
@@ -153,6 +157,21 @@ pub(crate) fn is_restarting(task: &Task) -> bool {
     task.state() == TaskState::Running && task.running_since.is_none()
 }
 
+/// Whether the task runs and passes its checks. Older managers do not set [`Task::ready`].
+pub(crate) fn is_ready(task: &Task) -> bool {
+    task.state() == TaskState::Running
+        && !is_restarting(task)
+        && matches!(task.health(), TaskHealth::Unspecified | TaskHealth::Healthy)
+}
+
+/// The result of the task's health checks, or an empty string if there is no current one.
+pub(super) fn health(task: &Task) -> String {
+    if task.health() == TaskHealth::Unspecified || is_unknown(task) {
+        return String::new();
+    }
+    word(task.health().as_str_name(), "TASK_HEALTH")
+}
+
 pub(super) fn number(task: &Task) -> u64 {
     task.id.trim_start_matches('t').parse().unwrap_or(u64::MAX)
 }
@@ -167,9 +186,9 @@ pub(super) fn desired(task: &Task) -> &'static str {
     }
 }
 
-/// Whether the state is unknown because the node is down.
+/// Whether the state is unknown because the node or its container engine is down.
 fn is_unknown(task: &Task) -> bool {
-    task.node_down && !is_ended(task)
+    (task.node_down || task.runtime_down) && !is_ended(task)
 }
 
 fn state_word(task: &Task) -> String {
@@ -200,8 +219,8 @@ pub(crate) fn summary(task: &Task, now: Timestamp) -> String {
 /// The reason for the state, including how the previous task ended if that is not listed.
 fn explain(task: &Task, before: Option<&Task>, now: Timestamp) -> String {
     let own = match why(task, now) {
-        own if is_unknown(task) && own.is_empty() => format!("node {} is down", task.node),
-        own if is_unknown(task) => format!("node {} is down; {own}", task.node),
+        own if task.node_down && is_unknown(task) && own.is_empty() => format!("node {} is down", task.node),
+        own if task.node_down && is_unknown(task) => format!("node {} is down; {own}", task.node),
         // The state column already shows the exit code.
         own if task.exit_code.is_some_and(|code| is_ended(task) && own == format!("exit {code}")) => {
             String::new()
@@ -218,6 +237,17 @@ fn explain(task: &Task, before: Option<&Task>, now: Timestamp) -> String {
 
 /// The placement failure, backoff delay or error behind the state.
 pub(crate) fn why(task: &Task, now: Timestamp) -> String {
+    let (reason, output) = (state_reason(task, now), task.health_output.trim());
+    printable(&match task.health() {
+        TaskHealth::Unspecified | TaskHealth::Healthy => reason,
+        _ if reason.is_empty() && output.is_empty() => "waiting for its health check".to_owned(),
+        _ if reason.contains(output) => reason,
+        _ if reason.is_empty() => output.to_owned(),
+        _ => format!("{reason}; {output}"),
+    })
+}
+
+fn state_reason(task: &Task, now: Timestamp) -> String {
     if let Some(failure) = &task.placement_failure {
         return failure.summary.clone();
     }
@@ -277,6 +307,28 @@ pub(crate) mod tests {
         assert_eq!(
             table(&rows(&[task], Show::Live, NOW), &wide, NOW).unwrap(),
             "TASK    STATE    LAST STATE  REASON\nweb[0]  unknown  running     node n01 is down"
+        );
+    }
+
+    #[test]
+    fn health_is_shown_with_the_output_of_a_failing_check() {
+        let checked = |slot: u32, health: TaskHealth| Task {
+            health: health.into(),
+            health_output: "HTTP 503\n\x1b[2J".into(),
+            ..task(slot.into(), slot, TaskState::Running)
+        };
+        let unknown = Task {
+            runtime_down: true,
+            reason: "docker is unavailable".into(),
+            ..checked(3, TaskHealth::Healthy)
+        };
+        assert_eq!(
+            shown(&[checked(1, TaskHealth::Healthy), checked(2, TaskHealth::Unhealthy), unknown], Show::Live),
+            "\
+ID  TASK    NODE  DESIRED  STATE    HEALTH     VER  RESTARTS  AGE  REASON
+t1  web[1]  n01   run      running  healthy      8         0   2m
+t2  web[2]  n01   run      running  unhealthy    8         0   2m  HTTP 503 \u{fffd}[2J
+t3  web[3]  n01   run      unknown               8         0   2m  docker is unavailable"
         );
     }
 

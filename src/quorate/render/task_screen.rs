@@ -9,7 +9,7 @@ use quorate_wire::common::moment;
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
 use super::task::{self, Show, is_ended, is_restarting};
-use super::words::{age, flow, or_none, short, word};
+use super::words::{age, flow, or_none, printable, short, word};
 
 /// An event and the time since the previous one.
 struct Step {
@@ -66,6 +66,8 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     let down = if task.node_down { ", which is down: the state may be out of date" } else { "" };
     facts.push(("node", format!("{}{down}", or_none(&task.node))));
     facts.push(("state", since(task, now)));
+    let health = [("health", task::health(task)), ("last fail", printable(task.health_output.trim()))];
+    facts.extend(health.into_iter().filter(|(_, text)| !text.is_empty()));
     match (last_run(task, now), before) {
         (Some(run), _) => facts.push(("last run", run)),
         (None, Some(before)) => {
@@ -74,7 +76,7 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
         (None, None) => {}
     }
     let why = task::why(task, now);
-    if !why.is_empty() {
+    if !why.is_empty() && facts.iter().all(|(label, text)| *label != "last fail" || *text != why) {
         facts.push(("reason", why));
     }
     if task.restarts + task.restarts_asked > 0 {

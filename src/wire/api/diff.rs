@@ -15,6 +15,8 @@ use crate::{
 
 /// The maximum number of paths in a mask.
 const MAX_PATHS: usize = 256;
+/// The job types, which exclude each other.
+const KINDS: [&str; 4] = ["service", "batch", "global", "globalBatch"];
 
 /// What differs between the stored specification and a new one, by path.
 ///
@@ -64,6 +66,9 @@ fn parts(
     let Some(old) = old else { return false };
     if !replacing.iter().any(|key| key.as_str() == top) {
         return false;
+    }
+    if top == "jobOptions" {
+        return path == "jobOptions.onNodeLoss.singleInstance";
     }
     // Placement fields are tested individually; other sections as a whole.
     let Some(key) = path.strip_prefix("placement.") else { return true };
@@ -126,7 +131,7 @@ pub fn merge_spec(stored: &JobSpec, sent: &pb::JobSpec, paths: &[String]) -> Res
     })?;
     // The default kind would scale the job to one replica.
     if merged.kind.is_none() {
-        let missing = Invalid::new("type", "required: service or batch");
+        let missing = Invalid::new("type", "required: service, batch, global or globalBatch");
         return Err(ApiError::invalid(Reason::JobInvalid, "the job", missing.into()));
     }
     Ok(merged)
@@ -151,10 +156,8 @@ fn replace(tree: &mut Value, keys: &[String], value: Option<Value>) {
         at = map.entry(key.clone()).or_insert_with(|| Value::Object(Map::new()));
     }
     if let Value::Object(map) = at {
-        // A service and a batch exclude each other.
-        if keys.len() == 1 && value.is_some() && matches!(last.as_str(), "service" | "batch") {
-            map.remove("service");
-            map.remove("batch");
+        if keys.len() == 1 && value.is_some() && KINDS.contains(&last.as_str()) {
+            map.retain(|key, _| !KINDS.contains(&key.as_str()));
         }
         // A field that has its default is not written as JSON.
         put(map, last, value);

@@ -2,7 +2,7 @@
 
 use std::{iter, sync::Arc};
 
-use quorate_model::{Job, JobKind, JobStatus, Slot, Task, TaskState};
+use quorate_model::{Job, JobStatus, Slot, Task, TaskState};
 use quorate_state::State;
 
 use crate::generated::api as pb;
@@ -15,8 +15,11 @@ enum Sum {
     Stopping,
     Running,
     Outdated,
+    Unknown,
+    /// Running and outdated tasks that are not ready.
+    Unready,
     GivenUp,
-    /// Slots with exactly one active task, which is running and up to date.
+    /// Slots with exactly one active task, which is ready and up to date.
     Filled,
     /// Other slots with tasks alive.
     Unsettled,
@@ -26,7 +29,7 @@ enum Sum {
 ///
 /// Slots are counted independently, so a tally can be updated from the changed slots alone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally([u32; 8]);
+pub struct Tally([u32; 10]);
 
 impl Tally {
     /// Counts all tasks of a job.
@@ -72,11 +75,17 @@ impl Tally {
             if task.status.state.is_terminal() {
                 continue;
             }
-            let place = place(job, task);
+            let lost = state.is_lost(task);
+            let place = place(job, task, lost);
             sums.add(place);
-            if !state.is_lost(task) {
+            let unready = matches!(place, Sum::Running | Sum::Outdated) && !task.status.is_ready();
+            if unready {
+                sums.add(Sum::Unready);
+            }
+            if !lost {
+                let failing = unready && job.spec().is_some_and(|spec| spec.update_policy().checks);
                 alive += 1;
-                good += u32::from(place == Sum::Running);
+                good += u32::from(place == Sum::Running && !failing);
             }
         }
         if open && !live && newest.is_some_and(|newest| state.gives_up(job, newest)) {
@@ -99,10 +108,9 @@ impl Tally {
     }
 
     /// The counts that users see.
-    #[must_use]
-    pub fn counts(&self, job: &Job) -> pb::TaskCounts {
+    pub(super) fn counts(&self, job: &Job, desired: u32) -> pb::TaskCounts {
         pb::TaskCounts {
-            desired: desired(job),
+            desired,
             running: self.get(Sum::Running),
             pending: self.get(Sum::Pending),
             starting: self.get(Sum::Starting),
@@ -111,19 +119,21 @@ impl Tally {
             succeeded: job.succeeded,
             failed: job.failed,
             given_up: self.get(Sum::GivenUp),
+            ready: (self.get(Sum::Running) + self.get(Sum::Outdated)).saturating_sub(self.get(Sum::Unready)),
+            unready: self.get(Sum::Unready),
+            unknown: self.get(Sum::Unknown),
         }
     }
 
-    /// Whether the job has converged on its newest version.
+    /// Whether the tasks match the job's newest version.
     ///
-    /// An active service needs exactly one running, up-to-date task per slot and no abandoned replica; a finished or
+    /// An active service needs exactly one ready, up-to-date task per slot and no abandoned replica; a finished or
     /// stopped job must have none. Slot numbers may have gaps, since scaling down can remove any slot.
-    #[must_use]
-    pub fn is_converged(&self, job: &Job) -> bool {
+    pub(super) fn is_settled(&self, job: &Job, desired: u32) -> bool {
         let unsettled = self.get(Sum::Unsettled) > 0;
         match (job.status, job.spec().map(|spec| spec.kind)) {
-            (JobStatus::Active, Some(JobKind::Service { replicas })) => {
-                !unsettled && self.get(Sum::Filled) == replicas && self.get(Sum::GivenUp) == 0
+            (JobStatus::Active, Some(kind)) if !kind.is_batch() => {
+                !unsettled && self.get(Sum::Filled) == desired && self.get(Sum::GivenUp) == 0
             }
             (JobStatus::Active, _) => false,
             (JobStatus::Complete | JobStatus::Failed | JobStatus::Stopped | JobStatus::Purging, _) => {
@@ -134,27 +144,18 @@ impl Tally {
 }
 
 /// The counter for a non-terminal task.
-fn place(job: &Job, task: &Task) -> Sum {
+fn place(job: &Job, task: &Task, lost: bool) -> Sum {
     if !task.is_live() {
         Sum::Stopping
     } else if task.is_unplaced() {
         Sum::Pending
+    } else if lost || task.status.unknown {
+        Sum::Unknown
     } else if !task.is_up() {
         Sum::Starting
     } else if job.is_current(task.version) {
         Sum::Running
     } else {
         Sum::Outdated
-    }
-}
-
-/// The number of tasks that should be running now.
-fn desired(job: &Job) -> u32 {
-    match job.spec().map(|spec| spec.kind) {
-        Some(JobKind::Service { replicas }) if job.status.wants_tasks() => replicas,
-        Some(JobKind::Batch { completions, parallelism }) if job.status.wants_tasks() => {
-            completions.saturating_sub(job.succeeded).min(parallelism)
-        }
-        _ => 0,
     }
 }

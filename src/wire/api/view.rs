@@ -1,41 +1,46 @@
 //! Objects of the state as clients see them.
 
 use quorate_model::{
-    Explanation, Filter, Job, JobStatus, Manager, Name, Node, NodeStatus, RaftId, Resources, Task, TaskEvent,
-    TaskState,
+    Explanation, Filter, HealthState, Job, JobStatus, Manager, Name, Node, NodeStatus, RaftId, Resources,
+    Task, TaskEvent, TaskState,
 };
 use quorate_state::{SeenTask, State};
 
 use super::{
+    deployment::deployment,
     etag::{etag, task_etag},
-    tally::Tally,
+    job_summary::JobSummary,
 };
 use crate::{common::timestamp, generated::api as pb};
 
 /// A job with the counts of its tasks.
 #[must_use]
 pub fn job(state: &State, job: &Job) -> pb::Job {
-    counted_job(job, &Tally::of(state, job))
+    let waiting_for = if job.status.wants_tasks() { state.unmet_dependencies(job) } else { Vec::new() };
+    pb::Job { waiting_for, ..counted_job(job, &JobSummary::of(state, job)) }
 }
 
 /// A job with precomputed task counts.
 #[must_use]
-pub fn counted_job(job: &Job, tally: &Tally) -> pb::Job {
+pub fn counted_job(job: &Job, summary: &JobSummary) -> pb::Job {
     pb::Job {
         namespace: job.namespace.as_str().to_owned(),
         name: job.name.as_str().to_owned(),
         version: job.version.0,
         status: job_status(job.status).into(),
         spec: job.spec().map(|spec| (&**spec).into()),
-        counts: Some(tally.counts(job)),
+        counts: Some(summary.counts),
         etag: etag(job.edited),
         revision: job.changed.0,
         create_time: Some(timestamp(job.created_at)),
         update_time: Some(timestamp(job.changed_at)),
-        converged: tally.is_converged(job),
+        converged: summary.converged,
         edited_by: job.edited_by.to_string(),
         edit_time: Some(timestamp(job.edited_at)),
         edit_revision: job.edited.0,
+        deployment: summary.deployment.as_ref().and_then(deployment),
+        waiting_for: Vec::new(),
+        settled: summary.settled,
     }
 }
 
@@ -77,7 +82,11 @@ pub fn task(state: &State, task: &Task) -> pb::Task {
     let job = state.job(task.job).map(|job| (job.namespace.clone(), job.name.clone()));
     let node = task.node.and_then(|id| state.node(id));
     let node_down = node.is_some_and(|node| node.status == NodeStatus::Down);
-    task_in(task, &TaskSetting { job, node: node.map(|node| node.name.clone()), node_down })
+    let mut shown = task_in(task, &TaskSetting { job, node: node.map(|node| node.name.clone()), node_down });
+    if shown.reason.is_empty() {
+        shown.reason = state.waiting_reason(task).unwrap_or_default();
+    }
+    shown
 }
 
 /// A task whose job and node were already looked up.
@@ -108,6 +117,24 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
         restarts_asked: task.restarts_asked,
         node_down: setting.node_down,
         etag: task_etag(SeenTask { task: task.id, edited: task.edited() }),
+        health: health(task).into(),
+        health_output: task
+            .status
+            .health
+            .as_ref()
+            .map(|health| health.output.to_string())
+            .unwrap_or_default(),
+        ready: task.is_live() && task.status.is_ready() && !setting.node_down,
+        runtime_down: task.status.unknown,
+    }
+}
+
+fn health(task: &Task) -> pb::TaskHealth {
+    match task.status.health.as_ref().filter(|_| task.is_up()).map(|health| health.state) {
+        None => pb::TaskHealth::Unspecified,
+        Some(HealthState::Starting) => pb::TaskHealth::Starting,
+        Some(HealthState::Healthy) => pb::TaskHealth::Healthy,
+        Some(HealthState::Unhealthy) => pb::TaskHealth::Unhealthy,
     }
 }
 
@@ -172,7 +199,7 @@ fn filter(filter: Filter) -> &'static str {
     }
 }
 
-/// A node with its reservations. Omits `last_heard` and `orphans`, which only the leader knows.
+/// A node with its reservations. Omits `last_heard`, `orphans` and `warnings`, which only the leader knows.
 #[must_use]
 pub fn node(state: &State, node: &Node) -> pb::Node {
     node_with(node, state.usage(node.id), state.active_task_count(node.id))
@@ -192,7 +219,7 @@ pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
         os: facts.os.clone(),
         arch: facts.arch.clone(),
         agent_version: facts.agent_version.clone(),
-        labels: facts.labels.clone(),
+        labels: node.all_labels(),
         runtimes: runtimes.map(|(kind, version)| (kind.as_str().to_owned(), version.clone())).collect(),
         capacity: Some(facts.capacity.into()),
         allocatable: Some(facts.allocatable().into()),
@@ -210,6 +237,15 @@ pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
         etag: etag(node.changed),
         max_tasks: facts.max_tasks,
         capabilities: facts.capabilities.iter().cloned().collect(),
+        role: if node.manager { "manager" } else { "agent" }.to_owned(),
+        drain: node.drain.as_ref().map(|drain| pb::NodeDrain {
+            start_time: Some(timestamp(drain.started_at)),
+            deadline: drain.deadline.map(timestamp),
+            ignore_global: drain.ignore_global,
+            message: drain.message.clone(),
+            complete: drain.completed_at.is_some(),
+        }),
+        warnings: Vec::new(),
     }
 }
 

@@ -150,7 +150,8 @@ fn job(state: &mut State, name: &str, app: &str, tasks: u32) {
 fn run(state: &mut State, command: Command) {
     let at = Position { index: state.applied().index.next(), ..Position::default() };
     let (proposed_at, actor) = (Timestamp::EPOCH, Actor::User("test".into()));
-    let envelope = Envelope { proposed_at, fence: None, actor, request: None, trace: None, command };
+    let envelope =
+        Envelope { proposed_at, fence: None, actor, request: None, trace: None, audit: None, command };
     apply(state, at, &envelope).outcome.unwrap();
 }
 

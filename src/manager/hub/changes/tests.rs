@@ -20,7 +20,8 @@ fn step(state: &mut State, commands: Vec<Command>) -> Arc<[Event]> {
     let mut events = Vec::new();
     for command in commands {
         let (proposed_at, actor) = (Default::default(), Actor::User("test".into()));
-        let envelope = Envelope { proposed_at, fence: None, actor, request: None, trace: None, command };
+        let envelope =
+            Envelope { proposed_at, fence: None, actor, request: None, trace: None, audit: None, command };
         events.extend(apply(state, at, &envelope).events);
     }
     events.into()
@@ -104,6 +105,11 @@ fn filters() -> Vec<Filter> {
         pb::WatchRequest { selector: "app=web".into(), ..all() },
         pb::WatchRequest { selector: "app!=web".into(), ..all() },
         pb::WatchRequest { selector: "app=db".into(), kinds: vec![pb::ObjectKind::Task.into()], ..all() },
+        pb::WatchRequest {
+            selector: "app=db".into(),
+            kinds: vec![pb::ObjectKind::Deployment.into()],
+            ..all()
+        },
         pb::WatchRequest { node: "n1".into(), ..all() },
         pb::WatchRequest { job: "web".into(), ..all() },
         pb::WatchRequest { namespace: "default".into(), ..all() },
@@ -122,6 +128,9 @@ fn seen(object: change::Object) -> (String, change::Object) {
         change::Object::Job(job) => (format!("job {}", job.name), change::Object::Job(job)),
         change::Object::Task(task) => (format!("task {}", task.id), change::Object::Task(task)),
         change::Object::Manager(manager) => (manager.name.clone(), change::Object::Manager(manager)),
+        change::Object::Deployment(one) => {
+            (format!("{}@{}", one.job, one.version), change::Object::Deployment(one))
+        }
         change::Object::Node(node) => {
             let node = pb::Node { reserved: None, tasks: 0, ..node };
             (format!("node {}", node.name), change::Object::Node(node))
@@ -153,10 +162,15 @@ proptest! {
     #[test]
     fn applying_changes_matches_the_snapshot(
         script in prop::collection::vec(prop::collection::vec((0..16_u8, 0..12_u8, 0..8_u8), 1..4), 1..40),
+        newest in any::<bool>(),
     ) {
-        let mut state = State::new();
+        let mut state = if newest { lab::Lab::newest().state } else { State::new() };
         let begin = vec![node(0, "web"), node(1, "db"), service("web", 2, "web", 0), service("db", 2, "db", 0)];
         step(&mut state, begin);
+        if newest {
+            let spec = Arc::new(lab::spec("each", JobKind::Global).unwrap());
+            step(&mut state, vec![Command::ApplyJob { spec, expect: None }]);
+        }
         let mut tallies = Tallies::default();
         let filters = filters();
         let mut copies: Vec<Copy> = filters.iter().map(|filter| snapshot(&state, filter)).collect();

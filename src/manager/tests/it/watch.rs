@@ -93,6 +93,7 @@ pub(crate) fn key(object: &Object) -> String {
         Object::Task(task) => format!("task {}", task.id),
         Object::Node(node) => format!("node {}", node.name),
         Object::Manager(manager) => format!("manager {}", manager.name),
+        Object::Deployment(_) => panic!("deployments are sent only to watches that list them"),
     }
 }
 

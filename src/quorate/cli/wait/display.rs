@@ -101,6 +101,14 @@ impl Display {
         }
     }
 
+    /// Redraws `lines` on a terminal. Returns whether this is one.
+    pub(crate) fn frame(&mut self, context: &Context, lines: Vec<String>) -> bool {
+        let Self::Terminal(screen) = self else { return false };
+        screen.shown = None;
+        screen.draw(lines, context.clock.monotonic());
+        true
+    }
+
     /// Prints a message above the progress display.
     pub(crate) fn note(&mut self, context: &Context, text: &str) {
         match self {
@@ -114,6 +122,15 @@ impl Display {
     /// Stops updating and leaves the last frame on screen.
     pub(crate) fn close(&mut self) {
         *self = Self::Quiet;
+    }
+}
+
+/// Reports that a wait has ended well.
+pub(crate) fn succeeded(context: &Context, text: &str) {
+    match context.global.progress {
+        _ if context.global.quiet => {}
+        Progress::Json => say(&noted(context, text)),
+        _ => say(&format!("{} {text}", context.global.style().good("✔"))),
     }
 }
 

@@ -1,34 +1,32 @@
 //! Waits for a job to converge and reports progress.
 
+mod deployment;
 pub(crate) mod display;
+mod errors;
 mod pulls;
 mod verdict;
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use quorate_base::{Mono, Timestamp};
+use quorate_base::Mono;
 use quorate_client::ClientError;
-use quorate_wire::api::{GetJobRequest, Job, ListTasksRequest, ObjectKind, Task, WatchRequest};
+use quorate_wire::api::{
+    DeploymentStatus, GetJobRequest, Job, ListTasksRequest, ObjectKind, TaskState, WatchRequest,
+};
 use quorate_wire::common;
 use quorate_wire::status::Reason;
 
+use self::deployment::Follower;
 use self::display::Display;
+pub(crate) use self::errors::{FAILED, INTERRUPTED, TIMED_OUT, given_up};
+use self::errors::{failed, interrupted, key, timed_out};
 use self::pulls::Pulls;
-use self::verdict::{Judge, STABLE, Verdict};
+use self::verdict::{Judge, Verdict};
 use super::context::{Context, JobKey, stale};
 use super::watch::feed::{Feed, FeedEvent};
 use crate::failure::Failure;
 use crate::render::progress::Observation;
-use crate::render::task::{name, summary};
-
-/// Exit code of a command that was interrupted while it waited.
-pub(crate) const INTERRUPTED: u8 = 130;
-/// Exit code: accepted, but not all tasks can be placed.
-const UNPLACED: u8 = 3;
-/// Exit code: the job failed.
-const FAILED: u8 = 4;
-/// Exit code: timed out.
-const TIMED_OUT: u8 = 9;
 
 /// Minimum and maximum polling interval.
 const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
@@ -44,6 +42,8 @@ const MAX_TASKS: u32 = 1000;
 pub(crate) enum Goal {
     /// The job matches its latest spec.
     Settled,
+    /// The job has its number of replicas, whatever becomes of its deployment.
+    Scaled,
     /// The job has been purged.
     Purged,
 }
@@ -55,7 +55,10 @@ pub(crate) struct Waiting<'a> {
     pub(crate) revision: u64,
     pub(crate) goal: Goal,
     pub(crate) start: Mono,
-    pub(crate) deadline: Mono,
+    /// The job version that the write left, if there was a write.
+    pub(crate) version: Option<u32>,
+    /// Shared by the waits of one command. Without `--timeout`, a running deployment extends it.
+    pub(crate) deadline: &'a Cell<Mono>,
 }
 
 /// The result of one poll.
@@ -79,13 +82,14 @@ pub(crate) async fn interruptible<T>(work: impl Future<Output = Result<T, Failur
 /// the operation on the cluster.
 pub(crate) async fn wait(context: &Context, waiting: &Waiting<'_>) -> Result<Option<Job>, Failure> {
     let mut display = Display::new(context);
+    let mut follower = Follower::new(waiting);
     let end = tokio::select! {
-        end = watch(context, waiting, &mut display) => end,
+        end = Box::pin(watch(context, waiting, &mut display, &mut follower)) => end,
         // Without a signal handler the default one still ends the process.
         Ok(()) = tokio::signal::ctrl_c() => Err(interrupted(waiting)),
     };
     display.close();
-    end
+    follower.conclude(end)
 }
 
 /// Re-reads the job on every watch event until the goal is met. If the watch fails, polls with stale reads and
@@ -94,6 +98,7 @@ async fn watch(
     context: &Context,
     waiting: &Waiting<'_>,
     display: &mut Display,
+    follower: &mut Follower,
 ) -> Result<Option<Job>, Failure> {
     let mut feed = Feed::new(&context.client, watch_request(waiting));
     let (mut pause, mut last, mut judge) = (POLL_INTERVAL.0, None, Judge::new(waiting.goal));
@@ -110,6 +115,7 @@ async fn watch(
             }
             Seen::Nothing => {}
             Seen::Observation(observed) => {
+                Box::pin(follower.observe(context, &observed, display)).await?;
                 pause = if last.as_ref() == Some(&observed) {
                     (pause * 3 / 2).min(POLL_INTERVAL.1)
                 } else {
@@ -121,7 +127,7 @@ async fn watch(
         let mut again = false;
         while !again {
             let now = context.clock.monotonic();
-            let mut rest = waiting.deadline.since(now);
+            let mut rest = waiting.deadline.get().since(now);
             if let Some(observed) = &last {
                 if display.has_details() {
                     pulls.ask(context, observed).await;
@@ -133,7 +139,7 @@ async fn watch(
                     Step::After(delay) => rest = rest.min(delay),
                 }
             }
-            if now >= waiting.deadline {
+            if now >= waiting.deadline.get() {
                 return Err(timed_out(context, waiting, last.as_deref()));
             }
             let next = polled.saturating_add(if feed.is_active() && complete {
@@ -147,7 +153,7 @@ async fn watch(
                 heard = feed.next(), if !again => match heard {
                     // Coalesce bursts of changes.
                     FeedEvent::Change => {
-                        context.clock.sleep_until(polled.saturating_add(POLL_INTERVAL.0).min(waiting.deadline)).await;
+                        context.clock.sleep_until(polled.saturating_add(POLL_INTERVAL.0).min(waiting.deadline.get())).await;
                         again = true;
                     }
                     FeedEvent::Leader(words) => display.note(context, &words),
@@ -234,11 +240,24 @@ async fn poll(
         read,
         ..ListTasksRequest::default()
     };
-    let tasks = match context.client.list_tasks(request).await {
-        Ok(response) => response.tasks,
-        Err(_) => return Ok(Seen::Nothing),
-    };
-    Ok(Seen::Observation(Box::new(Observation { job: job.job.unwrap_or_default(), tasks })))
+    let Ok(page) = context.client.list_tasks(request.clone()).await else { return Ok(Seen::Nothing) };
+    let mut observed = Observation { job: job.job.unwrap_or_default(), tasks: page.tasks };
+    let pending = observed.job.counts.is_some_and(|counts| counts.pending > 0);
+    if pending && observed.tasks.len() >= MAX_TASKS as usize && observed.unsettled().is_empty() {
+        // The tasks that the job waits for are beyond the first page.
+        let request = ListTasksRequest { states: vec![TaskState::Pending.into()], ..request };
+        observed.tasks.extend(context.client.list_tasks(request).await.unwrap_or_default().tasks);
+    }
+    // The leader enforces the deployment's own deadlines.
+    let deploying = observed.deployment().is_some_and(|one| one.status() == DeploymentStatus::Running);
+    if deploying
+        && observed.job.waiting_for.is_empty()
+        && !meta.leader.is_empty()
+        && context.global.timeout.is_none()
+    {
+        waiting.deadline.set(context.clock.monotonic().saturating_add(context.wait_timeout()));
+    }
+    Ok(Seen::Observation(Box::new(observed)))
 }
 
 /// Confirms with a linearizable read that the job does not exist.
@@ -253,89 +272,6 @@ async fn gone(context: &Context, waiting: &Waiting<'_>) -> Result<Seen, Failure>
 
 pub(crate) fn has_reason(error: &ClientError, reason: Reason) -> bool {
     matches!(error, ClientError::Api { error, .. } if error.reason == reason)
-}
-
-fn failed(waiting: &Waiting<'_>, observed: &Observation, now: Timestamp) -> Failure {
-    let key = key(waiting);
-    let mut failure = Failure::new(FAILED, format!("job {key} failed"));
-    if let Some(last) = observed.last_failure() {
-        failure =
-            failure.detail(format!("last failure: {} {}", name(last), summary(last, now))).hint(logs(last));
-    }
-    failure.hint(format!("quorate ps {key} -a    show how each task ended"))
-}
-
-fn logs(task: &Task) -> String {
-    format!("quorate logs {}    show its output", task.id)
-}
-
-/// The error for replicas that have exhausted their retries.
-pub(crate) fn given_up(key: &str, observed: &Observation, now: Timestamp) -> Failure {
-    let count = observed.job.counts.map_or(0, |counts| counts.given_up);
-    let (replicas, them) =
-        if count == 1 { ("1 replica", "it") } else { (&*format!("{count} replicas"), "them") };
-    let message = format!("job {key}: {replicas} failed too often and will not be retried");
-    let mut failure = Failure::new(FAILED, message);
-    let missing = observed.missing();
-    for task in missing.iter().take(3) {
-        failure = failure.detail(format!("{} gave up: {}", name(task), summary(task, now)));
-    }
-    if missing.len() > 3 {
-        failure = failure.detail(format!("and {} more", missing.len() - 3));
-    }
-    failure
-        .hint(format!("fix the job file and run it again: changing the spec retries {them}"))
-        .hint(format!("quorate stop {key}, then quorate run FILE    retry {them} without changes"))
-}
-
-fn key(waiting: &Waiting<'_>) -> String {
-    format!("{}/{}", waiting.key.namespace, waiting.key.name)
-}
-
-fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&Observation>) -> Failure {
-    let (key, now) = (key(waiting), context.now());
-    let Some(observed) = last else {
-        return Failure::new(TIMED_OUT, format!("job {key}: accepted, but no manager reported its progress"))
-            .hint("quorate cluster status    check which managers are reachable");
-    };
-    let unplaced = observed.unplaced();
-    let mut failure = if waiting.goal == Goal::Purged {
-        Failure::new(TIMED_OUT, format!("job {key} has not been purged yet; the operation continues"))
-    } else if observed.job.converged && unplaced.is_empty() {
-        let window = STABLE.as_secs();
-        let message = format!(
-            "job {key} is running, but its tasks have not stayed up for {window}s yet; the operation continues"
-        );
-        Failure::new(TIMED_OUT, message)
-    } else if observed.keeps_failing() {
-        // Scripts need to distinguish a bad release from a slow cluster.
-        Failure::new(
-            FAILED,
-            format!("job {key} has not converged yet: its tasks keep failing; the operation continues"),
-        )
-    } else if unplaced.is_empty() {
-        Failure::new(TIMED_OUT, format!("job {key} has not converged yet; the operation continues"))
-    } else {
-        let more = observed.job.counts.map_or(0, |counts| counts.pending);
-        Failure::new(UNPLACED, format!("job {key}: accepted, but {more} of its tasks cannot be placed"))
-    };
-    for task in observed.unsettled().into_iter().take(3) {
-        failure = failure.detail(format!("{} {}", name(task), summary(task, now)));
-    }
-    if let Some(failed) = observed.last_failure() {
-        let last = format!("last failure: {} {}", name(failed), summary(failed, now));
-        failure = failure.detail(last).hint(logs(failed));
-    }
-    failure = failure.hint(format!("quorate ps {key} -a    list all tasks"));
-    if unplaced.is_empty() { failure } else { failure.hint("quorate node ls    check available capacity") }
-}
-
-fn interrupted(waiting: &Waiting<'_>) -> Failure {
-    let key = key(waiting);
-    let gone = if waiting.goal == Goal::Purged { " --gone" } else { "" };
-    Failure::new(INTERRUPTED, format!("stopped waiting; the operation on job {key} continues"))
-        .hint(format!("quorate job wait {key}{gone}    resume waiting"))
-        .hint(format!("quorate ps {key}    check progress"))
 }
 
 #[cfg(test)]

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use quorate_base::Mono;
-use quorate_wire::api::{JobStatus, TaskState};
+use quorate_model::update::OnFailure;
+use quorate_wire::api::{DeploymentStatus, JobStatus, TaskState};
 
 use super::Goal;
-use crate::render::job::kind;
+use crate::render::deployment::policy;
+use crate::render::job::completions;
 use crate::render::progress::Observation;
 
 /// How long a service's tasks must stay up. A task that crashes on start is briefly running too.
@@ -22,7 +24,7 @@ pub(crate) enum Verdict {
     Pending,
     /// The job has converged and must remain stable for this long.
     Verifying(Duration),
-    /// The job has converged.
+    /// The job has converged, or its canaries await promotion.
     Done,
     /// The job failed.
     Failed,
@@ -45,11 +47,13 @@ pub(crate) struct Judge {
     same: Option<(Shape, Mono)>,
     /// Whether the job was active when first observed.
     wanted: Option<bool>,
+    /// Whether an unfinished update was observed.
+    updating: bool,
 }
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, same: None, wanted: None }
+        Self { goal, same: None, wanted: None, updating: false }
     }
 
     /// Evaluates an observation made at `now`.
@@ -63,18 +67,32 @@ impl Judge {
         let unmoved = now.since(since);
         let job = &observed.job;
         let wanted = *self.wanted.get_or_insert(job.status() == JobStatus::Active);
+        let deployment = observed.deployment().map(|deployment| deployment.status());
+        let reached =
+            job.converged || job.settled || (self.goal == Goal::Scaled && scaled_while_held(observed));
+        self.updating |= observed.update().is_some();
+        // The replicas whose failure the update tolerated may never become ready.
+        let tolerated = self.updating
+            && observed
+                .deployment()
+                .is_some_and(|one| one.status() == DeploymentStatus::Successful && one.failed > 0);
         match job.status() {
             _ if self.goal == Goal::Purged => Verdict::Pending,
             JobStatus::Failed => Verdict::Failed,
             JobStatus::Stopped if wanted => Verdict::Stopped,
-            JobStatus::Active if kind(job) == "service" && job.converged => match STABLE.checked_sub(unmoved)
-            {
-                _ if observed.tasks.iter().any(crate::render::task::is_restarting) => Verdict::Pending,
+            _ if self.goal == Goal::Settled && deployment == Some(DeploymentStatus::AwaitingPromotion) => {
+                Verdict::Done
+            }
+            _ if tolerated => Verdict::Done,
+            JobStatus::Active if completions(job).is_none() && reached => match STABLE.checked_sub(unmoved) {
+                _ if job.converged && observed.tasks.iter().any(crate::render::task::is_restarting) => {
+                    Verdict::Pending
+                }
                 Some(left) if !left.is_zero() && observed.wants_tasks() => Verdict::Verifying(left),
                 _ => Verdict::Done,
             },
             _ if job.converged => Verdict::Done,
-            _ if moving(observed) => Verdict::Pending,
+            _ if moving(observed) || leader_decides(observed) => Verdict::Pending,
             _ if observed.gave_up() && unmoved >= STABLE => Verdict::GivenUp,
             _ if !observed.gave_up() && !observed.unplaced().is_empty() && unmoved >= UNPLACEABLE => {
                 Verdict::Unplaced
@@ -82,6 +100,29 @@ impl Judge {
             _ => Verdict::Pending,
         }
     }
+}
+
+/// Whether the job has the right number of tasks, while a deployment that waits for a user keeps it from converging.
+fn scaled_while_held(observed: &Observation) -> bool {
+    use DeploymentStatus::{AwaitingPromotion, Failed, Paused};
+    let counts = observed.job.counts.unwrap_or_default();
+    observed.update().is_some_and(|update| {
+        matches!(update.status(), AwaitingPromotion | Failed | Paused)
+            && counts.stopping == 0
+            && counts.outdated <= counts.desired
+            && counts.running + counts.outdated + update.failed >= counts.desired
+    })
+}
+
+/// Whether a running update is going to act without any task changing first: new tasks are still within `minHealthy`,
+/// or a deadline will roll it back.
+fn leader_decides(observed: &Observation) -> bool {
+    let running = observed.job.counts.map_or(0, |counts| counts.running);
+    observed.update().is_some_and(|update| {
+        let rolls_back = policy(&observed.job).is_some_and(|policy| policy.on_failure == OnFailure::Rollback);
+        update.status() == DeploymentStatus::Running
+            && (running > update.healthy || rolls_back || observed.gave_up())
+    })
 }
 
 /// Whether any task is making progress.
@@ -178,6 +219,18 @@ mod tests {
         assert_eq!(verdicts(&[(0, &still), (1000, &still)]), [Verdict::Pending, Verdict::GivenUp]);
         let moving = observed(TaskCounts { running: 0, starting: 1, ..counts }, tasks());
         assert_eq!(verdicts(&[(0, &moving), (1000, &moving)]), [Verdict::Pending, Verdict::Pending]);
+    }
+
+    #[test]
+    fn surplus_tasks_are_not_a_placement_failure() {
+        let unplaced =
+            Task { placement_failure: Some(PlacementFailure::default()), ..task(2, 1, TaskState::Pending) };
+        for (status, desired) in [(JobStatus::Active, 1), (JobStatus::Active, 0), (JobStatus::Stopped, 0)] {
+            let counts = TaskCounts { desired, running: desired, pending: 999_999, ..TaskCounts::default() };
+            let mut shrinking = observed(counts, vec![unplaced.clone()]);
+            (shrinking.job.status, shrinking.job.converged) = (status.into(), false);
+            assert_eq!(verdicts(&[(0, &shrinking), (60_000, &shrinking)])[1], Verdict::Pending);
+        }
     }
 
     #[test]

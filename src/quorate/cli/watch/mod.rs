@@ -82,6 +82,7 @@ fn show(context: &Context, one: &Change, revision: u64, time: Option<Timestamp>)
             Some(Object::Task(task)) => task.id.clone(),
             Some(Object::Node(node)) => node.name.clone(),
             Some(Object::Manager(manager)) => manager.name.clone(),
+            Some(Object::Deployment(deployment)) => render::deployment::name(deployment),
             None => String::new(),
         });
     }

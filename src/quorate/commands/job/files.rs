@@ -41,6 +41,7 @@ impl JobFileArgs {
         for warning in &loaded.warnings {
             warn(global, &warning.to_string());
         }
+        super::order::check(&loaded.jobs)?;
         Ok(loaded)
     }
 

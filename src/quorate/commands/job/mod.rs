@@ -1,17 +1,20 @@
 //! `job`
 
 mod files;
+mod history;
 mod init;
 pub(super) mod inspect;
 pub(super) mod ls;
+mod order;
 pub(super) mod plan;
+mod redeploy;
 pub(super) mod run;
 pub(super) mod scale;
 mod schema;
 pub(super) mod stop;
 mod validate;
 mod wait;
-mod write;
+pub(super) mod write;
 
 use clap::Subcommand;
 use quorate_wire::api::GetJobRequest;
@@ -55,6 +58,15 @@ pub(crate) enum JobCommand {
     Rm(stop::RmArgs),
     /// Set the replica count of services
     Scale(scale::ScaleArgs),
+    /// List the versions of a job
+    #[command(after_help = history::HISTORY_EXAMPLES)]
+    History(inspect::JobArgs),
+    /// Compare two versions of a job
+    Diff(history::DiffArgs),
+    /// Deploy an earlier version of a job again
+    Revert(redeploy::RevertArgs),
+    /// Replace all tasks of a job, or run a batch again
+    Restart(redeploy::RestartArgs),
 }
 
 pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failure> {
@@ -71,6 +83,10 @@ pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failur
         JobCommand::Stop(args) => with_client(global, args, stop::run),
         JobCommand::Rm(args) => with_client(global, args.into(), stop::run),
         JobCommand::Scale(args) => with_client(global, args, scale::run),
+        JobCommand::History(args) => with_client(global, args.job, history::history),
+        JobCommand::Diff(args) => with_client(global, args, history::diff),
+        JobCommand::Revert(args) => with_client(global, args, redeploy::revert),
+        JobCommand::Restart(args) => with_client(global, args, redeploy::restart),
     }
 }
 
@@ -79,12 +95,20 @@ pub(super) fn full_name(key: &JobKey) -> String {
     format!("{}/{}", key.namespace, key.name)
 }
 
-fn get_request(context: &Context, key: JobKey) -> GetJobRequest {
+/// Parses a job version: `7` or `v7`.
+pub(super) fn version_arg(text: &str) -> Result<u32, String> {
+    let number = text.strip_prefix('v').unwrap_or(text).parse().ok();
+    number
+        .filter(|number| *number > 0)
+        .ok_or_else(|| "expected a version from quorate job history, such as 7".to_owned())
+}
+
+pub(super) fn get_request(context: &Context, key: JobKey) -> GetJobRequest {
     GetJobRequest { namespace: key.namespace, name: key.name, read: context.read() }
 }
 
 /// Prints a warning unless the output is quiet or structured.
-fn warn(global: &Global, warning: &str) {
+pub(super) fn warn(global: &Global, warning: &str) {
     if !global.quiet && !global.output().is_document() {
         say(&format!("{} {warning}", global.style().tint(Tint::Warn, "warning:")));
     }

@@ -1,13 +1,13 @@
 //! `job run` and its shortcut `run`
 
 use clap::Args;
+use quorate_model::{ImagePull, JobSpec};
 use quorate_wire::api::{ApplyJobRequest, ApplyJobResponse, JobStatus};
 
 use super::files::{JobFileArgs, refused};
-use super::write::{Accepted, WriteArgs, finish, one_etag};
-use super::{full_name, warn};
+use super::write::{Accepted, WriteArgs, deployed_version, finish, one_etag};
+use super::{full_name, order, warn};
 use crate::cli::context::{Context, JobKey};
-use crate::cli::wait::Goal;
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -39,6 +39,7 @@ pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure>
     let jobs = args.input.load(&context.global, context.namespace.clone())?.jobs;
     let request_id = context.request_id(jobs.len())?;
     one_etag(&args.write, jobs.len())?;
+    let jobs = order::with_stored(context, jobs).await?;
     let etags = if args.plan_first {
         super::plan::agreed(context, &jobs).await?
     } else {
@@ -58,15 +59,16 @@ pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure>
         for warning in &response.warnings {
             warn(&context.global, warning);
         }
-        let key = JobKey { namespace: job.spec.namespace.to_string(), name: job.spec.name.to_string() };
+        let key = order::key(job);
         announce(context, &key, &response, args.write.dry_run)?;
-        if let Some(words) = finished_warning(&key, &response) {
+        if let Some(words) = finished_warning(&key, &response).or_else(|| pinned_warning(&key, &response)) {
             warn(&context.global, &words);
         }
         if args.write.detach {
             warn_unplaced(context, &key, &response);
         }
-        accepted.push(Accepted { key, revision: response.revision, goal: Goal::Settled });
+        let write = Accepted::deploying(key, response.revision, deployed_version(response.job.as_ref()));
+        accepted.push(Accepted { after: order::dependencies(job), ..write });
     }
     finish(context, &args.write, accepted, start).await
 }
@@ -97,6 +99,20 @@ fn finished_warning(key: &JobKey, response: &ApplyJobResponse) -> Option<String>
     matches!(status, JobStatus::Complete | JobStatus::Failed).then(|| {
         format!("{name} has already finished; to rerun it, use quorate stop {name}, then run the file again")
     })
+}
+
+/// The warning for resubmitting a job that follows `latest`, which does not look up the tag again.
+fn pinned_warning(key: &JobKey, response: &ApplyJobResponse) -> Option<String> {
+    let spec = response.job.as_ref().filter(|_| response.unchanged)?.spec.as_ref()?;
+    let spec = JobSpec::try_from(spec.clone()).ok()?;
+    let pinned = spec.containers.values().filter(|one| one.digest.is_some() && one.pull != ImagePull::Always);
+    let image = pinned
+        .filter_map(|one| one.image.as_deref())
+        .find(|image| image.ends_with(":latest") || !image.contains(':'))?;
+    Some(format!(
+        "{image} stays pinned to its digest; if the tag has moved, use quorate job restart {} --pull",
+        full_name(key)
+    ))
 }
 
 /// Warns about pending tasks of a detached, unchanged job. Tasks of a changed job have not been scheduled yet.

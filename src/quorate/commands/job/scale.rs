@@ -53,7 +53,7 @@ pub(super) async fn run(context: &Context, args: ScaleArgs) -> Result<(), Failur
         context.observe(response.meta.as_ref());
         let what = format!("scaled to {replicas}");
         report(context, &key, &response, &what, (!args.write.dry_run).then_some(response.revision))?;
-        accepted.push(Accepted { key, revision: response.revision, goal: Goal::Settled });
+        accepted.push(Accepted::new(key, response.revision, Goal::Scaled));
     }
     finish(context, &args.write, accepted, start).await
 }

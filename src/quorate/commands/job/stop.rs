@@ -89,7 +89,7 @@ pub(super) async fn run(context: &Context, args: StopArgs) -> Result<(), Failure
         };
         report(context, &key, &response, what, (!write.dry_run).then_some(response.revision))?;
         let goal = if args.purge { Goal::Purged } else { Goal::Settled };
-        accepted.push(Accepted { key, revision: response.revision, goal });
+        accepted.push(Accepted::new(key, response.revision, goal));
     }
     match finish(context, &write, accepted, start).await {
         Err(failure) if failure.exit == wait::INTERRUPTED => return Err(failure),

@@ -40,7 +40,7 @@ pub(super) async fn run(context: &Context, args: WaitArgs) -> Result<(), Failure
             Err(error) if args.gone && wait::has_reason(&error, Reason::JobNotFound) => continue,
             Err(error) => return Err(error.into()),
         };
-        accepted.push(Accepted { key, revision, goal });
+        accepted.push(Accepted::new(key, revision, goal));
     }
     settle(context, accepted, start).await
 }

@@ -1,16 +1,15 @@
 //! Flags, reporting and waiting shared by the commands that modify jobs.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_base::Mono;
-use quorate_wire::api::Job;
+use quorate_wire::api::{DeploymentStatus, Job};
 
 use super::full_name;
 use crate::cli::context::{Context, JobKey};
-use crate::cli::global::Progress;
-use crate::cli::print::say;
-use crate::cli::wait::display::noted;
+use crate::cli::wait::display::succeeded;
 use crate::cli::wait::{self, Goal, Waiting};
 use crate::failure::Failure;
 use crate::render;
@@ -34,6 +33,26 @@ pub(crate) struct Accepted {
     pub(super) key: JobKey,
     pub(super) revision: u64,
     pub(super) goal: Goal,
+    /// The job version that the write left.
+    pub(super) version: Option<u32>,
+    /// The jobs that this one depends on.
+    pub(super) after: Vec<JobKey>,
+}
+
+impl Accepted {
+    pub(super) fn new(key: JobKey, revision: u64, goal: Goal) -> Self {
+        Self { key, revision, goal, version: None, after: Vec::new() }
+    }
+
+    /// A write whose outcome is that of the deployment of `version`.
+    pub(crate) fn deploying(key: JobKey, revision: u64, version: Option<u32>) -> Self {
+        Self { version, ..Self::new(key, revision, Goal::Settled) }
+    }
+}
+
+/// The version of the deployment that a written job depends on. A change of metadata has none of its own.
+pub(super) fn deployed_version(job: Option<&Job>) -> Option<u32> {
+    job.map(|job| job.deployment.as_ref().map_or(job.version, |deployment| deployment.version))
 }
 
 /// Rejects `--etag` with more than one job.
@@ -75,31 +94,42 @@ pub(crate) async fn finish(
 
 /// Waits for each job in turn under a shared deadline.
 pub(crate) async fn settle(context: &Context, accepted: Vec<Accepted>, start: Mono) -> Result<(), Failure> {
-    let deadline = start.saturating_add(context.wait_timeout());
-    let mut failures = Vec::new();
-    for one in accepted {
-        let waiting = Waiting { key: &one.key, revision: one.revision, goal: one.goal, start, deadline };
-        match wait::wait(context, &waiting).await {
-            Ok(job) => done(context, &one.key, job.as_ref(), context.clock.monotonic().since(start)),
+    let deadline = &Cell::new(start.saturating_add(context.wait_timeout()));
+    let (mut failures, mut failed) = (Vec::new(), Vec::new());
+    for Accepted { key, revision, goal, version, after } in accepted {
+        let end = match after.iter().find(|dependency| failed.contains(*dependency)) {
+            Some(dependency) => {
+                let (job, dependency) = (full_name(&key), full_name(dependency));
+                Err(Failure::new(1, format!("job {job} was accepted, but depends on {dependency}")))
+            }
+            None => {
+                wait::wait(context, &Waiting { key: &key, revision, goal, start, version, deadline }).await
+            }
+        };
+        match end {
+            Ok(job) => {
+                succeeded(context, &outcome(&key, job.as_ref(), context.clock.monotonic().since(start)))
+            }
             // Ctrl-C skips the remaining jobs.
             Err(failure) if failure.exit == wait::INTERRUPTED => return Err(failure),
-            Err(failure) => failures.push(failure),
+            Err(failure) => {
+                failures.push(failure);
+                failed.push(key);
+            }
         }
     }
     Failure::of_all(failures).map_or(Ok(()), Err)
 }
 
-fn done(context: &Context, key: &JobKey, job: Option<&Job>, took: Duration) {
-    if context.global.quiet {
-        return;
-    }
-    let what = job.map_or_else(
-        || "purged".to_owned(),
-        |job| format!("{}, {}", render::job::status(job), render::job::tasks(job)),
-    );
-    let text = format!("job {}/{}: {what} after {:.1}s", key.namespace, key.name, took.as_secs_f64());
-    match context.global.progress {
-        Progress::Json => say(&noted(context, &text)),
-        _ => say(&format!("{} {text}", context.global.style().good("✔"))),
+fn outcome(key: &JobKey, job: Option<&Job>, took: Duration) -> String {
+    let (name, took) = (full_name(key), format!("after {:.1}s", took.as_secs_f64()));
+    let Some(job) = job else { return format!("job {name}: purged {took}") };
+    match job.deployment.as_ref().filter(|one| one.status() == DeploymentStatus::AwaitingPromotion) {
+        Some(one) => {
+            let (counts, steps) =
+                (render::deployment::counts(one), render::deployment::next_steps(one).join("\n  "));
+            format!("job {name}: {counts} {took}, awaiting promotion\n  {steps}")
+        }
+        None => format!("job {name}: {}, {} {took}", render::job::status(job), render::job::tasks(job)),
     }
 }

@@ -1,6 +1,5 @@
 //! `exec`
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal as _, Read as _};
 
 use clap::Args;
@@ -102,7 +101,7 @@ async fn relay(mut exec: Exec, stdin: bool, tty: bool) -> Result<i32, Failure> {
     let (keys, control) = (exec.input(), exec.input());
     tokio::select! {
         code = forward_output(&mut exec) => code,
-        never = forward_input(&keys, typed) => match never {},
+        error = forward_input(&keys, typed) => Err(Failure::new(1, format!("cannot read standard input: {error}"))),
         () = forward_signals(&control, winch, interrupt, tty) => Ok(INTERRUPTED),
     }
 }
@@ -130,11 +129,15 @@ async fn forward_output(exec: &mut Exec) -> Result<i32, Failure> {
     code
 }
 
-/// Forwards standard input for as long as it is polled.
-async fn forward_input(input: &Input, typed: Option<mpsc::Receiver<Vec<u8>>>) -> Infallible {
+/// Forwards standard input for as long as it is polled. Returns a read error, which must not pass for the end of
+/// the input.
+async fn forward_input(input: &Input, typed: Option<mpsc::Receiver<io::Result<Vec<u8>>>>) -> io::Error {
     if let Some(mut typed) = typed {
-        while let Some(bytes) = typed.recv().await {
-            input.say(exec_request::Body::Stdin(bytes.into())).await;
+        while let Some(read) = typed.recv().await {
+            match read {
+                Ok(bytes) => input.say(exec_request::Body::Stdin(bytes.into())).await,
+                Err(error) => return error,
+            };
         }
         input.say(exec_request::Body::StdinClosed(true)).await;
     }
@@ -179,12 +182,16 @@ fn printer() -> Result<(mpsc::Sender<Part>, Printed), Failure> {
 }
 
 /// Reads standard input on a separate thread, so that a blocked read does not prevent exit.
-fn read_stdin() -> Result<mpsc::Receiver<Vec<u8>>, Failure> {
+fn read_stdin() -> Result<mpsc::Receiver<io::Result<Vec<u8>>>, Failure> {
     let (send, typed) = mpsc::channel(QUEUE_CHUNKS);
     let read = move || {
         let mut buffer = vec![0; CHUNK];
-        while let Ok(count @ 1..) = io::stdin().read(&mut buffer) {
-            let chunk = buffer.get(..count).unwrap_or_default().to_vec();
+        loop {
+            let chunk = match io::stdin().read(&mut buffer) {
+                Ok(0) => return,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                read => read.map(|count| buffer.get(..count).unwrap_or_default().to_vec()),
+            };
             if send.blocking_send(chunk).is_err() {
                 return;
             }

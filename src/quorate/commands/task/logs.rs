@@ -218,8 +218,13 @@ impl<'a> LogPrinter<'a> {
     }
 
     fn notice(&mut self, notice: &LogNotice) {
-        if let Some(words) = self.pauses.note(notice) {
-            self.say(&words);
+        match self.pauses.note(notice) {
+            // These report missing output, which `--quiet` must not hide.
+            Some(words) if self.context.global.quiet && notice.kind() == LogNoticeKind::Unspecified => {
+                say(&words)
+            }
+            Some(words) => self.say(&words),
+            None => {}
         }
     }
 

@@ -9,8 +9,10 @@ use quorate_wire::api::{ListTasksRequest, ListTasksResponse, ObjectKind, Task, W
 
 use crate::cli::context::Context;
 use crate::cli::list::ListArgs;
+use crate::cli::print::say;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{complete, pages, watch};
+use crate::commands::job::get_request;
 use crate::failure::Failure;
 use crate::render;
 use crate::render::task::Show;
@@ -45,7 +47,17 @@ pub(crate) async fn run(context: &Context, args: PsArgs) -> Result<(), Failure> 
         return watch_list(context, args).await;
     }
     let (mut response, show) = read(context, &args).await?;
-    self::show(context, &mut response, show, &args.list)
+    let idle = response.tasks.iter().all(render::task::is_ended) && !context.json() && !context.names_only();
+    self::show(context, &mut response, show, &args.list)?;
+    // A job that waits for its dependencies has no task that could show the reason.
+    if let Some(job) = args.job.as_deref().filter(|_| idle)
+        && let Ok(found) = context.client.get_job(get_request(context, context.job(job)?)).await
+    {
+        for dependency in found.job.unwrap_or_default().waiting_for {
+            say(&format!("waiting for {dependency}"));
+        }
+    }
+    Ok(())
 }
 
 /// Fetches the tasks selected by the flags.

@@ -104,7 +104,7 @@ impl Released {
                     if pending { &["placementFailure", "revision"] } else { &["lastHeard"] };
                 for (field, value) in expected.as_object().unwrap() {
                     assert!(
-                        volatile.contains(&field.as_str()) || actual[field] == *value,
+                        volatile.contains(&field.as_str()) || includes(&actual[field], value),
                         "{field}:\n{expected}\n{actual}"
                     );
                 }
@@ -125,6 +125,14 @@ impl Drop for Released {
         for daemon in &mut self.daemons {
             drop(daemon.kill().and_then(|()| daemon.wait()));
         }
+    }
+}
+
+/// Whether `actual` has everything in `expected`. Objects may have further keys.
+fn includes(actual: &Value, expected: &Value) -> bool {
+    match expected.as_object() {
+        Some(fields) => actual.is_object() && fields.iter().all(|(key, value)| includes(&actual[key], value)),
+        None => actual == expected,
     }
 }
 

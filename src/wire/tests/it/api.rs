@@ -85,7 +85,7 @@ fn what_is_not_given_gets_its_default() {
     assert_eq!(spec.placement.strategy, None);
     let app = &spec.containers[&name("app")];
     assert_eq!((app.user.as_ref(), app.workdir.as_ref()), (None, None));
-    assert_eq!(app.stop, StopPolicy::default());
+    assert_eq!(app.stop, StopPolicy { signal: String::new(), ..StopPolicy::default() });
 
     let mut sent = least();
     sent.restart = Some(shared::RestartPolicy { attempts: Some(0), ..Default::default() });

@@ -198,6 +198,31 @@ impl JobService for Fake {
         Ok(Response::new(ListJobsResponse { meta: Some(meta(WRITTEN)), jobs, ..ListJobsResponse::default() }))
     }
 
+    async fn list_job_versions(
+        &self,
+        _: Request<ListJobVersionsRequest>,
+    ) -> Result<Response<ListJobVersionsResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn diff_job_versions(
+        &self,
+        _: Request<DiffJobVersionsRequest>,
+    ) -> Result<Response<DiffJobVersionsResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn revert_job(&self, _: Request<RevertJobRequest>) -> Result<Response<RevertJobResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn restart_job(
+        &self,
+        _: Request<RestartJobRequest>,
+    ) -> Result<Response<RestartJobResponse>, Status> {
+        Err(unasked())
+    }
+
     async fn scale_job(&self, _: Request<ScaleJobRequest>) -> Result<Response<ScaleJobResponse>, Status> {
         Ok(Response::new(ScaleJobResponse { meta: self.write()?, job: None, revision: WRITTEN }))
     }
@@ -323,6 +348,32 @@ impl NodeService for Fake {
             nodes,
             ..ListNodesResponse::default()
         }))
+    }
+
+    async fn cordon_node(
+        &self,
+        _: Request<CordonNodeRequest>,
+    ) -> Result<Response<CordonNodeResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn drain_node(&self, _: Request<DrainNodeRequest>) -> Result<Response<DrainNodeResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn plan_drain(&self, _: Request<PlanDrainRequest>) -> Result<Response<PlanDrainResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn label_node(&self, _: Request<LabelNodeRequest>) -> Result<Response<LabelNodeResponse>, Status> {
+        Err(unasked())
+    }
+
+    async fn remove_node(
+        &self,
+        _: Request<RemoveNodeRequest>,
+    ) -> Result<Response<RemoveNodeResponse>, Status> {
+        Err(unasked())
     }
 
     async fn list_usage(&self, _: Request<ListUsageRequest>) -> Result<Response<ListUsageResponse>, Status> {

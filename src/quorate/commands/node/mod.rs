@@ -1,14 +1,20 @@
 //! `node`
 
+mod drain;
+mod edit;
+mod run;
+
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
 use quorate_wire::api::change::Object;
 use quorate_wire::api::{GetNodeRequest, ListNodesRequest, ListNodesResponse, Node, ObjectKind};
 
+use super::ca::role;
 use crate::cli::context::Context;
+use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
-use crate::cli::{complete, pages, watch};
+use crate::cli::{complete, pages, watch, with_client};
 use crate::failure::Failure;
 use crate::render;
 
@@ -36,12 +42,43 @@ pub(crate) enum NodeCommand {
         #[arg(add = ArgValueCandidates::new(complete::nodes))]
         node: String,
     },
+    /// Stop placing new tasks on a node
+    #[command(after_help = edit::CORDON_EXAMPLES)]
+    Cordon(edit::NodeArgs),
+    /// Allow new tasks on a cordoned node
+    #[command(after_help = edit::UNCORDON_EXAMPLES)]
+    Uncordon(edit::NodeArgs),
+    /// Move all tasks off a node
+    Drain(drain::DrainArgs),
+    /// End a drain and allow new tasks on the node
+    #[command(after_help = edit::UNDRAIN_EXAMPLES)]
+    Undrain(edit::NodeArgs),
+    /// Set or remove labels of a node
+    Label(edit::LabelArgs),
+    /// Remove a node from the cluster
+    #[command(aliases = ["delete", "remove"])]
+    Rm(edit::RmArgs),
+    /// Make agents managers, without restarting their tasks
+    Promote(role::RoleArgs),
+    /// Make managers agents, without restarting their tasks
+    Demote(role::RoleArgs),
+    /// Run this machine's node until SIGTERM or SIGINT; its tasks keep running after it exits
+    Run(run::RunArgs),
 }
 
-pub(super) async fn run(context: &Context, command: NodeCommand) -> Result<(), Failure> {
+pub(super) fn dispatch(global: Global, command: NodeCommand) -> Result<(), Failure> {
     match command {
-        NodeCommand::Ls(args) => list(context, args).await,
-        NodeCommand::Inspect { node } => inspect(context, &node).await,
+        NodeCommand::Ls(args) => with_client(global, args, list),
+        NodeCommand::Inspect { node } => with_client(global, node, inspect),
+        NodeCommand::Cordon(args) => with_client(global, (args, false), edit::cordon),
+        NodeCommand::Uncordon(args) => with_client(global, (args, true), edit::cordon),
+        NodeCommand::Drain(args) => with_client(global, args, drain::run),
+        NodeCommand::Undrain(args) => with_client(global, args, edit::undrain),
+        NodeCommand::Label(args) => with_client(global, args, edit::label),
+        NodeCommand::Rm(args) => with_client(global, args, edit::remove),
+        NodeCommand::Promote(args) => with_client(global, args, role::promote),
+        NodeCommand::Demote(args) => with_client(global, args, role::demote),
+        NodeCommand::Run(args) => run::run(&args),
     }
 }
 
@@ -71,9 +108,9 @@ fn show(context: &Context, response: &mut ListNodesResponse, args: &ListArgs) ->
     printer.list(response, &response.nodes, |node: &Node| node.name.clone(), table)
 }
 
-async fn inspect(context: &Context, node: &str) -> Result<(), Failure> {
-    let request = GetNodeRequest { name: node.to_owned(), read: context.read() };
-    context.printer.object(&context.client.get_node(request).await?, node)
+async fn inspect(context: &Context, node: String) -> Result<(), Failure> {
+    let request = GetNodeRequest { name: node.clone(), read: context.read() };
+    context.printer.object(&context.client.get_node(request).await?, &node)
 }
 
 /// `node ls -w`

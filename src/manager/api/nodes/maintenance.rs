@@ -1,0 +1,164 @@
+//! Cordoning, draining, labeling and removing nodes.
+
+use std::time::Duration;
+
+use quorate_model::Invalid;
+use quorate_orchestrator::{DrainStep, DrainTask, drain_report};
+use quorate_state::{
+    Command, State,
+    pb::{NodeCordon, NodeDrain, NodeLabel, NodeRemove, NodeUndrain, rollout_operation::Kind},
+};
+use quorate_wire::{
+    api::{self as pb, DrainAction},
+    common::ResponseMeta,
+    status::{ApiError, Reason},
+};
+
+use super::{NodeApi, not_found};
+use crate::{
+    access::can_see_task,
+    api::{dry_run, idempotency_key, invalid, name, replayed, written},
+};
+
+/// The longest deadline of a drain.
+const MAX_DEADLINE: Duration = Duration::from_secs(365 * 86_400);
+
+/// The fields of a response to a write: metadata, node and revision.
+type Edited = (Option<ResponseMeta>, Option<pb::Node>, u64);
+
+impl NodeApi {
+    async fn edit(
+        &self,
+        node: &str,
+        kind: Kind,
+        request_id: &str,
+        validate_only: bool,
+    ) -> Result<Edited, ApiError> {
+        let (node, command) = (name("name", node)?, Command::from(kind));
+        let idempotency = idempotency_key(request_id, &command)?;
+        let view = self.core.view(None).await?;
+        if replayed(&view, idempotency.as_ref()).is_none() {
+            // Keeps oversized labels and messages out of the log.
+            dry_run(&self.core, command.clone()).map_err(|error| error.with("node", node.as_str()))?;
+        }
+        let done = written::operation(&self.core, command, idempotency, validate_only).await?;
+        let node = done.view.node_named(&node).map(|node| self.node(&done.view, node));
+        Ok((Some(self.core.meta(&done.view)), node, done.revision))
+    }
+
+    pub(super) async fn cordon(
+        &self,
+        request: pb::CordonNodeRequest,
+    ) -> Result<pb::CordonNodeResponse, ApiError> {
+        let kind = Kind::Cordon(NodeCordon { node: request.name.clone(), cordoned: !request.cancel });
+        let (meta, node, revision) =
+            self.edit(&request.name, kind, &request.request_id, request.validate_only).await?;
+        Ok(pb::CordonNodeResponse { meta, node, revision })
+    }
+
+    pub(super) async fn drain(
+        &self,
+        request: pb::DrainNodeRequest,
+    ) -> Result<pb::DrainNodeResponse, ApiError> {
+        let deadline = request.deadline.map(|sent| {
+            let millis =
+                u64::try_from(i128::from(sent.seconds) * 1000 + i128::from(sent.nanos).div_euclid(1_000_000));
+            let millis = millis.ok().filter(|millis| Duration::from_millis(*millis) <= MAX_DEADLINE);
+            millis.ok_or_else(|| invalid(Invalid::new("deadline", "must be from 0s to 365 days")))
+        });
+        let (node, deadline_ms) = (request.name.clone(), deadline.transpose()?);
+        let kind = if request.cancel {
+            Kind::Undrain(NodeUndrain { node })
+        } else {
+            Kind::Drain(NodeDrain {
+                node,
+                deadline_ms,
+                message: request.message,
+                ignore_global: request.ignore_global,
+            })
+        };
+        let (meta, node, revision) =
+            self.edit(&request.name, kind, &request.request_id, request.validate_only).await?;
+        Ok(pb::DrainNodeResponse { meta, node, revision })
+    }
+
+    pub(super) async fn label(
+        &self,
+        request: pb::LabelNodeRequest,
+    ) -> Result<pb::LabelNodeResponse, ApiError> {
+        let kind =
+            Kind::Label(NodeLabel { node: request.name.clone(), set: request.set, remove: request.remove });
+        let (meta, node, revision) =
+            self.edit(&request.name, kind, &request.request_id, request.validate_only).await?;
+        Ok(pb::LabelNodeResponse { meta, node, revision })
+    }
+
+    pub(super) async fn remove(
+        &self,
+        request: pb::RemoveNodeRequest,
+    ) -> Result<pb::RemoveNodeResponse, ApiError> {
+        let kind = Kind::RemoveNode(NodeRemove { node: request.name.clone(), force: request.force });
+        let (meta, _, revision) =
+            self.edit(&request.name, kind, &request.request_id, request.validate_only).await?;
+        Ok(pb::RemoveNodeResponse { meta, revision })
+    }
+
+    pub(super) async fn drain_plan(
+        &self,
+        request: pb::PlanDrainRequest,
+    ) -> Result<pb::PlanDrainResponse, ApiError> {
+        let wanted = name("name", &request.name)?;
+        let view = self.core.view(request.read.as_ref()).await?;
+        let node = view.node_named(&wanted).ok_or_else(|| not_found(&wanted))?;
+        let ignore_global =
+            request.ignore_global || node.drain.as_ref().is_some_and(|drain| drain.ignore_global);
+        // The report runs the scheduler, so keep it off the async workers.
+        let (copy, id) = (view.clone(), node.id);
+        let report = tokio::task::spawn_blocking(move || drain_report(&copy, id, ignore_global)).await;
+        let report = report.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))?;
+        let visible = report.into_iter().filter(|entry| can_see_task(&view, entry.task));
+        let tasks = visible.filter_map(|entry| drain_task(&view, entry)).collect();
+        Ok(pb::PlanDrainResponse {
+            meta: Some(self.core.meta(&view)),
+            node: Some(self.node(&view, node)),
+            tasks,
+        })
+    }
+}
+
+fn drain_task(view: &State, entry: DrainTask) -> Option<pb::DrainTask> {
+    let task = pb::task(view, view.task(entry.task)?);
+    let replacement = entry.replacement.and_then(|id| view.task(id)).map(|task| pb::task(view, task));
+    let (action, default) = match entry.step {
+        DrainStep::Waiting | DrainStep::Replacing => (DrainAction::Move, ""),
+        DrainStep::Stopping if replacement.is_some() => (DrainAction::Move, "stopping"),
+        DrainStep::Stopping => (DrainAction::Stop, "stopping"),
+        DrainStep::Finishing => (DrainAction::Finish, "runs until it ends or the deadline passes"),
+        DrainStep::Global => (DrainAction::Stop, "stops after the other tasks have left"),
+        DrainStep::Ignored => (DrainAction::Keep, ""),
+        DrainStep::Blocked => (DrainAction::Blocked, ""),
+    };
+    let detail = match &replacement {
+        Some(new) if entry.step == DrainStep::Replacing && !new.node.is_empty() => replacement_progress(new),
+        _ if entry.reason.is_empty() => default.to_owned(),
+        _ => entry.reason,
+    };
+    Some(pb::DrainTask {
+        task: task.id,
+        namespace: task.namespace,
+        job: task.job,
+        slot: task.slot,
+        action: action.into(),
+        detail,
+        target_node: replacement.map(|task| task.node).unwrap_or_default(),
+    })
+}
+
+fn replacement_progress(task: &pb::Task) -> String {
+    let state = match [&task.reason, &task.health_output].into_iter().find(|text| !text.is_empty()) {
+        _ if task.ready => "ready, waiting for minHealthy".to_owned(),
+        Some(why) => format!("not ready: {why}"),
+        None => "starting".to_owned(),
+    };
+    format!("replacement {} on {} is {state}", task.id, task.node)
+}

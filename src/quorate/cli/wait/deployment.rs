@@ -1,0 +1,148 @@
+//! Follows the deployment that a command waits for, and explains its failure.
+
+use std::time::Duration;
+
+use quorate_client::LogEvent;
+use quorate_wire::api::{Deployment, DeploymentStatus, GetDeploymentRequest, Job, ReadLogsRequest};
+
+use super::display::Display;
+use super::{FAILED, Goal, Waiting};
+use crate::cli::context::Context;
+use crate::failure::Failure;
+use crate::render::deployment::{name, next_steps, reason, strategy};
+use crate::render::job::tasks;
+use crate::render::progress::Observation;
+use crate::render::words::{printable, shortened};
+
+/// How many lines of the failed task's output are shown.
+const LOG_LINES: u32 = 10;
+/// The maximum length of such a line.
+const LOG_WIDTH: usize = 300;
+/// The time limit for reading them.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Follower {
+    enabled: bool,
+    /// Deployments of later versions are not the command's own.
+    version: Option<u32>,
+    /// Whether the command only waits, and so may have missed the failure.
+    joined_late: bool,
+    announced: bool,
+    /// The error to report once the rollback has ended.
+    rolled_back: Option<Failure>,
+}
+
+impl Follower {
+    pub(super) fn new(waiting: &Waiting<'_>) -> Self {
+        let (enabled, version) = (waiting.goal == Goal::Settled, waiting.version);
+        Self { enabled, version, joined_late: version.is_none(), announced: false, rolled_back: None }
+    }
+
+    /// Fails if the deployment has ended badly and there is no rollback to wait for.
+    pub(super) async fn observe(
+        &mut self,
+        context: &Context,
+        observed: &Observation,
+        display: &mut Display,
+    ) -> Result<(), Failure> {
+        let Some(latest) = observed.deployment().filter(|_| self.enabled) else { return Ok(()) };
+        let job = &observed.job;
+        let own = *self.version.get_or_insert(latest.version);
+        let missed = self.joined_late && latest.automatic && latest.version == job.version;
+        if (latest.version > own || missed) && self.rolled_back.is_none() {
+            let is_rollback = latest.rollback_of > 0 && latest.rollback_of <= own;
+            let earlier = fetch(context, latest, if is_rollback { latest.rollback_of } else { own }).await;
+            match earlier.status() {
+                _ if is_rollback => {
+                    display.note(
+                        context,
+                        &format!("deployment {} is being rolled back: {}", name(&earlier), reason(&earlier)),
+                    );
+                    self.rolled_back = Some(explain(context, &earlier, "was rolled back").await);
+                }
+                DeploymentStatus::Successful => {}
+                _ => {
+                    return Err(explain(
+                        context,
+                        &earlier,
+                        &format!("was superseded by version {}", latest.version),
+                    )
+                    .await);
+                }
+            }
+            self.version = Some(latest.version);
+        }
+        match latest.status() {
+            DeploymentStatus::Failed if !job.converged => {
+                let failure =
+                    explain(context, latest, "failed").await.detail(format!("tasks now: {}", tasks(job)));
+                Err(next_steps(latest).into_iter().fold(failure, Failure::first_hint))
+            }
+            DeploymentStatus::Paused => {
+                let failure = Failure::new(1, format!("deployment {} is paused", name(latest)));
+                Err(next_steps(latest).into_iter().fold(failure, Failure::hint))
+            }
+            DeploymentStatus::Running
+                if observed.update().is_some() && latest.rollback_of == 0 && !self.announced =>
+            {
+                self.announced = true;
+                display.note(context, &format!("deployment {}: {}", name(latest), strategy(job, latest)));
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The result of the wait. After a rollback it is a failure, however the rollback ended.
+    pub(super) fn conclude(self, end: Result<Option<Job>, Failure>) -> Result<Option<Job>, Failure> {
+        let Some(failure) = self.rolled_back else { return end };
+        Err(failure.detail(match end {
+            Ok(job) => {
+                let job = job.unwrap_or_default();
+                format!("the previous spec is running again as version {}: {}", job.version, tasks(&job))
+            }
+            Err(other) => format!("the rollback has not finished: {}", other.message()),
+        }))
+    }
+}
+
+/// An earlier deployment of the same job, or only its name if it cannot be read.
+async fn fetch(context: &Context, latest: &Deployment, version: u32) -> Deployment {
+    let (namespace, job) = (latest.namespace.clone(), latest.job.clone());
+    let request =
+        GetDeploymentRequest { namespace: namespace.clone(), job: job.clone(), version, read: None };
+    let found = context.client.get_deployment(request).await.ok().and_then(|response| response.deployment);
+    found.unwrap_or_else(|| Deployment { namespace, job, version, ..Deployment::default() })
+}
+
+/// The error for a deployment, with its reason and the last output of the task that failed.
+async fn explain(context: &Context, deployment: &Deployment, outcome: &str) -> Failure {
+    let (reason, task) = (reason(deployment), &deployment.failed_task);
+    let mut failure = Failure::new(FAILED, format!("deployment {} {outcome}", name(deployment)));
+    if !reason.is_empty() {
+        failure = failure.detail(reason);
+    }
+    if !task.is_empty() {
+        let lines = tokio::time::timeout(LOG_TIMEOUT, last_output(context, task)).await.unwrap_or_default();
+        if !lines.is_empty() {
+            failure = failure.detail(format!("last output of {task}:\n{}", lines.join("\n")));
+        }
+        failure = failure.hint(format!("quorate task inspect {task}    show what happened to the task"));
+    }
+    failure
+        .hint(format!("quorate job history {}/{}    list the versions", deployment.namespace, deployment.job))
+}
+
+/// The last lines that a task wrote. Errors are ignored: it may never have started.
+async fn last_output(context: &Context, task: &str) -> Vec<String> {
+    let request =
+        ReadLogsRequest { task: task.to_owned(), tail: Some(LOG_LINES), ..ReadLogsRequest::default() };
+    let (mut logs, mut out) = (context.client.read_logs(request), Vec::new());
+    while let Ok(Some(event)) = logs.next().await {
+        if let LogEvent::Lines(lines) = event {
+            let texts = lines.iter().map(|line| printable(&String::from_utf8_lossy(&line.data)));
+            out.extend(texts.map(|text| format!("  | {}", shortened(&text, LOG_WIDTH))));
+        }
+    }
+    out
+}

@@ -1,0 +1,183 @@
+//! Deployments, dependencies and node maintenance through the CLI, on a real cluster.
+
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use quorate_base::test_util::ReservedPort;
+use serde_json::Value;
+
+use crate::support::home::Home;
+
+/// A development cluster, which runs processes, and further agents with the fake runtime.
+struct Cluster {
+    home: Home,
+    port: ReservedPort,
+    daemons: Vec<Child>,
+}
+
+impl Cluster {
+    fn start(agents: usize) -> Self {
+        let mut cluster = Self { home: Home::new(), port: ReservedPort::new().unwrap(), daemons: Vec::new() };
+        cluster.spawn(&format!("quorate dev --listen {}", cluster.port.addr()));
+        cluster.until("node inspect dev", "spec/2");
+        let members = cluster.json("cluster members");
+        let address = members["managers"][0]["agentAddress"].as_str().unwrap();
+        for n in 1..=agents {
+            let env = "env QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100";
+            cluster.spawn(&format!("{env} quorate agent run --name n{n} --runtime fake --managers {address} --data-dir $HOME/n{n}"));
+            cluster.until(&format!("node inspect n{n}"), "spec/2");
+        }
+        cluster
+    }
+
+    fn spawn(&mut self, line: &str) {
+        self.daemons.push(self.home.command(line).stdout(Stdio::null()).spawn().unwrap());
+    }
+
+    fn line(&self, args: &str) -> String {
+        format!("quorate -m {} --timeout 60s {args}", self.port.addr())
+    }
+
+    fn json(&self, args: &str) -> Value {
+        self.home.json(&self.line(&format!("{args} -o json")))
+    }
+
+    /// Checks a command's exit code, and that its output contains each text.
+    fn expect(&self, code: i32, args: &str, texts: &[&str]) {
+        let (out, err) = self.home.exits(code, &self.line(args));
+        for text in texts {
+            assert!(out.contains(text) || err.contains(text), "{args}: no {text:?} in\n{out}{err}");
+        }
+    }
+
+    fn until(&self, args: &str, text: &str) {
+        for _ in 0..600 {
+            let output = self.home.command(&self.line(args)).output().unwrap();
+            if String::from_utf8_lossy(&output.stdout).contains(text) {
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        panic!("{args} never printed {text:?}");
+    }
+
+    /// Runs a file of jobs, each given as the fields of a YAML flow mapping.
+    fn run(&self, code: i32, jobs: &[&str], texts: &[&str]) {
+        let jobs: Vec<String> =
+            jobs.iter().map(|job| format!("---\n{{apiVersion: quorate/v1, {job}}}\n")).collect();
+        self.home.write("jobs.yaml", &jobs.concat());
+        self.expect(code, "run jobs.yaml", texts);
+    }
+
+    /// One column of a job's active tasks.
+    fn column(&self, job: &str, column: &str) -> String {
+        let out = self.home.ok(&self.line(&format!("ps {job} --columns {column} --no-headers")));
+        out.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // The development cluster goes first: it stops all tasks, for which it needs the other agents.
+        for daemon in &mut self.daemons {
+            let _ = self.home.command(&format!("sh -c 'kill {}'", daemon.id())).status();
+            let _ = daemon.wait();
+        }
+    }
+}
+
+fn web(script: &str, update: &str) -> String {
+    format!("name: web, replicas: 2, runtime: process, command: [sh, -c, '{script}'], update: {{{update}}}")
+}
+
+const GOOD: &str = "exec sleep 300";
+const QUICK: &str = "minHealthy: 100ms";
+const CRASH: &str = "echo out of cheese; sleep 0.3; exit 1";
+
+#[test]
+fn a_bad_update_fails_with_its_output_and_never_looks_converged() {
+    let cluster = Cluster::start(0);
+    cluster.run(0, &[&web(GOOD, QUICK)], &["2/2"]);
+    cluster.run(
+        4,
+        &[&web(CRASH, "")],
+        &["deployment default/web@2 failed", "| out of cheese", "deployment rollback"],
+    );
+    cluster.expect(0, "status web", &["deploy-failed"]);
+    cluster.expect(0, "deployment rollback web", &["web@3", "2/2"]);
+    cluster.run(
+        4,
+        &[&web(CRASH, "onFailure: rollback")],
+        &["web@4 was rolled back", "| out of cheese", "as version 5: 2/2"],
+    );
+    cluster.expect(4, "job wait web", &["web@4 was rolled back"]);
+    assert_eq!(cluster.json("job inspect web")["job"]["converged"], Value::Null);
+
+    let tasks = cluster.column("web", "id");
+    cluster.run(0, &[&web(GOOD, QUICK)], &["active, 2/2"]);
+    assert_eq!(cluster.json("job inspect web")["job"]["converged"], true);
+    assert_eq!(cluster.column("web", "id"), tasks);
+}
+
+#[test]
+fn a_canary_waits_for_promotion_and_versions_can_be_compared_and_restored() {
+    let cluster = Cluster::start(0);
+    cluster.run(0, &[&web(GOOD, QUICK)], &[]);
+    let canary = web("exec sleep 301", "canary: 1, minHealthy: 100ms");
+    cluster.run(0, &[&canary], &["1/1 canaries healthy", "quorate deployment promote default/web"]);
+    cluster.expect(7, "deployment promote web@1", &["version 2"]);
+    cluster.expect(0, "deployment promote web@2", &["2/2"]);
+    assert_eq!(cluster.column("web", "version"), "2 2");
+    cluster.expect(0, "job diff web", &["\"exec sleep 300\" → \"exec sleep 301\""]);
+    cluster.expect(6, "job revert web 9", &["no version 9: use one of 1, 2"]);
+    cluster.expect(0, "job revert web 1", &["as version 3"]);
+    for _ in 0..2 {
+        cluster.expect(0, "job restart web --request-id once -d", &["as version 4"]);
+    }
+    cluster.expect(0, "job history web", &["restarted", "reverted to version 1"]);
+    cluster.expect(0, "deployment ls web", &["web@1", "web@4"]);
+
+    cluster.expect(0, "events --since 1 --kind deployment --job web", &["default/web@2  awaiting-promotion"]);
+    for start in ["", "--since 1"] {
+        let unfiltered = cluster.home.ok(&cluster.line(&format!("events -q {start}")));
+        assert!(unfiltered.contains("default/web") && !unfiltered.contains('@'), "{unfiltered}");
+    }
+}
+
+#[test]
+fn dependencies_are_submitted_first_and_a_cycle_writes_nothing() {
+    let cluster = Cluster::start(0);
+    let job = |name, on: &str| {
+        let on = if on.is_empty() { String::new() } else { format!("{{job: {on}, condition: completed}}") };
+        let script = format!("echo {name} >> {}", cluster.home.path("order").display());
+        format!(
+            "name: {name}, type: batch, runtime: process, command: [sh, -c, '{script}'], dependsOn: [{on}]"
+        )
+    };
+    cluster.run(5, &[&job("x", ""), &job("a", "b"), &job("b", "a")], &["cycle: a → b → a"]);
+    cluster.run(0, &[&job("a", "b"), &job("b", "c"), &job("c", "")], &[]);
+    assert_eq!(cluster.home.read("order"), "c\nb\na\n");
+    cluster.run(5, &[&job("x", ""), &job("c", "a")], &["cycle: c → a → b → c"]);
+    cluster.expect(6, "status x", &[]);
+}
+
+#[test]
+fn a_drain_names_what_cannot_move_and_moves_the_rest() {
+    let cluster = Cluster::start(2);
+    cluster.expect(0, "node label n1 disk=ssd", &["disk=ssd"]);
+    let db = "name: db, runtime: fake, image: db, migrate: {minHealthy: 100ms}, placement: {constraints: [node.labels.disk == ssd]}";
+    cluster.run(
+        0,
+        &[db, "name: each, type: global, runtime: fake, image: each"],
+        &["default/each: active, 2/2"],
+    );
+    cluster.expect(2, "node drain n1", &["blocked", "node.labels.disk", "1 task cannot move"]);
+    cluster.expect(7, "node rm n1", &["still up"]);
+    assert_eq!(cluster.json("node inspect n1")["node"]["eligible"], true);
+
+    cluster.expect(0, "node label n2 disk=ssd", &[]);
+    cluster.expect(0, "node drain n1", &["node n1: drained"]);
+    assert_eq!([cluster.column("db", "node"), cluster.column("each", "node")], ["n2", "n2"]);
+    cluster.expect(0, "node undrain n1", &[]);
+    cluster.expect(0, "job wait each", &["2/2"]);
+}

@@ -1,0 +1,49 @@
+//! What clients see of a job beyond its own record.
+
+use quorate_model::{Job, JobStatus};
+use quorate_state::{
+    Resource as _, State, Stored,
+    pb::{Deployment, DeploymentStatus},
+};
+
+use super::tally::Tally;
+use crate::generated::api as pb;
+
+/// A job's task counts, convergence and latest deployment at one revision.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct JobSummary {
+    pub(super) counts: pb::TaskCounts,
+    pub(super) settled: bool,
+    pub(super) converged: bool,
+    pub(super) deployment: Option<Stored>,
+}
+
+impl JobSummary {
+    /// Summarizes a job by counting all its tasks.
+    #[must_use]
+    pub fn of(state: &State, job: &Job) -> Self {
+        Self::counted(state, job, &Tally::of(state, job))
+    }
+
+    /// Summarizes a job whose tasks have been counted.
+    #[must_use]
+    pub fn counted(state: &State, job: &Job, tally: &Tally) -> Self {
+        let (desired, latest) = (state.desired_count(job), state.deployment(job));
+        let relevant = latest.filter(|_| job.status == JobStatus::Active);
+        let settled = tally.is_settled(job, desired) && relevant.is_none_or(|one| is_verified(job, one));
+        // Clients that do not know deployments take `converged` for the success of their own update.
+        let rolled_back = relevant.is_some_and(|one| one.rollback_of > 0 && one.version == job.version.0);
+        Self {
+            counts: tally.counts(job, desired),
+            settled,
+            converged: settled && !rolled_back,
+            deployment: latest.and_then(|one| state.stored(Deployment::KIND, &one.key())).cloned(),
+        }
+    }
+}
+
+/// Whether the deployment asks for nothing more than ready tasks.
+fn is_verified(job: &Job, deployment: &Deployment) -> bool {
+    deployment.status() == DeploymentStatus::Successful
+        || (deployment.initial && job.spec().is_some_and(|spec| spec.update_policy().min_healthy.is_none()))
+}

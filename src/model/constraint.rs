@@ -19,6 +19,8 @@ pub enum Attribute {
     Os,
     /// `node.arch`, e.g. `x86_64`
     Arch,
+    /// `node.role`: `manager` or `agent`
+    Role,
     /// `node.labels.KEY`
     Label(String),
 }
@@ -68,6 +70,17 @@ impl Constraint {
         if value.starts_with('=') || value.contains("==") || value.contains("!=") {
             return Err(fail(at + op.len(), "one comparison only: write one constraint per line".to_owned()));
         }
+        let value = match (&attribute, value.to_ascii_lowercase().as_str()) {
+            (Attribute::Role, "manager") => "manager",
+            (Attribute::Role, "agent" | "worker") => "agent",
+            (Attribute::Role, _) => {
+                return Err(fail(
+                    at + op.len(),
+                    format!("unknown role {value:?}: expected manager or agent"),
+                ));
+            }
+            _ => value,
+        };
         let operator = if op == "==" { Operator::Equal } else { Operator::NotEqual };
         Ok(Self { attribute, operator, value: value.to_owned() })
     }
@@ -80,7 +93,8 @@ impl Constraint {
             Attribute::Name => Some(node.name.as_str()),
             Attribute::Os => Some(facts.os.as_str()),
             Attribute::Arch => Some(facts.arch.as_str()),
-            Attribute::Label(key) => facts.labels.get(key).map(String::as_str),
+            Attribute::Role => Some(if node.manager { "manager" } else { "agent" }),
+            Attribute::Label(key) => node.label(key),
         };
         match self.operator {
             Operator::Equal => actual == Some(self.value.as_str()),
@@ -95,11 +109,12 @@ impl Attribute {
             "node.name" => return Ok(Self::Name),
             "node.os" => return Ok(Self::Os),
             "node.arch" => return Ok(Self::Arch),
+            "node.role" => return Ok(Self::Role),
             _ => {}
         }
         let Some(key) = text.strip_prefix("node.labels.") else {
             return Err(format!(
-                "unknown attribute {text:?}: expected node.name, node.os, node.arch or node.labels.KEY"
+                "unknown attribute {text:?}: expected node.name, node.role, node.os, node.arch or node.labels.KEY"
             ));
         };
         let legal = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
@@ -129,6 +144,7 @@ impl fmt::Display for Attribute {
             Self::Name => f.write_str("node.name"),
             Self::Os => f.write_str("node.os"),
             Self::Arch => f.write_str("node.arch"),
+            Self::Role => f.write_str("node.role"),
             Self::Label(key) => write!(f, "node.labels.{key}"),
         }
     }
@@ -169,6 +185,7 @@ mod tests {
             ("node.labels.zone = a", "expected == or !="),
             ("zone == a", "unknown attribute \"zone\""),
             ("node.os ==", "column 11"),
+            ("node.role == leader", "expected manager or agent"),
             ("node.os == a == b", "one comparison only"),
             ("node.labels. == b", "invalid label key"),
             ("", "column 1"),

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use quorate_base::time::Timestamp;
 
 use crate::{
-    Constraint, ContainerSpec, ImagePull, InvalidList, JobId, JobVersion, Name, Port, ReschedulePolicy,
-    Resources, RestartPolicy, Revision, Strategy, Task, TaskOptions, TraceContext, Volume,
+    Constraint, ContainerSpec, ImagePull, InvalidList, JobId, JobOptions, JobVersion, Name, Port,
+    ReschedulePolicy, Resources, RestartPolicy, Revision, Strategy, Task, TaskOptions, TraceContext, Volume,
     node::check_labels, policy,
 };
 
@@ -34,30 +34,58 @@ pub enum JobKind {
         /// The maximum number of concurrent tasks.
         parallelism: u32,
     },
+    /// One task that always runs on each eligible node. Its slot is the node's id.
+    Global,
+    /// One task that runs to completion on each eligible node. Its slot is the node's id.
+    GlobalBatch,
 }
 
 impl JobKind {
-    /// `service` or `batch`.
+    /// The cluster version that introduced it.
+    #[must_use]
+    pub fn since(self) -> crate::ClusterVersion {
+        match self {
+            Self::Service { .. } | Self::Batch { .. } => crate::ClusterVersion::V1,
+            Self::Global | Self::GlobalBatch => crate::ClusterVersion::V2,
+        }
+    }
+
+    /// Whether its tasks run to completion.
+    #[must_use]
+    pub fn is_batch(self) -> bool {
+        matches!(self, Self::Batch { .. } | Self::GlobalBatch)
+    }
+
+    /// Whether it has one task per eligible node.
+    #[must_use]
+    pub fn is_global(self) -> bool {
+        matches!(self, Self::Global | Self::GlobalBatch)
+    }
+
+    /// The spelling used in job files.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Service { .. } => "service",
             Self::Batch { .. } => "batch",
+            Self::Global => "global",
+            Self::GlobalBatch => "global-batch",
         }
     }
 
-    /// Whether both are services or both are batches.
+    /// Whether they differ in counts at most.
     #[must_use]
     pub fn same_type(self, other: Self) -> bool {
         self.as_str() == other.as_str()
     }
 
-    /// The desired number of concurrent tasks before any has finished.
+    /// The desired number of concurrent tasks before any has finished; 0 if the nodes determine it.
     #[must_use]
     pub fn width(self) -> u32 {
         match self {
             Self::Service { replicas } => replicas,
             Self::Batch { completions, parallelism } => completions.min(parallelism),
+            Self::Global | Self::GlobalBatch => 0,
         }
     }
 }
@@ -71,6 +99,21 @@ pub struct Placement {
     pub max_per_node: u32,
     /// How nodes are preferred; `None` = the cluster's default.
     pub strategy: Option<Strategy>,
+}
+
+impl Placement {
+    /// The cluster version needed to store it.
+    #[must_use]
+    pub fn since(&self) -> crate::ClusterVersion {
+        let role = self.constraints.iter().any(|c| c.attribute == crate::Attribute::Role);
+        if role { crate::ClusterVersion::V2 } else { crate::ClusterVersion::V1 }
+    }
+
+    /// The first constraint that `node` does not satisfy.
+    #[must_use]
+    pub fn violated_by(&self, node: &crate::Node) -> Option<&Constraint> {
+        self.constraints.iter().find(|constraint| !constraint.holds(node))
+    }
 }
 
 /// A job as the user wrote it, validated.
@@ -101,6 +144,8 @@ pub struct JobSpec {
     pub containers: BTreeMap<Name, Box<ContainerSpec>>,
     /// The task-level fields defined in `options.proto`.
     pub task_options: TaskOptions,
+    /// The fields of `options.proto` that only managers act on.
+    pub job_options: JobOptions,
 }
 
 impl JobSpec {
@@ -155,6 +200,7 @@ impl JobSpec {
                 bound("completions", completions, 1);
                 bound("parallelism", parallelism, 1);
             }
+            JobKind::Global | JobKind::GlobalBatch => {}
         }
     }
 
@@ -195,7 +241,7 @@ impl JobSpec {
         self == other || bare(self) == bare(other)
     }
 
-    /// Whether `other` would run identical tasks: only counts, priority or labels differ.
+    /// Whether `other` would run identical tasks: only counts, metadata and what managers act on differ.
     ///
     /// If so, an update replaces no task.
     #[must_use]
@@ -208,18 +254,19 @@ impl JobSpec {
             priority: _,
             labels: _,
             reschedule: _,
-            placement: Placement { constraints, max_per_node: _, strategy: _ },
+            placement: _,
             restart,
             ports,
             volumes,
             containers,
             task_options,
+            job_options: _,
         } = self;
         *containers == other.containers
             && *ports == other.ports
             && *volumes == other.volumes
             && *restart == other.restart
-            && *constraints == other.placement.constraints
+            && self.single_instance() == other.single_instance()
             && *task_options == other.task_options
     }
 }
@@ -260,6 +307,21 @@ impl JobStatus {
     }
 }
 
+/// The origin and outcome of one version of a job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VersionInfo {
+    /// Which version.
+    pub version: JobVersion,
+    /// Who made it.
+    pub author: Arc<str>,
+    /// When it was made.
+    pub at: Timestamp,
+    /// Whether it was deployed successfully.
+    pub stable: bool,
+    /// What made it, such as `scaled to 3`.
+    pub cause: Arc<str>,
+}
+
 /// A job in the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Job {
@@ -273,6 +335,10 @@ pub struct Job {
     pub version: JobVersion,
     /// The oldest version whose tasks run like the newest one's: those are not replaced.
     pub same_since: JobVersion,
+    /// Earlier versions that run like the newest one, as after a rollback.
+    pub also_current: Vec<JobVersion>,
+    /// The entries of `specs` that were made since cluster version 2, oldest first.
+    pub history: Vec<VersionInfo>,
     /// Specifications by version: the newest ones and all that tasks still run.
     pub specs: BTreeMap<JobVersion, Arc<JobSpec>>,
     /// Lifecycle status.
@@ -317,7 +383,25 @@ impl Job {
     /// Whether a task of `version` is up to date.
     #[must_use]
     pub fn is_current(&self, version: JobVersion) -> bool {
-        version >= self.same_since
+        version >= self.same_since || self.also_current.contains(&version)
+    }
+
+    /// The history entry of a version.
+    #[must_use]
+    pub fn version_info(&self, version: JobVersion) -> Option<&VersionInfo> {
+        self.history.iter().find(|info| info.version == version)
+    }
+
+    /// The spec whose placement and rescheduling rules apply to tasks of `version`: the newest, unless they are
+    /// outdated.
+    #[must_use]
+    pub fn rules_for(&self, version: JobVersion) -> Option<&Arc<JobSpec>> {
+        if self.is_current(version) {
+            return self.spec();
+        }
+        let own = self.specs.get(&version)?;
+        let later = self.specs.range(version..self.same_since).skip(1).map(|(_, spec)| spec);
+        Some(later.filter(|spec| spec.runs_like(own)).last().unwrap_or(own))
     }
 
     /// The trace of the job's last edit, if that edit caused `task`. A much later replacement is not part of that
@@ -355,6 +439,7 @@ pub(crate) mod tests {
             volumes: BTreeMap::new(),
             containers: [("app".parse().unwrap(), Box::new(container))].into(),
             task_options: TaskOptions::default(),
+            job_options: JobOptions::default(),
         }
     }
 
@@ -403,10 +488,7 @@ pub(crate) mod tests {
         let app = spec.containers.values_mut().next().unwrap();
         app.runtime = RuntimeKind::Process;
         app.limit.memory_bytes = 64 << 20;
-        assert_eq!(
-            paths(&spec),
-            ["containers.app.image", "containers.app.command", "containers.app.resources.limit.memory"]
-        );
+        assert_eq!(paths(&spec), ["containers.app.image", "containers.app.command"]);
     }
 
     #[test]

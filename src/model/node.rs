@@ -1,6 +1,9 @@
 //! Worker machines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_base::time::Timestamp;
 
@@ -27,7 +30,7 @@ impl NodeStatus {
     }
 }
 
-/// A condition that prevents new tasks from being placed on a node.
+/// An abnormal condition of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum NodeCondition {
@@ -35,11 +38,19 @@ pub enum NodeCondition {
     DiskPressure = 1,
     /// Memory is nearly used up.
     MemoryPressure = 2,
+    /// A runtime does not respond. Tasks of other runtimes can still be placed.
+    RuntimeUnavailable = 3,
 }
 
 impl NodeCondition {
     /// All of them, by number.
-    pub const ALL: [Self; 2] = [Self::DiskPressure, Self::MemoryPressure];
+    pub const ALL: [Self; 3] = [Self::DiskPressure, Self::MemoryPressure, Self::RuntimeUnavailable];
+
+    /// Whether it prevents all placement on the node.
+    #[must_use]
+    pub fn is_pressure(self) -> bool {
+        self != Self::RuntimeUnavailable
+    }
 
     /// The number that is stored.
     #[must_use]
@@ -59,6 +70,7 @@ impl NodeCondition {
         match self {
             Self::DiskPressure => "disk-pressure",
             Self::MemoryPressure => "memory-pressure",
+            Self::RuntimeUnavailable => "runtime-unavailable",
         }
     }
 
@@ -100,7 +112,11 @@ impl NodeFacts {
     /// The cluster version needed to store these facts.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.capabilities.is_empty() { ClusterVersion::V1 } else { ClusterVersion::V2 }
+        if self.capabilities.is_empty() && !self.conditions.contains_key(&NodeCondition::RuntimeUnavailable) {
+            ClusterVersion::V1
+        } else {
+            ClusterVersion::V2
+        }
     }
 
     /// These facts without what a cluster of `version` cannot store.
@@ -108,6 +124,7 @@ impl NodeFacts {
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
         if version < ClusterVersion::V2 {
             self.capabilities.clear();
+            self.conditions.remove(&NodeCondition::RuntimeUnavailable);
         }
         self
     }
@@ -159,7 +176,8 @@ pub(crate) fn legal_label_key(key: &str) -> bool {
     !key.is_empty() && key.len() <= 128 && key.chars().all(legal)
 }
 
-pub(crate) fn check_labels(path: &str, labels: &BTreeMap<String, String>, out: &mut InvalidList) {
+/// Checks the number, keys and values of labels.
+pub fn check_labels(path: &str, labels: &BTreeMap<String, String>, out: &mut InvalidList) {
     if labels.len() > MAX_LABELS {
         out.push(path, format!("too many labels: {}, at most {MAX_LABELS}", labels.len()));
     }
@@ -179,6 +197,27 @@ pub(crate) fn check_labels(path: &str, labels: &BTreeMap<String, String>, out: &
     }
 }
 
+/// A request to move all tasks off a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Drain {
+    /// When it was requested.
+    pub started_at: Timestamp,
+    /// When the remaining tasks are stopped regardless of their budgets.
+    pub deadline: Option<Timestamp>,
+    /// The operator's note.
+    pub message: String,
+    /// Who requested it.
+    pub by: Arc<str>,
+    /// Whether the tasks of global jobs stay.
+    pub ignore_global: bool,
+    /// Whether the deadline passed before it completed.
+    pub expired: bool,
+    /// Whether only tasks of global jobs are left. They stop last.
+    pub evacuated: bool,
+    /// When the last task had stopped.
+    pub completed_at: Option<Timestamp>,
+}
+
 /// A worker machine in the replicated state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
@@ -196,6 +235,12 @@ pub struct Node {
     pub reason: String,
     /// Whether the scheduler may place new tasks there.
     pub eligible: bool,
+    /// Labels set through the API. They override the agent's.
+    pub labels: BTreeMap<String, String>,
+    /// The drain in progress, or the completed one until it is lifted.
+    pub drain: Option<Drain>,
+    /// Whether a manager has the same name. Never set at cluster version 1.
+    pub manager: bool,
     /// When the status changed last.
     pub status_since: Timestamp,
     /// Revision of creation.
@@ -208,6 +253,42 @@ impl Node {
     /// Whether new tasks may be placed there.
     #[must_use]
     pub fn takes_tasks(&self) -> bool {
-        self.status == NodeStatus::Ready && self.eligible && self.facts.conditions.is_empty()
+        self.eligible && self.is_healthy()
+    }
+
+    /// Whether it is ready and under no pressure.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.status == NodeStatus::Ready && !self.facts.conditions.keys().any(|c| c.is_pressure())
+    }
+
+    /// Whether a task that can run nowhere else may be placed there. A cordon does not prevent that.
+    #[must_use]
+    pub fn takes_pinned_task(&self, global: bool) -> bool {
+        self.is_healthy() && if global { !self.evicts_global_tasks() } else { self.drain.is_none() }
+    }
+
+    /// Whether a drain has reached the tasks of global jobs.
+    #[must_use]
+    pub fn evicts_global_tasks(&self) -> bool {
+        self.drain.as_ref().is_some_and(|drain| drain.evacuated && !drain.ignore_global)
+    }
+
+    /// Whether the deadline of a drain has passed.
+    #[must_use]
+    pub fn drain_expired(&self) -> bool {
+        self.drain.as_ref().is_some_and(|drain| drain.expired)
+    }
+
+    /// The value of a label.
+    #[must_use]
+    pub fn label(&self, key: &str) -> Option<&str> {
+        self.labels.get(key).or_else(|| self.facts.labels.get(key)).map(String::as_str)
+    }
+
+    /// The agent's labels, overridden by those set through the API.
+    #[must_use]
+    pub fn all_labels(&self) -> BTreeMap<String, String> {
+        self.facts.labels.clone().into_iter().chain(self.labels.clone()).collect()
     }
 }

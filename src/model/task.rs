@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use quorate_base::time::Timestamp;
 
-use crate::{Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId};
+use crate::{ClusterVersion, Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId, Tracking};
 
 /// State of a task, as desired by the leader or as observed.
 ///
@@ -217,6 +217,56 @@ pub struct TaskEvent {
     pub detail: Option<Arc<str>>,
 }
 
+/// The result of a task's health checks. The numbers are stored and sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub enum HealthState {
+    /// The checks have neither passed nor failed since the start.
+    Starting = 1,
+    /// They pass.
+    Healthy = 2,
+    /// They fail.
+    Unhealthy = 3,
+}
+
+impl HealthState {
+    /// All states, by number.
+    pub const ALL: [Self; 3] = [Self::Starting, Self::Healthy, Self::Unhealthy];
+
+    /// The number that is stored and sent.
+    #[must_use]
+    pub fn number(self) -> u8 {
+        self as u8
+    }
+
+    /// The state with that number.
+    #[must_use]
+    pub fn from_number(number: u32) -> Option<Self> {
+        Self::ALL.into_iter().find(|state| u32::from(state.number()) == number)
+    }
+
+    /// The lower-case display name.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Healthy => "healthy",
+            Self::Unhealthy => "unhealthy",
+        }
+    }
+}
+
+/// The health of a task that has checks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TaskHealth {
+    /// The current result.
+    pub state: HealthState,
+    /// The output of the last failed check; at most [`MAX_REASON`] bytes.
+    pub output: Arc<str>,
+    /// How often it stopped being healthy. This reveals a failure between two reports.
+    pub lapses: u32,
+}
+
 /// A task's observed status.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskStatus {
@@ -238,6 +288,10 @@ pub struct TaskStatus {
     pub reason: Arc<str>,
     /// What happened on its node, oldest first; at most the newest [`MAX_EVENTS`].
     pub events: Arc<[TaskEvent]>,
+    /// Unset if the task has no checks, or its agent reports none.
+    pub health: Option<Arc<TaskHealth>>,
+    /// Whether the agent cannot reach the runtime. The other fields are then the last known values.
+    pub unknown: bool,
 }
 
 impl TaskStatus {
@@ -254,7 +308,33 @@ impl TaskStatus {
             instance: Arc::from(""),
             reason: Arc::from(""),
             events: Arc::default(),
+            health: None,
+            unknown: false,
         }
+    }
+
+    /// The cluster version needed to store this status.
+    #[must_use]
+    pub fn required_version(&self) -> ClusterVersion {
+        if self.health.is_some() || self.unknown { ClusterVersion::V2 } else { ClusterVersion::V1 }
+    }
+
+    /// This status without what a cluster of `version` cannot store.
+    #[must_use]
+    pub fn limited_to(self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V2 { Self { health: None, unknown: false, ..self } } else { self }
+    }
+
+    /// Whether it is known to be running now.
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        self.is_up() && !self.unknown
+    }
+
+    /// Whether it is known to be running and passes its checks, if it has any.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.is_running() && self.health.as_ref().is_none_or(|health| health.state == HealthState::Healthy)
     }
 
     /// Whether it is running now. Observed states never regress, so a task awaiting an in-place restart stays
@@ -338,9 +418,17 @@ pub struct Task {
     pub changed: Revision,
     /// The last stop or restart request, if any.
     pub edit: Option<Arc<TaskEdit>>,
+    /// The managers' records for rollouts and rescheduling.
+    pub tracking: Tracking,
 }
 
 impl Task {
+    /// Since when it has been ready without interruption, if it is.
+    #[must_use]
+    pub fn ready_since(&self) -> Option<Timestamp> {
+        self.status.is_ready().then(|| self.tracking.ready_changed.max(self.created_at))
+    }
+
     /// The revision of its last edit, or of its creation. Status reports do not change it.
     #[must_use]
     pub fn edited(&self) -> Revision {

@@ -13,7 +13,7 @@ use crate::{
     Outcome, Reconciler, Tick,
     bounds::{self, NewTask},
     restart::{self, Next},
-    slot::{self, SlotTasks, ends_at_once, is_current, is_lost},
+    slot::{self, SlotTasks, abandon_at, ends_at_once, is_current, is_evicted},
     victims::victims,
 };
 
@@ -34,17 +34,26 @@ impl Reconciler for Batch {
                 outcome.commands.push(ended(job, JobStatus::Complete));
                 continue;
             }
+            if !view.unmet_dependencies(job).is_empty() {
+                let outdated: Vec<TaskId> =
+                    view.tasks_of(job.id).filter(|t| t.is_live()).map(|t| t.id).collect();
+                outcome.commands.extend(bounds::desire(TaskState::Shutdown, &outdated));
+                continue;
+            }
             let wanted = parallelism.min(completions - job.succeeded) as usize;
             let tasks = slot::tasks(view, job.id);
             let slots: Vec<SlotTasks<'_>> = slot::slots(&tasks).collect();
             let batch = BatchPlan { view, job, spec, now: tick.moment(view), width: spec.kind.width() };
             outcome.commands.extend(batch.plan(&slots, wanted));
+            let waits =
+                tasks.iter().filter(|task| task.is_live()).filter_map(|task| abandon_at(view, spec, task));
+            waits.filter(|at| *at > batch.now).for_each(|at| outcome.wake_job(job.id, at));
         }
         outcome
     }
 }
 
-fn ended(job: &Job, status: JobStatus) -> Command {
+pub(crate) fn ended(job: &Job, status: JobStatus) -> Command {
     Command::SetJobStatus { job: job.id, version: job.version, status }
 }
 
@@ -63,7 +72,7 @@ impl BatchPlan<'_> {
         // Tasks of an old version or on a lost node do not count. Any others beyond `wanted` are surplus.
         let (useful, useless): (Vec<_>, Vec<_>) =
             inside.iter().copied().filter(|s| s.live().is_some()).partition(|s| self.is_useful(s));
-        let surplus = victims(self.view, &useful, useful.len().saturating_sub(wanted));
+        let surplus = victims(self.view, &useful, useful.len().saturating_sub(wanted), false);
         let kept = useful.len() - surplus.len();
         let stopped = useless.iter().chain(useful.iter().filter(|s| surplus.contains(&s.id)));
         let stop = live_tasks(stopped);
@@ -78,7 +87,14 @@ impl BatchPlan<'_> {
     }
 
     fn is_useful(&self, slot: &SlotTasks<'_>) -> bool {
-        slot.live().is_some_and(|live| is_current(self.job, live) && !is_lost(self.view, live))
+        slot.live().is_some_and(|live| {
+            let abandoned = abandon_at(self.view, self.spec, live).is_some_and(|at| at <= self.now);
+            is_current(self.job, live) && !is_evicted(self.view, live) && (!abandoned || self.at_most_once())
+        })
+    }
+
+    fn at_most_once(&self) -> bool {
+        self.view.has_deployments() && self.spec.runs_at_most_once()
     }
 
     /// Up to `count` new tasks in the lowest free slots, and whether any slot is still stopping.
@@ -105,7 +121,7 @@ impl BatchPlan<'_> {
         let Some(live) = slot.live() else {
             return restart::next(self.view, self.job, self.spec, slot, self.now);
         };
-        if !ends_at_once(self.view, live) || slot.is_stopping(self.view) {
+        if !ends_at_once(self.view, live) || slot.is_stopping(self.view) || self.at_most_once() {
             return Next::Wait;
         }
         let attempt = if is_current(self.job, live) { live.attempt } else { 0 };

@@ -1,14 +1,22 @@
 //! Dry runs: the reconcilers run on a copy of the state until it converges.
 //!
-//! Simulated agents start and stop tasks instantly, so a rollout completes without its delays.
+//! Simulated agents start and stop tasks instantly, canaries are promoted and dependencies count as met, so a
+//! rollout completes without its delays.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{JobId, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus, Term};
-use quorate_state::{Actor, Command, Envelope, Position, Receipt, Rejection, Report, State, apply};
+use quorate_state::{
+    Actor, Command, Envelope, Position, Receipt, Rejection, Report, State, apply,
+    pb::{self, rollout_operation::Kind},
+};
 
-use crate::{Passes, bounds::MAX_TASKS, rollout::MIN_UP};
+use crate::{Tick, bounds::MAX_TASKS, reconcile};
 
 /// More rounds than any rollout needs.
 const MAX_ROUNDS: usize = 4096;
@@ -46,17 +54,27 @@ pub struct DryRun {
 pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRun, Rejection> {
     let mut simulation =
         Simulation { state: view.clone(), at: view.applied(), now: now.max(view.now()), moved: false };
-    let receipt = simulation.run(Command::ApplyJob { spec, expect: None })?;
+    let receipt = simulation.run(Command::ApplyJob { spec: spec.clone(), expect: None })?;
     let Receipt::Job { id, unchanged, .. } = receipt else {
         return Err(Rejection::Gone { what: "job", id: 0 });
     };
+    // Waits do not change where tasks end up.
+    let mut quick = Arc::unwrap_or_clone(spec);
+    quick.job_options.depends_on.clear();
+    if view.has_deployments() && !quick.kind.is_batch() {
+        let update = quick.job_options.update.get_or_insert_default();
+        (update.min_healthy, update.delay) = ("0s".to_owned(), String::new());
+        quick.job_options.migrate.get_or_insert_default().min_healthy = "0s".to_owned();
+    }
+    let stored = simulation.state.swap_job_options(id, quick.job_options);
     let mut settled = false;
-    for _ in 0..MAX_ROUNDS {
-        if !simulation.round(id) {
+    for round in 0..MAX_ROUNDS {
+        if !simulation.round(id, round == 0) {
             settled = true;
             break;
         }
     }
+    simulation.state.swap_job_options(id, stored);
     let slots = slots(view, &simulation.state, id);
     Ok(DryRun { state: simulation.state, job: id, unchanged, slots, settled })
 }
@@ -78,6 +96,7 @@ impl Simulation {
             actor: Actor::User(Arc::from("plan")),
             request: None,
             trace: None,
+            audit: None,
             command,
         };
         let applied = apply(&mut self.state, self.at, &envelope);
@@ -86,14 +105,24 @@ impl Simulation {
     }
 
     /// Runs one reconciler pass or, if that changes nothing, one agent step. Returns whether anything changed.
-    fn round(&mut self, job: JobId) -> bool {
+    fn round(&mut self, job: JobId, first: bool) -> bool {
         self.moved = false;
-        for command in Passes::default().pass(&self.state, self.now, &[]).commands {
+        let jobs = BTreeSet::from([job]);
+        let tick = Tick { jobs: (!first).then_some(&jobs), ..Tick::full(self.now) };
+        for command in reconcile(&self.state, &tick).commands {
             // A command invalidated earlier in this pass is replanned in the next.
             let _refused = self.run(command);
         }
         if !self.moved {
             self.step_agents(job);
+        }
+        if !self.moved
+            && let Some(job) = self.state.job(job)
+        {
+            let (namespace, job) = (job.namespace.to_string(), job.name.to_string());
+            let promote =
+                pb::RolloutControl { namespace, job, version: 0, verb: pb::RolloutVerb::Promote.into() };
+            let _refused = self.run(Kind::Control(promote).into());
         }
         self.moved
     }
@@ -127,8 +156,8 @@ impl Simulation {
         } else {
             return None;
         };
-        // Backdate the start, so that a rollout proceeds.
-        let since = self.now.saturating_sub(MIN_UP * 2);
+        // Backdate the start, so that a rollout at cluster version 1 proceeds.
+        let since = self.now.saturating_sub(Duration::from_secs(60));
         let running_since = (next == TaskState::Running).then_some(since);
         let status = TaskStatus::by_manager(next, self.now);
         Some(TaskStatus { seq: task.status.seq.saturating_add(1), running_since, ..status })

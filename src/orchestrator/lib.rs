@@ -9,25 +9,30 @@
 
 mod batch;
 mod bounds;
+mod drain;
 mod dry_run;
 mod ended;
+mod global_batch;
 mod nodes;
 mod passes;
 mod placement;
 mod reaper;
 mod restart;
-mod rollout;
 mod service;
 mod slot;
 mod victims;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobId, NodeId};
+use quorate_model::{Job, JobId, NodeId, Revision};
 use quorate_state::{Command, State};
 
 pub use bounds::{MAX_PASS, MAX_TASKS};
+pub use drain::{DrainStep, DrainTask, drain_report};
 pub use dry_run::{DryRun, SlotPlan, dry_run};
 pub use passes::Passes;
 
@@ -40,9 +45,28 @@ pub struct Tick<'a> {
     pub overdue: &'a [NodeId],
     /// The jobs to reconcile. `None` means all.
     pub jobs: Option<&'a BTreeSet<JobId>>,
+    /// Whether to place the pending tasks of other jobs too.
+    pub backlog: bool,
+    /// The start of this leader's work.
+    pub takeover: Takeover,
+}
+
+/// The first pass of a leader. Agents may have been unable to report before it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Takeover {
+    /// When it ran.
+    pub at: Timestamp,
+    /// The revision that it saw.
+    pub revision: Revision,
 }
 
 impl Tick<'_> {
+    /// A pass over everything, by a long-standing leader.
+    #[must_use]
+    pub fn full(now: Timestamp) -> Self {
+        Self { now, overdue: &[], jobs: None, backlog: true, takeover: Takeover::default() }
+    }
+
     /// The later of the leader's clock and replicated time, so that setting a clock back cannot extend a backoff.
     #[must_use]
     pub fn moment(&self, view: &State) -> Timestamp {
@@ -64,9 +88,17 @@ pub struct Outcome {
     pub commands: Vec<Command>,
     /// When another pass is needed even if the state does not change.
     pub wake_at: Option<Timestamp>,
+    /// When each job next needs a pass. None is before `wake_at`.
+    pub timers: BTreeMap<JobId, Timestamp>,
 }
 
 impl Outcome {
+    /// Requests a pass over one job at `at`.
+    pub(crate) fn wake_job(&mut self, job: JobId, at: Timestamp) {
+        self.timers.entry(job).and_modify(|known| *known = at.min(*known)).or_insert(at);
+        self.wake(at);
+    }
+
     /// Requests a pass at `at`. The earliest request wins.
     pub(crate) fn wake(&mut self, at: Timestamp) {
         self.wake_at = Some(self.wake_at.map_or(at, |known| known.min(at)));
@@ -90,7 +122,21 @@ pub fn registry() -> Vec<Box<dyn Reconciler>> {
         Box::new(ended::Ended),
         Box::new(service::Service),
         Box::new(batch::Batch),
+        Box::new(global_batch::GlobalBatch),
         Box::new(placement::Placement),
         Box::new(reaper::Reaper),
     ]
+}
+
+/// Runs all reconcilers in order.
+#[must_use]
+pub fn reconcile(view: &State, tick: &Tick<'_>) -> Outcome {
+    let mut all = Outcome::default();
+    for reconciler in registry() {
+        let one = reconciler.reconcile(view, tick);
+        all.commands.extend(one.commands);
+        one.timers.into_iter().for_each(|(job, at)| all.wake_job(job, at));
+        one.wake_at.into_iter().for_each(|at| all.wake(at));
+    }
+    all
 }

@@ -1,10 +1,13 @@
-//! Reconciles node status with lease expiry.
+//! Reconciles node status with lease expiry, advances drains and collects long-dead nodes.
 
 use std::collections::BTreeSet;
 
-use quorate_base::time::format_duration;
-use quorate_model::{Node, NodeId, NodeStatus, TaskId};
-use quorate_state::{Command, State};
+use quorate_base::time::{Timestamp, format_duration};
+use quorate_model::{JobStatus, Node, NodeId, NodeStatus, Task, TaskId};
+use quorate_state::{
+    Command, State,
+    pb::{self, rollout_operation::Kind},
+};
 
 use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS};
 
@@ -18,7 +21,7 @@ impl Reconciler for Nodes {
 
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
         let mut outcome = Outcome::default();
-        let mut orphans = Vec::new();
+        let (mut orphans, mut any_down, now) = (BTreeSet::new(), false, tick.moment(view));
         let overdue: BTreeSet<NodeId> = tick.overdue.iter().copied().collect();
         for node in view.nodes() {
             match node.status {
@@ -29,9 +32,27 @@ impl Reconciler for Nodes {
                     outcome.commands.push(Command::SetNodeStatus { node: node.id, status, reason });
                 }
                 NodeStatus::Ready => {}
-                NodeStatus::Down => orphans.extend(orphaned(view, node, tick, &mut outcome)),
+                NodeStatus::Down if view.is_collectable(node, now) => {
+                    outcome.commands.push(Kind::CollectNode(pb::NodeCollect { node: node.id.0 }).into());
+                    continue;
+                }
+                NodeStatus::Down => {
+                    any_down = true;
+                    orphans.extend(orphaned(view, node, tick, &mut outcome));
+                }
             }
+            let Some(drain) = node.drain.as_ref().filter(|drain| drain.completed_at.is_none()) else {
+                continue;
+            };
+            if view.advanced_drain(node, now).is_some() {
+                outcome.commands.push(Kind::DrainProgress(pb::NodeDrainProgress { node: node.id.0 }).into());
+            }
+            drain.deadline.into_iter().filter(|at| *at > now).for_each(|at| outcome.wake(at));
         }
+        if any_down {
+            orphans.extend(abandoned(view, tick, &mut outcome));
+        }
+        let orphans = Vec::from_iter(orphans);
         let lists = orphans.chunks(MAX_TASKS).map(|tasks| Command::OrphanTasks { tasks: tasks.to_vec() });
         outcome.commands.extend(lists);
         outcome
@@ -40,12 +61,40 @@ impl Reconciler for Nodes {
 
 /// Returns the tasks of a node that has been down too long, or else schedules a wakeup for that time.
 fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId> {
-    let living: Vec<TaskId> =
-        view.tasks_on(node.id).filter(|t| !t.status.state.is_terminal()).map(|t| t.id).collect();
-    let due = node.status_since.saturating_add(view.settings().orphan_after);
-    if living.is_empty() || due <= tick.moment(view) {
-        return living;
+    let (now, due) = (tick.moment(view), node.status_since.saturating_add(view.settings().orphan_after));
+    let mut found = Vec::new();
+    if due > now {
+        if view.active_task_count(node.id) > 0 {
+            outcome.wake(due);
+        }
+        return found;
     }
-    outcome.wake(due);
-    Vec::new()
+    for task in view.tasks_on(node.id).filter(|task| task.holds_resources()) {
+        match fenced_at(view, tick, task).filter(|at| *at > now) {
+            Some(at) => outcome.wake(at),
+            None => found.push(task.id),
+        }
+    }
+    found
+}
+
+/// The stopped tasks of down nodes that something waits for: a purge, or the successor of a single instance.
+fn abandoned(view: &State, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId> {
+    let mut found = Vec::new();
+    for job in tick.jobs(view) {
+        for task in view.tasks_of(job.id).filter(|t| t.holds_resources() && !t.is_live() && view.is_lost(t)) {
+            match fenced_at(view, tick, task) {
+                Some(at) if at > tick.moment(view) => outcome.wake_job(job.id, at),
+                None if job.status != JobStatus::Purging => {}
+                Some(_) | None => found.push(task.id),
+            }
+        }
+    }
+    found
+}
+
+/// When a single-instance task of a down node has certainly stopped. A new leader waits the whole delay, because its
+/// clock may be ahead of its predecessor's.
+fn fenced_at(view: &State, tick: &Tick<'_>, task: &Task) -> Option<Timestamp> {
+    Some(view.lost_since(task)?.max(tick.takeover.at).saturating_add(view.fencing_delay(task)?))
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use quorate_model::{Explanation, TaskId};
-use quorate_state::{Command, State};
+use quorate_state::{Command, Replacement, State};
 
 use crate::{
     Outcome, Reconciler, Tick,
     bounds::{MAX_PASS, MAX_TASKS},
+    slot,
 };
 
 /// Assigns tasks to nodes, or records why no node fits.
@@ -21,10 +22,12 @@ impl Reconciler for Placement {
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
         let mut outcome = Outcome::default();
         let now = tick.moment(view);
-        let mut due = Vec::with_capacity(view.unplaced_count());
-        for task in view.unplaced() {
+        let mut due = Vec::new();
+        let all = tick.backlog.then(|| view.unplaced());
+        let some = (!tick.backlog).then(|| tick.jobs(view).flat_map(|job| view.tasks_of(job.id)));
+        for task in all.into_iter().flatten().chain(some.into_iter().flatten().filter(|t| t.is_unplaced())) {
             if task.not_before > now {
-                outcome.wake(task.not_before);
+                outcome.wake_job(task.job, task.not_before);
             } else {
                 due.push(task.id);
             }
@@ -32,13 +35,29 @@ impl Reconciler for Placement {
         if due.is_empty() {
             return outcome;
         }
-        let mut plan = quorate_scheduler::schedule(view, &due, now);
+        let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated(view, tick));
         plan.placed.truncate(MAX_PASS);
         let placements = plan.placed.chunks(MAX_TASKS);
         outcome.commands.extend(placements.map(|p| Command::AssignTasks { placements: p.to_vec() }));
         outcome.commands.extend(explain(view, plan.unplaced));
         outcome
     }
+}
+
+/// The tasks that ended during an update and are about to get a successor.
+fn vacated(view: &State, tick: &Tick<'_>) -> Vec<TaskId> {
+    let mut found = Vec::new();
+    for job in tick.jobs(view).filter(|job| job.status.wants_tasks() && job.version.0 > 1) {
+        let update = view.deployment(job).filter(|deployment| deployment.is_open() && !deployment.initial);
+        let (Some(update), Some(spec)) = (update, job.spec()) else { continue };
+        let tasks = slot::tasks(view, job.id);
+        for task in slot::slots(&tasks).filter(|slot| slot.is_open()).map(|slot| slot.heads().primary) {
+            if !task.is_live() && (update.in_progress() || view.retry(spec, task) != Replacement::GivenUp) {
+                found.push(task.id);
+            }
+        }
+    }
+    found
 }
 
 /// Emits only changed explanations, so that a pending task does not write to the log on every pass.

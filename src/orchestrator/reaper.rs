@@ -1,6 +1,6 @@
 //! The reaper: bounds the history of each slot.
 
-use quorate_model::{Job, JobKind, TaskId, TaskState};
+use quorate_model::{Job, JobKind, JobStatus, TaskId, TaskState};
 use quorate_state::{Command, State};
 
 use crate::{
@@ -28,20 +28,27 @@ impl Reconciler for Reaper {
         }
         let commands =
             dead.chunks(MAX_TASKS).map(|tasks| Command::RemoveTasks { tasks: tasks.to_vec() }).collect();
-        Outcome { commands, wake_at: None }
+        Outcome { commands, ..Outcome::default() }
     }
 }
 
 fn expired(job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
     let keep = if is_beyond(job, slot) { 0 } else { history };
-    // Keep the newest task of an active slot: its attempt and outcome determine the replacement.
-    let decides = job.status.wants_tasks() && !is_beyond(job, slot);
+    // The newest task of each role determines its replacement. In a global batch it records that the node has run it.
+    let global = job.spec().is_some_and(|spec| spec.kind.is_global());
+    let finished = matches!(job.status, JobStatus::Complete | JobStatus::Failed);
+    let decides = (job.status.wants_tasks() || (global && finished)) && !is_beyond(job, slot);
+    let heads = slot.heads();
+    let is_head = |id| heads.primary.id == id || heads.surge.is_some_and(|surge| surge.id == id);
+    // The last placed task records where the slot's volume is, even after scaling down.
+    let stateful =
+        !global && job.status != JobStatus::Purging && job.spec().is_some_and(|s| s.has_local_volume());
+    let locator = slot.tasks.iter().rfind(|task| stateful && task.node.is_some()).map(|task| task.id);
     let mut kept = 0;
     let mut dead = Vec::new();
     for task in slot.tasks.iter().rev().filter(|t| t.status.state.is_terminal()) {
-        if task.desired == TaskState::Remove {
-            dead.push(task.id);
-        } else if kept < keep || (decides && task.id == slot.newest.id) {
+        let needed = kept < keep || (decides && is_head(task.id));
+        if locator == Some(task.id) || (needed && task.desired < TaskState::Remove) {
             kept += 1;
         } else {
             dead.push(task.id);

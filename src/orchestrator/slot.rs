@@ -1,7 +1,8 @@
 //! Groups a job's tasks by slot.
 
-use quorate_model::{Job, JobId, Slot, Task, TaskState};
-use quorate_state::State;
+use quorate_base::time::Timestamp;
+use quorate_model::{Job, JobId, JobSpec, Slot, Task, TaskState};
+use quorate_state::{State, rollout::SlotHeads};
 
 /// All tasks of a job, by slot and number.
 pub(crate) fn tasks(view: &State, job: JobId) -> Vec<&Task> {
@@ -25,6 +26,10 @@ pub(crate) struct SlotTasks<'a> {
 }
 
 impl<'a> SlotTasks<'a> {
+    pub(crate) fn heads(&self) -> SlotHeads<'a> {
+        SlotHeads::of(self.tasks).unwrap_or(SlotHeads { primary: self.newest, surge: None })
+    }
+
     /// The slot's live task.
     pub(crate) fn live(&self) -> Option<&'a Task> {
         self.tasks.iter().rev().copied().find(|t| t.is_live())
@@ -59,4 +64,21 @@ pub(crate) fn ends_at_once(view: &State, task: &Task) -> bool {
 /// Whether the task matches the job's current version.
 pub(crate) fn is_current(job: &Job, task: &Task) -> bool {
     job.is_current(task.version)
+}
+
+/// Whether the task's successor must run on the same node. `spec` is the job's newest.
+pub(crate) fn is_pinned(view: &State, spec: &JobSpec, task: &Task) -> bool {
+    spec.kind.is_global()
+        || (!spec.allows_fresh_volume() && view.spec_of(task).is_some_and(|own| own.has_local_volume()))
+}
+
+/// When to give up on a task whose node is down. Draining the node ends the wait.
+pub(crate) fn abandon_at(view: &State, spec: &JobSpec, task: &Task) -> Option<Timestamp> {
+    let since = view.lost_since(task)?;
+    Some(if view.node_of(task)?.drain.is_some() { since } else { since.saturating_add(spec.replace_after()) })
+}
+
+/// Whether the drain deadline of the task's node has passed.
+pub(crate) fn is_evicted(view: &State, task: &Task) -> bool {
+    view.node_of(task).is_some_and(|node| node.drain_expired())
 }

@@ -22,12 +22,13 @@ enum Loss {
 }
 
 /// `count` slots to close (SwarmKit's order): unplaced first, then not running, then the last copy
-/// on the most crowded node, then the highest slot.
-pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize) -> BTreeSet<Slot> {
+/// on the most crowded node, then the highest slot. If `checks` is set, a task must pass them to count as running.
+pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize, checks: bool) -> BTreeSet<Slot> {
     if count == 0 {
         return BTreeSet::new();
     }
-    let mut ranked: Vec<(Loss, Option<NodeId>, Slot)> = slots.iter().map(|slot| rank(view, slot)).collect();
+    let mut ranked: Vec<(Loss, Option<NodeId>, Slot)> =
+        slots.iter().map(|slot| rank(view, slot, checks)).collect();
     // Rank each node's replicas, most valuable first. A high rank means a crowded node.
     ranked.sort_unstable_by_key(|(loss, _, slot)| (Reverse(*loss), *slot));
     let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
@@ -46,12 +47,11 @@ pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize) -> BT
     order.into_iter().take(count).map(|(_, _, Reverse(slot))| slot).collect()
 }
 
-fn rank(view: &State, slot: &SlotTasks<'_>) -> (Loss, Option<NodeId>, Slot) {
-    match slot.live() {
-        Some(task) if task.node.is_some() && !is_lost(view, task) => {
-            let running = task.is_up();
-            (if running { Loss::Work } else { Loss::Start }, task.node, slot.id)
-        }
-        Some(_) | None => (Loss::Nothing, None, slot.id),
-    }
+fn rank(view: &State, slot: &SlotTasks<'_>, checks: bool) -> (Loss, Option<NodeId>, Slot) {
+    let placed =
+        slot.tasks.iter().filter(|task| task.is_live() && task.node.is_some() && !is_lost(view, task));
+    let losses = placed
+        .map(|task| (if view.is_available(task, checks) { Loss::Work } else { Loss::Start }, task.node));
+    let (loss, node) = losses.max().unwrap_or((Loss::Nothing, None));
+    (loss, node, slot.id)
 }

@@ -6,11 +6,16 @@ use quorate_model::{
     Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate, quantity,
 };
 
-use crate::{group::Need, ledger::Ledger};
+use crate::{
+    group::{Need, Scope},
+    ledger::Ledger,
+};
 
 /// Details of the excluded nodes, per filter.
 #[derive(Default)]
 struct Tally {
+    /// Nodes other than the one that the task is pinned to.
+    elsewhere: u32,
     down: u32,
     not_eligible: u32,
     pressed: u32,
@@ -39,20 +44,33 @@ pub(crate) fn explain(ledger: &mut Ledger<'_>, need: &Need) -> Explanation {
     for at in 0..total {
         judge(ledger, need, at, &mut tally);
     }
-    Explanation { total, reasons: tally.reasons(need) }
+    let mut reasons = tally.reasons(need);
+    if let (Scope::Only { node, global }, 1..) = (need.class.scope, tally.elsewhere) {
+        let name = ledger.nodes.iter().find(|n| n.id == node).map_or("a removed node", |n| n.name.as_str());
+        let detail = if global {
+            format!("the task belongs on {name}")
+        } else {
+            format!("the task's volume is on {name} (see placement.allowFreshVolume)")
+        };
+        reasons.push(Reason { filter: Filter::Constraint, nodes: tally.elsewhere, detail });
+    }
+    Explanation { total, reasons }
 }
 
 fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
     let index = at as usize;
     let node: &Node = ledger.nodes[index];
     let lacks = |kind: &&quorate_model::RuntimeKind| !node.facts.runtimes.contains_key(*kind);
-    if node.status == NodeStatus::Down {
+    let scope = need.class.scope;
+    if matches!(scope, Scope::Only { node: only, .. } if only != node.id) {
+        tally.elsewhere += 1;
+    } else if node.status == NodeStatus::Down {
         tally.down += 1;
-    } else if !node.eligible {
+    } else if node.is_healthy() && !scope.admits(node) {
         tally.not_eligible += 1;
-    } else if !node.takes_tasks() {
+    } else if !node.is_healthy() {
         tally.pressed += 1;
-        for (condition, text) in &node.facts.conditions {
+        for (condition, text) in node.facts.conditions.iter().filter(|(c, _)| c.is_pressure()) {
             tally.pressures.entry(*condition).or_insert_with(|| text.clone());
         }
     } else if need.class.runtimes.iter().any(|kind| lacks(&kind)) {

@@ -7,48 +7,99 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    ClusterVersion, Constraint, JobId, JobSpec, JobVersion, Resources, RuntimeKind, Strategy, TaskId,
+    ClusterVersion, Constraint, JobId, JobSpec, JobVersion, NodeId, Resources, RuntimeKind, Strategy, Task,
+    TaskId,
 };
 use quorate_state::State;
 
-/// Tasks of one job and version, which have identical requirements.
+/// Tasks of one job and version with equal affinity, which have identical requirements.
 pub(crate) struct Group<'a> {
     pub(crate) job: JobId,
     pub(crate) spec: &'a JobSpec,
     pub(crate) priority: u8,
+    pub(crate) affinity: Affinity<'a>,
     /// Oldest first; never empty.
     pub(crate) tasks: Vec<TaskId>,
 }
 
-/// The groups among `pending`, in the order in which they are served.
-pub(crate) fn collect<'a>(view: &'a State, pending: &[TaskId], now: Timestamp) -> Vec<Group<'a>> {
-    let mut by_version: BTreeMap<(JobId, JobVersion), BTreeSet<TaskId>> = BTreeMap::new();
-    for task in pending.iter().filter_map(|id| view.task(*id)) {
-        if task.is_unplaced() && task.not_before <= now {
-            by_version.entry((task.job, task.version)).or_default().insert(task.id);
+/// What a task's slot means for the choice of its node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Affinity<'a> {
+    pub(crate) scope: Scope,
+    pub(crate) volume_node: Option<NodeId>,
+    pub(crate) failed_on: &'a [NodeId],
+    /// Whether a deployment freed capacity for the task.
+    pub(crate) claims: bool,
+}
+
+/// The nodes that a task may use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    #[default]
+    Any,
+    /// The node of its slot if the job is `global`, or else the node with its volume.
+    Only {
+        node: NodeId,
+        global: bool,
+    },
+    Except(NodeId),
+}
+
+impl Scope {
+    /// Whether a node's status and eligibility allow the task.
+    pub(crate) fn admits(self, node: &quorate_model::Node) -> bool {
+        match self {
+            Self::Any => node.takes_tasks(),
+            Self::Only { node: only, global } => node.id == only && node.takes_pinned_task(global),
+            Self::Except(other) => node.id != other && node.takes_tasks(),
         }
     }
-    let mut groups: Vec<Group<'a>> = by_version
+}
+
+impl<'a> Affinity<'a> {
+    fn of(view: &State, task: &'a Task) -> Self {
+        let global = || view.spec_of(task).is_some_and(|spec| spec.kind.is_global());
+        Self {
+            scope: view.pinned_node(task).map_or(Scope::Any, |node| Scope::Only { node, global: global() }),
+            volume_node: view.volume_node(task),
+            failed_on: task.tracking.failed_on(),
+            claims: task.tracking.claim().is_some(),
+        }
+    }
+
+    /// Outranks the strategy; lower is better. First the node with the data, last the node of the latest failure.
+    pub(crate) fn rank(&self, node: NodeId) -> u32 {
+        let failure = (2..16).zip(self.failed_on).find(|(_, failed)| **failed == node);
+        if self.volume_node == Some(node) { 0 } else { failure.map_or(1, |(rank, _)| rank) }
+    }
+}
+
+/// The groups among `pending`, in the order in which they are served.
+pub(crate) fn collect<'a>(view: &'a State, pending: &[TaskId], now: Timestamp) -> Vec<Group<'a>> {
+    let mut equal: BTreeMap<(JobId, JobVersion, Affinity<'a>), BTreeSet<TaskId>> = BTreeMap::new();
+    for task in pending.iter().filter_map(|id| view.task(*id)) {
+        if task.is_unplaced() && task.not_before <= now && view.awaited_predecessor(task).is_none() {
+            equal.entry((task.job, task.version, Affinity::of(view, task))).or_default().insert(task.id);
+        }
+    }
+    let mut groups: Vec<Group<'a>> = equal
         .into_iter()
-        .filter_map(|((id, version), tasks)| {
-            let job = view.job(id)?;
+        .filter_map(|((job, _, affinity), tasks)| {
             // The priority is the job's newest: raising it must not replace its tasks.
-            let priority = job.spec()?.priority;
-            Some(Group {
-                job: id,
-                spec: job.specs.get(&version)?,
-                priority,
-                tasks: tasks.into_iter().collect(),
-            })
+            let priority = view.job(job)?.spec()?.priority;
+            let spec = view.placement_spec(view.task(*tasks.first()?)?)?;
+            Some(Group { job, spec, priority, affinity, tasks: tasks.into_iter().collect() })
         })
         .collect();
-    groups.sort_by_key(|group| (Reverse(group.priority), group.tasks.first().copied()));
+    groups
+        .sort_by_key(|group| (!group.affinity.claims, Reverse(group.priority), group.tasks.first().copied()));
     groups
 }
 
 /// The requirements that placements do not affect. Groups of one class share their candidate nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Class {
+    pub(crate) scope: Scope,
     pub(crate) runtimes: BTreeSet<RuntimeKind>,
     pub(crate) constraints: Vec<Constraint>,
     /// The spec version that the agent must support.
@@ -82,11 +133,12 @@ impl Need {
         let per_node = spec.placement.max_per_node;
         Self {
             class: Class {
+                scope: group.affinity.scope,
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
                 constraints: spec.placement.constraints.clone(),
-                version: spec.required_version(),
+                version: spec.agent_version(),
             },
-            newest_fields: spec.newest_fields(),
+            newest_fields: spec.newest_agent_fields(),
             cpu_millis: reserve.cpu_millis,
             memory_bytes: reserve.memory_bytes,
             ports: spec.host_ports().collect(),

@@ -5,7 +5,7 @@ use std::{
     rc::Rc,
 };
 
-use quorate_model::{JobId, Node, NodeId, Resources};
+use quorate_model::{JobId, JobSpec, Node, NodeId, Resources, SlotRole};
 use quorate_state::State;
 
 use crate::group::{Class, Need};
@@ -35,6 +35,14 @@ pub(crate) struct Ledger<'a> {
     /// Where a host port is taken; filled when the first group asks for one.
     ports: Option<BTreeMap<(u16, bool), BTreeSet<u32>>>,
     copies: BTreeMap<JobId, BTreeMap<u32, Copies>>,
+}
+
+/// Capacity that is set aside on one node.
+pub(crate) struct Hold {
+    at: u32,
+    resources: Resources,
+    slot: u32,
+    ports: Vec<(u16, bool)>,
 }
 
 /// The load of a fully reserved node.
@@ -67,7 +75,7 @@ impl<'a> Ledger<'a> {
             return known.clone();
         }
         let passes = |node: &Node| {
-            node.takes_tasks()
+            class.scope.admits(node)
                 && class.runtimes.iter().all(|kind| node.facts.runtimes.contains_key(kind))
                 && class.constraints.iter().all(|c| c.holds(node))
                 && node.facts.supports(class.version)
@@ -82,11 +90,15 @@ impl<'a> Ledger<'a> {
     pub(crate) fn copies(&mut self, job: JobId) -> &BTreeMap<u32, Copies> {
         if !self.copies.contains_key(&job) {
             let mut found: BTreeMap<u32, Copies> = BTreeMap::new();
+            let surges =
+                self.view.tasks_of(job).filter(|t| t.tracking.role == SlotRole::Surge && t.is_live());
+            let replaced: BTreeSet<_> = surges.map(|task| task.slot).collect();
             for task in self.view.tasks_of(job).filter(|t| t.holds_resources()) {
                 let Some(at) = task.node.and_then(|node| self.position(node)) else { continue };
                 let copies = found.entry(at).or_default();
                 copies.holding += 1;
-                copies.wanted += u32::from(task.is_live());
+                let leaving = task.tracking.role == SlotRole::Primary && replaced.contains(&task.slot);
+                copies.wanted += u32::from(task.is_live() && !leaving);
             }
             self.copies.insert(job, found);
         }
@@ -120,15 +132,34 @@ impl<'a> Ledger<'a> {
 
     fn find_ports(&self) -> BTreeMap<(u16, bool), BTreeSet<u32>> {
         let mut found: BTreeMap<_, BTreeSet<u32>> = BTreeMap::new();
-        let publishing =
-            self.view.jobs().filter(|j| j.specs.values().any(|s| s.host_ports().next().is_some()));
-        for task in publishing.flat_map(|job| self.view.tasks_of(job.id)).filter(|t| t.holds_resources()) {
-            let Some(at) = task.node.and_then(|node| self.position(node)) else { continue };
-            for port in self.view.spec_of(task).into_iter().flat_map(|s| s.host_ports()) {
+        for (at, node) in (0..).zip(&self.nodes) {
+            for port in self.view.host_ports_on(node.id) {
                 found.entry(port).or_default().insert(at);
             }
         }
         found
+    }
+
+    /// Sets aside as much of what `spec` needs as a node has free.
+    pub(crate) fn hold(&mut self, node: NodeId, spec: &JobSpec) -> Option<Hold> {
+        let at = self.position(node)?;
+        let (free, slots) = (&mut self.free[at as usize], &mut self.free_slots[at as usize]);
+        let (resources, slot) = (free.minus(free.minus(spec.reserve())), u32::from(*slots > 0));
+        *free = free.minus(resources);
+        *slots -= slot;
+        let ports =
+            spec.host_ports().filter(|port| self.ports().entry(*port).or_default().insert(at)).collect();
+        Some(Hold { at, resources, slot, ports })
+    }
+
+    /// Undoes [`Self::hold`].
+    pub(crate) fn release(&mut self, hold: Hold) {
+        let index = hold.at as usize;
+        self.free[index] = self.free[index].plus(hold.resources);
+        self.free_slots[index] += hold.slot;
+        for port in hold.ports {
+            self.ports().entry(port).or_default().remove(&hold.at);
+        }
     }
 
     /// Reserves one task's `need` on the node at a position.

@@ -10,10 +10,12 @@
 //! costs a logarithm and not another scan. Filters that depend on the node
 //! alone (ready, runtime, constraints) are evaluated once per class of groups.
 
+mod claims;
 mod explain;
 mod group;
 mod ledger;
 mod place;
+mod relocation;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -21,8 +23,10 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Explanation, NodeId, TaskId};
 use quorate_state::State;
 
+use claims::Claims;
 use group::Need;
 use ledger::Ledger;
+pub use relocation::Relocation;
 
 /// What one pass decided.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -36,19 +40,38 @@ pub struct Scheduled {
 
 /// Finds nodes for `pending`.
 ///
-/// Skips tasks that are not pending or are still backing off at `now`. Higher priority goes first, then the older
-/// group.
+/// Skips tasks that are not pending, are still backing off at `now`, or wait for their predecessor to stop. Successors
+/// in a deployment go first, then higher priority, then the older group.
 #[must_use]
 pub fn schedule(view: &State, pending: &[TaskId], now: Timestamp) -> Scheduled {
+    schedule_around(view, pending, now, &[])
+}
+
+/// Like [`schedule`], and also keeps the capacity of `vacated`: ended tasks of a deployment that have no successor yet.
+#[must_use]
+pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated: &[TaskId]) -> Scheduled {
     let groups = group::collect(view, pending, now);
     if groups.is_empty() {
         return Scheduled::default();
     }
     let mut ledger = Ledger::new(view);
-    let mut placed = Vec::new();
-    // Nodes only fill up during a pass, so a need that failed once will fail again.
+    let (mut placed, mut unplaced) = (Vec::new(), Vec::new());
+    let mut claims = Claims::new(view);
+    claims.hold(&mut ledger, &view.claimants().map(|task| task.id).collect::<Vec<_>>());
+    claims.hold(&mut ledger, vacated);
+    let (successors, others) = groups.split_at(groups.partition_point(|group| group.affinity.claims));
+    for group in successors {
+        let need = Need::of(view, group);
+        claims.release(&mut ledger, &group.tasks);
+        let left = &group.tasks[place::place(&mut ledger, group, &need, &mut placed)..];
+        if !left.is_empty() {
+            unplaced.push((Arc::new(explain::explain(&mut ledger, &need)), left.to_vec()));
+            claims.hold(&mut ledger, left);
+        }
+    }
+    // From here on nodes only fill up, so a need that failed once will fail again.
     let mut hopeless: BTreeMap<Need, Vec<TaskId>> = BTreeMap::new();
-    for group in &groups {
+    for group in others {
         let need = Need::of(view, group);
         if let Some(waiting) = hopeless.get_mut(&need) {
             waiting.extend(&group.tasks);
@@ -59,12 +82,9 @@ pub fn schedule(view: &State, pending: &[TaskId], now: Timestamp) -> Scheduled {
             hopeless.entry(need).or_default().extend(&group.tasks[done..]);
         }
     }
-    let unplaced = hopeless
-        .into_iter()
-        .map(|(need, mut tasks)| {
-            tasks.sort_unstable();
-            (Arc::new(explain::explain(&mut ledger, &need)), tasks)
-        })
-        .collect();
+    for (need, mut tasks) in hopeless {
+        tasks.sort_unstable();
+        unplaced.push((Arc::new(explain::explain(&mut ledger, &need)), tasks));
+    }
     Scheduled { placed, unplaced }
 }

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, collections::BinaryHeap};
 use quorate_model::{NodeId, Strategy, TaskId};
 
 use crate::{
-    group::{Group, Need},
+    group::{Affinity, Group, Need},
     ledger::Ledger,
 };
 
@@ -20,7 +20,8 @@ pub(crate) fn place(
     let candidates = ledger.candidates(&need.class);
     let taken = ledger.taken_ports(&need.ports);
     let open = |ledger: &Ledger<'_>, at: u32| {
-        (fits(ledger, need, &scores, at) && !taken.contains(&at)).then(|| scores.key(ledger, at))
+        (fits(ledger, need, &scores, at) && !taken.contains(&at))
+            .then(|| scores.key(ledger, &group.affinity, at))
     };
     if let [task] = group.tasks[..] {
         let best = candidates.iter().filter_map(|at| open(ledger, *at)).min();
@@ -36,7 +37,7 @@ pub(crate) fn place(
         take(ledger, group, need, &mut scores, at, *task, placed);
         // The node's host port is now taken, so it cannot run another of these tasks.
         if need.ports.is_empty() && fits(ledger, need, &scores, at) {
-            heap.push(Reverse(scores.key(ledger, at)));
+            heap.push(Reverse(scores.key(ledger, &group.affinity, at)));
         }
     }
     group.tasks.len()
@@ -92,13 +93,15 @@ impl Scores {
     }
 
     /// The smaller the better; the position in the low bits makes it unique and is the last tie-break.
-    fn key(&self, ledger: &Ledger<'_>, at: u32) -> u128 {
+    fn key(&self, ledger: &Ledger<'_>, affinity: &Affinity<'_>, at: u32) -> u128 {
         let index = at as usize;
         let (load, tasks) = (ledger.load[index], ledger.tasks[index]);
         let [first, second, third] = match self.strategy {
             Strategy::Spread => [self.wanted[index], load, tasks],
-            Strategy::Binpack => [u32::MAX - load, u32::MAX - tasks, 0],
+            Strategy::Binpack => [(u32::MAX >> 4) - load, u32::MAX - tasks, 0],
         };
+        let ranked = affinity.volume_node.is_some() || !affinity.failed_on.is_empty();
+        let first = if ranked { affinity.rank(ledger.nodes[index].id) << 28 | first } else { first };
         u128::from(first) << 96 | u128::from(second) << 64 | u128::from(third) << 32 | u128::from(at)
     }
 }

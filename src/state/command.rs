@@ -56,6 +56,8 @@ pub struct Envelope {
     pub request: Option<Request>,
     /// Trace that the request belongs to.
     pub trace: Option<TraceContext>,
+    /// Set if the outcome belongs in the audit log. Needs cluster version 2.
+    pub audit: Option<Arc<crate::pb::AuditContext>>,
     /// The command.
     pub command: Command,
 }
@@ -252,6 +254,8 @@ pub enum Command {
     },
     /// A consistency check. Changes nothing: the managers compute and compare their state digests at this entry.
     MarkState,
+    /// A command defined in `quorate.state.v1`.
+    Operation(crate::Operation),
 }
 
 /// Number of a command in the log: fixed, never reused.
@@ -281,11 +285,12 @@ pub enum CommandKind {
     InitCluster = 51,
     RaiseVersion = 54,
     MarkState = 55,
+    Operation = 64,
 }
 
 impl CommandKind {
     /// All kinds.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::ApplyJob,
         Self::ScaleJob,
         Self::DeleteJob,
@@ -308,6 +313,7 @@ impl CommandKind {
         Self::InitCluster,
         Self::RaiseVersion,
         Self::MarkState,
+        Self::Operation,
     ];
 
     /// The number in the log.
@@ -325,7 +331,7 @@ impl CommandKind {
     /// The cluster version that introduced it.
     #[must_use]
     pub fn since(self) -> ClusterVersion {
-        ClusterVersion::V1
+        if self == Self::Operation { ClusterVersion::V2 } else { ClusterVersion::V1 }
     }
 }
 
@@ -356,6 +362,7 @@ impl Command {
             Self::InitCluster { .. } => CommandKind::InitCluster,
             Self::RaiseVersion { .. } => CommandKind::RaiseVersion,
             Self::MarkState => CommandKind::MarkState,
+            Self::Operation(_) => CommandKind::Operation,
         }
     }
 
@@ -365,6 +372,9 @@ impl Command {
         self.kind().since().max(match self {
             Self::ApplyJob { spec, .. } => spec.required_version(),
             Self::RegisterNode { facts, .. } => facts.required_version(),
+            Self::ReportStatuses { reports, .. } => {
+                reports.iter().map(|report| report.status.required_version()).max().unwrap_or_default()
+            }
             _ => ClusterVersion::V1,
         })
     }
@@ -387,7 +397,7 @@ mod tests {
         let numbers: Vec<u16> = CommandKind::ALL.into_iter().map(CommandKind::number).collect();
         assert_eq!(
             numbers,
-            [1, 2, 3, 4, 5, 16, 17, 18, 19, 20, 21, 22, 23, 24, 32, 33, 48, 49, 50, 51, 54, 55]
+            [1, 2, 3, 4, 5, 16, 17, 18, 19, 20, 21, 22, 23, 24, 32, 33, 48, 49, 50, 51, 54, 55, 64]
         );
         for kind in CommandKind::ALL {
             assert_eq!(CommandKind::from_number(kind.number()), Some(kind));

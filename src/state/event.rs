@@ -28,6 +28,8 @@ pub enum Object {
     Manager(Arc<Manager>),
     /// The cluster's settings.
     Settings(Arc<Settings>),
+    /// A resource of a watched kind.
+    Resource(crate::Stored),
 }
 
 /// One change of one object.

@@ -49,6 +49,14 @@ impl Lab {
         Self { state: State::new(), at, now: Timestamp::from_millis(3_600_000) }
     }
 
+    /// Like [`Self::new`], at the newest cluster version.
+    #[must_use]
+    pub fn newest() -> Self {
+        let mut lab = Self::new();
+        lab.apply(Command::RaiseVersion { version: quorate_model::ClusterVersion::NEWEST });
+        lab
+    }
+
     /// Advances the clock.
     pub fn pass(&mut self, span: Duration) {
         self.now = self.now.saturating_add(span);
@@ -64,6 +72,7 @@ impl Lab {
             actor,
             request: None,
             trace: None,
+            audit: None,
             command,
         })
     }
@@ -162,6 +171,7 @@ pub fn spec(name: &str, kind: JobKind) -> Result<JobSpec, Invalid> {
         volumes: [].into(),
         containers: [(Name::parse("container", "app")?, Box::new(container))].into(),
         task_options: Default::default(),
+        job_options: Default::default(),
     })
 }
 

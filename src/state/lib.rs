@@ -13,17 +13,23 @@
 //! * [`State`] is a handful of persistent maps: a clone is O(1) and serves as
 //!   the view that reconcilers, readers and the snapshot writer use.
 
+pub mod access;
 pub mod apply;
+pub mod ca;
 pub mod command;
 pub mod event;
 #[cfg(feature = "lab")]
 pub mod lab;
+mod operation;
 pub mod outcome;
 pub mod record;
 mod renewal;
 pub mod replacement;
 mod report;
 pub mod request;
+pub mod resource;
+pub mod rollout;
+pub mod secret;
 mod summary;
 pub mod tables;
 mod touched;
@@ -31,8 +37,12 @@ mod touched;
 pub use apply::{Applied, apply};
 pub use command::{Actor, Command, CommandKind, Envelope, NewTasks, Report, Request, SeenTask, TaskOrder};
 pub use event::{Change, Event, Object};
+pub use operation::Operation;
 pub use outcome::{Halt, Receipt, Rejection};
+pub use quorate_proto::state::{self as pb, ErrorKind};
 pub use record::{Builder, Meta, Record};
 pub use replacement::Replacement;
 pub use request::{RequestKey, RequestRecord};
+pub use resource::{Resource, Stored};
 pub use tables::{Position, State};
+pub use touched::Touched;

@@ -45,6 +45,8 @@ pub enum Record {
     Task(Arc<Task>),
     /// A completed request, in order of arrival.
     Request(Arc<RequestRecord>),
+    /// A resource, by kind and key.
+    Resource(crate::Stored),
 }
 
 impl State {
@@ -60,6 +62,7 @@ impl State {
                     .values()
                     .filter_map(|k| self.requests.get(k).cloned().map(Record::Request)),
             )
+            .chain(self.resources.values().flat_map(|table| table.values().cloned().map(Record::Resource)))
     }
 }
 
@@ -115,6 +118,7 @@ impl Builder {
                 }
                 state.put_task(Arc::unwrap_or_clone(task));
             }
+            Record::Resource(stored) => drop(state.put_stored(stored)),
             Record::Request(request) => state.put_request(Arc::unwrap_or_clone(request)),
         }
         Ok(())

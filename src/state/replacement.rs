@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_model::{Job, JobKind, JobSpec, NodeStatus, Task, TaskState};
 
-use crate::State;
+use crate::{State, rollout::SlotHeads};
 
 /// What a slot without a live task gets next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,10 +28,12 @@ impl State {
         task.node.is_some_and(|id| self.node(id).is_none_or(|node| node.status == NodeStatus::Down))
     }
 
-    /// Whether any of a slot's tasks is still stopping on a reachable node.
+    /// Whether any of a slot's tasks is still stopping, so that a successor must wait. A task on a down node counts
+    /// only if its job allows a single instance.
     pub fn is_stopping<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> bool {
         let mut tasks = tasks.into_iter();
-        tasks.any(|t| !t.is_live() && !t.status.state.is_terminal() && !self.is_lost(t))
+        let single = |task: &Task| self.spec_of(task).is_some_and(|spec| spec.single_instance());
+        tasks.any(|t| !t.is_live() && !t.status.state.is_terminal() && (!self.is_lost(t) || single(t)))
     }
 
     /// Decides what replaces `newest`, the latest task of a slot without a live task.
@@ -44,6 +46,18 @@ impl State {
         if !job.is_current(newest.version) {
             return Replacement::AtOnce(0);
         }
+        self.retry(spec, newest)
+    }
+
+    /// Applies the reschedule policy to a task that is no longer live. Never [`Replacement::Wait`].
+    #[must_use]
+    pub fn retry(&self, spec: &JobSpec, newest: &Task) -> Replacement {
+        if self.has_deployments() && spec.runs_at_most_once() {
+            let drained = self.node_of(newest).is_some_and(|node| node.drain_expired());
+            if self.is_lost_work(newest) || (drained && newest.status.state != TaskState::Complete) {
+                return Replacement::GivenUp;
+            }
+        }
         // Losing a node is not the task's fault: no delay, and the failure count is unchanged.
         if self.is_lost_work(newest) {
             return Replacement::AtOnce(newest.attempt);
@@ -52,7 +66,7 @@ impl State {
         if newest.desired >= TaskState::Shutdown {
             return Replacement::AtOnce(0);
         }
-        let batch = matches!(spec.kind, JobKind::Batch { .. });
+        let batch = spec.kind.is_batch();
         if batch && newest.status.state == TaskState::Complete {
             return Replacement::AtOnce(0);
         }
@@ -70,11 +84,14 @@ impl State {
     #[must_use]
     pub fn gives_up(&self, job: &Job, newest: &Task) -> bool {
         let Some(spec) = job.spec().filter(|_| job.status.wants_tasks()) else { return false };
-        let wanted = match spec.kind {
-            JobKind::Service { .. } => true,
-            JobKind::Batch { .. } => newest.slot.0 < spec.kind.width(),
-        };
-        wanted && self.sequel(job, spec, newest) == Replacement::GivenUp
+        if matches!(spec.kind, JobKind::Batch { .. }) && newest.slot.0 >= spec.kind.width() {
+            return false;
+        }
+        let tasks: Vec<&Task> = self.tasks_of_slot(job.id, newest.slot).map(AsRef::as_ref).collect();
+        let primary = SlotHeads::of(&tasks).map_or(newest, |heads| heads.primary);
+        let retried =
+            self.deployment(job).is_some_and(|deployment| primary.changed.0 < deployment.attempt_revision);
+        !retried && self.sequel(job, spec, primary) == Replacement::GivenUp
     }
 
     fn is_lost_work(&self, task: &Task) -> bool {

@@ -50,6 +50,7 @@ impl Command {
             Self::UpdateSettings { .. } => "change the cluster's settings".to_owned(),
             Self::InitCluster { cluster, .. } => format!("initialise cluster {cluster}"),
             Self::RaiseVersion { version } => format!("raise the cluster's version to {version}"),
+            Self::Operation(operation) => operation.summary(),
             Self::MarkState => "check state consistency".to_owned(),
         }
     }

@@ -40,12 +40,17 @@ pub struct State {
     pub(crate) tasks_of_job: OrdMap<(JobId, Slot, TaskId), Arc<Task>>,
     pub(crate) tasks_on_node: OrdMap<(NodeId, TaskId), Arc<Task>>,
     pub(crate) unplaced: OrdSet<TaskId>,
+    /// The unplaced tasks that have a claim on a node's capacity.
+    pub(crate) claimants: OrdSet<TaskId>,
+    /// The tasks that hold host ports.
+    pub(crate) publishing: OrdSet<(NodeId, TaskId)>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
     pub(crate) node_names: OrdMap<Name, NodeId>,
     pub(crate) usage: OrdMap<NodeId, Account>,
     pub(crate) managers: OrdMap<RaftId, Arc<Manager>>,
     pub(crate) requests: OrdMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) request_order: OrdMap<u64, RequestKey>,
+    pub(crate) resources: OrdMap<u32, crate::resource::Table>,
 }
 
 impl State {
@@ -196,6 +201,17 @@ impl State {
         self.unplaced.iter().filter_map(|id| self.tasks.get(id))
     }
 
+    /// The unplaced tasks for which a deployment freed capacity, by number.
+    pub fn claimants(&self) -> impl Iterator<Item = &Arc<Task>> + '_ {
+        self.claimants.iter().filter_map(|id| self.tasks.get(id))
+    }
+
+    /// The host ports that a node's tasks hold, each with whether it is UDP.
+    pub fn host_ports_on(&self, node: NodeId) -> impl Iterator<Item = (u16, bool)> + '_ {
+        let tasks = self.publishing.range((node, TaskId(0))..=(node, TaskId(u64::MAX)));
+        tasks.filter_map(|(_, id)| self.spec_of(self.task(*id)?)).flat_map(|spec| spec.host_ports())
+    }
+
     /// How many tasks wait for a node.
     #[must_use]
     pub fn unplaced_count(&self) -> usize {
@@ -292,6 +308,13 @@ impl State {
         }
         let task = Arc::new(task);
         self.charge(&task, true);
+        if task.tracking.claim().is_some() {
+            if task.is_unplaced() {
+                self.claimants.insert(task.id);
+            } else {
+                self.claimants.remove(&task.id);
+            }
+        }
         if task.is_unplaced() {
             self.unplaced.insert(task.id);
         } else {
@@ -318,7 +341,13 @@ impl State {
     /// Adds a task's reservation to its node's account, or takes it off.
     fn charge(&mut self, task: &Task, add: bool) {
         let (true, Some(node)) = (task.holds_resources(), task.node) else { return };
-        let Some(reserve) = self.spec_of(task).map(|spec| spec.reserve()) else { return };
+        let Some(spec) = self.spec_of(task) else { return };
+        let (reserve, publishes) = (spec.reserve(), spec.host_ports().next().is_some());
+        if publishes && add {
+            self.publishing.insert((node, task.id));
+        } else if publishes {
+            self.publishing.remove(&(node, task.id));
+        }
         let Account { reserved, tasks } = self.account(node);
         let account = if add {
             Account { reserved: reserved.plus(reserve), tasks: tasks.saturating_add(1) }
@@ -333,6 +362,13 @@ impl State {
         self.node_names.insert(node.name.clone(), node.id);
         self.nodes.insert(node.id, node.clone());
         node
+    }
+
+    /// Deletes a node that has no tasks.
+    pub(crate) fn drop_node(&mut self, node: &Node) {
+        self.node_names.remove(&node.name);
+        self.usage.remove(&node.id);
+        self.nodes.remove(&node.id);
     }
 
     pub(crate) fn put_manager(&mut self, manager: Manager) -> Arc<Manager> {

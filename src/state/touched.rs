@@ -1,35 +1,61 @@
-//! Finds the jobs that need reconciling after a state change.
+//! Finds what needs reconciling after a state change.
 
 use std::collections::BTreeSet;
 
 use imbl::ordmap::DiffItem;
-use quorate_model::{JobId, NodeStatus};
+use quorate_model::{JobId, SlotRole, Task};
 
-use crate::State;
+use crate::{State, pb::Deployment};
+
+/// The differences between two states.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Touched {
+    /// The jobs that changed, or whose deployment, tasks or tasks' nodes did.
+    pub jobs: BTreeSet<JobId>,
+    /// Whether a node changed.
+    pub nodes: bool,
+    /// Whether a task released its resources, other than to its successor.
+    pub released: bool,
+}
 
 impl State {
-    /// The jobs that changed since `before`, or whose tasks did. `None` if any job may be affected: a node went down,
-    /// came back or was removed, or the settings changed.
+    /// What changed since `before`. `None` if anything may be affected, because the settings changed.
     ///
     /// The cost is proportional to the change, because structure shared by both states is skipped.
     #[must_use]
-    pub fn touched_since(&self, before: &Self) -> Option<BTreeSet<JobId>> {
-        let judged = before.nodes.diff(&self.nodes).any(|change| match change {
-            DiffItem::Add(_, node) => node.status == NodeStatus::Down,
-            DiffItem::Update { old, new } => old.1.status != new.1.status,
-            DiffItem::Remove(..) => true,
-        });
-        if judged || before.settings() != self.settings() {
+    pub fn touched_since(&self, before: &Self) -> Option<Touched> {
+        if before.settings() != self.settings() {
             return None;
         }
-        let jobs = before.jobs.diff(&self.jobs).map(|change| match change {
-            DiffItem::Add(id, _) | DiffItem::Remove(id, _) | DiffItem::Update { new: (id, _), .. } => *id,
-        });
-        let tasks = before.tasks.diff(&self.tasks).map(|change| match change {
-            DiffItem::Add(_, task) | DiffItem::Remove(_, task) | DiffItem::Update { new: (_, task), .. } => {
-                task.job
-            }
-        });
-        Some(jobs.chain(tasks).collect())
+        let mut touched = Touched::default();
+        for (node, _) in before.nodes.diff(&self.nodes).map(latest) {
+            touched.nodes = true;
+            touched.jobs.extend(self.tasks_on(node).map(|task| task.job));
+        }
+        touched.jobs.extend(before.jobs.diff(&self.jobs).map(|change| latest(change).0));
+        touched.jobs.extend(self.changed_since::<Deployment>(before).iter().map(|d| JobId(d.job_id)));
+        for (id, task) in before.tasks.diff(&self.tasks).map(latest) {
+            touched.jobs.insert(task.job);
+            let ended =
+                task.status.state.is_terminal() && before.task(id).is_some_and(|t| t.holds_resources());
+            touched.released = touched.released || (ended && !self.was_succeeded(task));
+        }
+        Some(touched)
+    }
+
+    fn was_succeeded(&self, task: &Task) -> bool {
+        task.tracking.role == SlotRole::Retired
+            || self
+                .tasks_of_slot(task.job, task.slot)
+                .any(|next| next.is_live() && next.tracking.claim() == task.node)
+    }
+}
+
+/// The key and the last value of a changed entry.
+fn latest<'a, K: Copy, V>(change: DiffItem<'a, 'a, K, V>) -> (K, &'a V) {
+    match change {
+        DiffItem::Add(key, value)
+        | DiffItem::Remove(key, value)
+        | DiffItem::Update { new: (key, value), .. } => (*key, value),
     }
 }

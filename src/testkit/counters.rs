@@ -54,6 +54,19 @@ sometimes! {
     ReportRefused: "a late or doubled report was refused",
     PlacementRefused: "a placement no longer fitted when it was applied",
     HistoryReaped: "an ended task was reaped",
+    UpdateSucceeded: "the deployment of an update succeeded",
+    DeploymentFailed: "a deployment failed and halted",
+    RolledBack: "a deployment was rolled back",
+    CanariesPromoted: "healthy canaries were promoted",
+    Superseded: "a deployment was cancelled",
+    RolloutAdopted: "the cluster version rose during a rollout",
+    LeaderChangedMidDeployment: "the leader was lost right after a rollout step",
+    StartedFirst: "a ready surge task took over its slot",
+    StepRefused: "a stale rollout step was refused",
+    Drained: "a task was stopped on a draining node before the deadline",
+    DrainExpired: "the deadline of a drain passed",
+    NodeRemoved: "a node was removed",
+    GlobalUpdated: "a task of a global job was stopped for a new version",
 }
 
 /// How often each situation occurred.

@@ -21,12 +21,14 @@ use crate::{
 
 /// Minimum debounce delay between passes.
 const QUIET: Duration = Duration::from_millis(2);
+/// Maximum debounce delay, which bounds how long an expensive pass holds up a rollout step.
+const MAX_QUIET: Duration = Duration::from_millis(40);
 /// Maximum interval between passes.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Maximum lost nodes named in a log line. `quorate events` lists all of them.
 const MAX_NAMES: usize = 10;
 /// Pause after a refused or failed proposal, so that a wrong plan cannot spin.
-const AFTER_FAILURE: Duration = Duration::from_millis(50);
+const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
 /// Starts the driver in the term's group.
 pub(super) fn start(core: &Core, term: Term, liveness: Arc<Liveness>, group: &TaskGroup) {
@@ -55,12 +57,15 @@ impl Driver {
         loop {
             let pass = self.plan().await?;
             if pass.commands.is_empty() {
-                let change = applied.wait_for(|now| *now > pass.seen);
-                if let Ok(Err(_)) = tokio::time::timeout(pass.wake_in, change).await {
+                // Limit short passes that produce no commands to a quarter of a core.
+                let quiet = (pass.took * 3).clamp(QUIET, MAX_QUIET);
+                let change = async {
+                    tokio::time::sleep(quiet).await;
+                    applied.wait_for(|now| *now > pass.seen).await.is_ok()
+                };
+                if tokio::time::timeout(pass.wake_in, change).await == Ok(false) {
                     return Ok(());
                 }
-                // Limit passes that produce no commands to a quarter of a core.
-                tokio::time::sleep((pass.took * 3).max(QUIET)).await;
                 continue;
             }
             if !self.propose(pass.commands).await? {
@@ -83,12 +88,14 @@ impl Driver {
             let outcome = passes.pass(&view, now, &silence.overdue);
             let took = clock.monotonic().since(started);
             metrics::scheduler_pass_duration(took);
-            metrics::scheduler_queue_depth(view.unplaced().filter(|task| task.not_before <= now).count());
+            if passes.covered_backlog() {
+                metrics::scheduler_queue_depth(view.unplaced().filter(|task| task.not_before <= now).count());
+            }
             (passes, outcome, view.applied().index, took)
         });
         let (passes, outcome, seen, took) = planned.await.map_err(|_| WriteError::Stopped)?;
         self.passes = passes;
-        let own = outcome.wake_at.map(|at| at.since(now));
+        let own = outcome.wake_at.map(|at| at.since(now).saturating_sub(took));
         let wake_in = [own, next_silence].into_iter().flatten().fold(PERIOD, Duration::min);
         Ok(Pass { commands: outcome.commands, wake_in: wake_in.max(Duration::from_millis(1)), seen, took })
     }
@@ -142,7 +149,7 @@ impl Driver {
             }
         }
         if !whole {
-            self.passes.reset();
+            self.passes.retry();
         }
         Ok(clean)
     }

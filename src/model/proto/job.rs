@@ -25,6 +25,8 @@ impl TryFrom<pb::JobSpec> for JobSpec {
         let job_name = name("name", &value.name, &mut out);
         let kind = match value.kind {
             None => JobKind::Service { replicas: 1 },
+            Some(Kind::Global(_)) => JobKind::Global,
+            Some(Kind::GlobalBatch(_)) => JobKind::GlobalBatch,
             Some(Kind::Service(pb::ServiceSpec { replicas })) => JobKind::Service { replicas },
             Some(Kind::Batch(pb::BatchSpec { completions, parallelism })) => {
                 let completions = completions.max(1);
@@ -44,8 +46,8 @@ impl TryFrom<pb::JobSpec> for JobSpec {
         };
         let placement = placement(value.placement.unwrap_or_default(), &mut out);
         let unspecified = match kind {
-            JobKind::Batch { .. } => RestartCondition::OnFailure,
-            JobKind::Service { .. } => RestartCondition::Any,
+            JobKind::Batch { .. } | JobKind::GlobalBatch => RestartCondition::OnFailure,
+            JobKind::Service { .. } | JobKind::Global => RestartCondition::Any,
         };
         let restart = restart(value.restart, unspecified, &mut out);
         let reschedule = reschedule(value.reschedule, &mut out);
@@ -68,6 +70,7 @@ impl TryFrom<pb::JobSpec> for JobSpec {
             volumes,
             containers,
             task_options: value.task_options.unwrap_or_default(),
+            job_options: value.job_options.unwrap_or_default(),
         };
         spec.normalize();
         Ok(spec)
@@ -98,6 +101,8 @@ impl From<&JobSpec> for pb::JobSpec {
     fn from(value: &JobSpec) -> Self {
         let kind = match value.kind {
             JobKind::Service { replicas } => Kind::Service(pb::ServiceSpec { replicas }),
+            JobKind::Global => Kind::Global(pb::GlobalSpec {}),
+            JobKind::GlobalBatch => Kind::GlobalBatch(pb::GlobalBatchSpec {}),
             JobKind::Batch { completions, parallelism } => {
                 Kind::Batch(pb::BatchSpec { completions, parallelism })
             }
@@ -124,6 +129,7 @@ impl From<&JobSpec> for pb::JobSpec {
             volumes: by_text(&value.volumes),
             containers: by_text(&value.containers),
             task_options: options::if_set(&value.task_options),
+            job_options: options::if_set(&value.job_options),
         }
     }
 }
@@ -136,6 +142,7 @@ impl From<&JobSpec> for TaskSpec {
             ports: by_text(&value.ports),
             restart: Some((&value.restart).into()),
             options: options::if_set(&value.task_options),
+            single_instance: value.single_instance(),
         }
     }
 }

@@ -49,7 +49,7 @@ fn median(reconciler: &dyn Reconciler, lab: &Lab) -> Result<Duration, Box<dyn Er
     let mut spans = Vec::with_capacity(ROUNDS);
     for _ in 0..ROUNDS {
         let start = clock.monotonic();
-        let outcome = reconciler.reconcile(&lab.state, &Tick { now: lab.now, overdue: &[], jobs: None });
+        let outcome = reconciler.reconcile(&lab.state, &Tick::full(lab.now));
         spans.push(clock.monotonic().since(start));
         if !outcome.commands.is_empty() {
             return Err(format!("{} is not settled: {:?}", reconciler.name(), outcome.commands).into());

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use quorate_base::id::ClusterId;
 use quorate_model::{ClusterVersion, Epoch, Manager, RaftId, Revision, Settings};
 
-use crate::{Change, Event, Object, Receipt, Rejection, State, tables::event};
+use crate::{
+    Change, Event, Object, Receipt, Rejection, State,
+    apply::{Edit, Transaction},
+    rollout,
+    tables::event,
+};
 
 pub(super) fn upsert_manager(
     state: &mut State,
@@ -21,6 +26,7 @@ pub(super) fn upsert_manager(
     let change = if known.is_some() { Change::Updated } else { Change::Created };
     let manager = state.put_manager(Manager { changed: at, ..record });
     events.push(event(at, change, Object::Manager(manager)));
+    rollout::refresh_roles(state, at, events);
     Receipt::Done
 }
 
@@ -34,6 +40,7 @@ pub(super) fn remove_manager(
         return Err(Rejection::Gone { what: "manager", id: id.0 });
     };
     events.push(event(at, Change::Deleted, Object::Manager(manager)));
+    rollout::refresh_roles(state, at, events);
     Ok(Receipt::Done)
 }
 
@@ -57,7 +64,7 @@ fn put_settings(state: &mut State, at: Revision, settings: Settings, events: &mu
 
 pub(super) fn raise_version(
     state: &mut State,
-    at: Revision,
+    edit: &Edit,
     version: ClusterVersion,
     events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
@@ -66,7 +73,12 @@ pub(super) fn raise_version(
         return Err(Rejection::ManagerTooOld { manager, follows, version });
     }
     let version = version.max(state.meta.settings.version);
-    put_settings(state, at, Settings { version, ..Settings::clone(&state.meta.settings) }, events);
+    let had_deployments = state.has_deployments();
+    put_settings(state, edit.at, Settings { version, ..Settings::clone(&state.meta.settings) }, events);
+    if state.has_deployments() && !had_deployments {
+        rollout::refresh_roles(state, edit.at, events);
+        rollout::deployment::adopt_rollouts(&mut Transaction { state, edit, events });
+    }
     Ok(Receipt::Done)
 }
 

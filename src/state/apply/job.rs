@@ -4,12 +4,20 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Name, Revision};
 
-use crate::{Change, Event, Object, Receipt, Rejection, State, apply::Edit, tables::event};
+use crate::{
+    Change, Event, Object, Receipt, Rejection, State,
+    apply::{Edit, Transaction},
+    rollout::{
+        deployment,
+        version::{self, Cause},
+    },
+    tables::event,
+};
 
 /// Specifications kept per job, besides those that tasks still run.
 const KEPT_VERSIONS: u32 = 10;
 
-pub(super) fn apply_job(
+pub(crate) fn apply_job(
     state: &mut State,
     edit: &Edit,
     spec: &Arc<JobSpec>,
@@ -19,7 +27,11 @@ pub(super) fn apply_job(
     spec.validate().map_err(Rejection::JobInvalid)?;
     let old = state.job_named(&spec.namespace, &spec.name).cloned();
     check_etag(&spec.namespace, &spec.name, old.as_deref(), expect)?;
-    let Some(old) = old else { return Ok(create(state, edit, spec, events)) };
+    let spec = &crate::secret::pin(state, spec)?;
+    let Some(old) = old else {
+        state.check_dependencies(spec)?;
+        return Ok(create(state, edit, spec, events));
+    };
     refuse_purging(&old)?;
     let Some(stored) = old.spec().cloned() else {
         return Err(Rejection::Gone { what: "job version", id: u64::from(old.version.0) });
@@ -33,13 +45,20 @@ pub(super) fn apply_job(
         });
     }
     let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
-    if spec.written_like(&stored) && (ended || old.status == JobStatus::Active) {
+    // Submitting what a rollback restored acknowledges the rollback, in a version that replaces nothing.
+    let restored = state.deployment(&old).is_some_and(|d| d.rollback_of != 0 && d.version == old.version.0);
+    if spec.written_like(&stored) && !restored && (ended || old.status == JobStatus::Active) {
         return Ok(receipt(&old, false, true));
     }
+    if state.has_deployments() {
+        let spec = version::keep_digests(spec, &stored);
+        return version::submit(&mut Transaction { state, edit, events }, &old, &spec, Cause::Update);
+    }
     let version = old.version.next();
+    let alike = spec.runs_like(&stored) && spec.placement.constraints == stored.placement.constraints;
     // Reset the counts of a finished batch that gets new work, and of a stopped batch that is run again.
     let batch = matches!(spec.kind, JobKind::Batch { .. });
-    let fresh = ended || (batch && old.status == JobStatus::Stopped) || !spec.runs_like(&stored);
+    let fresh = ended || (batch && old.status == JobStatus::Stopped) || !alike;
     let mut job = Job { status: JobStatus::Active, ..with_spec(state, &old, version, spec, edit) };
     if fresh {
         job.same_since = version;
@@ -63,6 +82,12 @@ fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<
         name: spec.name.clone(),
         version,
         same_since: version,
+        also_current: Vec::new(),
+        history: state
+            .has_deployments()
+            .then(|| version::info(state, edit, version, "created"))
+            .into_iter()
+            .collect(),
         specs: [(version, spec.clone())].into(),
         status: JobStatus::Active,
         succeeded: 0,
@@ -77,12 +102,22 @@ fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<
         changed: at,
     });
     events.push(event(at, Change::Created, Object::Job(job.clone())));
+    if state.has_deployments() && !spec.kind.is_batch() {
+        deployment::start(&mut Transaction { state, edit, events }, &job, deployment::Start::INITIAL);
+    }
     receipt(&job, true, false)
 }
 
 /// Adds a version to the job and drops the versions that are no longer needed.
-fn with_spec(state: &State, old: &Job, version: JobVersion, spec: &Arc<JobSpec>, edit: &Edit) -> Job {
-    let used: BTreeSet<JobVersion> = state.tasks_of(old.id).map(|t| t.version).collect();
+pub(crate) fn with_spec(
+    state: &State,
+    old: &Job,
+    version: JobVersion,
+    spec: &Arc<JobSpec>,
+    edit: &Edit,
+) -> Job {
+    let mut used: BTreeSet<JobVersion> = state.tasks_of(old.id).map(|t| t.version).collect();
+    used.extend(state.deployment(old).map(|deployment| JobVersion(deployment.from_version)));
     let oldest = version.0.saturating_sub(KEPT_VERSIONS);
     let mut specs = old.specs.clone();
     specs.retain(|v, _| v.0 > oldest || used.contains(v));
@@ -105,6 +140,13 @@ pub(super) fn scale(
     let Some(stored) = old.spec() else {
         return Err(Rejection::Gone { what: "job version", id: u64::from(old.version.0) });
     };
+    if stored.kind.is_global() {
+        let message = format!(
+            "job {} runs one task per eligible node and cannot be scaled: change its constraints",
+            old.key()
+        );
+        return Err(Rejection::new(crate::ErrorKind::WrongState, message));
+    }
     let JobKind::Service { replicas: current } = stored.kind else {
         return Err(Rejection::NotScalable { namespace: namespace.clone(), name: name.clone() });
     };
@@ -113,6 +155,9 @@ pub(super) fn scale(
     }
     let spec = Arc::new(JobSpec { kind: JobKind::Service { replicas }, ..(**stored).clone() });
     spec.validate().map_err(Rejection::JobInvalid)?;
+    if state.has_deployments() {
+        return version::submit(&mut Transaction { state, edit, events }, &old, &spec, Cause::Scale);
+    }
     let version = old.version.next();
     let job = Job { status: JobStatus::Active, ..with_spec(state, &old, version, &spec, edit) };
     let job = state.put_job(job);
@@ -137,6 +182,7 @@ pub(super) fn delete(
     }
     let edited = edit.stamp(state, (*old).clone());
     let job = put_status(state, edit.at, &edited, status, events);
+    deployment::cancel(&mut Transaction { state, edit, events }, &job, "the job was stopped");
     Ok(receipt(&job, false, false))
 }
 
@@ -167,7 +213,7 @@ pub(super) fn set_status(
 
 pub(super) fn forget(
     state: &mut State,
-    at: Revision,
+    edit: &Edit,
     id: JobId,
     events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
@@ -178,12 +224,13 @@ pub(super) fn forget(
         let why = "only a purged job without tasks is forgotten";
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
     }
+    deployment::prune(&mut Transaction { state, edit, events }, &old, 0);
     state.drop_job(&old);
-    events.push(event(at, Change::Deleted, Object::Job(old)));
+    events.push(event(edit.at, Change::Deleted, Object::Job(old)));
     Ok(Receipt::Done)
 }
 
-fn put_status(
+pub(crate) fn put_status(
     state: &mut State,
     at: Revision,
     old: &Job,
@@ -195,14 +242,14 @@ fn put_status(
     job
 }
 
-fn find(state: &State, namespace: &Name, name: &Name) -> Result<Arc<Job>, Rejection> {
+pub(crate) fn find(state: &State, namespace: &Name, name: &Name) -> Result<Arc<Job>, Rejection> {
     state
         .job_named(namespace, name)
         .cloned()
         .ok_or_else(|| Rejection::JobNotFound { namespace: namespace.clone(), name: name.clone() })
 }
 
-fn check_etag(
+pub(crate) fn check_etag(
     namespace: &Name,
     name: &Name,
     old: Option<&Job>,
@@ -222,14 +269,14 @@ fn check_etag(
     }
 }
 
-fn refuse_purging(job: &Job) -> Result<(), Rejection> {
+pub(crate) fn refuse_purging(job: &Job) -> Result<(), Rejection> {
     if job.status == JobStatus::Purging {
         return Err(Rejection::JobPurging { namespace: job.namespace.clone(), name: job.name.clone() });
     }
     Ok(())
 }
 
-fn receipt(job: &Job, created: bool, unchanged: bool) -> Receipt {
+pub(crate) fn receipt(job: &Job, created: bool, unchanged: bool) -> Receipt {
     let (id, version, edited, status) = (job.id, job.version, job.edited, job.status);
     Receipt::Job { id, version, created, unchanged, edited, status }
 }

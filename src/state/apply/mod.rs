@@ -1,9 +1,9 @@
 //! Applies commands deterministically and atomically.
 
-mod cluster;
-mod job;
-mod node;
-mod task;
+pub(crate) mod cluster;
+pub(crate) mod job;
+pub(crate) mod node;
+pub(crate) mod task;
 
 use std::sync::Arc;
 
@@ -52,17 +52,28 @@ pub fn apply(state: &mut State, at: Position, envelope: &Envelope) -> Applied {
     }
     let mut events = Vec::new();
     let outcome = run(state, at.index, envelope, &mut events);
+    if envelope.audit.is_some() {
+        let edit = &Edit::of(at.index, envelope);
+        crate::access::audit(&mut Transaction { state, edit, events: &mut events }, envelope, &outcome);
+    }
     if let Some(request) = &envelope.request {
         state.remember(&envelope.actor, request, at.index, &outcome);
     }
     Applied { revision: at.index, replayed: false, outcome, events }
 }
 
+/// The state while one command is applied. There is no rollback: check everything before the first write.
+pub(crate) struct Transaction<'a> {
+    pub(crate) state: &'a mut State,
+    pub(crate) edit: &'a Edit,
+    pub(crate) events: &'a mut Vec<Event>,
+}
+
 /// The time, author and trace of an edit.
-struct Edit {
-    at: Revision,
-    by: Arc<str>,
-    trace: Option<TraceContext>,
+pub(crate) struct Edit {
+    pub(crate) at: Revision,
+    pub(crate) by: Arc<str>,
+    pub(crate) trace: Option<TraceContext>,
 }
 
 impl Edit {
@@ -77,7 +88,7 @@ impl Edit {
     }
 
     /// This edit in the form that tasks store.
-    fn of_tasks(&self, state: &State) -> Arc<TaskEdit> {
+    pub(crate) fn of_tasks(&self, state: &State) -> Arc<TaskEdit> {
         Arc::new(TaskEdit { revision: self.at, by: self.by.clone(), at: state.now() })
     }
 }
@@ -106,7 +117,7 @@ fn run(
         Command::SetJobStatus { job, version, status } => {
             job::set_status(state, at, *job, *version, *status, events)
         }
-        Command::ForgetJob { job } => job::forget(state, at, *job, events),
+        Command::ForgetJob { job } => job::forget(state, &Edit::of(at, envelope), *job, events),
         Command::CreateTasks { job, version, groups } => {
             task::create(state, at, *job, *version, groups, events)
         }
@@ -130,7 +141,12 @@ fn run(
         Command::RemoveManager { id } => cluster::remove_manager(state, at, *id, events),
         Command::UpdateSettings { settings } => cluster::update_settings(state, at, settings, events),
         Command::InitCluster { cluster, epoch } => cluster::init(state, *cluster, *epoch),
-        Command::RaiseVersion { version } => cluster::raise_version(state, at, *version, events),
+        Command::RaiseVersion { version } => {
+            cluster::raise_version(state, &Edit::of(at, envelope), *version, events)
+        }
+        Command::Operation(operation) => {
+            operation.apply(&mut Transaction { state, edit: &Edit::of(at, envelope), events })
+        }
         // The consistency check runs outside the state machine.
         Command::MarkState => Ok(Receipt::Done),
     }

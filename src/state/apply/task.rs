@@ -3,12 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{
-    Explanation, Job, JobId, JobKind, JobSpec, JobVersion, Node, NodeId, NodeStatus, Revision, Slot, Task,
-    TaskId, TaskState, TaskStatus,
+    Explanation, Job, JobId, JobKind, JobSpec, JobVersion, Node, NodeId, NodeStatus, Revision, Slot,
+    SlotRole, Task, TaskEdit, TaskId, TaskState, TaskStatus, Tracking,
 };
 
 use crate::{
-    Change, Event, NewTasks, Object, Receipt, Rejection, Report, SeenTask, State, TaskOrder, apply::Edit,
+    Change, Event, NewTasks, Object, Receipt, Rejection, Report, SeenTask, State, TaskOrder,
+    apply::Edit,
+    rollout::{SlotHeads, tracking},
     tables::event,
 };
 
@@ -36,10 +38,15 @@ pub(super) fn create(
     for group in groups {
         for offset in 0..group.count {
             let slot = Slot(group.first.0.saturating_add(offset));
-            if state.tasks_of_slot(job, slot).any(|t| t.is_live()) {
+            let earlier: Vec<&Task> = state.tasks_of_slot(job, slot).map(AsRef::as_ref).collect();
+            if earlier.iter().any(|t| t.is_live()) {
                 continue;
             }
-            let task = new_task(state, at, job, version, slot, group);
+            let heads = SlotHeads::of(&earlier).filter(|_| state.has_deployments());
+            let tracking = heads
+                .map(|heads| tracking::inherit(state, heads, SlotRole::Primary, version, group.attempt))
+                .unwrap_or_default();
+            let task = Task { tracking, ..new_task(state, at, job, version, slot, group) };
             let task = state.put_task(task);
             events.push(event(at, Change::Created, Object::Task(task)));
             count += 1;
@@ -48,7 +55,7 @@ pub(super) fn create(
     Ok(Receipt::Tasks { first, count })
 }
 
-fn new_task(
+pub(crate) fn new_task(
     state: &mut State,
     at: Revision,
     job: JobId,
@@ -75,6 +82,7 @@ fn new_task(
         created_at: now,
         changed: at,
         edit: None,
+        tracking: Tracking::default(),
     }
 }
 
@@ -95,6 +103,7 @@ pub(super) fn assign(
         let status = TaskStatus::by_manager(TaskState::Assigned, state.now());
         let task = state.put_task(Task {
             node: Some(*node),
+            tracking: tracking::observe(state, at, &task, &status),
             status,
             explanation: None,
             changed: at,
@@ -108,9 +117,16 @@ pub(super) fn assign(
 
 /// Returns the task if it still fits the node. This check makes optimistic plans safe, like Nomad's plan applier.
 fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
-    let task = state.task(id).filter(|t| t.is_unplaced())?;
-    let node = state.node(node).filter(|n| n.takes_tasks())?;
-    let spec = state.spec_of(task).filter(|spec| node.facts.supports(spec.required_version()))?;
+    let task = state.task(id).filter(|t| t.is_unplaced() && state.awaited_predecessor(t).is_none())?;
+    let node = state.node(node)?;
+    let spec = state.placement_spec(task).filter(|spec| node.facts.supports(spec.agent_version()))?;
+    let admitted = match state.pinned_node(task) {
+        Some(pinned) => pinned == node.id && node.takes_pinned_task(spec.kind.is_global()),
+        None => node.takes_tasks(),
+    };
+    if !admitted || (state.has_deployments() && spec.placement.violated_by(node).is_some()) {
+        return None;
+    }
     let free = node.facts.allocatable().minus(state.usage(node.id));
     (spec.reserve().fits(free)
         && ports_free(state, node, spec)
@@ -120,12 +136,7 @@ fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
 
 fn ports_free(state: &State, node: &Node, spec: &JobSpec) -> bool {
     let wanted: BTreeSet<_> = spec.host_ports().collect();
-    wanted.is_empty()
-        || !state
-            .tasks_on(node.id)
-            .filter(|t| t.holds_resources())
-            .filter_map(|t| state.spec_of(t))
-            .any(|other| other.host_ports().any(|port| wanted.contains(&port)))
+    wanted.is_empty() || !state.host_ports_on(node.id).any(|port| wanted.contains(&port))
 }
 
 fn below_max_per_node(state: &State, node: &Node, task: &Task, spec: &JobSpec) -> bool {
@@ -133,7 +144,17 @@ fn below_max_per_node(state: &State, node: &Node, task: &Task, spec: &JobSpec) -
     most == 0 || state.tasks_on(node.id).filter(|t| t.job == task.job && t.holds_resources()).count() < most
 }
 
-/// Raises the desired state. A task without a node ends at once: nobody else will report it.
+/// The task with a higher desired state. A task without a node ends at once: nobody else will report it.
+pub(crate) fn with_desired(old: &Task, desired: TaskState, edit: &Arc<TaskEdit>) -> Task {
+    let mut task = Task { desired, changed: edit.revision, edit: Some(edit.clone()), ..old.clone() };
+    if task.node.is_none() && desired >= TaskState::Shutdown && !task.status.state.is_terminal() {
+        task.status = TaskStatus::by_manager(TaskState::Shutdown, edit.at);
+        task.explanation = None;
+    }
+    task
+}
+
+/// Raises the desired state.
 pub(super) fn set_desired(
     state: &mut State,
     edit: &Edit,
@@ -155,12 +176,7 @@ pub(super) fn set_desired(
             refused.push(*id);
             continue;
         };
-        let mut task = Task { desired, changed: at, edit: Some(stamp.clone()), ..(*old).clone() };
-        if task.node.is_none() && desired >= TaskState::Shutdown && !task.status.state.is_terminal() {
-            task.status = TaskStatus::by_manager(TaskState::Shutdown, state.now());
-            task.explanation = None;
-        }
-        let task = state.put_task(task);
+        let task = state.put_task(with_desired(&old, desired, &stamp));
         events.push(event(at, Change::Updated, Object::Task(task)));
         changed += 1;
     }
@@ -231,7 +247,7 @@ pub(super) fn report(
 }
 
 /// Writes a status and, if it is terminal, updates the job's counts.
-pub(super) fn write_status(
+pub(crate) fn write_status(
     state: &mut State,
     at: Revision,
     old: &Task,
@@ -239,7 +255,8 @@ pub(super) fn write_status(
     events: &mut Vec<Event>,
 ) {
     let ended = !old.status.state.is_terminal() && status.state.is_terminal();
-    let task = state.put_task(Task { status, changed: at, ..old.clone() });
+    let tracking = tracking::observe(state, at, old, &status);
+    let task = state.put_task(Task { status, tracking, changed: at, ..old.clone() });
     events.push(event(at, Change::Updated, Object::Task(task.clone())));
     if ended && let Some(job) = state.job(task.job).cloned() {
         count_end(state, at, &job, &task, events);
@@ -247,8 +264,12 @@ pub(super) fn write_status(
 }
 
 fn count_end(state: &mut State, at: Revision, job: &Job, task: &Task, events: &mut Vec<Event>) {
-    let batch = job.spec().is_some_and(|s| matches!(s.kind, JobKind::Batch { .. }));
-    let done = batch && task.status.state == TaskState::Complete;
+    let counts = job.spec().is_some_and(|spec| match spec.kind {
+        // A node can return with the success of a task that was replaced.
+        JobKind::Batch { completions, .. } => job.succeeded < completions || !state.has_deployments(),
+        kind => kind.is_batch(),
+    });
+    let done = counts && task.status.state == TaskState::Complete;
     let failed = task.status.state.is_failure();
     if !job.is_current(task.version) || (!done && !failed) {
         return;

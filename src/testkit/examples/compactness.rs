@@ -33,6 +33,7 @@ fn bytes(lab: &Lab, command: &Command) -> usize {
         actor: Actor::User(Arc::from("lab")),
         request: None,
         trace: None,
+        audit: None,
         command: command.clone(),
     };
     encode_batch(&[envelope], ClusterVersion::NEWEST).len()

@@ -15,7 +15,17 @@ fn check(step: &Step<'_>) -> Verdict {
         let (Change::Created, Object::Task(task)) = (event.change, &event.object) else { continue };
         let Some((version, at)) = step.journal.failed.get(&(task.job, task.slot)) else { continue };
         // Check the latest predecessor, which may since have succeeded, been stopped or lost its node.
-        let newest = step.before.tasks_of_slot(task.job, task.slot).next_back();
+        let newest = step
+            .before
+            .tasks_of_slot(task.job, task.slot)
+            .rfind(|old| old.tracking.role == task.tracking.role);
+        // A deployment that starts or resumes gives a fresh attempt, as does a first surge task or a reopened global slot.
+        let deployment = step.after.job(task.job).and_then(|job| step.after.deployment(job));
+        let global = step.after.spec_of(task).is_some_and(|spec| spec.kind.is_global());
+        let first = global || step.journal.surges.contains(&task.id);
+        if newest.map_or(first, |old| deployment.is_some_and(|d| d.attempt_revision > old.changed.0)) {
+            continue;
+        }
         let same = newest.is_none_or(|old| {
             let failed = matches!(old.status.state, TaskState::Failed | TaskState::Rejected);
             failed && old.desired <= TaskState::Running && old.version == *version

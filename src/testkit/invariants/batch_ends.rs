@@ -18,6 +18,11 @@ fn check(step: &Step<'_>) -> Verdict {
         return Ok(());
     };
     let Some(job) = step.before.job(*job) else { return Ok(()) };
+    if job.spec().is_some_and(|spec| spec.kind == JobKind::GlobalBatch) {
+        return ensure(*status == JobStatus::Failed || job.succeeded > 0, || {
+            format!("{} completed without a run", job.key())
+        });
+    }
     let Some(JobKind::Batch { completions, .. }) = job.spec().map(|spec| spec.kind) else {
         return Err(format!("{} is not a batch but became {}", job.key(), status.as_str()));
     };

@@ -23,6 +23,10 @@ fn check(step: &Step<'_>) -> Verdict {
             for port in spec.host_ports() {
                 ensure(ports.insert(port), || format!("port {} of {} is taken twice", port.0, node.name))?;
             }
+            // A later version may have raised the limit.
+            if state.has_deployments() && state.job(task.job).is_some_and(|job| job.version != task.version) {
+                continue;
+            }
             let (count, max) = copies.entry((task.job, task.version)).or_default();
             (*count, *max) = (*count + 1, spec.placement.max_per_node);
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{Job, JobKind, JobStatus, Slot, Task, TaskState};
-use quorate_state::State;
+use quorate_state::{State, rollout::SlotHeads};
 
 use super::{Invariant, Scene, Verdict, ensure};
 
@@ -16,6 +16,13 @@ fn check(scene: &Scene<'_>) -> Verdict {
     for job in scene.state.jobs() {
         let Some(spec) = job.spec() else { return Err(format!("{} has no specification", job.key())) };
         match (job.status, spec.kind) {
+            _ if !scene.state.unmet_dependencies(job).is_empty() => {}
+            (JobStatus::Active, JobKind::Global) => {
+                service(scene.state, job, scene.state.desired_count(job))?
+            }
+            (JobStatus::Active | JobStatus::Complete, JobKind::GlobalBatch) => {
+                global_batch(scene.state, job)?
+            }
             (JobStatus::Active, JobKind::Service { replicas }) => service(scene.state, job, replicas)?,
             (JobStatus::Active, JobKind::Batch { .. }) => batch(scene.state, job)?,
             (_, _) => {}
@@ -30,13 +37,29 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
     ensure(slots.len() == replicas as usize, || {
         format!("{} wants {replicas} slots and has {slots:?}", job.key())
     })?;
-    let newest = |slot: &Slot| state.tasks_of_slot(job.id, *slot).next_back();
-    // A rollout halts if a new task fails permanently or cannot be placed. Old tasks keep running.
-    let halted = slots.iter().filter_map(newest).any(|t| {
-        let failed = !t.is_live() && t.status.state.is_failure();
-        job.is_current(t.version) && (failed || waits(t))
+    let heads = |slot: &Slot| {
+        SlotHeads::of(&state.tasks_of_slot(job.id, *slot).map(AsRef::as_ref).collect::<Vec<_>>())
+    };
+    let heads: Vec<SlotHeads<'_>> = slots.iter().filter_map(heads).collect();
+    let pinned = |task: &Task| state.spec_of(task).is_some_and(|spec| spec.stays_on_node());
+    let unsuitable = |task: &Task| {
+        state
+            .node_of(task)
+            .zip(job.spec())
+            .is_some_and(|(node, spec)| node.drain.is_some() || spec.placement.violated_by(node).is_some())
+    };
+    // A rollout or move halts if a task fails permanently, cannot be placed or cannot leave its node.
+    let halted = heads.iter().flat_map(|heads| heads.surge.into_iter().chain([heads.primary])).any(|t| {
+        let stuck = unsuitable(t) && (pinned(t) || state.fencing_delay(t).is_some());
+        stuck || !t.is_live() || waits(t)
     });
-    for task in slots.iter().filter_map(newest) {
+    let open = state.deployment(job).filter(|deployment| deployment.is_open());
+    let stated = open
+        .and_then(|deployment| deployment.progress.as_ref())
+        .is_some_and(|p| p.waiting.contains("cannot move"));
+    ensure(open.is_none() || halted || stated, || format!("nothing holds up {open:?}"))?;
+    for task in heads.iter().map(|heads| heads.primary) {
+        ensure(!unsuitable(task) || halted, || format!("{} did not move: {task:?}", job.key()))?;
         let ended = task.status.state.is_terminal() && gives_up(job, task);
         let runs = task.is_live() && task.status.state == TaskState::Running;
         ensure(ended || runs || waits(task), || format!("{} neither runs nor waits: {task:?}", job.key()))?;
@@ -49,7 +72,7 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
 
 /// Whether the job's policy leaves a slot empty after such an end.
 fn gives_up(job: &Job, task: &Task) -> bool {
-    let Some(spec) = job.spec() else { return false };
+    let Some(spec) = job.rules_for(task.version) else { return false };
     let covered = spec.restart.covers(task.status.state.is_failure());
     let more = spec.reschedule.allows(task.attempt.saturating_add(1));
     task.desired < TaskState::Shutdown && !(covered && more)
@@ -57,6 +80,17 @@ fn gives_up(job: &Job, task: &Task) -> bool {
 
 fn waits(task: &Task) -> bool {
     task.is_unplaced() && task.explanation.is_some()
+}
+
+/// Each eligible node has run a global batch, or cannot.
+fn global_batch(state: &State, job: &Job) -> Verdict {
+    for node in state.nodes().filter(|node| state.hosts(job, node)) {
+        let task = state.tasks_of_slot(job.id, Slot(node.id.0)).next_back();
+        let done =
+            task.is_some_and(|t| job.is_current(t.version) && (waits(t) || t.status.state.is_terminal()));
+        ensure(done, || format!("{} has not run on {}: {task:?}", job.key(), node.name))?;
+    }
+    Ok(())
 }
 
 /// A batch may still be active only if its tasks cannot be placed.

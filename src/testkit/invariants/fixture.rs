@@ -107,6 +107,7 @@ impl Case {
             actor: Actor::User("test".into()),
             request: None,
             trace: None,
+            audit: None,
             command,
         };
         let applied = self.lab.push(&envelope);

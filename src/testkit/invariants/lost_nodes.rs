@@ -1,6 +1,6 @@
-//! Healthy nodes are ready, and lost nodes have no live tasks.
+//! Healthy nodes are ready, and lost nodes have no live tasks unless their job asks to wait.
 
-use quorate_model::NodeStatus;
+use quorate_model::{JobKind, NodeStatus, Task};
 
 use super::{Invariant, Scene, Step, Verdict, ensure};
 
@@ -22,7 +22,16 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
         return Ok(());
     }
     for (node, _) in step.journal.down_since.iter().filter(|(_, since)| due(**since)) {
-        let left = step.after.tasks_on(*node).find(|t| t.is_live());
+        let waits = |task: &Task| {
+            let specs = step.after.job(task.job).into_iter().flat_map(|job| job.specs.range(task.version..));
+            specs.map(|(_, spec)| spec).any(|spec| {
+                spec.runs_at_most_once()
+                    || spec.kind == JobKind::GlobalBatch
+                    || spec.keeps_returning_task()
+                    || !spec.replace_after().is_zero()
+            })
+        };
+        let left = step.after.tasks_on(*node).find(|t| t.is_live() && !waits(t));
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 mod acknowledged_jobs;
 mod agent_fencing;
+mod availability;
 mod back_off;
 mod batch_ends;
 mod capacity;
@@ -90,7 +91,8 @@ impl Invariant {
 }
 
 /// All of them.
-pub const ALL: [Invariant; 23] = [
+pub const ALL: [Invariant; 24] = [
+    availability::INVARIANT,
     acknowledged_jobs::INVARIANT,
     back_off::INVARIANT,
     batch_ends::INVARIANT,

@@ -17,7 +17,7 @@ fn check(step: &Step<'_>) -> Verdict {
         };
         let forward = new.status.state >= old.status.state && new.desired >= old.desired;
         let ended = !old.status.state.is_terminal() || new.status.state == old.status.state;
-        let fixed = (old.node.is_none() || old.node == new.node)
+        let fixed = (step.after.node_of(old).is_none() || old.node == new.node)
             && (old.job, old.version, old.slot, old.attempt) == (new.job, new.version, new.slot, new.attempt);
         ensure(forward && ended && fixed, || format!("{old:?} became {new:?}"))?;
     }

@@ -1,7 +1,9 @@
-//! Tasks are orphaned only after their node has been down for the configured time.
+//! Tasks are orphaned only after their node has been down for the configured time. A purge need not wait, and a
+//! single-instance task waits for its fencing delay instead.
 
 use std::time::Duration;
 
+use quorate_model::JobStatus;
 use quorate_state::{Command, Receipt};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -23,8 +25,10 @@ fn check(step: &Step<'_>) -> Verdict {
     else {
         return Ok(());
     };
-    let min = step.before.settings().orphan_after.saturating_sub(SKEW);
     for task in tasks.iter().filter(|id| !refused.contains(id)).filter_map(|id| step.before.task(*id)) {
+        let purged = step.before.job(task.job).is_some_and(|job| job.status == JobStatus::Purging);
+        let usual = if purged { Duration::ZERO } else { step.before.settings().orphan_after };
+        let min = step.before.fencing_delay(task).unwrap_or(usual).saturating_sub(SKEW);
         let since = task.node.and_then(|node| step.journal.down_since.get(&node)).copied();
         let lost = since.map(|since| Duration::from_millis(step.now_ms.saturating_sub(since)));
         ensure(lost >= Some(min), || format!("{} counts as gone after {lost:?}: {task:?}", task.id))?;

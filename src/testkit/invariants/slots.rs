@@ -1,8 +1,9 @@
-//! A slot has at most one live task, and at most one running container unless a node was marked down.
+//! A slot has at most one live task per role, and one running container apart from surge tasks and lost nodes.
+//! Single-instance tasks never overlap.
 
 use std::collections::BTreeMap;
 
-use quorate_model::TaskState;
+use quorate_model::{SlotRole, TaskState};
 
 use super::{Invariant, Scene, Step, Verdict, ensure};
 
@@ -16,10 +17,15 @@ pub(super) const INVARIANT: Invariant = Invariant {
 fn one_wanted(step: &Step<'_>) -> Verdict {
     let mut seen = BTreeMap::new();
     for task in step.after.tasks().filter(|t| t.is_live()) {
-        let other = seen.insert((task.job, task.slot), task.id);
+        let other = seen.insert((task.job, task.slot, task.tracking.role == SlotRole::Surge), task.id);
         ensure(other.is_none(), || {
             format!("slot {} of job {} has {other:?} and {}", task.slot, task.job, task.id)
         })?;
+    }
+    let mut placed = BTreeMap::new();
+    for task in step.after.tasks().filter(|t| t.holds_resources() && step.after.fencing_delay(t).is_some()) {
+        let other = placed.insert((task.job, task.slot), task.id);
+        ensure(other.is_none(), || format!("the single instance {other:?} may overlap with {}", task.id))?;
     }
     Ok(())
 }
@@ -28,6 +34,7 @@ fn one_running(scene: &Scene<'_>) -> Verdict {
     let mut seen = BTreeMap::new();
     let running =
         scene.agents.iter().flat_map(|a| a.containers.iter().map(move |(task, c)| (&a.name, task, c)));
+    let running = running.filter(|(_, task, _)| !scene.journal.surges.contains(task));
     for (agent, task, container) in running.filter(|(_, _, c)| c.phase == TaskState::Running && !c.node_lost)
     {
         let other = seen.insert((container.job, container.slot), (task, agent));

@@ -1,6 +1,6 @@
 //! A task on a healthy node is stopped only for a reason in the state, never because of an election.
 
-use quorate_model::{Job, JobKind, Task, TaskState};
+use quorate_model::{Job, JobKind, SlotRole, Task, TaskState};
 use quorate_state::{Command, State};
 
 use super::{Invariant, Scene, Step, Verdict, ensure};
@@ -23,8 +23,10 @@ fn check_kills(scene: &Scene<'_>) -> Verdict {
 }
 
 fn check_orders(step: &Step<'_>) -> Verdict {
-    let Command::SetDesired { tasks, .. } = &step.envelope.command else { return Ok(()) };
-    for old in tasks.iter().filter_map(|id| step.before.task(*id)).filter(|t| t.is_live()) {
+    if !matches!(step.envelope.command, Command::SetDesired { .. } | Command::Operation(_)) {
+        return Ok(());
+    }
+    for old in step.before.tasks().filter(|t| t.is_live()) {
         let stopped = step.after.task(old.id).is_some_and(|t| t.desired >= TaskState::Shutdown);
         ensure(!stopped || has_reason(step, old), || {
             format!("{} was stopped for no reason: {old:?}", old.id)
@@ -42,11 +44,24 @@ fn has_reason(step: &Step<'_>, task: &Task) -> bool {
         || node_lost
         || recent(step.journal.last_edit.get(&job.id))
         || is_surplus(step.before, job, task)
+        || must_leave(step.before, job, task)
+        || step.journal.last_maintenance.is_some_and(|at| at + 100 >= step.now_ms)
+}
+
+/// Whether its node no longer suits it, or another task shares its slot.
+fn must_leave(state: &State, job: &Job, task: &Task) -> bool {
+    let (Some(spec), Some(node)) = (job.spec(), state.node_of(task)) else { return true };
+    let copies = state.tasks_on(node.id).filter(|t| t.job == job.id && t.is_live()).count();
+    node.drain.is_some()
+        || spec.placement.violated_by(node).is_some()
+        || (1..copies).contains(&(spec.placement.max_per_node as usize))
+        || state.tasks_of_slot(job.id, task.slot).any(|t| t.tracking.role == SlotRole::Surge)
 }
 
 fn is_surplus(state: &State, job: &Job, task: &Task) -> bool {
     let Some(spec) = job.spec() else { return true };
     match spec.kind {
+        JobKind::Global | JobKind::GlobalBatch => false,
         JobKind::Service { replicas } => {
             let open = state.tasks_of(job.id).filter(|t| t.desired < TaskState::Remove).map(|t| t.slot);
             let open: std::collections::BTreeSet<_> = open.collect();

@@ -8,7 +8,7 @@ use quorate_state::Report;
 
 use super::{
     World,
-    queue::{Assignment, Body, Downlink, Event, Uplink},
+    queue::{Assignment, Body, Defect, Downlink, Event, Uplink},
 };
 use crate::{counters::Sometimes, generate};
 
@@ -57,6 +57,7 @@ pub struct TaskEntry {
     /// Number of the newest acknowledged report.
     pub acked: u64,
     pub(super) batch: bool,
+    pub(super) defect: Option<Defect>,
 }
 
 /// A container.

@@ -171,7 +171,7 @@ impl World {
         let overdue = self.overdue(term, &view);
         let clock = self.leader_clock(term);
         let Some(leader) = self.leader_of(term) else { return };
-        let Outcome { commands, wake_at } = leader.passes.pass(&view, clock, &overdue);
+        let Outcome { commands, wake_at, .. } = leader.passes.pass(&view, clock, &overdue);
         self.counters.record_if(stale && !commands.is_empty(), Sometimes::CutOffLeaderPlanned);
         if let Some(leader) = self.leader_of(term) {
             leader.busy = commands.len();
@@ -193,7 +193,7 @@ impl World {
             if applied.outcome.as_ref().is_ok_and(Receipt::is_whole) {
                 return;
             }
-            leader.passes.reset();
+            leader.passes.retry();
         }
     }
 

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_model::{JobKind, NodeId, NodeStatus, TaskId, TaskState, Term};
+use quorate_model::{NodeFacts, NodeId, NodeStatus, TaskId, TaskState, Term};
 use quorate_state::{Applied, Command, Receipt, Report, State};
 
 use super::{
     World,
-    queue::{Assignment, Body, Downlink, Event, ReplyTo, Uplink},
+    queue::{Assignment, Body, Defect, Downlink, Event, ReplyTo, Uplink},
 };
 
 /// Time for a set to be applied and shown by a heartbeat, in milliseconds.
@@ -76,7 +76,7 @@ impl World {
         let known = view.node_named(&self.agents[agent].name).filter(|node| {
             node.status == NodeStatus::Ready
                 && node.agent == self.agents[agent].identity()
-                && node.facts == self.agents[agent].facts
+                && node.facts == self.facts(agent, &view)
         });
         match known.map(|node| node.id) {
             Some(node) => self.welcome(term, agent, node),
@@ -84,11 +84,16 @@ impl World {
         }
     }
 
+    fn facts(&self, agent: usize, view: &State) -> NodeFacts {
+        self.agents[agent].facts.clone().limited_to(view.settings().version)
+    }
+
     fn register(&mut self, term: Term, agent: usize, conn: u64) {
+        let view = self.view(term);
         let command = Command::RegisterNode {
             name: self.agents[agent].name.clone(),
             agent: self.agents[agent].identity(),
-            facts: Arc::new(self.agents[agent].facts.clone()),
+            facts: Arc::new(self.facts(agent, &view)),
         };
         if let Some(link) = self.link_of(term, agent) {
             link.registering = true;
@@ -126,6 +131,11 @@ impl World {
 
     fn take_reports(&mut self, term: Term, agent: usize, reports: Vec<Report>) {
         let Some(node) = self.link_of(term, agent).and_then(|l| l.node) else { return };
+        let version = self.view(term).settings().version;
+        let reports: Vec<_> = reports
+            .into_iter()
+            .map(|r| Report { task: r.task, status: r.status.limited_to(version) })
+            .collect();
         let marks = reports.iter().map(|r| (r.task, r.status.seq)).collect();
         let delay = self.rng.between(2, 30);
         self.propose(
@@ -165,10 +175,16 @@ impl World {
         let open: Vec<(usize, u64, NodeId)> =
             leader.links.iter().filter_map(|(agent, l)| Some((*agent, l.conn, l.node?))).collect();
         for (agent, conn, node) in open {
+            let Some(record) = view.node(node) else {
+                self.send_to_agent(term, agent, Body::Refusal);
+                self.leader_of(term).and_then(|leader| leader.links.remove(&agent));
+                continue;
+            };
             self.send_set(term, agent, node, &view);
             // Marked down while its session lives: a lease that ran out before the agent came back.
-            let down = view.node(node).is_some_and(|n| n.status == NodeStatus::Down);
-            if down && self.link_of(term, agent).is_some_and(|l| !l.registering) {
+            let down = record.status == NodeStatus::Down;
+            let upgraded = !record.facts.supports(view.settings().version);
+            if (down || upgraded) && self.link_of(term, agent).is_some_and(|l| !l.registering) {
                 self.register(term, agent, conn);
             }
         }
@@ -215,7 +231,14 @@ fn wanted(view: &State, node: NodeId) -> BTreeMap<TaskId, TaskState> {
 
 fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {
     let record = view.task(task)?;
-    let batch = matches!(view.spec_of(record)?.kind, JobKind::Batch { .. });
+    let spec = view.spec_of(record)?;
+    let defect = match spec.containers.values().next()?.image.as_deref()? {
+        "app:missing" => Some(Defect::Missing),
+        "app:crash" => Some(Defect::Crashes),
+        "app:unready" => Some(Defect::NeverReady),
+        _ => None,
+    };
+    let batch = spec.kind.is_batch();
     let (observed, seq) = (record.status.state, record.status.seq);
-    Some(Assignment { task, job: record.job, slot: record.slot, desired, observed, seq, batch })
+    Some(Assignment { task, job: record.job, slot: record.slot, desired, observed, seq, batch, defect })
 }

@@ -17,6 +17,10 @@ pub struct Profile {
     pub(super) failing: f64,
     /// Mean time between faults, in milliseconds.
     pause_ms: u64,
+    /// Probability that the leader is lost right after a rollout step.
+    pub(super) step_kills_leader: f64,
+    /// When the cluster version is raised, in milliseconds.
+    pub(super) upgrade_ms: u64,
 }
 
 impl Profile {
@@ -31,6 +35,8 @@ impl Profile {
             disk_emptied: weight(1),
             failing: weight(3) as f64 * 0.05,
             pause_ms: 500 + weight(6) * 600,
+            step_kills_leader: weight(3) as f64 * 0.03,
+            upgrade_ms: weight(12).saturating_sub(7) * 12_000,
         }
     }
 }

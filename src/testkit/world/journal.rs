@@ -1,9 +1,11 @@
 //! History that the simulator records for the invariants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::id::RequestId;
-use quorate_model::{JobId, JobVersion, Name, NodeId, NodeStatus, Slot, Task, TaskId, TaskState, Term};
+use quorate_model::{
+    JobId, JobVersion, Name, NodeId, NodeStatus, Slot, SlotRole, Task, TaskId, TaskState, Term,
+};
 use quorate_state::{Applied, Change, Command, Envelope, Object, Receipt, Rejection, State};
 
 /// The world's own records.
@@ -33,6 +35,10 @@ pub struct Journal {
     pub fence_violation: Option<String>,
     /// Set if a container was killed while its task was live on that node.
     pub killed_in_error: Option<String>,
+    /// The tasks that were created to run beside another of their slot.
+    pub surges: BTreeSet<TaskId>,
+    /// When an operator last changed a node or the cluster version, in milliseconds.
+    pub last_maintenance: Option<u64>,
     purges: BTreeMap<Name, Purges>,
     pub(super) connections: u64,
     pub(super) tokens: u64,
@@ -58,6 +64,9 @@ impl Journal {
         }
         let by_user = envelope.request.is_some();
         for event in &applied.events {
+            if by_user && matches!(event.object, Object::Node(_) | Object::Settings(_)) {
+                self.last_maintenance = Some(now);
+            }
             match &event.object {
                 Object::Node(node) if node.status == NodeStatus::Down => {
                     self.last_down.insert(node.id, u64::MAX);
@@ -76,12 +85,15 @@ impl Journal {
                     self.last_edit.insert(job.id, now);
                 }
                 Object::Task(task) => self.record_end(now, event.change, task),
-                Object::Job(_) | Object::Manager(_) | Object::Settings(_) => {}
+                Object::Job(_) | Object::Manager(_) | Object::Settings(_) | Object::Resource(_) => {}
             }
         }
     }
 
     fn record_end(&mut self, now: u64, change: Change, task: &Task) {
+        if task.tracking.role == SlotRole::Surge {
+            self.surges.insert(task.id);
+        }
         let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
         if change == Change::Updated && failed && task.desired <= TaskState::Running {
             self.failed.insert((task.job, task.slot), (task.version, now));

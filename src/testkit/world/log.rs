@@ -22,6 +22,7 @@ impl World {
             actor: Actor::Manager(Name::default_namespace()),
             request: None,
             trace: None,
+            audit: None,
             command,
         });
         self.at(delay, Event::Commit { term, envelope, reply_to });
@@ -78,6 +79,12 @@ impl World {
             self.answered(term, reply_to, &applied);
         }
         self.wake_leader();
+        let step = envelope.fence.is_some() && matches!(envelope.command, Command::Operation(_));
+        if step && !self.healed() && self.rng.chance(self.profile.step_kills_leader) {
+            self.counters.record(Sometimes::LeaderChangedMidDeployment);
+            let cut_off = self.rng.chance(0.3);
+            self.lose_leader(cut_off);
+        }
     }
 
     /// Notifies the controller and dispatcher of a new state.

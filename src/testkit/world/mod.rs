@@ -10,6 +10,7 @@ mod faults;
 mod journal;
 mod log;
 mod observe;
+mod operators;
 mod queue;
 mod runtime;
 mod users;
@@ -36,7 +37,7 @@ pub const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 /// Length of the phase with faults, in milliseconds.
 const SAFETY_MS: u64 = 60_000;
 /// Time allowed for convergence, in milliseconds. It covers leases, an 8 s backoff and several rollouts.
-const LIVENESS_MS: u64 = 90_000;
+const LIVENESS_MS: u64 = 200_000;
 /// Machines of a world.
 const AGENTS: usize = 5;
 
@@ -174,6 +175,7 @@ impl World {
             self.at(delay, Event::AgentStart { agent });
         }
         self.at(50, Event::User);
+        self.at(20, Event::Operator);
         self.at(SAFETY_MS / 20, Event::Fault);
         self.at(SAFETY_MS, Event::Heal);
     }
@@ -228,6 +230,7 @@ impl World {
             Event::Fault => self.fault(),
             Event::Heal => self.heal(),
             Event::User => self.user_acts(),
+            Event::Operator => self.operator_acts(),
             Event::Send { request } => self.send_request(request),
         }
     }

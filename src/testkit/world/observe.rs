@@ -1,7 +1,10 @@
 //! Counts what a run has reached.
 
-use quorate_model::{Job, JobStatus, Node, NodeStatus, Task, TaskState};
-use quorate_state::{Applied, Change, Command, Envelope, Object, Receipt, Rejection, State};
+use quorate_model::{Job, JobStatus, Node, NodeStatus, SlotRole, Task, TaskState};
+use quorate_state::{
+    Applied, Change, Command, Envelope, Object, Receipt, Rejection, Resource, State,
+    pb::{Deployment, DeploymentStatus},
+};
 
 use super::World;
 use crate::counters::Sometimes;
@@ -24,6 +27,7 @@ impl World {
             match &envelope.command {
                 Command::AssignTasks { .. } => counters.record(Sometimes::PlacementRefused),
                 Command::ReportStatuses { .. } => counters.record(Sometimes::ReportRefused),
+                Command::Operation(_) => counters.record(Sometimes::StepRefused),
                 _ => {}
             }
         }
@@ -32,9 +36,26 @@ impl World {
                 Object::Job(job) => self.observe_job(event.change, job),
                 Object::Node(node) => self.observe_node(before, node),
                 Object::Task(task) => self.observe_task(before, event.change, task),
+                Object::Resource(stored) => {
+                    self.counters.record_if(!before.has_deployments(), Sometimes::RolloutAdopted);
+                    stored.downcast().into_iter().for_each(|new| self.observe_deployment(before, new));
+                }
                 Object::Manager(_) | Object::Settings(_) => {}
             }
         }
+    }
+
+    fn observe_deployment(&mut self, before: &State, new: &Deployment) {
+        let Some(old) = before.get::<Deployment>(&new.key()).filter(|old| !old.initial) else { return };
+        self.counters.record_if(new.promoted && !old.promoted, Sometimes::CanariesPromoted);
+        let what = match new.status() {
+            DeploymentStatus::Successful => Sometimes::UpdateSucceeded,
+            DeploymentStatus::Failed => Sometimes::DeploymentFailed,
+            DeploymentStatus::RolledBack => Sometimes::RolledBack,
+            DeploymentStatus::Cancelled => Sometimes::Superseded,
+            _ => return,
+        };
+        self.counters.record_if(old.status != new.status, what);
     }
 
     fn observe_job(&mut self, change: Change, job: &Job) {
@@ -45,6 +66,8 @@ impl World {
     }
 
     fn observe_node(&mut self, before: &State, node: &Node) {
+        self.counters.record_if(node.drain_expired(), Sometimes::DrainExpired);
+        self.counters.record_if(self.state.node(node.id).is_none(), Sometimes::NodeRemoved);
         let was = before.node(node.id).map(|n| n.status);
         match (was, node.status) {
             (Some(NodeStatus::Ready), NodeStatus::Down) => {
@@ -67,10 +90,17 @@ impl World {
         let counters = &mut self.counters;
         counters.record_if(change == Change::Deleted, Sometimes::HistoryReaped);
         counters.record_if(task.explanation.is_some(), Sometimes::Unplaceable);
+        let promoted = (old.tracking.role, task.tracking.role) == (SlotRole::Surge, SlotRole::Primary);
+        counters.record_if(promoted && before.is_ready(old), Sometimes::StartedFirst);
         if old.desired < task.desired {
             let current = before.job(task.job).is_some_and(|j| j.is_current(task.version));
             let running = old.status.state == TaskState::Running;
             counters.record_if(running && !current, Sometimes::RolledOut);
+            let global = before.spec_of(old).is_some_and(|spec| spec.kind.is_global());
+            counters.record_if(running && !current && global, Sometimes::GlobalUpdated);
+            let draining =
+                before.node_of(old).is_some_and(|node| node.drain.is_some() && !node.drain_expired());
+            counters.record_if(running && current && draining, Sometimes::Drained);
             let active = before.job(task.job).is_some_and(|j| j.status == JobStatus::Active);
             counters.record_if(active && task.desired == TaskState::Remove, Sometimes::ScaledDown);
         }

@@ -43,6 +43,15 @@ pub(super) struct Assignment {
     /// Number of the newest report that the managers know.
     pub(super) seq: u64,
     pub(super) batch: bool,
+    pub(super) defect: Option<Defect>,
+}
+
+/// What is wrong with an image, until the faults are healed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Defect {
+    Missing,
+    Crashes,
+    NeverReady,
 }
 
 /// A message from a leader to an agent.
@@ -128,6 +137,7 @@ pub(super) enum Event {
     Fault,
     Heal,
     User,
+    Operator,
     /// A client sends a request, or sends it again.
     Send {
         request: usize,
@@ -158,6 +168,7 @@ impl Event {
             Self::Heal => 7,
             Self::User => 8,
             Self::Send { .. } => 9,
+            Self::Operator => 10,
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The simulated container lifecycle.
 
 use quorate_base::time::Timestamp;
-use quorate_model::{NodeStatus, TaskId, TaskState, TaskStatus};
+use quorate_model::{HealthState, NodeStatus, TaskHealth, TaskId, TaskState, TaskStatus};
 
 use super::{
     Container, TaskEntry, World,
-    queue::{Assignment, Event, Uplink},
+    queue::{Assignment, Defect, Event, Uplink},
 };
 use crate::counters::Sometimes;
 
@@ -30,7 +30,13 @@ impl World {
             return;
         }
         let status = TaskStatus { seq: order.seq, ..TaskStatus::by_manager(TaskState::Assigned, now) };
-        let assigned = TaskEntry { desired: order.desired, status, acked: order.seq, batch: order.batch };
+        let assigned = TaskEntry {
+            desired: order.desired,
+            status,
+            acked: order.seq,
+            batch: order.batch,
+            defect: order.defect,
+        };
         agent.assigned.insert(order.task, assigned);
         let container =
             Container { job: order.job, slot: order.slot, phase: TaskState::Accepted, node_lost, token: 0 };
@@ -45,7 +51,13 @@ impl World {
         let agent = &mut self.agents[index];
         let assigned = agent.assigned.entry(order.task).or_insert_with(|| {
             let status = TaskStatus { seq: order.seq, ..TaskStatus::by_manager(order.observed, now) };
-            TaskEntry { desired: order.desired, status, acked: order.seq, batch: order.batch }
+            TaskEntry {
+                desired: order.desired,
+                status,
+                acked: order.seq,
+                batch: order.batch,
+                defect: order.defect,
+            }
         });
         assigned.desired = assigned.desired.max(order.desired);
         if !assigned.status.state.is_terminal() {
@@ -101,13 +113,21 @@ impl World {
             self.see(index, task, TaskState::Shutdown);
             return;
         }
+        let defect = assigned.defect.filter(|_| !self.healed());
+        let probing = !assigned.status.is_ready();
         let fails = !self.healed() && self.rng.chance(self.profile.failing);
         match phase {
             TaskState::Accepted => self.go_on(index, task, TaskState::Preparing),
-            TaskState::Preparing if fails => self.see(index, task, TaskState::Rejected),
+            TaskState::Preparing if fails || defect == Some(Defect::Missing) => {
+                self.see(index, task, TaskState::Rejected)
+            }
             TaskState::Preparing => self.go_on(index, task, TaskState::Starting),
             TaskState::Starting if fails => self.see(index, task, TaskState::Failed),
             TaskState::Starting => self.begin_running(index, task),
+            TaskState::Running if defect == Some(Defect::NeverReady) => {
+                self.schedule(index, task, 500, 1_500)
+            }
+            TaskState::Running if probing => self.pass_checks(index, task),
             TaskState::Running => self.end(index, task),
             _ => {}
         }
@@ -120,13 +140,17 @@ impl World {
 
     fn begin_running(&mut self, index: usize, task: TaskId) {
         self.see(index, task, TaskState::Running);
-        self.plan_end(index, task);
+        self.schedule(index, task, 10, 500);
         self.check_scene();
     }
 
-    fn plan_end(&mut self, index: usize, task: TaskId) {
-        let batch = self.agents[index].assigned.get(&task).is_some_and(|h| h.batch);
-        if batch {
+    fn pass_checks(&mut self, index: usize, task: TaskId) {
+        let Some(assigned) = self.agents[index].assigned.get_mut(&task) else { return };
+        assigned.status.health = Some(health(HealthState::Healthy).into());
+        assigned.status.seq += 1;
+        let short = assigned.batch || assigned.defect == Some(Defect::Crashes);
+        self.report(index, task);
+        if short {
             self.schedule(index, task, 100, 4_000);
         } else if !self.healed() && self.rng.chance(self.profile.failing * 2.0) {
             self.schedule(index, task, 300, 20_000);
@@ -215,6 +239,7 @@ impl World {
             at: now,
             running_since,
             restarts: assigned.status.restarts,
+            health: (state == TaskState::Running).then(|| health(HealthState::Starting).into()),
             ..TaskStatus::by_manager(state, now)
         };
         self.report(index, task);
@@ -234,4 +259,8 @@ impl World {
         let wall = self.wall().as_millis();
         Timestamp::from_millis(if ahead { wall + skew } else { wall - skew })
     }
+}
+
+fn health(state: HealthState) -> TaskHealth {
+    TaskHealth { state, output: "".into(), lapses: 0 }
 }

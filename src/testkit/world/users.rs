@@ -36,11 +36,17 @@ impl World {
         self.at(pause, Event::User);
         let names: Vec<&str> = SERVICES.into_iter().chain(BATCHES).collect();
         let name = generate::pick(&mut self.rng, &names, SERVICES[0]);
+        if let Ok(job) = Name::parse("job", name)
+            && let Some(command) = self.draw_command(&job)
+        {
+            self.request(job, command);
+        }
+    }
+
+    /// Begins a request that concerns `job`.
+    pub(super) fn request(&mut self, job: Name, command: Command) {
         let number = self.users.requests.len();
-        let (Ok(job), Ok(id)) = (Name::parse("job", name), RequestId::new(&format!("r{number}"))) else {
-            return;
-        };
-        let Some(command) = self.draw_command(&job) else { return };
+        let Ok(id) = RequestId::new(&format!("r{number}")) else { return };
         if matches!(command, Command::DeleteJob { purge: true, .. }) {
             self.journal.purge_asked(&job);
         }
@@ -76,6 +82,7 @@ impl World {
             actor: Actor::User(Arc::from("user")),
             request: Some(Request { id: call.id.clone(), fingerprint: request as u64 }),
             trace: None,
+            audit: None,
             command: call.command.clone(),
         });
         let purged = matches!(call.command, Command::DeleteJob { purge: true, .. }).then(|| call.job.clone());

@@ -66,6 +66,7 @@ fn seal(envelope: &Envelope, (format, since): Format) -> pb::Envelope {
         request: envelope.request.as_ref().map(Into::into),
         payload: command::encode(&envelope.command).into(),
         trace: trace_out(envelope.trace),
+        audit: envelope.audit.as_deref().cloned(),
         // Omitted for version 1, which every manager supports.
         needs: Some(needs).filter(|needs| *needs > ClusterVersion::V1).map_or(0, |v| v.0),
     }
@@ -88,6 +89,7 @@ fn open(value: pb::Envelope, at: Revision) -> Result<Envelope, Halt> {
         actor: required("actor", value.actor)?.try_into()?,
         request: value.request.map(TryInto::try_into).transpose()?,
         trace: trace_in(&value.trace),
+        audit: value.audit.map(Into::into),
         command: command::decode(known, &value.payload)
             .map_err(|halt| within(|| format!("{known:?}:"), halt))?,
     })
@@ -115,6 +117,7 @@ mod tests {
             actor: Actor::User("ops".into()),
             request: None,
             trace: None,
+            audit: None,
             command: Command::MarkState,
         };
         assert_eq!(seal(&envelope, FORMATS[0]).needs, 0);

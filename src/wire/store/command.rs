@@ -2,7 +2,7 @@
 
 use prost::Message;
 use quorate_model::{Name, Revision, TaskId};
-use quorate_state::{Command, CommandKind, Halt};
+use quorate_state::{Command, CommandKind, Halt, Operation};
 
 use super::{bad, enums::number, pack::deltas};
 use crate::generated::store as pb;
@@ -77,6 +77,7 @@ pub(super) fn encode(command: &Command) -> Vec<u8> {
             pb::InitCluster { cluster, epoch: epoch.0 }.encode_to_vec()
         }
         C::RaiseVersion { version } => pb::RaiseVersion { version: version.0 }.encode_to_vec(),
+        C::Operation(operation) => operation.encode(),
         C::MarkState => pb::MarkState {}.encode_to_vec(),
     }
 }
@@ -105,6 +106,9 @@ pub(super) fn decode(kind: CommandKind, payload: &[u8]) -> Result<Command, Halt>
         CommandKind::UpdateSettings => read::<pb::UpdateSettings>(payload),
         CommandKind::InitCluster => read::<pb::InitCluster>(payload),
         CommandKind::RaiseVersion => read::<pb::RaiseVersion>(payload),
+        CommandKind::Operation => {
+            Operation::decode(payload).map(Command::Operation).map_err(|why| bad("payload", why))
+        }
         CommandKind::MarkState => read::<pb::MarkState>(payload),
     }
 }

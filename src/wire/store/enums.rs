@@ -36,6 +36,7 @@ same!("restart condition", RestartCondition = model::RestartCondition { Any, OnF
 same!("strategy", Strategy = model::Strategy { Spread, Binpack });
 same!("operator", Operator = model::Operator { Equal, NotEqual });
 same!("job status", JobStatus = model::JobStatus { Active, Complete, Failed, Stopped, Purging });
+same!("slot role", SlotRole = model::SlotRole { Primary, Surge, Retired });
 same!("node status", NodeStatus = model::NodeStatus { Ready, Down });
 same!(
     "filter",

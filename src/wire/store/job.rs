@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Revision, options};
+use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Revision, VersionInfo, options};
 use quorate_state::Halt;
 
 use super::{
@@ -17,6 +17,8 @@ impl From<&JobSpec> for pb::JobSpec {
     fn from(value: &JobSpec) -> Self {
         let kind = match value.kind {
             JobKind::Service { replicas } => Kind::Service(pb::Service { replicas }),
+            JobKind::Global => Kind::Global(true),
+            JobKind::GlobalBatch => Kind::GlobalBatch(true),
             JobKind::Batch { completions, parallelism } => {
                 Kind::Batch(pb::Batch { completions, parallelism })
             }
@@ -34,6 +36,7 @@ impl From<&JobSpec> for pb::JobSpec {
             volumes: by_text(&value.volumes),
             containers: by_text(&value.containers),
             task_options: options::if_set(&value.task_options),
+            job_options: options::if_set(&value.job_options),
         }
     }
 }
@@ -44,6 +47,8 @@ impl TryFrom<pb::JobSpec> for JobSpec {
     fn try_from(value: pb::JobSpec) -> Result<Self, Halt> {
         let kind = match required("kind of a job", value.kind)? {
             Kind::Service(pb::Service { replicas }) => JobKind::Service { replicas },
+            Kind::Global(_) => JobKind::Global,
+            Kind::GlobalBatch(_) => JobKind::GlobalBatch,
             Kind::Batch(pb::Batch { completions, parallelism }) => {
                 JobKind::Batch { completions, parallelism }
             }
@@ -61,6 +66,7 @@ impl TryFrom<pb::JobSpec> for JobSpec {
             volumes: by_name("name of a volume", value.volumes)?,
             containers: by_name("name of a container", value.containers)?,
             task_options: value.task_options.unwrap_or_default(),
+            job_options: value.job_options.unwrap_or_default(),
         })
     }
 }
@@ -73,6 +79,8 @@ impl From<&Job> for pb::Job {
             name: value.name.as_str().to_owned(),
             version: value.version.0,
             same_since: value.same_since.0,
+            also_current: value.also_current.iter().map(|version| version.0).collect(),
+            history: value.history.iter().map(Into::into).collect(),
             specs: value.specs.iter().map(|(version, spec)| (version.0, (&**spec).into())).collect(),
             status: number::<pb::JobStatus, JobStatus>(value.status),
             succeeded: value.succeeded,
@@ -100,6 +108,8 @@ impl TryFrom<pb::Job> for Job {
             name: name("name of a job", &value.name)?,
             version: JobVersion(value.version),
             same_since: JobVersion(value.same_since),
+            also_current: value.also_current.into_iter().map(JobVersion).collect(),
+            history: value.history.into_iter().map(Into::into).collect(),
             specs: specs
                 .map(|(version, spec)| Ok((JobVersion(version), Arc::new(spec.try_into()?))))
                 .collect::<Result<_, Halt>>()?,
@@ -115,5 +125,29 @@ impl TryFrom<pb::Job> for Job {
             edited_at: moment(value.edited_at_ms),
             trace: trace_in(&value.trace),
         })
+    }
+}
+
+impl From<&VersionInfo> for pb::VersionInfo {
+    fn from(value: &VersionInfo) -> Self {
+        Self {
+            version: value.version.0,
+            author: value.author.to_string(),
+            at_ms: value.at.as_millis(),
+            stable: value.stable,
+            cause: value.cause.to_string(),
+        }
+    }
+}
+
+impl From<pb::VersionInfo> for VersionInfo {
+    fn from(value: pb::VersionInfo) -> Self {
+        Self {
+            version: JobVersion(value.version),
+            author: value.author.into(),
+            at: moment(value.at_ms),
+            stable: value.stable,
+            cause: value.cause.into(),
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Nodes and their facts.
 
-use quorate_model::{Node, NodeCondition, NodeFacts, NodeId, NodeStatus, Revision};
+use quorate_model::{Drain, Node, NodeCondition, NodeFacts, NodeId, NodeStatus, Revision};
 use quorate_state::Halt;
 
 use super::{
@@ -79,6 +79,9 @@ impl From<&Node> for pb::Node {
             status: number::<pb::NodeStatus, NodeStatus>(value.status),
             reason: value.reason.clone(),
             eligible: value.eligible,
+            labels: value.labels.clone(),
+            drain: value.drain.as_ref().map(Into::into),
+            manager: value.manager,
             status_since_ms: value.status_since.as_millis(),
             created: value.created.0,
             changed: value.changed.0,
@@ -98,9 +101,42 @@ impl TryFrom<pb::Node> for Node {
             status: word::<pb::NodeStatus, _>("node status", value.status)?,
             reason: value.reason,
             eligible: value.eligible,
+            labels: value.labels,
+            drain: value.drain.map(Into::into),
+            manager: value.manager,
             status_since: moment(value.status_since_ms),
             created: Revision(value.created),
             changed: Revision(value.changed),
         })
+    }
+}
+
+impl From<&Drain> for pb::Drain {
+    fn from(value: &Drain) -> Self {
+        Self {
+            started_at_ms: value.started_at.as_millis(),
+            deadline_ms: value.deadline.map(|at| at.as_millis()),
+            message: value.message.clone(),
+            by: value.by.to_string(),
+            ignore_global: value.ignore_global,
+            expired: value.expired,
+            evacuated: value.evacuated,
+            completed_at_ms: value.completed_at.map(|at| at.as_millis()),
+        }
+    }
+}
+
+impl From<pb::Drain> for Drain {
+    fn from(value: pb::Drain) -> Self {
+        Self {
+            started_at: moment(value.started_at_ms),
+            deadline: value.deadline_ms.map(moment),
+            message: value.message,
+            by: value.by.into(),
+            ignore_global: value.ignore_global,
+            expired: value.expired,
+            evacuated: value.evacuated,
+            completed_at: value.completed_at_ms.map(moment),
+        }
     }
 }

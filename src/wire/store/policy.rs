@@ -64,6 +64,7 @@ impl From<&Constraint> for pb::Constraint {
             Attribute::Name => Tested::Name(true),
             Attribute::Os => Tested::Os(true),
             Attribute::Arch => Tested::Arch(true),
+            Attribute::Role => Tested::Role(true),
             Attribute::Label(key) => Tested::Label(key.clone()),
         };
         Self {
@@ -82,6 +83,7 @@ impl TryFrom<pb::Constraint> for Constraint {
             Tested::Name(_) => Attribute::Name,
             Tested::Os(_) => Attribute::Os,
             Tested::Arch(_) => Attribute::Arch,
+            Tested::Role(_) => Attribute::Role,
             Tested::Label(key) => Attribute::Label(key),
         };
         let operator = word::<pb::Operator, _>("operator", value.operator)?;

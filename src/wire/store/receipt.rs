@@ -30,6 +30,11 @@ impl From<&Receipt> for pb::Receipt {
                 changed: *changed,
                 refused_deltas: deltas(refused.iter().copied()),
             }),
+            Receipt::Resource { key, version, unchanged } => Kind::Resource(pb::ResourceReceipt {
+                key: key.clone(),
+                version: *version,
+                unchanged: *unchanged,
+            }),
             Receipt::Node { id } => Kind::Node(pb::NodeReceipt { id: id.0 }),
         };
         Self { kind: Some(kind) }
@@ -58,6 +63,9 @@ impl TryFrom<pb::Receipt> for Receipt {
             Kind::Tasks(tasks) => Self::Tasks { first: TaskId(tasks.first), count: tasks.count },
             Kind::Changed(some) => {
                 Self::Changed { changed: some.changed, refused: ids(some.refused_deltas).collect() }
+            }
+            Kind::Resource(pb::ResourceReceipt { key, version, unchanged }) => {
+                Self::Resource { key, version, unchanged }
             }
             Kind::Node(node) => Self::Node { id: NodeId(node.id) },
         })

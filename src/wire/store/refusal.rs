@@ -7,7 +7,7 @@ use super::{bad, name, pack::moment, required};
 use crate::generated::store::{self as pb, refusal::Kind};
 
 /// The types of jobs, as a refusal names them.
-const TYPES: [&str; 2] = ["service", "batch"];
+const TYPES: [&str; 4] = ["service", "batch", "global", "global-batch"];
 
 fn key(namespace: &Name, name: &Name) -> pb::JobKey {
     pb::JobKey { namespace: namespace.as_str().to_owned(), name: name.as_str().to_owned() }
@@ -54,6 +54,9 @@ impl From<&Rejection> for pb::Refusal {
             Rejection::Invalid(list) => Some(Kind::Invalid(violations(list))),
             Rejection::NodeNameTaken { name } => Some(Kind::NodeNameTaken(name.as_str().to_owned())),
             Rejection::AlreadyInitialised => Some(Kind::AlreadyInitialised(pb::Done {})),
+            Rejection::Operation { kind, message } => {
+                Some(Kind::Operation(pb::OperationRefusal { kind: (*kind).into(), message: message.clone() }))
+            }
             // Never cached.
             Rejection::Gone { .. }
             | Rejection::WrongJobStatus { .. }
@@ -115,6 +118,7 @@ impl TryFrom<pb::Refusal> for Rejection {
                 let (namespace, name) = job(Some(key))?;
                 Self::NotScalable { namespace, name }
             }
+            Kind::Operation(one) => Self::Operation { kind: one.kind(), message: one.message },
             Kind::JobInvalid(violations) => Self::JobInvalid(list(violations)),
             Kind::Invalid(violations) => Self::Invalid(list(violations)),
             Kind::NodeNameTaken(text) => Self::NodeNameTaken { name: name("name of a node", &text)? },

@@ -7,10 +7,11 @@ use std::{
 
 use prost::Message;
 use quorate_model::{Epoch, Revision, Term};
-use quorate_state::{Halt, Meta, Position, Record, State};
+use quorate_state::{Halt, Meta, Position, Record, State, Stored};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
+    bad,
     pack::{cluster, moment},
     required, within,
 };
@@ -147,6 +148,11 @@ impl From<&Record> for pb::Record {
             Record::Node(node) => Kind::Node((&**node).into()),
             Record::Job(job) => Kind::Job((&**job).into()),
             Record::Task(task) => Kind::Task((&**task).into()),
+            Record::Resource(stored) => Kind::Resource(pb::Resource {
+                kind: stored.kind(),
+                changed: stored.changed.0,
+                value: stored.encode().into(),
+            }),
             Record::Request(request) => Kind::Request((&**request).into()),
         };
         Self { kind: Some(kind) }
@@ -163,6 +169,9 @@ impl TryFrom<pb::Record> for Record {
             Kind::Node(node) => Self::Node(Arc::new(node.try_into()?)),
             Kind::Job(job) => Self::Job(Arc::new(job.try_into()?)),
             Kind::Task(task) => Self::Task(Arc::new(task.try_into()?)),
+            Kind::Resource(pb::Resource { kind, changed, value }) => Self::Resource(
+                Stored::decode(kind, Revision(changed), &value).map_err(|why| bad("resource", why))?,
+            ),
             Kind::Request(request) => Self::Request(Arc::new(request.try_into()?)),
         })
     }

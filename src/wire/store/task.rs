@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Explanation, Filter, JobId, JobVersion, NodeId, Reason, Revision, Slot, Task, TaskEdit, TaskEvent,
-    TaskEventKind, TaskId, TaskStatus,
+    Explanation, Filter, HealthState, JobId, JobVersion, NodeId, PlacementHints, Reason, Revision, Slot,
+    Task, TaskEdit, TaskEvent, TaskEventKind, TaskHealth, TaskId, TaskStatus, Tracking,
 };
 use quorate_state::Halt;
 
@@ -28,6 +28,8 @@ impl From<&TaskStatus> for pb::TaskStatus {
             instance: value.instance.to_string(),
             reason: value.reason.to_string(),
             events: value.events.iter().map(Into::into).collect(),
+            health: value.health.as_deref().map(Into::into),
+            unknown: value.unknown,
         }
     }
 }
@@ -46,6 +48,8 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             instance: value.instance.into(),
             reason: value.reason.into(),
             events: all(value.events)?.into(),
+            health: value.health.map(|health| health.try_into().map(Arc::new)).transpose()?,
+            unknown: value.unknown,
         })
     }
 }
@@ -122,6 +126,7 @@ impl From<&Task> for pb::Task {
             created_at_ms: value.created_at.as_millis(),
             changed: value.changed.0,
             restarts_asked: value.restarts_asked,
+            tracking: (value.tracking != Tracking::default()).then(|| (&value.tracking).into()),
             edit: value.edit.as_deref().map(|edit| pb::TaskEdit {
                 revision: edit.revision.0,
                 by: edit.by.to_string(),
@@ -150,6 +155,7 @@ impl TryFrom<pb::Task> for Task {
             created: Revision(value.created),
             created_at: moment(value.created_at_ms),
             changed: Revision(value.changed),
+            tracking: value.tracking.map(Tracking::try_from).transpose()?.unwrap_or_default(),
             edit: value.edit.map(|edit| {
                 Arc::new(TaskEdit {
                     revision: Revision(edit.revision),
@@ -157,6 +163,57 @@ impl TryFrom<pb::Task> for Task {
                     at: moment(edit.at_ms),
                 })
             }),
+        })
+    }
+}
+
+impl From<&TaskHealth> for pb::TaskHealth {
+    fn from(value: &TaskHealth) -> Self {
+        Self { state: value.state.number().into(), output: value.output.to_string(), lapses: value.lapses }
+    }
+}
+
+impl TryFrom<pb::TaskHealth> for TaskHealth {
+    type Error = Halt;
+
+    fn try_from(value: pb::TaskHealth) -> Result<Self, Halt> {
+        let state = HealthState::from_number(value.state)
+            .ok_or_else(|| bad("health of a task", format!("{} is unknown", value.state)))?;
+        Ok(Self { state, output: value.output.into(), lapses: value.lapses })
+    }
+}
+
+impl From<&Tracking> for pb::Tracking {
+    fn from(value: &Tracking) -> Self {
+        Self {
+            role: number::<pb::SlotRole, _>(value.role),
+            running_changed_ms: value.running_changed.as_millis(),
+            ready_changed_ms: value.ready_changed.as_millis(),
+            crashed: value.crashed.0,
+            hints: value.hints.as_deref().map(|hints| pb::PlacementHints {
+                volume_node: hints.volume_node.map(|node| node.0),
+                claim: hints.claim.map(|node| node.0),
+                failed_on: hints.failed_on.iter().map(|node| node.0).collect(),
+            }),
+        }
+    }
+}
+
+impl TryFrom<pb::Tracking> for Tracking {
+    type Error = Halt;
+
+    fn try_from(value: pb::Tracking) -> Result<Self, Halt> {
+        let hints = value.hints.map(|hints| PlacementHints {
+            volume_node: hints.volume_node.map(NodeId),
+            claim: hints.claim.map(NodeId),
+            failed_on: hints.failed_on.into_iter().map(NodeId).collect(),
+        });
+        Ok(Self {
+            role: word::<pb::SlotRole, _>("slot role", value.role)?,
+            running_changed: moment(value.running_changed_ms),
+            ready_changed: moment(value.ready_changed_ms),
+            crashed: Revision(value.crashed),
+            hints: hints.map(Arc::new),
         })
     }
 }

@@ -32,10 +32,29 @@ pub(crate) fn batch(completions: u32, parallelism: u32) -> JobSpec {
 impl Cluster {
     /// A cluster of equal nodes with one CPU each.
     pub(crate) fn new(nodes: u32) -> Self {
-        let mut lab = Lab::new();
-        let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
-        let nodes = (0..nodes).map(|n| lab.node(n, capacity).unwrap()).collect();
-        Self { lab, overdue: Vec::new(), nodes }
+        Self::on(Lab::newest(), nodes)
+    }
+
+    /// Like [`Self::new`], at the cluster version of `lab`.
+    pub(crate) fn on(lab: Lab, nodes: u32) -> Self {
+        let mut cluster = Self { lab, overdue: Vec::new(), nodes: Vec::new() };
+        (0..nodes).for_each(|_| cluster.join());
+        cluster
+    }
+
+    pub(crate) fn join(&mut self) {
+        let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
+        facts.capabilities = quorate_model::capability::supported();
+        let facts = facts.limited_to(self.lab.state.settings().version);
+        self.nodes.push(self.lab.node_with(self.nodes.len() as u32, facts).unwrap());
+    }
+
+    /// Like [`Self::with`], at cluster version 1.
+    pub(crate) fn v1_with(nodes: u32, spec: JobSpec) -> (Self, JobId) {
+        let mut cluster = Self::on(Lab::new(), nodes);
+        let job = cluster.submit(spec);
+        cluster.converge();
+        (cluster, job)
     }
 
     /// A cluster with a job that has settled and runs.
@@ -47,7 +66,7 @@ impl Cluster {
     }
 
     pub(crate) fn ask(&self, reconciler: &dyn Reconciler) -> Outcome {
-        reconciler.reconcile(&self.lab.state, &Tick { now: self.lab.now, overdue: &self.overdue, jobs: None })
+        reconciler.reconcile(&self.lab.state, &Tick { overdue: &self.overdue, ..Tick::full(self.lab.now) })
     }
 
     /// What the reconciler of that name asks for.
@@ -109,7 +128,9 @@ impl Cluster {
             if self.step_agents() {
                 continue;
             }
-            let Some(at) = self.outcome("service").wake_at else { return };
+            let soon =
+                |at: &quorate_base::Timestamp| at.since(self.lab.now) <= quorate_model::update::MIN_HEALTHY;
+            let Some(at) = self.outcome("service").wake_at.filter(soon) else { return };
             self.lab.pass(at.since(self.lab.now));
         }
         panic!("the cluster does not converge");

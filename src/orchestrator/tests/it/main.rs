@@ -4,7 +4,10 @@
 
 mod batch;
 mod cluster;
+mod deployments;
 mod dry_run;
+mod kinds;
+mod maintenance;
 mod nodes;
 mod placement;
 mod properties;
@@ -12,4 +15,5 @@ mod reaper;
 mod restart;
 mod rollout;
 mod scale;
+mod scenario;
 mod stop;

@@ -1,4 +1,4 @@
-//! Random histories: reconcilers are idempotent and the cluster converges.
+//! Random histories. Convergence is checked here at cluster version 1, and with deployments by `quorate-testkit`.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use quorate_model::{
     JobKind, JobSpec, JobStatus, Name, NodeStatus, RestartCondition, Settings, TaskId, TaskState,
 };
-use quorate_orchestrator::{Passes, registry};
+use quorate_orchestrator::{Passes, Takeover, Tick, reconcile, registry};
 use quorate_state::{Command, Receipt, lab};
 
 use crate::cluster::Cluster;
@@ -126,6 +126,7 @@ fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
                 let wanted = parallelism.min(completions - job.succeeded);
                 prop_assert_eq!(live.len(), wanted as usize, "{}", job.key());
             }
+            (JobStatus::Active, _) => prop_assert!(false, "no global job was submitted"),
             (JobStatus::Purging, _) => prop_assert!(false, "{} is not forgotten", job.key()),
             (JobStatus::Complete | JobStatus::Failed | JobStatus::Stopped, _) => {
                 prop_assert!(live.is_empty(), "{}", job.key());
@@ -144,7 +145,7 @@ fn at_rest(cluster: &Cluster) -> Result<(), TestCaseError> {
 proptest! {
     #[test]
     fn every_history_converges(ops in prop::collection::vec(op(), 0..40), task_history in 0..3_u32) {
-        let mut cluster = Cluster::new(NODES);
+        let mut cluster = Cluster::on(lab::Lab::new(), NODES);
         let settings = Settings { task_history, ..Settings::default() };
         cluster.lab.done(Command::UpdateSettings { settings }).unwrap();
         for op in &ops {
@@ -160,7 +161,7 @@ proptest! {
 
     #[test]
     fn reconcilers_are_idempotent(ops in prop::collection::vec(op(), 0..25)) {
-        let mut cluster = Cluster::new(NODES);
+        let mut cluster = Cluster::on(lab::Lab::new(), NODES);
         for op in &ops {
             act(&mut cluster, op);
             for reconciler in registry() {
@@ -180,9 +181,11 @@ proptest! {
     #[test]
     fn a_pass_over_what_was_touched_misses_nothing(ops in prop::collection::vec(op(), 0..40)) {
         let (mut cluster, mut passes) = (Cluster::new(NODES), Passes::default());
+        let takeover = Takeover { at: cluster.lab.now, revision: cluster.lab.at.index };
+        passes.pass(&cluster.lab.state, cluster.lab.now, &[]);
         for op in &ops {
             act(&mut cluster, op);
-            let all = Passes::default().pass(&cluster.lab.state, cluster.lab.now, &cluster.overdue);
+            let all = reconcile(&cluster.lab.state, &Tick { takeover, ..Tick::full(cluster.lab.now) });
             let some = passes.pass(&cluster.lab.state, cluster.lab.now, &cluster.overdue);
             prop_assert_eq!(&some.commands, &all.commands, "after {:?}", op);
             prop_assert!(all.wake_at.is_none_or(|at| some.wake_at.is_some_and(|early| early <= at)), "{op:?}");
@@ -192,7 +195,7 @@ proptest! {
             });
             // All of them are run, whatever came of the others.
             if whole.filter(|whole| !whole).count() > 0 {
-                passes.reset();
+                passes.retry();
             }
         }
     }

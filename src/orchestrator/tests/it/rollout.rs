@@ -1,4 +1,4 @@
-//! Services: replacing the tasks of an old version.
+//! Rollouts at cluster version 1.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn running(cluster: &Cluster, job: JobId, version: u32) -> usize {
 
 #[test]
 fn a_quarter_of_the_slots_is_replaced_at_a_time() {
-    let (mut cluster, job) = Cluster::with(3, service(8));
+    let (mut cluster, job) = Cluster::v1_with(3, service(8));
     cluster.submit(second(8));
     let mut least = 8;
     let mut rounds = 0;
@@ -38,7 +38,7 @@ fn a_quarter_of_the_slots_is_replaced_at_a_time() {
 
 #[test]
 fn the_next_slot_waits_for_the_replacement_to_run() {
-    let (mut cluster, job) = Cluster::with(2, service(2));
+    let (mut cluster, job) = Cluster::v1_with(2, service(2));
     cluster.submit(second(2));
     cluster.settle();
     assert_eq!((running(&cluster, job, 1), cluster.count(job, TaskState::Running)), (1, 2), "slot 0 stops");
@@ -56,7 +56,7 @@ fn the_next_slot_waits_for_the_replacement_to_run() {
 
 /// Two replicas, where the replacement in slot 0 has just started.
 fn half_way() -> (Cluster, JobId, Task) {
-    let (mut cluster, job) = Cluster::with(2, service(2));
+    let (mut cluster, job) = Cluster::v1_with(2, service(2));
     cluster.submit(second(2));
     while running(&cluster, job, 2) == 0 {
         cluster.settle();
@@ -100,7 +100,7 @@ fn a_version_that_starts_and_crashes_again_and_again_stops_its_own_rollout() {
 
 #[test]
 fn an_old_version_that_crashes_again_and_again_is_replaced_in_one_step() {
-    let (mut cluster, job) = Cluster::with(3, service(8));
+    let (mut cluster, job) = Cluster::v1_with(3, service(8));
     cluster.live(job).into_values().for_each(|t| cluster.wait_for_restart(t.id));
     cluster.submit(second(8));
     cluster.settle();
@@ -120,7 +120,7 @@ fn a_beginning_in_the_far_future_holds_nothing_up() {
 
 #[test]
 fn new_jobs_and_new_replicas_are_all_started_at_once() {
-    let (mut cluster, job) = Cluster::with(3, service(2));
+    let (mut cluster, job) = Cluster::v1_with(3, service(2));
     cluster.scale(8);
     cluster.settle();
     assert_eq!(cluster.live(job).len(), 8);
@@ -129,7 +129,7 @@ fn new_jobs_and_new_replicas_are_all_started_at_once() {
 
 #[test]
 fn a_version_that_cannot_run_stops_its_own_rollout() {
-    let (mut cluster, job) = Cluster::with(2, service(4));
+    let (mut cluster, job) = Cluster::v1_with(2, service(4));
     cluster.submit(second(4));
     for _ in 0..10 {
         cluster.settle();
@@ -156,7 +156,7 @@ fn a_version_that_cannot_run_stops_its_own_rollout() {
 fn a_slot_that_never_had_a_node_does_not_hold_up_the_rollout() {
     let mut spec = service(3);
     spec.containers.values_mut().for_each(|c| c.reserve = Resources { cpu_millis: 1000, memory_bytes: 0 });
-    let (mut cluster, job) = Cluster::with(2, spec.clone());
+    let (mut cluster, job) = Cluster::v1_with(2, spec.clone());
     assert_eq!(running(&cluster, job, 1), 2);
     cluster.submit(with_image(spec, "app:2"));
     cluster.converge();
@@ -165,7 +165,7 @@ fn a_slot_that_never_had_a_node_does_not_hold_up_the_rollout() {
 
 #[test]
 fn tasks_that_do_not_run_yet_are_replaced_in_one_step() {
-    let mut cluster = Cluster::new(0);
+    let mut cluster = Cluster::on(quorate_state::lab::Lab::new(), 0);
     let job = cluster.submit(service(5));
     cluster.settle();
     cluster.submit(second(5));
@@ -176,7 +176,7 @@ fn tasks_that_do_not_run_yet_are_replaced_in_one_step() {
 
 #[test]
 fn labels_priority_and_scale_replace_nothing() {
-    let (mut cluster, job) = Cluster::with(2, service(2));
+    let (mut cluster, job) = Cluster::v1_with(2, service(2));
     let before: Vec<_> = cluster.live(job).into_values().map(|t| t.id).collect();
     let mut spec = service(2);
     spec.priority = 90;
@@ -184,4 +184,14 @@ fn labels_priority_and_scale_replace_nothing() {
     cluster.submit(spec);
     cluster.converge();
     assert_eq!(cluster.live(job).into_values().map(|t| t.id).collect::<Vec<_>>(), before);
+}
+
+#[test]
+fn a_rollout_continues_as_a_deployment_when_the_cluster_version_rises() {
+    let (mut cluster, job, new) = half_way();
+    cluster.lab.done(Command::RaiseVersion { version: quorate_model::ClusterVersion::V2 }).unwrap();
+    cluster.converge();
+    assert_eq!((running(&cluster, job, 2), cluster.live(job)[&0].id), (2, new.id));
+    let deployment = cluster.lab.state.deployment(&cluster.lab.job_record(job).unwrap()).unwrap();
+    assert_eq!((deployment.from_version, deployment.status().as_str()), (1, "successful"));
 }

@@ -109,7 +109,7 @@ fn tasks_of_a_lost_node_are_replaced_at_once_and_without_blame() {
 
 #[test]
 fn a_replacement_that_was_lost_with_its_leader_is_made_by_the_next_one() {
-    let (mut cluster, job) = Cluster::with(2, service(1));
+    let (mut cluster, job) = Cluster::v1_with(2, service(1));
     let lost = cluster.live(job)[&0].clone();
     cluster.judge(lost.node.unwrap(), NodeStatus::Down);
     let commands = cluster.commands("service");

@@ -34,13 +34,10 @@ fn a_stopped_job_can_be_purged_later() {
 }
 
 #[test]
-fn a_purged_job_waits_for_a_lost_node_until_its_tasks_count_as_gone() {
+fn a_purge_does_not_wait_for_a_lost_node() {
     let (mut cluster, job) = Cluster::with(1, service(1));
     cluster.judge(cluster.nodes[0], NodeStatus::Down);
     cluster.delete("web", true);
     cluster.converge();
-    assert!(cluster.lab.state.job(job).is_some(), "it may still run there");
-    cluster.lab.pass(cluster.lab.state.settings().orphan_after);
-    cluster.converge();
-    assert!(cluster.lab.state.job(job).is_none());
+    assert!(cluster.lab.state.job(job).is_none() && cluster.lab.state.task_count() == 0);
 }

@@ -31,7 +31,9 @@ fn key(event: &Event) -> Key {
         Object::Job(job) => Key::Job(job.id),
         Object::Task(task) => Key::Task(task.id),
         Object::Node(node) => Key::Node(node.id),
-        Object::Manager(_) | Object::Settings(_) => panic!("the script has no such command"),
+        Object::Manager(_) | Object::Settings(_) | Object::Resource(_) => {
+            panic!("the script has no such command")
+        }
     }
 }
 

@@ -15,6 +15,7 @@ fn ask(lab: &mut Lab, user: &str, id: &str, fingerprint: u64, replicas: u32) -> 
         actor: Actor::User(Arc::from(user)),
         request: Some(Request { id: RequestId::new(id).unwrap(), fingerprint }),
         trace: None,
+        audit: None,
         command: Command::ApplyJob { spec: Arc::new(service(replicas)), expect: None },
     };
     lab.push(&envelope)
@@ -54,6 +55,7 @@ fn a_delayed_first_attempt_cannot_undo_a_rejection() {
             actor: Actor::User(Arc::from("ann")),
             request: Some(Request { id: RequestId::new("r1").unwrap(), fingerprint: 1 }),
             trace: None,
+            audit: None,
             command: Command::ApplyJob { spec: Arc::new(service(1)), expect },
         })
     };
@@ -78,6 +80,7 @@ fn a_plan_s_refusal_and_a_reused_id_are_not_remembered() {
         actor: Actor::User(Arc::from("ann")),
         request: Some(Request { id: RequestId::new("r1").unwrap(), fingerprint: 1 }),
         trace: None,
+        audit: None,
         command: Command::ApplyJob { spec: Arc::new(service(1)), expect: None },
     };
     assert!(matches!(lab.push(&envelope).outcome, Err(Rejection::StaleFence { .. })));

@@ -23,6 +23,7 @@ pub(crate) fn envelope() -> impl Strategy<Value = Envelope> {
         request: request
             .map(|(id, fingerprint)| Request { id: RequestId::new(&format!("r{id}")).unwrap(), fingerprint }),
         trace: None,
+        audit: None,
         command,
     })
 }

@@ -174,6 +174,7 @@ fn a_thousand_new_tasks_on_a_hundred_nodes_are_a_few_kilobytes() {
         actor: Actor::Manager(crate::common::name("m1")),
         request: None,
         trace: None,
+        audit: None,
         command,
     };
     let run = NewTasks { first: Slot(0), count: 1000, attempt: 0, not_before: Timestamp::EPOCH };

@@ -10,11 +10,12 @@ use quorate_base::{
     time::Timestamp,
 };
 use quorate_model::{
-    Attribute, ClusterVersion, Constraint, ContainerSpec, Epoch, Explanation, Filter, GaveUp, ImagePull, Job,
-    JobId, JobKind, JobSpec, JobStatus, JobVersion, Limits, Manager, Mount, Name, Node, NodeCondition,
-    NodeFacts, NodeId, NodeStatus, Operator, Placement, Port, RaftId, Reason, ReschedulePolicy, Resources,
-    RestartCondition, RestartPolicy, Revision, RuntimeKind, Settings, Slot, StopPolicy,
-    Strategy as Spreading, Task, TaskEdit, TaskId, TaskState, TaskStatus, Term, Volume,
+    Attribute, ClusterVersion, Constraint, ContainerSpec, Drain, Epoch, Explanation, Filter, GaveUp,
+    HealthState, ImagePull, Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Limits, Manager, Mount,
+    Name, Node, NodeCondition, NodeFacts, NodeId, NodeStatus, Operator, Placement, PlacementHints, Port,
+    RaftId, Reason, ReschedulePolicy, Resources, RestartCondition, RestartPolicy, Revision, RuntimeKind,
+    Settings, Slot, SlotRole, StopPolicy, Strategy as Spreading, Task, TaskEdit, TaskHealth, TaskId,
+    TaskState, TaskStatus, Term, Tracking, VersionInfo, Volume,
 };
 use quorate_state::{
     Actor, Command, Envelope, Meta, NewTasks, Position, Record, Report, Request, RequestKey, RequestRecord,
@@ -124,10 +125,15 @@ fn constraint() -> impl Strategy<Value = Constraint> {
         Just(Attribute::Name),
         Just(Attribute::Os),
         Just(Attribute::Arch),
+        Just(Attribute::Role),
         "[a-zA-Z0-9./_-]{1,12}".prop_map(Attribute::Label),
     ];
-    (attribute, of(&[Operator::Equal, Operator::NotEqual]), "[ -<>-~]{1,12}")
-        .prop_map(|(attribute, operator, value)| Constraint { attribute, operator, value })
+    (attribute, of(&[Operator::Equal, Operator::NotEqual]), "[ -<>-~]{1,12}").prop_map(
+        |(attribute, operator, value)| match attribute {
+            Attribute::Role => Constraint { attribute, operator, value: "manager".to_owned() },
+            _ => Constraint { attribute, operator, value },
+        },
+    )
 }
 
 fn placement() -> impl Strategy<Value = Placement> {
@@ -161,6 +167,7 @@ pub(crate) fn job_spec() -> impl Strategy<Value = JobSpec> {
     let kind = prop_oneof![
         any::<u32>().prop_map(|replicas| JobKind::Service { replicas }),
         (1_u32.., 1_u32..).prop_map(|(completions, parallelism)| JobKind::Batch { completions, parallelism }),
+        of(&[JobKind::Global, JobKind::GlobalBatch]),
     ];
     let head = (name(), name(), kind, 1_u8.., texts());
     let parts = (btree_map(name(), port(), 0..3), btree_map(name(), volume(), 0..3));
@@ -181,6 +188,7 @@ pub(crate) fn job_spec() -> impl Strategy<Value = JobSpec> {
                 volumes,
                 containers,
                 task_options: Default::default(),
+                job_options: Default::default(),
             }
         },
     )
@@ -193,8 +201,18 @@ fn job() -> impl Strategy<Value = Job> {
     let status = (of(&[Active, Complete, Failed, Stopped, Purging]), any::<(u32, u32)>());
     let times = (any::<(u64, u64, u64)>(), moment(), moment());
     let edit = (text().prop_map(Arc::from), moment(), trace());
-    (names, versions, status, times, edit).prop_map(
-        |(names, (version, specs), (status, ends), (revisions, created_at, changed_at), edit)| {
+    let info = (any::<(u32, bool)>(), text(), moment(), text()).prop_map(
+        |((version, stable), author, at, cause)| VersionInfo {
+            version: JobVersion(version),
+            author: author.into(),
+            at,
+            stable,
+            cause: cause.into(),
+        },
+    );
+    let past = (vec(any::<u32>().prop_map(JobVersion), 0..3), vec(info, 0..3));
+    (names, versions, status, times, edit, past).prop_map(
+        |(names, (version, specs), (status, ends), (revisions, created_at, changed_at), edit, past)| {
             let (id, namespace, name) = names;
             let (edited_by, edited_at, trace) = edit;
             Job {
@@ -203,6 +221,8 @@ fn job() -> impl Strategy<Value = Job> {
                 name,
                 version: JobVersion(version.0),
                 same_since: JobVersion(version.1),
+                also_current: past.0,
+                history: past.1,
                 specs: specs.into_iter().map(|(v, spec)| (JobVersion(v), Arc::new(spec))).collect(),
                 status,
                 succeeded: ends.0,
@@ -223,17 +243,24 @@ fn job() -> impl Strategy<Value = Job> {
 fn task_status(states: &[TaskState]) -> impl Strategy<Value = TaskStatus> + use<> {
     let head = (of(states), any::<u64>(), moment(), option::of(moment()));
     let events = vec(task_event(), 0..4);
-    (head, option::of(any::<i32>()), any::<u32>(), text(), text(), events).prop_map(
-        |((state, seq, at, running_since), exit_code, restarts, instance, reason, events)| TaskStatus {
-            state,
-            seq,
-            at,
-            running_since,
-            exit_code,
-            restarts,
-            instance: instance.into(),
-            reason: reason.into(),
-            events: events.into(),
+    let health = (of(&HealthState::ALL), text(), any::<u32>())
+        .prop_map(|(state, output, lapses)| Arc::new(TaskHealth { state, output: output.into(), lapses }));
+    let checks = (option::of(health), any::<bool>());
+    (head, option::of(any::<i32>()), any::<u32>(), text(), text(), events, checks).prop_map(
+        |((state, seq, at, running_since), exit_code, restarts, instance, reason, events, checks)| {
+            TaskStatus {
+                state,
+                seq,
+                at,
+                running_since,
+                exit_code,
+                restarts,
+                instance: instance.into(),
+                reason: reason.into(),
+                events: events.into(),
+                health: checks.0,
+                unknown: checks.1,
+            }
         },
     )
 }
@@ -253,6 +280,23 @@ fn explanation() -> impl Strategy<Value = Explanation> {
     (any::<u32>(), vec(reason, 0..4)).prop_map(|(total, reasons)| Explanation { total, reasons })
 }
 
+fn tracking() -> impl Strategy<Value = Tracking> {
+    let node = || any::<u32>().prop_map(NodeId);
+    let hints = (option::of(node()), option::of(node()), vec(node(), 0..3)).prop_map(
+        |(volume_node, claim, failed_on)| Arc::new(PlacementHints { volume_node, claim, failed_on }),
+    );
+    let role = of(&[SlotRole::Primary, SlotRole::Surge, SlotRole::Retired]);
+    (role, moment(), moment(), any::<u64>().prop_map(Revision), option::of(hints))
+        .prop_map(|(role, running_changed, ready_changed, crashed, hints)| Tracking {
+            role,
+            running_changed,
+            ready_changed,
+            crashed,
+            hints,
+        })
+        .boxed()
+}
+
 fn task() -> impl Strategy<Value = Task> {
     let ids = (task_id(), any::<(u32, u32, u32, u32)>(), option::of(any::<u32>()));
     let state = (of(&TaskState::ALL), any::<u32>(), moment(), task_status(&TaskState::ALL));
@@ -260,8 +304,8 @@ fn task() -> impl Strategy<Value = Task> {
     let edit = option::of((any::<u64>(), text(), moment()).prop_map(|(revision, by, at)| {
         Arc::new(TaskEdit { revision: Revision(revision), by: by.into(), at })
     }));
-    (ids, state, option::of(explanation()), times, edit).prop_map(
-        |((id, numbers, node), state, explanation, (revisions, created_at), edit)| {
+    (ids, state, option::of(explanation()), times, edit, tracking()).prop_map(
+        |((id, numbers, node), state, explanation, (revisions, created_at), edit, tracking)| {
             let (desired, restarts_asked, not_before, status) = state;
             Task {
                 id,
@@ -279,6 +323,7 @@ fn task() -> impl Strategy<Value = Task> {
                 created_at,
                 changed: Revision(revisions.1),
                 edit,
+                tracking,
             }
         },
     )
@@ -311,11 +356,31 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
     )
 }
 
+fn drain() -> impl Strategy<Value = Drain> {
+    let times = (moment(), option::of(moment()), option::of(moment()));
+    (times, text(), text(), any::<[bool; 3]>())
+        .prop_map(
+            |((started_at, deadline, completed_at), message, by, [ignore_global, expired, evacuated])| {
+                Drain {
+                    started_at,
+                    deadline,
+                    message,
+                    by: by.into(),
+                    ignore_global,
+                    expired,
+                    evacuated,
+                    completed_at,
+                }
+            },
+        )
+        .boxed()
+}
+
 fn node() -> impl Strategy<Value = Node> {
     let head = (any::<u32>(), name(), text(), facts());
     let status = (of(&[NodeStatus::Ready, NodeStatus::Down]), text(), any::<bool>(), moment());
-    (head, status, any::<(u64, u64)>()).prop_map(
-        |((id, name, agent, facts), (status, reason, eligible, status_since), revisions)| Node {
+    (head, status, any::<(u64, u64)>(), (texts(), option::of(drain()), any::<bool>())).prop_map(
+        |((id, name, agent, facts), (status, reason, eligible, status_since), revisions, admin)| Node {
             id: NodeId(id),
             name,
             agent,
@@ -323,6 +388,9 @@ fn node() -> impl Strategy<Value = Node> {
             status,
             reason,
             eligible,
+            labels: admin.0,
+            drain: admin.1,
+            manager: admin.2,
             status_since,
             created: Revision(revisions.0),
             changed: Revision(revisions.1),
@@ -462,6 +530,7 @@ pub(crate) fn envelope() -> impl Strategy<Value = Envelope> {
             actor,
             request,
             trace,
+            audit: None,
             command,
         },
     )

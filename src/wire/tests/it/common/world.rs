@@ -40,6 +40,7 @@ impl World {
             actor: Actor::User("alice".into()),
             request: None,
             trace: None,
+            audit: None,
             command,
         };
         let at = Position { term: Term(1), index: Revision(self.index) };

@@ -1,42 +1,28 @@
-//! Services: each replica has a slot, each slot one live task of the newest version.
+//! Services at cluster version 1, which has no deployments. This is used only until all managers are upgraded.
+
+mod rollout;
 
 use std::collections::BTreeSet;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobKind, JobSpec, Slot, Task, TaskId, TaskState};
+use quorate_model::{Job, JobSpec, Slot, Task, TaskId, TaskState};
 use quorate_state::{Command, State};
 
+use self::rollout::RolloutProgress;
 use crate::{
-    Outcome, Reconciler, Tick,
+    Outcome,
     bounds::{self, MAX_PASS, NewTask},
     restart::{self, Next},
-    rollout::{self, RolloutProgress},
     slot::{self, SlotTasks, ends_at_once, is_current, is_lost},
     victims::victims,
 };
 
-/// Replicas, restarts and rollouts of services.
-pub(crate) struct Service;
-
-impl Reconciler for Service {
-    fn name(&self) -> &'static str {
-        "service"
-    }
-
-    fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
-        let mut outcome = Outcome::default();
-        for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
-            let Some(spec) = job.spec() else { continue };
-            if let JobKind::Service { replicas } = spec.kind {
-                let tasks = slot::tasks(view, job.id);
-                let mut plan = Plan::new(view, job, spec, tick.moment(view));
-                plan.make(&slot::slots(&tasks).collect::<Vec<_>>(), replicas);
-                plan.wake.into_iter().for_each(|at| outcome.wake(at));
-                outcome.commands.extend(plan.commands());
-            }
-        }
-        outcome
-    }
+pub(super) fn reconcile(view: &State, job: &Job, spec: &JobSpec, now: Timestamp, outcome: &mut Outcome) {
+    let tasks = slot::tasks(view, job.id);
+    let mut plan = Plan::new(view, job, spec, now);
+    plan.make(&slot::slots(&tasks).collect::<Vec<_>>(), spec.kind.width());
+    plan.wake.into_iter().for_each(|at| outcome.wake_job(job.id, at));
+    outcome.commands.extend(plan.commands());
 }
 
 /// The planned changes to one service.
@@ -61,7 +47,7 @@ impl<'a> Plan<'a> {
     fn make(&mut self, slots: &[SlotTasks<'_>], replicas: u32) {
         let open: Vec<SlotTasks<'_>> = slots.iter().filter(|s| s.is_open()).copied().collect();
         let surplus = open.len().saturating_sub(replicas as usize);
-        let closing = victims(self.view, &open, surplus);
+        let closing = victims(self.view, &open, surplus, true);
         let (closed, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|s| closing.contains(&s.id));
         for slot in closed {
             self.close.extend(slot.tasks.iter().filter(|t| t.desired < TaskState::Remove).map(|t| t.id));

@@ -1,0 +1,69 @@
+//! Reconciles services and global jobs.
+//!
+//! A pass makes at most one change per slot. `scale` decides which slots exist, `repair` looks after each on its own,
+//! `assess` judges the deployment, and `turns` spends the job's disruption budget on updates and moves.
+
+mod assess;
+mod context;
+mod repair;
+mod replica;
+mod scale;
+mod turns;
+mod v1;
+
+use quorate_state::{
+    Command, State,
+    pb::{self, rollout_operation::Kind},
+};
+
+use self::context::Context;
+use crate::{MAX_TASKS, Outcome, Reconciler, Tick, slot};
+
+/// Replicas, restarts, deployments and moves.
+pub(crate) struct Service;
+
+impl Reconciler for Service {
+    fn name(&self) -> &'static str {
+        "service"
+    }
+
+    fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
+        let mut outcome = Outcome::default();
+        for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
+            let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };
+            if view.has_deployments() {
+                let cx = Context::new(view, tick, job, spec);
+                outcome.commands.extend(plan(&cx));
+                cx.wake_at().into_iter().for_each(|at| outcome.wake_job(job.id, at));
+            } else {
+                v1::reconcile(view, job, spec, tick.moment(view), &mut outcome);
+            }
+        }
+        outcome
+    }
+}
+
+fn plan(cx: &Context<'_>) -> Vec<Command> {
+    let tasks = slot::tasks(cx.view, cx.job.id);
+    let slots: Vec<_> = slot::slots(&tasks).collect();
+    let (kept, mut changes) = scale::close(cx, &slots);
+    let mut replicas = replica::survey(cx, &kept);
+    for replica in &mut replicas {
+        replica.change = repair::repair(cx, replica);
+    }
+    let waiting = turns::take(cx, &mut replicas);
+    let assessment = assess::assess(cx, &replicas, waiting);
+    let mut commands = Vec::new();
+    // A change of status overrules what was planned under the old one.
+    if assessment.as_ref().zip(cx.deployment).is_none_or(|(new, old)| new.status == old.status) {
+        changes.extend(replicas.iter().filter_map(|replica| replica.change));
+        let (job, seen) = (cx.job.id.0, cx.view.applied().index.0);
+        let steps =
+            changes.chunks(MAX_TASKS).map(|some| pb::RolloutStep { job, seen, changes: some.to_vec() });
+        commands.extend(steps.map(|step| Command::from(Kind::Step(step))));
+        commands.extend(scale::open(cx, &slots, kept.len()));
+    }
+    // Last, because it makes the steps of this view stale.
+    commands.extend(assessment.map(|assessment| Command::from(Kind::Assessment(assessment))));
+    commands
+}

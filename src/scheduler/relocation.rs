@@ -1,0 +1,38 @@
+//! Checks whether placed tasks would fit on other nodes.
+
+use quorate_model::{Explanation, Task};
+use quorate_state::State;
+
+use crate::{
+    explain::explain,
+    group::{Affinity, Group, Need, Scope},
+    ledger::Ledger,
+    place::place,
+};
+
+/// A trial placement in which each task uses up capacity for the next.
+pub struct Relocation<'a> {
+    view: &'a State,
+    ledger: Option<Ledger<'a>>,
+}
+
+impl<'a> Relocation<'a> {
+    /// Starts from the free capacity of `view`. Costs nothing until it is used.
+    #[must_use]
+    pub fn new(view: &'a State) -> Self {
+        Self { view, ledger: None }
+    }
+
+    /// Reserves room for a copy of `task` on another node.
+    ///
+    /// # Errors
+    /// Why no other node fits.
+    pub fn reserve(&mut self, task: &Task) -> Result<(), Explanation> {
+        let spec = self.view.placement_spec(task).ok_or_else(Explanation::default)?;
+        let affinity = Affinity { scope: task.node.map_or(Scope::Any, Scope::Except), ..Affinity::default() };
+        let group = Group { job: task.job, spec, priority: spec.priority, affinity, tasks: vec![task.id] };
+        let (need, ledger) =
+            (Need::of(self.view, &group), self.ledger.get_or_insert_with(|| Ledger::new(self.view)));
+        if place(ledger, &group, &need, &mut Vec::new()) == 0 { Err(explain(ledger, &need)) } else { Ok(()) }
+    }
+}

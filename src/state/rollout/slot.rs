@@ -1,0 +1,163 @@
+//! Queries on slots that the state machine, the reconcilers and the API share.
+
+use std::{sync::Arc, time::Duration};
+
+use quorate_base::time::{Timestamp, format_duration};
+use quorate_model::{
+    Job, JobKind, JobSpec, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState, health::fencing_delay,
+};
+
+use crate::State;
+
+/// The newest task of each role in a slot, live or not.
+#[derive(Debug, Clone, Copy)]
+pub struct SlotHeads<'a> {
+    /// The replica itself.
+    pub primary: &'a Task,
+    /// Its canary or replacement.
+    pub surge: Option<&'a Task>,
+}
+
+impl<'a> SlotHeads<'a> {
+    /// Finds them among a slot's tasks, given oldest first. `None` if there are none.
+    #[must_use]
+    pub fn of(tasks: &[&'a Task]) -> Option<Self> {
+        let newest = |role| tasks.iter().rev().copied().find(|task| task.tracking.role == role);
+        // The history of a stopped job may have lost its primary task.
+        let primary = newest(SlotRole::Primary).or(tasks.last().copied())?;
+        Some(Self { primary, surge: newest(SlotRole::Surge).filter(|task| task.id != primary.id) })
+    }
+}
+
+impl State {
+    /// The node that a task is assigned to.
+    #[must_use]
+    pub fn node_of(&self, task: &Task) -> Option<&Arc<Node>> {
+        self.node(task.node?)
+    }
+
+    /// Whether a task should run, passes its checks and is on a ready node.
+    #[must_use]
+    pub fn is_ready(&self, task: &Task) -> bool {
+        self.is_available(task, true)
+    }
+
+    /// Like [`Self::is_ready`], but health checks count only if `checks` is set.
+    #[must_use]
+    pub fn is_available(&self, task: &Task, checks: bool) -> bool {
+        let reported = if checks { task.status.is_ready() } else { task.status.is_running() };
+        reported && task.is_live() && !self.is_lost(task)
+    }
+
+    /// The number of slots with a task that passes `test`, counted up to `limit`.
+    pub(super) fn count_slots(&self, job: &Job, limit: usize, test: impl Fn(&Task) -> bool) -> usize {
+        let mut last = None;
+        let passing = self.tasks_of(job.id).filter(|task| test(task));
+        passing.filter(|task| last.replace(task.slot) != Some(task.slot)).take(limit).count()
+    }
+
+    /// The number of tasks that should be running now.
+    #[must_use]
+    pub fn desired_count(&self, job: &Job) -> u32 {
+        let Some(spec) = job.spec().filter(|_| job.status.wants_tasks()) else { return 0 };
+        let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+        let done = |node: &Node| {
+            let newest = self.tasks_of_slot(job.id, Slot(node.id.0)).next_back();
+            newest
+                .is_some_and(|task| task.status.state == TaskState::Complete && job.is_current(task.version))
+        };
+        match spec.kind {
+            JobKind::Service { replicas } => replicas,
+            JobKind::Batch { completions, parallelism } => {
+                completions.saturating_sub(job.succeeded).min(parallelism)
+            }
+            JobKind::Global => count(self.nodes().filter(|node| self.hosts(job, node)).count()),
+            JobKind::GlobalBatch => {
+                count(self.nodes().filter(|node| self.hosts(job, node) && !done(node)).count())
+            }
+        }
+    }
+
+    /// Whether a global job should have a task on a node. A cordon, pressure or an unavailable runtime keeps the job
+    /// from spreading to a node, but does not remove it.
+    #[must_use]
+    pub fn hosts(&self, job: &Job, node: &Node) -> bool {
+        let Some(spec) = job.spec() else { return false };
+        let runtimes = spec.containers.values().all(|c| node.facts.runtimes.contains_key(&c.runtime));
+        let present = || {
+            let mut tasks = self.tasks_of_slot(job.id, Slot(node.id.0));
+            tasks.any(|t| {
+                t.desired < TaskState::Remove && (!spec.kind.is_batch() || job.is_current(t.version))
+            })
+        };
+        node.status == NodeStatus::Ready
+            && !node.evicts_global_tasks()
+            && spec.placement.violated_by(node).is_none()
+            && ((node.takes_tasks() && runtimes) || present())
+    }
+
+    /// The spec by which a task is placed.
+    #[must_use]
+    pub fn placement_spec(&self, task: &Task) -> Option<&Arc<JobSpec>> {
+        if self.has_deployments() { self.job(task.job)?.rules_for(task.version) } else { self.spec_of(task) }
+    }
+
+    /// The only node that may run a task: that of its slot in a global job, or the one with its volume.
+    #[must_use]
+    pub fn pinned_node(&self, task: &Task) -> Option<NodeId> {
+        let spec = self.job(task.job)?.spec()?;
+        if spec.kind.is_global() {
+            return Some(NodeId(task.slot.0));
+        }
+        self.volume_node(task).filter(|_| !spec.allows_fresh_volume())
+    }
+
+    /// The node with the data that a task mounts, unless it was removed.
+    #[must_use]
+    pub fn volume_node(&self, task: &Task) -> Option<NodeId> {
+        let node = self.node(task.tracking.volume_node()?)?;
+        self.spec_of(task)?.has_local_volume().then_some(node.id)
+    }
+
+    /// The task that must stop before an unplaced one may be placed.
+    #[must_use]
+    pub fn awaited_predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
+        if !self.has_deployments() || task.tracking.role == SlotRole::Surge {
+            return None;
+        }
+        self.tasks_of_slot(task.job, task.slot).find(|other| self.is_stopping([other.as_ref()]))
+    }
+
+    /// When a task's node went down, if it is down.
+    #[must_use]
+    pub fn lost_since(&self, task: &Task) -> Option<Timestamp> {
+        self.node_of(task).filter(|node| node.status == NodeStatus::Down).map(|node| node.status_since)
+    }
+
+    /// For a single-instance task, how long after its node went down the agent has certainly stopped it.
+    #[must_use]
+    pub fn fencing_delay(&self, task: &Task) -> Option<Duration> {
+        let spec = self.spec_of(task).filter(|spec| spec.single_instance())?;
+        Some(fencing_delay(spec, self.settings().node_lease))
+    }
+
+    /// Why a task is not placed or not replaced, where the scheduler's explanation does not say.
+    #[must_use]
+    pub fn waiting_reason(&self, task: &Task) -> Option<String> {
+        if task.is_unplaced() {
+            let other = self.awaited_predecessor(task)?;
+            let why = if self.is_lost(other) {
+                ": its node is down, and the job allows a single instance"
+            } else {
+                ""
+            };
+            return Some(format!("waiting for {} to stop{why}", other.id));
+        }
+        let spec = self.job(task.job)?.spec().filter(|_| task.is_live() && self.is_lost(task))?;
+        if spec.runs_at_most_once() {
+            return Some("waiting for its node to return, because the job allows no second run".to_owned());
+        }
+        let wait = Some(spec.replace_after()).filter(|wait| !wait.is_zero())?;
+        Some(format!("its node is down, and has {} to return", format_duration(wait)))
+    }
+}

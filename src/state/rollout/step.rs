@@ -1,0 +1,151 @@
+//! Applies the leader's changes to slots. A plan can be stale, so the disruption budget is checked again here.
+
+use std::sync::Arc;
+
+use quorate_base::time::Timestamp;
+use quorate_model::{
+    Job, JobSpec, JobVersion, NodeId, SlotRole, Task, TaskId, TaskState, update::UpdatePolicy,
+};
+
+use super::{SlotHeads, deployment, stale_plan, tracking};
+use crate::{
+    Change, NewTasks, Object, Receipt, Rejection, State,
+    apply::{Transaction, task},
+    pb::{RolloutStep, SlotAction, SlotChange},
+    tables::event,
+};
+
+pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Receipt, Rejection> {
+    let job = deployment::job_as_seen(tx.state, step.job, step.seen)?;
+    let spec = job.spec().ok_or_else(stale_plan)?;
+    let (policy, desired) = (spec.update_policy(), tx.state.desired_count(&job));
+    let mut budget = Budget { job: &job, spec, policy, desired, changes: step.changes.len(), ready: None };
+    let (mut changed, mut refused) = (0, Vec::new());
+    for change in &step.changes {
+        let id = TaskId(change.task);
+        let slot = tx.state.task(id).filter(|task| task.changed.0 <= step.seen).map(|task| task.slot);
+        let owned: Vec<Arc<Task>> =
+            slot.into_iter().flat_map(|slot| tx.state.tasks_of_slot(job.id, slot)).cloned().collect();
+        let tasks: Vec<&Task> = owned.iter().map(AsRef::as_ref).collect();
+        let heads = SlotHeads::of(&tasks).filter(|heads| is_valid(&job, *heads, change));
+        match heads.filter(|heads| budget.take(tx.state, *heads, change.action())) {
+            Some(heads) => {
+                write(tx, &tasks, heads, change);
+                changed += 1;
+            }
+            None => refused.push(id),
+        }
+    }
+    Ok(Receipt::Changed { changed, refused })
+}
+
+/// The role of the task that an action creates.
+fn creates(action: SlotAction) -> Option<SlotRole> {
+    match action {
+        SlotAction::Refill | SlotAction::Replace | SlotAction::Evict => Some(SlotRole::Primary),
+        SlotAction::Surge => Some(SlotRole::Surge),
+        SlotAction::Promote | SlotAction::Cancel | SlotAction::Close | SlotAction::Unspecified => None,
+    }
+}
+
+/// Whether the slot is still as the change expects, so that a repeated plan has no second effect.
+fn is_valid(job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
+    let expected = match change.action() {
+        SlotAction::Unspecified => None,
+        SlotAction::Surge => heads.surge.or(Some(heads.primary)),
+        SlotAction::Promote | SlotAction::Cancel => heads.surge,
+        SlotAction::Refill | SlotAction::Replace | SlotAction::Evict | SlotAction::Close => {
+            Some(heads.primary)
+        }
+    };
+    expected.is_some_and(|task| task.id.0 == change.task)
+        && heads.primary.desired < TaskState::Remove
+        && (creates(change.action()).is_none() || job.specs.contains_key(&JobVersion(change.version)))
+}
+
+/// The ready slots that one step may take away.
+struct Budget<'a> {
+    job: &'a Job,
+    spec: &'a JobSpec,
+    policy: UpdatePolicy,
+    desired: u32,
+    changes: usize,
+    /// A lower bound of the ready slots, counted on first use.
+    ready: Option<usize>,
+}
+
+impl Budget<'_> {
+    /// Returns whether the action is allowed, and accounts for it.
+    fn take(&mut self, state: &State, heads: SlotHeads<'_>, action: SlotAction) -> bool {
+        let checks = self.policy.checks;
+        let available = |task: &Task| state.is_available(task, checks);
+        let (primary, surge) = (available(heads.primary), heads.surge.is_some_and(available));
+        let minimum = match action {
+            SlotAction::Unspecified => return false,
+            SlotAction::Refill => return !primary,
+            SlotAction::Evict | SlotAction::Promote
+                if state.node_of(heads.primary).is_some_and(|n| n.drain_expired()) =>
+            {
+                self.ready = None;
+                return true;
+            }
+            SlotAction::Evict => return false,
+            SlotAction::Promote => return surge || !primary,
+            SlotAction::Surge | SlotAction::Cancel => return primary || !surge,
+            _ if !primary && !surge => return true,
+            SlotAction::Close if self.spec.kind.is_global() => {
+                return state
+                    .node(NodeId(heads.primary.slot.0))
+                    .is_none_or(|node| !state.hosts(self.job, node));
+            }
+            SlotAction::Close => self.desired,
+            SlotAction::Replace
+                if self.policy.start_first && state.fencing_delay(heads.primary).is_none() =>
+            {
+                self.desired
+            }
+            SlotAction::Replace => self.desired.saturating_sub(self.policy.budget(self.desired)),
+        };
+        let (job, limit, global) =
+            (self.job, self.desired as usize + self.changes, self.spec.kind.is_global());
+        let wanted = |task: &Task| !global || state.node_of(task).is_some_and(|node| state.hosts(job, node));
+        let ready =
+            self.ready.get_or_insert_with(|| state.count_slots(job, limit, |t| available(t) && wanted(t)));
+        let allowed = *ready > minimum as usize;
+        *ready -= usize::from(allowed);
+        allowed
+    }
+}
+
+fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change: &SlotChange) {
+    let (at, edit, action) = (tx.edit.at, tx.edit.of_tasks(tx.state), change.action());
+    for old in tasks {
+        let (role, surge) = (old.tracking.role, old.tracking.role == SlotRole::Surge);
+        let (stop, role) = match action {
+            SlotAction::Refill | SlotAction::Evict => (!surge, role),
+            SlotAction::Surge => (surge, role),
+            SlotAction::Promote if old.id.0 == change.task => (false, SlotRole::Primary),
+            SlotAction::Promote => (true, SlotRole::Retired),
+            _ if surge => (true, SlotRole::Retired),
+            _ => (action != SlotAction::Cancel, role),
+        };
+        let mut task = if action == SlotAction::Close && old.desired < TaskState::Remove {
+            task::with_desired(old, TaskState::Remove, &edit)
+        } else if stop && old.is_live() {
+            task::with_desired(old, TaskState::Shutdown, &edit)
+        } else if role != old.tracking.role {
+            Task { changed: at, ..Task::clone(old) }
+        } else {
+            continue;
+        };
+        task.tracking.role = role;
+        tx.events.push(event(at, Change::Updated, Object::Task(tx.state.put_task(task))));
+    }
+    let Some(role) = creates(action) else { return };
+    let (version, slot, attempt) = (JobVersion(change.version), heads.primary.slot, change.attempt);
+    let group =
+        NewTasks { first: slot, count: 1, attempt, not_before: Timestamp::from_millis(change.not_before_ms) };
+    let tracking = tracking::inherit(tx.state, heads, role, version, attempt);
+    let task = Task { tracking, ..task::new_task(tx.state, at, heads.primary.job, version, slot, &group) };
+    tx.events.push(event(at, Change::Created, Object::Task(tx.state.put_task(task))));
+}

@@ -1,0 +1,216 @@
+//! New versions of existing jobs: which tasks they replace, and whether they start a deployment.
+
+use std::sync::Arc;
+
+use quorate_model::{
+    ImagePull, Job, JobId, JobOptions, JobSpec, JobStatus, JobVersion, Revision, TaskState, VersionInfo,
+};
+
+use super::{
+    deployment::{self, Start},
+    find_job, overlap, stale_plan,
+};
+use crate::{
+    Change, ErrorKind, Object, Receipt, Rejection, State,
+    apply::{Edit, Transaction, job},
+    pb::{DeploymentStatus, RolloutReopen, RolloutRestart, RolloutRevert},
+    tables::event,
+};
+
+/// What makes a version.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Cause<'a> {
+    Update,
+    Scale,
+    Revert(JobVersion),
+    Rollback {
+        of: JobVersion,
+        to: JobVersion,
+    },
+    /// Replaces every task, for the given reason.
+    Redeploy(&'a str),
+}
+
+impl Cause<'_> {
+    /// Stored in the replicated state, so a released text cannot be reworded.
+    fn describe(self, spec: &JobSpec) -> String {
+        match self {
+            Self::Update => "updated".to_owned(),
+            Self::Scale => format!("scaled to {}", spec.kind.width()),
+            Self::Revert(to) => format!("reverted to version {to}"),
+            Self::Rollback { to, .. } => format!("rolled back to version {to}"),
+            Self::Redeploy(reason) => reason.to_owned(),
+        }
+    }
+}
+
+impl State {
+    /// Replaces the options of a job's newest version in place and returns the old ones. Only for dry runs on a copy.
+    pub fn swap_job_options(&mut self, id: JobId, options: JobOptions) -> JobOptions {
+        let job = self.jobs.get_mut(&id).map(Arc::make_mut);
+        let spec = job.and_then(|job| job.specs.get_mut(&job.version)).map(Arc::make_mut);
+        spec.map(|spec| std::mem::replace(&mut spec.job_options, options)).unwrap_or_default()
+    }
+}
+
+pub(crate) fn info(state: &State, edit: &Edit, version: JobVersion, cause: &str) -> VersionInfo {
+    VersionInfo { version, author: edit.by.clone(), at: state.now(), stable: false, cause: cause.into() }
+}
+
+/// Keeps the stored digests if nothing else about the tasks changes, so that a moved tag does not turn a change of
+/// metadata into a rollout.
+pub(crate) fn keep_digests(spec: &Arc<JobSpec>, stored: &JobSpec) -> Arc<JobSpec> {
+    let mut kept = JobSpec::clone(spec);
+    for (name, container) in kept.containers.iter_mut().filter(|(_, c)| c.pull != ImagePull::Always) {
+        container.digest = stored.containers.get(name).and_then(|old| old.digest.clone());
+    }
+    if kept.runs_like(stored) { Arc::new(kept) } else { spec.clone() }
+}
+
+/// Checks a valid spec against the cluster, and makes it the job's newest version.
+pub(crate) fn submit(
+    tx: &mut Transaction<'_>,
+    old: &Job,
+    spec: &Arc<JobSpec>,
+    cause: Cause<'_>,
+) -> Result<Receipt, Rejection> {
+    crate::secret::check_pins(tx.state, spec)?;
+    if !matches!(cause, Cause::Scale) {
+        tx.state.check_dependencies(spec)?;
+    }
+    let all = matches!(cause, Cause::Redeploy(_));
+    if all || old.spec().is_none_or(|stored| !spec.runs_like(stored)) {
+        overlap::check(tx.state, old, spec, all, has_canaries(old, spec, cause))?;
+    }
+    Ok(commit(tx, old, spec, cause))
+}
+
+/// Makes a version that replaces every task.
+pub(crate) fn redeploy(tx: &mut Transaction<'_>, old: &Job, spec: Arc<JobSpec>, reason: &str) {
+    commit(tx, old, &spec, Cause::Redeploy(reason));
+}
+
+/// A version that has proved itself needs no canaries.
+fn has_canaries(old: &Job, spec: &JobSpec, cause: Cause<'_>) -> bool {
+    let proven = match cause {
+        Cause::Rollback { .. } => true,
+        Cause::Revert(to) => old.version_info(to).is_some_and(|info| info.stable),
+        Cause::Update | Cause::Scale | Cause::Redeploy(_) => false,
+    };
+    !proven && spec.update_policy().has_canaries()
+}
+
+pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, cause: Cause<'_>) -> Receipt {
+    let (version, stored) = (old.version.next(), old.spec().unwrap_or(spec));
+    let mut job = job::with_spec(tx.state, old, version, spec, tx.edit);
+    let (batch, stopped) = (spec.kind.is_batch(), old.status == JobStatus::Stopped);
+    let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
+    let constrained = spec.placement.constraints != stored.placement.constraints;
+    let replaces = matches!(cause, Cause::Redeploy(_) | Cause::Rollback { .. })
+        || !spec.runs_like(stored)
+        || (batch && stopped)
+        || (ended && spec.kind != stored.kind)
+        || (old.status == JobStatus::Failed && (constrained || spec.reschedule != stored.reschedule));
+    if replaces {
+        let reusable = !batch && !matches!(cause, Cause::Redeploy(_));
+        let alike = job.specs.range(..version).filter(|(_, other)| reusable && other.runs_like(spec));
+        (job.same_since, job.also_current) = (version, alike.map(|(version, _)| *version).collect());
+        if batch {
+            (job.succeeded, job.failed) = (0, 0);
+        }
+    }
+    if replaces || !ended {
+        job.status = JobStatus::Active;
+    }
+    let moves = constrained || spec.placement.max_per_node != stored.placement.max_per_node;
+    let start = (!batch && (replaces || stopped || moves)).then(|| start(tx.state, old, &job, spec, cause));
+    let stable = start.is_none() && !batch && is_stable(tx.state, old);
+    job.history.retain(|info| job.specs.contains_key(&info.version));
+    job.history.push(VersionInfo { stable, ..info(tx.state, tx.edit, version, &cause.describe(spec)) });
+    let job = put(tx, job);
+    if let Some(start) = start {
+        deployment::start(tx, &job, start);
+    }
+    job::receipt(&job, false, false)
+}
+
+/// Whether the job's newest version is known to work. If no deployment has tested it, a ready task shows that.
+fn is_stable(state: &State, job: &Job) -> bool {
+    let (info, deployment) = (job.version_info(job.version), state.deployment(job));
+    let untested = deployment.is_none_or(|d| {
+        d.status() == DeploymentStatus::Successful && (d.peak_healthy == 0 || info.is_none())
+    });
+    info.is_some_and(|info| info.stable)
+        || (untested && state.tasks_of(job.id).any(|t| job.is_current(t.version) && state.is_ready(t)))
+}
+
+fn start(state: &State, old: &Job, new: &Job, spec: &JobSpec, cause: Cause<'_>) -> Start {
+    if let Cause::Rollback { of, to } = cause {
+        return Start { from: Some(to), initial: false, canaries: false, rollback_of: of.0 };
+    }
+    let earlier = state.deployment(old).map(|d| JobVersion(d.from_version)).filter(|version| version.0 != 0);
+    let tasks = || state.tasks_of(old.id);
+    let serving = || tasks().filter(|t| state.is_available(t, false)).map(|t| t.version).min();
+    let from = is_stable(state, old).then_some(old.version).or(earlier).or_else(serving);
+    let idle = old.status == JobStatus::Stopped || tasks().all(|t| t.desired == TaskState::Remove);
+    let initial = from.is_none() || (idle && serving().is_none());
+    let outdated = tasks().any(|t| t.is_live() && !new.is_current(t.version));
+    Start { from, initial, canaries: !initial && outdated && has_canaries(old, spec, cause), rollback_of: 0 }
+}
+
+/// The job with its versions from `first` on marked as stable or not.
+pub(super) fn with_stable(job: &Job, first: JobVersion, stable: bool) -> Job {
+    let mut job = job.clone();
+    job.history.iter_mut().filter(|info| info.version >= first).for_each(|info| info.stable = stable);
+    job
+}
+
+pub(super) fn put(tx: &mut Transaction<'_>, job: Job) -> Arc<Job> {
+    let job = tx.state.put_job(Job { changed: tx.edit.at, ..job });
+    tx.events.push(event(tx.edit.at, Change::Updated, Object::Job(job.clone())));
+    job
+}
+
+fn editable(state: &State, namespace: &str, name: &str, expect: Option<u64>) -> Result<Arc<Job>, Rejection> {
+    let old = find_job(state, namespace, name)?;
+    job::check_etag(&old.namespace, &old.name, Some(&old), expect.map(Revision))?;
+    job::refuse_purging(&old)?;
+    Ok(old)
+}
+
+pub(super) fn revert(tx: &mut Transaction<'_>, revert: &RolloutRevert) -> Result<Receipt, Rejection> {
+    let old = editable(tx.state, &revert.namespace, &revert.job, revert.expect)?;
+    let version = JobVersion(revert.version);
+    let Some(spec) = old.specs.get(&version) else {
+        let kept = old.specs.keys().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let message = format!("job {} has no version {version}: its history has {kept}", old.key());
+        return Err(Rejection::new(ErrorKind::NotFound, message));
+    };
+    if old.spec() == Some(spec) && old.status != JobStatus::Stopped {
+        return Ok(job::receipt(&old, false, true));
+    }
+    submit(tx, &old, spec, Cause::Revert(version))
+}
+
+pub(super) fn restart(tx: &mut Transaction<'_>, restart: &RolloutRestart) -> Result<Receipt, Rejection> {
+    let old = editable(tx.state, &restart.namespace, &restart.job, restart.expect)?;
+    let mut spec = JobSpec::clone(old.spec().ok_or_else(stale_plan)?);
+    for (name, digest) in &restart.digests {
+        let Some(container) = spec.containers.get_mut(name.as_str()) else {
+            return Err(Rejection::new(
+                ErrorKind::NotFound,
+                format!("job {} has no container {name}", old.key()),
+            ));
+        };
+        container.digest = Some(digest.clone()).filter(|digest| !digest.is_empty());
+    }
+    spec.validate().map_err(Rejection::JobInvalid)?;
+    submit(tx, &old, &Arc::new(spec), Cause::Redeploy("restarted"))
+}
+
+pub(super) fn reopen(tx: &mut Transaction<'_>, reopen: &RolloutReopen) -> Result<Receipt, Rejection> {
+    let old = tx.state.job(JobId(reopen.job)).filter(|job| job.version.0 == reopen.version).cloned();
+    let old = old.filter(|job| matches!(job.status, JobStatus::Complete | JobStatus::Failed));
+    job::put_status(tx.state, tx.edit.at, &*old.ok_or_else(stale_plan)?, JobStatus::Active, tx.events);
+    Ok(Receipt::Done)
+}

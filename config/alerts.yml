@@ -16,12 +16,19 @@ groups:
           summary: "Manager states have diverged"
           description: "The state of {{ $labels.instance }} differs from that of {{ $value }} other managers at the same revision. Run 'quorate raft verify' to find the divergent manager, then replace it."
       - alert: QuorateManagerDown
-        expr: up{job="quorate"} == 0
+        expr: up{job="quorate", role!="agent"} == 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "A manager or scraped agent is unreachable"
+          summary: "A manager is unreachable"
           description: "{{ $labels.instance }} has been unreachable for 1 minute. Check its log and restart it."
+      - alert: QuorateAgentDown
+        expr: up{job="quorate", role="agent"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "An agent is unreachable"
+          description: "{{ $labels.instance }} has been unreachable for 5 minutes. Run 'quorate node ls' and check its log."
       - alert: QuorateTermRising
         expr: delta(quorate_raft_term[15m]) >= 4
         labels: { severity: warning }
@@ -78,9 +85,39 @@ groups:
           summary: "One more manager failure will stop all writes"
           description: "The cluster led by {{ $labels.instance }} cannot tolerate another manager failure. Run 'quorate cluster status' and start any unreachable managers."
       - alert: QuorateNodeDown
-        expr: quorate_nodes{status="down"} > 0 and on (instance) quorate_raft_is_leader == 1
+        # Dropping the instance keeps the alert active across leader changes.
+        expr: max without (instance) (quorate_nodes{status="down"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "Nodes are down"
           description: "{{ $value }} nodes have been down for 5 minutes. Run 'quorate node ls' to list them."
+      - alert: QuorateDeploymentFailed
+        expr: max without (instance) (quorate_deployments{status=~"failed|rolled_back"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Deployments have failed"
+          description: "The latest deployment of {{ $value }} jobs has status {{ $labels.status }}. Run 'quorate deployment ls' for the reasons."
+      - alert: QuorateDeploymentPaused
+        expr: max without (instance) (quorate_deployments{status="paused"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Deployments are paused"
+          description: "{{ $value }} deployments have been paused for 15 minutes. Run 'quorate deployment ls', then resume them or roll them back."
+      - alert: QuorateTaskRestartLoop
+        expr: sum without (instance, role, exported_job) (increase(quorate_task_restarts_total[10m])) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tasks keep restarting"
+          description: "Run 'quorate ps {{ $labels.namespace }}/{{ $labels.job_name }}' for the reason."
+      - alert: QuorateCertificateExpiring
+        # Suits the default lifetime of node certificates. Lower the threshold if yours are shorter.
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate expires within 7 days"
+          description: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} is about to expire. For node, check the log for renewal errors; for ca, run 'quorate cluster ca rotate'; for api, replace the file."

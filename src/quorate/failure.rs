@@ -5,6 +5,7 @@ use std::io;
 use quorate_base::Clock;
 use quorate_client::ClientError;
 use quorate_jobfile::document::{Problem, Problems};
+use quorate_pki::PkiError;
 use quorate_wire::common::moment;
 use quorate_wire::status::{ApiError, Reason};
 use serde_json::{Value, json};
@@ -208,6 +209,18 @@ impl From<Problems> for Failure {
     }
 }
 
+impl From<PkiError> for Failure {
+    fn from(error: PkiError) -> Self {
+        let exit = match error {
+            PkiError::File { .. } => 1,
+            PkiError::Invalid(_) => 5,
+            PkiError::Refused(_) => 8,
+            PkiError::Unavailable(_) => 9,
+        };
+        Self::new(exit, error.to_string())
+    }
+}
+
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let request_id = error.request_id().map(str::to_owned);
@@ -221,6 +234,10 @@ impl From<ClientError> for Failure {
             ClientError::Foreign { code, .. } => {
                 let mut failure = Self::new(1, error.to_string());
                 failure.report.code = Some((code_name(*code), "FOREIGN".to_owned()));
+                if *code == tonic::Code::Unimplemented {
+                    failure = failure
+                        .hint("if this is a manager's API address, upgrade the managers to use this command");
+                }
                 failure
             }
             ClientError::Unreachable { .. } => {

@@ -10,6 +10,8 @@ mod commands;
 mod config;
 mod daemon;
 mod failure;
+mod files;
+mod node;
 mod render;
 
 use std::process::ExitCode;

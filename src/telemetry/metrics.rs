@@ -260,6 +260,8 @@ metrics! {
         scheduler_submit_to_running(; took: Duration);
     /// Jobs, by type and status.
     JOBS = "quorate_jobs" gauge in Count: jobs(r#type, status,; count: usize);
+    /// Jobs, by the status of their latest deployment.
+    DEPLOYMENTS = "quorate_deployments" gauge in Count: deployments(status,; count: usize);
     /// Tasks, by observed state.
     TASKS = "quorate_tasks" gauge in Count: tasks(state,; count: usize);
     /// Nodes, by status.
@@ -315,11 +317,17 @@ metrics! {
     /// Containers on this node that belong to no task. Agent only.
     AGENT_ORPHANS = "quorate_agent_orphans" gauge in Count: agent_orphans(; count: usize);
     /// CPU time used by tasks since the agent started, in whole seconds. Agent only.
-    TASK_CPU = "quorate_task_cpu_seconds_total" counter in Seconds: task_cpu(namespace, job,; seconds: u64);
+    TASK_CPU = "quorate_task_cpu_seconds_total" counter in Seconds:
+        task_cpu_series(namespace, job, job_name,; seconds: u64);
     /// Memory used by tasks, excluding reclaimable caches. Agent only.
-    TASK_MEMORY = "quorate_task_memory_bytes" gauge in Bytes: task_memory(namespace, job,; bytes: u64);
+    TASK_MEMORY = "quorate_task_memory_bytes" gauge in Bytes:
+        task_memory_series(namespace, job, job_name,; bytes: u64);
     /// In-place task restarts since the agent started. Agent only.
-    TASK_RESTARTS = "quorate_task_restarts_total" counter in Count: task_restarts(namespace, job,; count: u64);
+    TASK_RESTARTS = "quorate_task_restarts_total" counter in Count:
+        task_restarts_series(namespace, job, job_name,; count: u64);
+    /// Expiry of a certificate in use (node, ca, api), in seconds since the Unix epoch.
+    CERTIFICATE_EXPIRY = "quorate_certificate_expiry_timestamp_seconds" gauge in Seconds:
+        certificate_expiry(certificate,; at: u64);
     /// CPU time used by this process.
     PROCESS_CPU = "quorate_process_cpu_seconds" gauge in Seconds: process_cpu(; used: Duration);
     /// Resident memory of this process.
@@ -351,11 +359,40 @@ pub fn record_build_info(version: &str, commit: Option<&str>) {
     build_info(version, commit.unwrap_or("unknown"), env!("QUORATE_RUSTC"), true);
 }
 
+/// Records [`TASK_CPU`]. Task metrics repeat `job` as `job_name`, because Prometheus reserves `job` for the target.
+pub fn task_cpu(namespace: &str, job: &str, seconds: u64) {
+    task_cpu_series(namespace, job, job, seconds);
+}
+
+/// Records [`TASK_MEMORY`].
+pub fn task_memory(namespace: &str, job: &str, bytes: u64) {
+    task_memory_series(namespace, job, job, bytes);
+}
+
+/// Records [`TASK_RESTARTS`].
+pub fn task_restarts(namespace: &str, job: &str, count: u64) {
+    task_restarts_series(namespace, job, job, count);
+}
+
+/// The gauges of Raft and of the replicated state. An agent hides them: if its process also runs or ran a manager,
+/// their values date from that manager's last scrape.
+pub fn manager_gauges() -> &'static [Metric] {
+    static GAUGES: OnceLock<Vec<Metric>> = OnceLock::new();
+    let of_manager = |metric: &Metric| {
+        ["quorate_raft_", "quorate_state_", "quorate_store_"].iter().any(|area| metric.name.starts_with(area))
+            || LEADER_ONLY.iter().any(|other| other.name == metric.name)
+    };
+    GAUGES.get_or_init(|| {
+        ALL.iter().copied().filter(|one| one.kind == Kind::Gauge && of_manager(one)).collect()
+    })
+}
+
 /// Cluster-wide gauges, which only the leader exports.
 pub const LEADER_ONLY: &[Metric] = &[
     SCHEDULER_PENDING_TASKS,
     SCHEDULER_QUEUE_DEPTH,
     JOBS,
+    DEPLOYMENTS,
     TASKS,
     NODES,
     CLUSTER_CAPACITY,

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_base::time::Timestamp;
 use quorate_model::{Filter, JobKind, NodeStatus, Resources, Task, TaskState};
 use quorate_raft::MemberStatus;
-use quorate_state::State;
+use quorate_state::{State, pb::DeploymentStatus};
 use quorate_storage::SnapshotStore;
 use quorate_telemetry::metrics;
 
@@ -81,6 +81,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         let quorum = voters().count() / 2 + 1;
         metrics::raft_failure_tolerance(voters().filter(answers).count().saturating_sub(quorum));
         count(&core.node.view());
+        count_deployments(&core.node.view());
     }
     now.me
 }
@@ -104,7 +105,7 @@ fn count(view: &State) {
     metrics::cluster_allocated("cpu_cores", cores(allocated));
     metrics::cluster_capacity("memory_bytes", capacity.memory_bytes as f64);
     metrics::cluster_allocated("memory_bytes", allocated.memory_bytes as f64);
-    for kind in ["service", "batch"] {
+    for kind in ["service", "batch", "global", "global-batch"] {
         for status in ["active", "complete", "failed", "stopped", "purging"] {
             let count = view
                 .jobs()
@@ -121,6 +122,25 @@ fn count(view: &State) {
     }
     for (reason, count) in waiting {
         metrics::scheduler_pending_tasks(reason, count);
+    }
+}
+
+/// A rollback is a deployment too. Its job counts as rolled back until the next update.
+fn count_deployments(view: &State) {
+    let statuses = (1..).map_while(|number| DeploymentStatus::try_from(number).ok());
+    let mut counts: BTreeMap<DeploymentStatus, usize> = statuses.map(|status| (status, 0)).collect();
+    for latest in view.jobs().filter_map(|job| view.deployment(job)) {
+        let status = match latest.status() {
+            DeploymentStatus::Successful if latest.rollback_of != 0 => DeploymentStatus::RolledBack,
+            status => status,
+        };
+        *counts.entry(status).or_default() += 1;
+    }
+    for (status, count) in counts {
+        metrics::deployments(
+            &status.as_str_name().trim_start_matches("DEPLOYMENT_STATUS_").to_lowercase(),
+            count,
+        );
     }
 }
 

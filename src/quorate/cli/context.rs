@@ -8,17 +8,16 @@ use quorate_base::time::format_duration;
 use quorate_base::{Clock, Timestamp};
 use quorate_client::{Client, Options};
 use quorate_model::{Name, TraceContext};
-use quorate_pki::{Security, UnknownSecurity};
+use quorate_pki::Security;
 use quorate_wire::common::{self, duration};
 use serde::Serialize;
 
+use super::connection;
 use super::contexts_file::{Contexts, Saved};
 use super::global::{Consistency, Global};
 use super::output::Output;
 use super::print::{Printer, print};
 use crate::failure::Failure;
-
-const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
 
 /// Default timeout of commands that wait for tasks.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);
@@ -28,11 +27,14 @@ const TIMEOUT_SLACK: Duration = Duration::from_millis(500);
 
 pub(crate) struct Context {
     pub(crate) client: Client,
+    pub(crate) security: Security,
     pub(crate) global: Global,
     /// The namespace selected by flag, environment or saved context.
     pub(crate) namespace: Option<Name>,
     pub(crate) clock: Clock,
     pub(crate) printer: Printer,
+    /// The saved context to refresh after the command.
+    pub(super) refreshed: Option<(String, Saved)>,
     /// Session token of the last response, which keeps reads monotonic.
     session: Mutex<String>,
 }
@@ -50,16 +52,25 @@ impl Context {
     /// Creates a context whose calls are part of `trace`. Must be called within a runtime.
     pub(crate) fn new(global: Global, trace: Option<TraceContext>) -> Result<Self, Failure> {
         check_consistency(&global)?;
-        let saved = Contexts::load()?.choose(global.context.as_deref())?;
+        let (context, saved) = connection::resolve(&global)?;
         let defaults = Options::default();
         let deadline = global.timeout.unwrap_or(defaults.deadline);
-        let security = security(&global, &saved)?;
-        let options = Options { security, deadline, trace, learns: !global.balanced, ..defaults };
-        let client = Client::new(&managers(&global.managers, saved.managers), options)?;
-        let namespace = global.namespace.clone().or(saved.namespace);
-        let namespace = namespace.as_deref().map(|text| name("--namespace", text)).transpose()?;
+        let options = Options { deadline, trace, learns: !global.balanced, ..defaults };
+        let security = connection::security(&saved)?;
+        let client = connection::client(&saved, options)?;
+        let namespace = saved.namespace.as_deref().map(|text| name("--namespace", text)).transpose()?;
         let printer = Printer::new(&global);
-        Ok(Self { client, global, namespace, clock: Clock::system(), printer, session: Mutex::default() })
+        let refreshed = context.zip(saved.refresh.then_some(saved));
+        Ok(Self {
+            client,
+            security,
+            global,
+            namespace,
+            refreshed,
+            clock: Clock::system(),
+            printer,
+            session: Mutex::default(),
+        })
     }
 
     /// Read options for the selected consistency level.
@@ -160,25 +171,9 @@ impl Context {
     }
 }
 
-/// Selects managers from the flag or environment, then the saved context, then the default.
-fn managers(given: &[String], saved: Vec<String>) -> Vec<String> {
-    let chosen = match (given.is_empty(), saved.is_empty()) {
-        (false, _) => given.to_vec(),
-        (true, false) => saved,
-        (true, true) => vec![DEFAULT_MANAGER.to_owned()],
-    };
-    chosen.iter().map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
-}
-
 /// Selects the security mode from the flag or environment, then the saved context.
 pub(crate) fn security(global: &Global, saved: &Saved) -> Result<Security, Failure> {
-    match (&global.security, &saved.security) {
-        (Some(given), _) => Ok(given.clone()),
-        (None, Some(saved)) => {
-            saved.parse().map_err(|error: UnknownSecurity| Failure::new(5, error.to_string()))
-        }
-        (None, None) => Ok(Security::default()),
-    }
+    connection::security(&connection::overridden(global, saved.clone())?)
 }
 
 /// Builds a client for completion, where the command line is only partly parsed.
@@ -187,10 +182,13 @@ pub(crate) fn quick_client(
     given: &[String],
     deadline: Duration,
 ) -> Result<Client, Failure> {
-    let saved = Contexts::load()?.choose(context)?;
-    let security = saved.security.and_then(|text| text.parse().ok()).unwrap_or_default();
-    let options = Options { security, deadline, ..Options::default() };
-    Ok(Client::new(&managers(given, saved.managers), options)?)
+    let mut saved = Contexts::load()?.choose(context)?;
+    if !given.is_empty() {
+        // Only the context's own CA proves that these addresses may see its token.
+        saved.token.take_if(|_| saved.ca.is_none());
+        (saved.managers, saved.node_dir) = (given.to_vec(), None);
+    }
+    connection::client(&saved, Options { deadline, ..Options::default() })
 }
 
 /// Validates the combination of consistency flags.

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_jobfile::document::did_you_mean;
 use quorate_model::Name;
-use quorate_pki::Security;
+use quorate_pki::Mode;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
+use crate::files;
+use crate::node::dir::NodeDir;
 
-const MAX_BYTES: u64 = 1 << 20;
+pub(super) const MAX_BYTES: u64 = 1 << 20;
 
 /// Contents of `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,13 +36,41 @@ pub(crate) struct Saved {
     pub(crate) namespace: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) security: Option<String>,
+    /// PEM root certificates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ca: Option<String>,
+    /// An access token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<String>,
+    /// A PEM client certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cert: Option<String>,
+    /// Its PEM private key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    /// Whether commands update `managers` and `ca` from the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) refresh: bool,
+    /// A node on this machine, which knows managers that joined since the last refresh.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) node_dir: Option<PathBuf>,
 }
 
 /// Path of the contexts file, or `None` if the user has no home directory.
 fn path() -> Option<PathBuf> {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let dir = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")))?;
-    Some(dir.join("quorate").join("contexts.toml"))
+    Some(files::user_dir("XDG_CONFIG_HOME", ".config")?.join("contexts.toml"))
+}
+
+/// Parses TOML. An error does not quote the line, which may contain a credential.
+pub(crate) fn parse<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    toml::from_str(text).map_err(|error| {
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        format!(
+            "TOML parse error at line {}: {}",
+            before.filter(|byte| *byte == b'\n').count() + 1,
+            error.message()
+        )
+    })
 }
 
 impl Contexts {
@@ -62,35 +90,35 @@ impl Contexts {
             _ => fs::read_to_string(path).map_err(|error| broken(format!("cannot be read: {error}")))?,
         };
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let contexts: Self = toml::from_str(&text).map_err(|error| broken(error.to_string()))?;
+        let contexts: Self = parse(&text).map_err(broken)?;
         for (name, saved) in &contexts.contexts {
             saved.check().map_err(|why| broken(format!("contexts.{name}.{why}")))?;
         }
         Ok(contexts)
     }
 
-    pub(crate) fn save(&self) -> Result<(), Failure> {
+    /// Changes the file under a lock, so that concurrent commands lose no update.
+    pub(crate) fn update<T>(change: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
         let Some(path) = path() else {
             return Err(Failure::new(1, "cannot locate the contexts file: set HOME or XDG_CONFIG_HOME"));
         };
-        self.write(&path)
-            .map_err(|error| Failure::new(1, format!("{}: cannot be written: {error}", path.display())))
+        let failed = |error| Failure::new(1, format!("{}: cannot be written: {error}", path.display()));
+        let dir = path.parent().unwrap_or(&path);
+        let lock = files::create_private_dir(dir).and_then(|()| fs::File::open(dir)).map_err(failed)?;
+        // Some network file systems cannot lock a directory. The write is still atomic there.
+        let _ = lock.lock();
+        let mut contexts = Self::read(&path)?;
+        let result = change(&mut contexts)?;
+        contexts.write(&path).map_err(failed)?;
+        Ok(result)
     }
 
-    /// Replaces the file atomically.
     fn write(&self, path: &Path) -> std::io::Result<()> {
         let text = toml::to_string(self).map_err(std::io::Error::other)?;
-        if let Some(dir) = path.parent() {
-            fs::create_dir_all(dir)?;
+        if text.len() as u64 > MAX_BYTES {
+            return Err(std::io::Error::other("it would be larger than 1 MiB"));
         }
-        let fresh = path.with_extension(format!("toml.{}", std::process::id()));
-        let mut file =
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-        let written = file
-            .write_all(text.as_bytes())
-            .and_then(|()| file.sync_all())
-            .and_then(|()| fs::rename(&fresh, path));
-        written.inspect_err(|_| drop(fs::remove_file(&fresh)))
+        files::write_private(path, &text)
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -117,12 +145,23 @@ impl Contexts {
 }
 
 impl Saved {
+    /// Adds the managers that the linked node knows, if its directory is readable.
+    pub(crate) fn add_managers_of_node(&mut self) {
+        let membership =
+            self.node_dir.as_deref().and_then(|dir| NodeDir::locate(Some(dir)).ok()?.membership());
+        for manager in membership.into_iter().flat_map(|membership| membership.managers) {
+            if !self.managers.contains(&manager.api) {
+                self.managers.push(manager.api);
+            }
+        }
+    }
+
     pub(crate) fn check(&self) -> Result<(), String> {
         if let Some(namespace) = &self.namespace {
             Name::parse("namespace", namespace).map_err(|invalid| invalid.to_string())?;
         }
         if let Some(security) = &self.security {
-            security.parse::<Security>().map_err(|error| format!("security: {error}"))?;
+            security.parse::<Mode>().map_err(|error| format!("security: {error}"))?;
         }
         Ok(())
     }
@@ -145,7 +184,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("deep").join("contexts.toml");
         assert_eq!(Contexts::read(&path).unwrap(), Contexts::default());
-        let saved = Saved { managers: vec!["a:1".into()], namespace: Some("shop".into()), security: None };
+        let saved =
+            Saved { managers: vec!["a:1".into()], namespace: Some("shop".into()), ..Saved::default() };
         let contexts = Contexts {
             current: Some("prod".into()),
             contexts: [("prod".to_owned(), saved), ("dev".to_owned(), Saved::default())].into(),
@@ -176,6 +216,15 @@ mod tests {
         for variant in [text.replace('\n', "\r\n"), text.replace('\n', "\r"), format!("\u{feff}{text}")] {
             assert_eq!(read(&variant).unwrap().choose(None).unwrap().managers, ["a:1"]);
         }
+    }
+
+    #[test]
+    fn a_syntax_error_does_not_reveal_a_token() {
+        let failure = read("[contexts.a]\ntoken = \"hunter2\n").unwrap_err();
+        assert!(
+            failure.message().contains("line 2") && !failure.message().contains("hunter2"),
+            "{failure:?}"
+        );
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Global options.
 
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum};
 use clap_complete::ArgValueCandidates;
-use quorate_pki::Security;
+use quorate_pki::Mode;
 
 use super::complete;
 use super::output::{self, Output};
@@ -55,7 +56,7 @@ pub(crate) struct Global {
         add = ArgValueCandidates::new(output::candidates)
     )]
     pub(crate) output: Output,
-    /// Time limit for the command [default: 10s, or 5m when waiting for tasks]
+    /// Time limit for the command [default: 10s, or 5m when waiting for tasks; none during a deployment or drain]
     #[arg(long, global = true, value_name = "TIME", value_parser = positive_duration)]
     pub(crate) timeout: Option<Duration>,
     /// Read consistency: linearizable needs a quorum, stale works without a leader, and bounded is limited by
@@ -77,10 +78,22 @@ pub(crate) struct Global {
     /// Idempotency key: a write repeated with the same ID is applied once
     #[arg(long, global = true, value_name = "ID")]
     pub(crate) request_id: Option<String>,
-    /// Transport security: plaintext-loopback, or plaintext-anywhere on a trusted network [default:
-    /// plaintext-loopback]
+    /// Transport security: mtls, mtls-permissive, plaintext-loopback or plaintext-anywhere [default: mtls if there are
+    /// credentials, else plaintext-loopback]
     #[arg(long, global = true, env = "QUORATE_SECURITY", value_name = "MODE")]
-    pub(crate) security: Option<Security>,
+    pub(crate) security: Option<Mode>,
+    /// PEM root certificates that verify the managers [default: the context's, else the system's]
+    #[arg(long, global = true, env = "QUORATE_TLS_CA", value_name = "FILE")]
+    pub(crate) tls_ca: Option<PathBuf>,
+    /// PEM client certificate
+    #[arg(long, global = true, env = "QUORATE_TLS_CERT", value_name = "FILE")]
+    pub(crate) tls_cert: Option<PathBuf>,
+    /// PEM private key of the client certificate
+    #[arg(long, global = true, env = "QUORATE_TLS_KEY", value_name = "FILE")]
+    pub(crate) tls_key: Option<PathBuf>,
+    /// File with an access token; QUORATE_TOKEN can contain the token instead
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) auth_token_file: Option<PathBuf>,
     /// When to use color
     #[arg(long, global = true, value_enum, default_value_t = Color::Auto, value_name = "WHEN")]
     pub(crate) color: Color,
@@ -125,7 +138,7 @@ pub(crate) fn duration_arg(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a duration argument that must not be zero.
-fn positive_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn positive_duration(text: &str) -> Result<Duration, String> {
     let given = duration_arg(text)?;
     if given.is_zero() { Err("must be longer than 0s".to_owned()) } else { Ok(given) }
 }

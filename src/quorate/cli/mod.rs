@@ -1,6 +1,7 @@
 //! Infrastructure shared by commands: global options, the client context, output and waiting.
 
 pub(crate) mod complete;
+pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod contexts_file;
 pub(crate) mod global;
@@ -95,7 +96,12 @@ fn run_client(global: Global, command: ClientCommand) -> Result<(), Failure> {
     let work = async |trace| {
         let context = Context::new(global, trace)?;
         match command(&context).await {
-            Ok(()) => Ok(()),
+            Ok(()) => {
+                if let Some((name, saved)) = &context.refreshed {
+                    Box::pin(connection::refresh(&context.client, name, saved)).await;
+                }
+                Ok(())
+            }
             Err(failure) => Err(suggest::suggest(&context, failure).await),
         }
     };

@@ -5,11 +5,11 @@ use clap_complete::ArgValueCandidates;
 use quorate_model::Name;
 use serde::Serialize;
 
-use crate::cli::complete;
-use crate::cli::contexts_file::{Contexts, Saved};
+use crate::cli::contexts_file::{self, Contexts, Saved};
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
-use crate::cli::print::{Printer, confirm, say};
+use crate::cli::print::{Printer, confirm, print, say};
+use crate::cli::{complete, connection};
 use crate::failure::Failure;
 use crate::render::table::{Align, Column, Keep, column};
 
@@ -28,7 +28,21 @@ Examples:
   # Save a cluster
   quorate context set local -m 127.0.0.1:7420
   # Change its namespace and keep the other settings
-  quorate context set local -n shop";
+  quorate context set local -n shop
+  # Save a secure cluster
+  quorate context set prod -m 10.0.0.1:7420 --tls-ca ca.pem --auth-token-file token.txt";
+
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  # Copy the current context to another machine
+  quorate context export | ssh laptop quorate context import prod -";
+
+const IMPORT_EXAMPLES: &str = "\
+Examples:
+  # Save an exported context
+  quorate context import prod prod.toml
+  # Reach the cluster through another address
+  quorate context import prod prod.toml -m gateway.example.com:7420";
 
 const RM_EXAMPLES: &str = "\
 Examples:
@@ -53,11 +67,26 @@ pub(crate) enum ContextCommand {
         #[arg(add = ArgValueCandidates::new(complete::contexts))]
         name: String,
     },
-    /// Create or update a context from --manager, --namespace and --security
+    /// Create or update a context from --manager, --namespace, --security and the credential options
     #[command(after_help = SET_EXAMPLES)]
     Set {
         /// Context name
         name: String,
+    },
+    /// Print a context, including its credentials
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export {
+        /// Context name [default: the current context]
+        #[arg(add = ArgValueCandidates::new(complete::contexts))]
+        name: Option<String>,
+    },
+    /// Save the output of context export
+    #[command(after_help = IMPORT_EXAMPLES)]
+    Import {
+        /// Context name
+        name: String,
+        /// File to read, or - for standard input
+        file: std::path::PathBuf,
     },
     /// Delete a context
     #[command(alias = "delete")]
@@ -86,6 +115,14 @@ struct Row {
     saved: Saved,
 }
 
+impl Row {
+    fn new(contexts: &Contexts, name: &str, saved: &Saved) -> Self {
+        let hide = |secret: &Option<String>| secret.as_ref().map(|_| "(hidden)".to_owned());
+        let saved = Saved { token: hide(&saved.token), key: hide(&saved.key), ..saved.clone() };
+        Self { name: name.to_owned(), current: contexts.current.as_deref() == Some(name), saved }
+    }
+}
+
 const COLUMNS: &[Column<Row>] = &[
     column("current", "", Align::Left, Keep::Always, |row, _| if row.current { "*" } else { "" }.into()),
     column("name", "NAME", Align::Left, Keep::Always, |row, _| row.name.as_str().into()),
@@ -101,15 +138,15 @@ const COLUMNS: &[Column<Row>] = &[
 ];
 
 pub(super) fn run(global: &Global, command: ContextCommand) -> Result<(), Failure> {
-    let mut contexts = Contexts::load()?;
+    let contexts = Contexts::load()?;
+    let or_current = |name: Option<String>| {
+        name.or_else(|| contexts.current.clone())
+            .ok_or_else(|| Failure::new(6, "no current context is set").hint("quorate context use NAME"))
+    };
     let printer = Printer::new(global);
     match command {
         ContextCommand::Ls => {
-            let row = |(name, saved): (&String, &Saved)| Row {
-                name: name.clone(),
-                current: contexts.current.as_ref() == Some(name),
-                saved: saved.clone(),
-            };
+            let row = |(name, saved): (&String, &Saved)| Row::new(&contexts, name, saved);
             let rows: Vec<Row> = contexts.contexts.iter().map(row).collect();
             let whole = serde_json::json!({ "contexts": rows });
             printer.list(
@@ -124,58 +161,69 @@ pub(super) fn run(global: &Global, command: ContextCommand) -> Result<(), Failur
             )
         }
         ContextCommand::Show { name } => {
-            let Some(name) = name.or_else(|| contexts.current.clone()) else {
-                return Err(Failure::new(6, "no current context is set").hint("quorate context use NAME"));
-            };
-            let current = contexts.current.as_deref() == Some(&name);
-            let row = Row { saved: contexts.get(&name)?.clone(), name, current };
-            printer.object(&row, &row.name)
+            let name = or_current(name)?;
+            printer.object(&Row::new(&contexts, &name, contexts.get(&name)?), &name)
         }
-        ContextCommand::Use { name } => {
+        ContextCommand::Export { name } => {
+            let mut saved = contexts.get(&or_current(name.or_else(|| global.context.clone()))?)?.clone();
+            saved.add_managers_of_node();
+            let text = toml::to_string(&Saved { node_dir: None, ..saved });
+            print(text.map_err(|error| Failure::new(1, error.to_string()))?.trim_end())
+        }
+        ContextCommand::Import { name, file } => {
+            let saved: Saved = contexts_file::parse(&connection::read_secret(&file)?)
+                .map_err(|why| Failure::new(5, format!("{}: {why}", file.display())))?;
+            if contexts.contexts.contains_key(&name) {
+                confirm(global, &format!("Replace context {name}?"))?;
+            }
+            save(global, &name, Saved { node_dir: None, ..saved })
+        }
+        ContextCommand::Use { name } => update(global, &format!("switched to context {name}"), |contexts| {
             contexts.get(&name)?;
             contexts.current = Some(name.clone());
-            contexts.save()?;
-            report(global, &format!("switched to context {name}"));
             Ok(())
-        }
+        }),
         ContextCommand::Set { name } => {
-            set(&mut contexts, global, &name)?;
-            contexts.save()?;
-            report(global, &format!("saved context {name}"));
-            Ok(())
+            save(global, &name, contexts.contexts.get(&name).cloned().unwrap_or_default())
         }
         ContextCommand::Rm { name } => {
             contexts.get(&name)?;
             confirm(global, &format!("Delete context {name}?"))?;
-            contexts.contexts.remove(&name);
-            contexts.current.take_if(|current| *current == name);
-            contexts.save()?;
-            report(global, &format!("deleted context {name}"));
-            Ok(())
+            update(global, &format!("deleted context {name}"), |contexts| {
+                contexts.contexts.remove(&name);
+                contexts.current.take_if(|current| *current == name);
+                Ok(())
+            })
         }
     }
 }
 
-fn report(global: &Global, text: &str) {
+fn update(
+    global: &Global,
+    report: &str,
+    change: impl FnOnce(&mut Contexts) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    Contexts::update(change)?;
     if !global.quiet {
-        say(text);
+        say(report);
     }
+    Ok(())
 }
 
-fn set(contexts: &mut Contexts, global: &Global, name: &str) -> Result<(), Failure> {
+/// Stores `base` with the global options applied.
+fn save(global: &Global, name: &str, base: Saved) -> Result<(), Failure> {
     let invalid = |why: String| Failure::new(5, why);
     Name::parse("context", name).map_err(|error| invalid(error.to_string()))?;
-    let saved = contexts.contexts.entry(name.to_owned()).or_default();
-    if !global.managers.is_empty() {
-        saved.managers = global.managers.clone();
-    }
-    saved.namespace = global.namespace.clone().or(saved.namespace.take());
-    saved.security = global.security.as_ref().map(ToString::to_string).or(saved.security.take());
+    let saved = connection::overridden(global, base)?;
     if saved.managers.is_empty() {
         return Err(Failure::new(2, format!("context {name} needs managers: add --manager HOST:PORT,…")));
     }
     saved.check().map_err(invalid)?;
-    // The first context becomes the current one.
-    contexts.current.get_or_insert_with(|| name.to_owned());
-    Ok(())
+    connection::security(&saved)?;
+    update(global, &format!("saved context {name}"), |contexts| {
+        contexts.contexts.insert(name.to_owned(), saved);
+        // The first context becomes the current one.
+        contexts.current.get_or_insert_with(|| name.to_owned());
+        Ok(())
+    })
 }

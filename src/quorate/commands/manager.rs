@@ -1,13 +1,12 @@
 //! `manager run`
 
 use clap::Subcommand;
-use quorate_base::Clock;
-use quorate_manager::Manager;
-use quorate_pki::Security;
+use quorate_pki::Mode;
 
 use crate::config;
 use crate::config::flags::ManagerRunArgs;
-use crate::daemon::{Signals, group, init_logging, runtime, traced};
+use crate::daemon::services::Services;
+use crate::daemon::{Signals, init_logging, runtime, traced};
 use crate::failure::Failure;
 
 const RUN_EXAMPLES: &str = "\
@@ -25,37 +24,18 @@ pub(crate) enum ManagerCommand {
 }
 
 /// Runs a manager until a signal or a fatal error.
-pub(crate) fn run(args: &ManagerRunArgs, security: Option<Security>) -> Result<(), Failure> {
-    let mut loaded = config::manager::load(args, config::environment(), security)?;
-    loaded.config.log = Some(init_logging(loaded.log, &loaded.config.security)?);
-    let name = loaded.config.name.clone();
-    runtime()?.block_on(traced("quorate-manager", name.as_str(), serve(loaded.config)))
-}
-
-async fn serve(config: quorate_manager::ManagerConfig) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
+pub(crate) fn run(args: &ManagerRunArgs, mode: Option<Mode>) -> Result<(), Failure> {
+    let config::manager::Loaded { mut config, log, tls, .. } =
+        config::manager::load(args, config::environment(), mode)?;
     let name = config.name.clone();
-    let started = Manager::start(config, Clock::system(), group("manager")).await;
-    let manager =
-        started.map_err(|error| Failure::new(1, format!("manager {name} failed to start: {error}")))?;
-    tokio::select! {
-        signal = signals.next() => {
-            tracing::info!(signal, "shutting down");
-            let stop = async {
-                // Ctrl-C implies interactive use, with no load balancer to drain.
-                if signal == "SIGTERM" {
-                    manager.drain().await;
-                }
-                manager.shutdown().await
-            };
-            if let Some(report) = signals.unless_interrupted(stop).await && !report.is_clean() {
-                tracing::warn!(aborted = ?report.aborted, stuck = ?report.stuck, "shutdown timed out");
-            }
-            Ok(())
-        }
-        reason = manager.failed() => {
-            tracing::error!(reason, "the manager failed");
-            Err(Failure::new(1, format!("manager {name} stopped: {reason}")))
-        }
-    }
+    config.security = tls.open(&name)?;
+    config.log = Some(init_logging(log, &config.security)?);
+    let serve = async {
+        let signals = Signals::new()?;
+        let own = config.agents.advertised(config.agents.listen);
+        let mut services = Services::new(name.clone(), config.security.clone(), vec![own]);
+        services.start_manager(config).await?;
+        services.serve(signals).await
+    };
+    runtime()?.block_on(traced("quorate-manager", name.as_str(), Box::pin(serve)))
 }

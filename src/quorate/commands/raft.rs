@@ -94,6 +94,7 @@ pub(super) async fn run(context: &Context, command: RaftCommand) -> Result<(), F
 async fn status(context: &Context) -> Result<(), Failure> {
     let responses = context.client.raft_status_each().await;
     if raft::best(&responses).is_none() {
+        super::cluster::check_credentials(context).await?;
         return Err(raft::silent(&responses).into_iter().fold(no_manager(), Failure::detail));
     }
     let documents = raft::documents("status", &responses);
@@ -107,6 +108,7 @@ async fn status(context: &Context) -> Result<(), Failure> {
 async fn peers(context: &Context) -> Result<(), Failure> {
     let responses = context.client.raft_status_each().await;
     let Some(best) = raft::best(&responses) else {
+        super::cluster::check_credentials(context).await?;
         return Err(raft::silent(&responses).into_iter().fold(no_manager(), Failure::detail));
     };
     let layout = context.printer.layout(&ListArgs::default());
@@ -162,6 +164,7 @@ async fn verify(context: &Context) -> Result<(), Failure> {
     // This also discovers all managers.
     let managers = context.client.raft_status_each().await;
     let Some(best) = raft::best(&managers) else {
+        super::cluster::check_credentials(context).await?;
         return Err(raft::silent(&managers).into_iter().fold(no_manager(), Failure::detail));
     };
     let mut notes = Vec::new();

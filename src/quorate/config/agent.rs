@@ -11,11 +11,12 @@ use quorate_agent::runtime::fake::FakeStore;
 use quorate_jobfile::document::Problems;
 use quorate_jobfile::document::fields;
 use quorate_model::{Name, Resources, RuntimeKind};
-use quorate_pki::Security;
+use quorate_pki::Mode;
 use quorate_telemetry::logging::{Identity, LogConfig};
 
 use super::flags::AgentRunArgs;
 use super::layers::{Layers, Schema, list, number};
+use super::tls::{TlsSettings, plaintext};
 use super::{LOG_KEYS, files, log, socket};
 
 /// Read when no file is given.
@@ -36,6 +37,8 @@ pub(super) const SCHEMA: Schema = Schema {
         "runtimes",
         "docker.socket",
         "docker.auth_file",
+        "docker.outage_grace",
+        "secrets_dir",
         "orphan_grace",
         "pressure.disk_used_percent",
         "pressure.disk_free",
@@ -45,6 +48,7 @@ pub(super) const SCHEMA: Schema = Schema {
         LOG_KEYS[0],
         LOG_KEYS[1],
         "tls.mode",
+        "tls.dir",
     ],
     tables: &["node.labels"],
 };
@@ -54,6 +58,8 @@ pub(super) const SCHEMA: Schema = Schema {
 pub(crate) struct Loaded {
     pub(crate) config: AgentConfig,
     pub(crate) log: LogConfig,
+    /// In a TLS mode, `config.security` is plaintext-loopback until it is replaced by opening this.
+    pub(crate) tls: TlsSettings,
     /// Listen address for probes and metrics, if enabled.
     pub(crate) admin: Option<SocketAddr>,
 }
@@ -62,7 +68,7 @@ pub(crate) struct Loaded {
 pub(crate) fn load(
     args: &AgentRunArgs,
     environment: impl IntoIterator<Item = (String, String)>,
-    security: Option<Security>,
+    security: Option<Mode>,
     shim: ShimCommand,
 ) -> Result<Loaded, Problems> {
     let mut layers = Layers::new(SCHEMA);
@@ -77,6 +83,7 @@ pub(crate) fn load(
     layers.flag("--runtime", "runtimes", args.runtimes.as_ref());
     layers.flag("--log-level", "log.level", args.log.level.as_ref());
     layers.flag("--log-format", "log.format", args.log.format.as_ref());
+    layers.flag("--tls-dir", "tls.dir", args.tls_dir.as_ref());
     layers.flag("--security", "tls.mode", security);
     let loaded = read(&mut layers, shim);
     layers.finish(loaded)
@@ -96,12 +103,12 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     };
     let capacity = capacity(layers);
     let max_tasks = layers.get("node.max_tasks", |node| number(node, 1, MAX_TASKS as u64));
-    let security = layers
-        .get("tls.mode", |node| fields::text(node)?.parse().map_err(|error| format!("{error}")))
-        .unwrap_or_default();
+    let tls = TlsSettings::read(layers, data_dir.as_deref());
+    let security = plaintext(tls.mode).unwrap_or_default();
     let admin = layers.get("admin.listen", socket);
     let runtimes = runtimes(layers, shim);
     let orphan_grace = layers.get("orphan_grace", fields::duration).unwrap_or(ORPHAN_GRACE);
+    let secrets_dir = layers.get("secrets_dir", fields::text).map(PathBuf::from);
     let pressure = pressure(layers);
     // Simulated nodes have no resource pressure.
     let measured = runtimes.docker.is_some() || runtimes.process.is_some();
@@ -120,8 +127,9 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
         runtimes,
         orphan_grace,
         standby_after: STANDBY_AFTER,
+        secrets_dir,
     };
-    Some(Loaded { config, log, admin })
+    Some(Loaded { config, log, tls, admin })
 }
 
 fn resources(layers: &mut Layers, table: &str) -> (Option<u64>, Option<u64>) {
@@ -173,13 +181,14 @@ fn runtimes(layers: &mut Layers, shim: ShimCommand) -> RuntimeConfig {
     let wanted = wanted.unwrap_or_else(|| vec![RuntimeKind::Docker, RuntimeKind::Process]);
     let socket = layers.get("docker.socket", fields::text).map(PathBuf::from);
     let auth_file = layers.get("docker.auth_file", fields::text).map(PathBuf::from);
+    let outage_grace = layers.get("docker.outage_grace", fields::duration);
     let mut logs = LogLimits::default();
     logs.file_bytes = layers.get("logs.max_size", fields::memory).unwrap_or(logs.file_bytes);
     let max = layers.get("logs.max_files", |node| number(node, 1, 1_000));
     logs.files = max.and_then(|files| u32::try_from(files).ok()).unwrap_or(logs.files);
     let has = |kind| wanted.contains(&kind);
     RuntimeConfig {
-        docker: has(RuntimeKind::Docker).then_some(DockerConfig { socket, logs, auth_file }),
+        docker: has(RuntimeKind::Docker).then_some(DockerConfig { socket, logs, auth_file, outage_grace }),
         process: has(RuntimeKind::Process).then_some(ProcessConfig { shim, logs }),
         fake: has(RuntimeKind::Fake).then(FakeStore::new),
     }

@@ -44,7 +44,7 @@ disk_free = "4GiB"
 
 #[test]
 fn a_complete_file_is_loaded() {
-    let Loaded { config, log, admin } = load_all(Some(FULL), &[], "").unwrap();
+    let Loaded { config, log, admin, .. } = load_all(Some(FULL), &[], "").unwrap();
     assert_eq!(admin, Some("127.0.0.1:7481".parse().unwrap()));
     assert_eq!((config.node.as_str(), config.managers.len()), ("n1", 2));
     assert_eq!(config.storage, Storage::Directory("/var/lib/quorate-agent".into()));

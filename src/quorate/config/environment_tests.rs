@@ -39,7 +39,8 @@ fn check_every_key(schema: Schema, base: &str, samples: &str, load: Load) {
     assert!(untested.is_empty(), "add a sample for {untested:?}");
 }
 
-const COMMON: [&str; 6] = [
+const COMMON: [&str; 7] = [
+    r#"tls.dir = "keys""#,
     r#"node.name = "other""#,
     r#"node.data_dir = "elsewhere""#,
     r#"admin.listen = "127.0.0.1:8480""#,
@@ -67,8 +68,13 @@ fn every_manager_key_works_from_the_environment() {
         scheduler.strategy = "binpack"
         nodes.lease = "9s"
         nodes.orphan_after = "2h"
+        node.dedicated = true
+        tls.api_names = ["lb.example", "10.0.0.9"]
+        tls.api_cert = "api.pem"
+        tls.api_key = "api-key.pem"
         tasks.history = 0"#;
-    check_every_key(manager::SCHEMA, "node = {name = 'm1', data_dir = 'd'}", samples, |files, variables| {
+    let base = "node = {name = 'm1', data_dir = 'd'}\ntls = {api_cert = 'c', api_key = 'k'}";
+    check_every_key(manager::SCHEMA, base, samples, |files, variables| {
         let mut args = manager_run("");
         args.config = files;
         format!("{:?}", manager::load(&args, variables, None).unwrap())
@@ -90,6 +96,8 @@ fn every_agent_key_works_from_the_environment() {
         runtimes = ["process"]
         docker.socket = "engine.sock"
         docker.auth_file = "auth.json"
+        docker.outage_grace = "9s"
+        secrets_dir = "memory"
         orphan_grace = "5s"
         pressure.disk_used_percent = 80
         pressure.disk_free = "1GiB"

@@ -3,7 +3,7 @@
 use clap::Args;
 
 /// Logging flags shared by the daemons.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct LogArgs {
     /// Log level or target=level pairs, such as info,quorate_raft=debug [default: info,openraft=off,h2=error]
     #[arg(long = "log-level", value_name = "FILTER")]
@@ -13,7 +13,7 @@ pub(crate) struct LogArgs {
     pub(crate) format: Option<String>,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ManagerRunArgs {
     /// TOML configuration file; repeatable, later files take precedence [default: /etc/quorate/manager.toml, if
     /// present]
@@ -44,11 +44,14 @@ pub(crate) struct ManagerRunArgs {
     /// Raft addresses of an existing cluster to join; then admit this manager with quorate cluster add
     #[arg(long, value_name = "HOST:PORT,…")]
     pub(crate) join: Option<String>,
+    /// Directory with the key and certificates for --security mtls [default: tls in the data directory]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) tls_dir: Option<String>,
     #[command(flatten)]
     pub(crate) log: LogArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct AgentRunArgs {
     /// TOML configuration file; repeatable, later files take precedence [default: /etc/quorate/agent.toml, if
     /// present]
@@ -69,6 +72,9 @@ pub(crate) struct AgentRunArgs {
     /// Runtimes to enable: docker, process, fake [default: docker,process]
     #[arg(long = "runtime", value_name = "NAME,…")]
     pub(crate) runtimes: Option<String>,
+    /// Directory with the key and certificates for --security mtls [default: tls in the data directory]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) tls_dir: Option<String>,
     #[command(flatten)]
     pub(crate) log: LogArgs,
 }

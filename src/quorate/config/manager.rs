@@ -9,22 +9,24 @@ use quorate_jobfile::document::Problems;
 use quorate_jobfile::document::fields;
 use quorate_manager::{Address, ManagerConfig};
 use quorate_model::{Name, Settings, Strategy};
-use quorate_pki::Security;
+use quorate_pki::Mode;
 use quorate_raft::{RaftConfig, TimerError, Timers};
 use quorate_telemetry::logging::{Identity, LogConfig};
 
 use super::flags::ManagerRunArgs;
 use super::layers::{Layers, Schema, list, number};
+use super::tls::{TlsSettings, plaintext};
 use super::{LOG_KEYS, files, host_port, log, socket};
 
 /// Read when no file is given.
-const DEFAULT_FILE: &str = "/etc/quorate/manager.toml";
+pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/manager.toml";
 
 pub(super) const SCHEMA: Schema = Schema {
     prefix: "QUORATE_MANAGER_",
     keys: &[
         "node.name",
         "node.data_dir",
+        "node.dedicated",
         "api.listen",
         "api.advertise",
         "api.drain_delay",
@@ -45,6 +47,10 @@ pub(super) const SCHEMA: Schema = Schema {
         LOG_KEYS[0],
         LOG_KEYS[1],
         "tls.mode",
+        "tls.dir",
+        "tls.api_names",
+        "tls.api_cert",
+        "tls.api_key",
     ],
     tables: &["cluster.managers"],
 };
@@ -54,13 +60,17 @@ pub(super) const SCHEMA: Schema = Schema {
 pub(crate) struct Loaded {
     pub(crate) config: ManagerConfig,
     pub(crate) log: LogConfig,
+    /// In a TLS mode, `config.security` is plaintext-loopback until it is replaced by opening this.
+    pub(crate) tls: TlsSettings,
+    /// Whether `node run` starts no agent.
+    pub(crate) dedicated: bool,
 }
 
 /// Merges files, environment and flags. Reports every error with its origin.
 pub(crate) fn load(
     args: &ManagerRunArgs,
     environment: impl IntoIterator<Item = (String, String)>,
-    security: Option<Security>,
+    security: Option<Mode>,
 ) -> Result<Loaded, Problems> {
     let mut layers = Layers::new(SCHEMA);
     layers.files(&files(&args.config, DEFAULT_FILE));
@@ -75,6 +85,7 @@ pub(crate) fn load(
     layers.flag("--join", "cluster.join", args.join.as_ref());
     layers.flag("--log-level", "log.level", args.log.level.as_ref());
     layers.flag("--log-format", "log.format", args.log.format.as_ref());
+    layers.flag("--tls-dir", "tls.dir", args.tls_dir.as_ref());
     layers.flag("--security", "tls.mode", security);
     let loaded = read(&mut layers);
     layers.finish(loaded)
@@ -85,6 +96,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         Name::parse("", &fields::text(node)?).map_err(|invalid| invalid.reason)
     });
     let data_dir = layers.require("node.data_dir", "--data-dir", fields::text).map(PathBuf::from);
+    let dedicated = layers.get("node.dedicated", fields::flag).unwrap_or(false);
     let api = address(layers, "api", 7420);
     let drain = layers.get("api.drain_delay", fields::duration).unwrap_or(quorate_manager::DRAIN);
     let agents = address(layers, "agents", 7421);
@@ -92,9 +104,8 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     let admin = Address::at(layers.get("admin.listen", socket).unwrap_or_else(|| loopback(7480)));
     let consensus = consensus(layers);
     let settings = settings(layers);
-    let security = layers
-        .get("tls.mode", |node| fields::text(node)?.parse().map_err(|error| format!("{error}")))
-        .unwrap_or_default();
+    let tls = TlsSettings::read(layers, data_dir.as_deref());
+    let security = plaintext(tls.mode).unwrap_or_default();
     let identity = Identity::Manager(name.as_ref().map(ToString::to_string).unwrap_or_default());
     let log = log(layers, identity);
     let join = layers.get("cluster.join", |node| list(node)?.into_iter().map(super::address).collect());
@@ -121,7 +132,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         version,
         log: None,
     };
-    Some(Loaded { config, log })
+    Some(Loaded { config, log, tls, dedicated })
 }
 
 fn loopback(port: u16) -> SocketAddr {

@@ -1,5 +1,7 @@
 //! Manager configuration: precedence, defaults and error messages.
 
+use quorate_pki::Security;
+
 use super::*;
 
 fn args(line: &str) -> ManagerRunArgs {
@@ -49,7 +51,7 @@ m2 = "127.0.0.1:8522"
 
 #[test]
 fn a_complete_file_is_loaded() {
-    let Loaded { config, log } = load_all(Some(FULL), &[], "").unwrap();
+    let Loaded { config, log, .. } = load_all(Some(FULL), &[], "").unwrap();
     assert_eq!(
         (config.name.as_str(), config.data_dir.as_path()),
         ("m1", std::path::Path::new("/var/lib/quorate"))
@@ -169,7 +171,7 @@ fn errors_name_their_origin_and_a_fix() {
         ),
         (
             "tls = {mode = \"none\"}",
-            "2:15: tls.mode: unknown security mode \"none\"; use plaintext-loopback or plaintext-anywhere",
+            "2:15: tls.mode: unknown security mode \"none\"; use mtls, mtls-permissive, plaintext-loopback or plaintext-anywhere",
         ),
         (
             "[cluster.managers]\nm2 = \"127.0.0.1:1\"",

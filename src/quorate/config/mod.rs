@@ -8,8 +8,9 @@ mod environment_tests;
 pub(crate) mod flags;
 mod layers;
 pub(crate) mod manager;
+pub(crate) mod tls;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use quorate_jobfile::document::Node;
@@ -66,4 +67,25 @@ fn address(text: String) -> Result<String, String> {
         Some(Ok(port)) if port != 0 => Ok(text),
         _ => Err(format!("{text:?} is not a valid address: expected HOST:PORT, such as 10.0.0.1:7420")),
     }
+}
+
+/// Validates a host name or an IP address that others can dial.
+pub(crate) fn host(text: &str) -> Result<String, String> {
+    let label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    };
+    let name = text.strip_suffix('.').unwrap_or(text);
+    match text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => Err(format!("{ip} is a wildcard, which others cannot connect to")),
+        Ok(ip) => Ok(ip.to_string()),
+        Err(_) if name.len() <= 253 && name.split('.').all(label) && name.contains(char::is_alphabetic) => {
+            Ok(name.to_lowercase())
+        }
+        Err(_) => Err(format!("{text:?} is not a host name or an IP address without a port")),
+    }
+}
+
+pub(crate) fn with_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

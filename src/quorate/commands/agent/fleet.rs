@@ -4,7 +4,7 @@ use clap::Args;
 use quorate_agent::fleet::{FakeFleet, FleetConfig};
 use quorate_base::Clock;
 use quorate_model::{Invalid, Resources, quantity};
-use quorate_pki::Security;
+use quorate_pki::{Mode, Security};
 use quorate_telemetry::logging::{Format, Identity, LogConfig};
 
 use crate::config::flags::LogArgs;
@@ -39,13 +39,15 @@ pub(crate) struct FleetArgs {
 }
 
 /// Runs the agents until a signal. Their tasks are simulated and end with them.
-pub(crate) fn run(args: &FleetArgs, security: Option<Security>) -> Result<(), Failure> {
+pub(crate) fn run(args: &FleetArgs, mode: Option<Mode>) -> Result<(), Failure> {
     let filter = args.log.level.clone().unwrap_or_else(|| "warn".to_owned());
     let format = match &args.log.format {
         Some(text) => text.parse::<Format>().map_err(|error| Failure::new(5, error.to_string()))?,
         None => Format::Auto,
     };
-    let config = config(args, security.unwrap_or_default())?;
+    let security = crate::config::tls::plaintext(mode.unwrap_or_default())
+        .ok_or_else(|| Failure::new(2, "simulated agents have no certificates: use a plaintext cluster"))?;
+    let config = config(args, security)?;
     init_logging(LogConfig { filter, format, identity: Identity::Anonymous }, &config.security)?;
     runtime()?.block_on(serve(&config))
 }

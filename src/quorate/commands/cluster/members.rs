@@ -131,6 +131,7 @@ pub(crate) struct LongWriteArgs {
 /// Lists the members.
 pub(super) async fn list(context: &Context) -> Result<(), Failure> {
     let Some(response) = best(context).await else {
+        super::check_credentials(context).await?;
         return Err(no_manager());
     };
     let rows = Row::of(&response);

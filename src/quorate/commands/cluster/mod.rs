@@ -1,14 +1,23 @@
 //! `cluster`
 
+mod init;
+mod join;
+pub(super) mod keyring;
+mod leave;
 mod members;
 pub(super) mod recover;
 mod status;
+mod token;
+
+use std::time::Duration;
 
 use clap::Subcommand;
-use quorate_wire::api::ManagerRole;
+use quorate_client::ClientError;
+use quorate_wire::api::{GetClusterStatusRequest, ManagerRole};
 
 use self::members::{AddArgs, MembersArgs, ReplaceArgs, TransferArgs};
 use self::recover::RecoverArgs;
+use crate::cli::context::Context;
 use crate::cli::global::Global;
 use crate::cli::with_client;
 use crate::failure::Failure;
@@ -21,6 +30,15 @@ pub(super) const NO_LEADER: u8 = 9;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
+    /// Create a secure cluster with this machine as its first manager
+    Init(Box<init::InitArgs>),
+    /// Add this machine to a cluster
+    Join(Box<join::JoinArgs>),
+    /// Take this machine out of its cluster
+    Leave(leave::LeaveArgs),
+    /// Manage join tokens
+    #[command(subcommand)]
+    Token(token::TokenCommand),
     /// Show the health of every manager; works without a leader
     #[command(after_help = status::EXAMPLES)]
     Status,
@@ -45,10 +63,17 @@ pub(crate) enum ClusterCommand {
     TransferLeader(TransferArgs),
     /// Recover from a permanent loss of quorum (offline)
     Recover(RecoverArgs),
+    #[command(flatten)]
+    Keyring(keyring::KeyringCommand),
 }
 
 pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Failure> {
     match command {
+        ClusterCommand::Init(args) => init::run(&global, &args),
+        ClusterCommand::Join(args) => join::run(&global, &args),
+        ClusterCommand::Leave(args) => crate::cli::runtime()?.block_on(leave::run(&global, &args)),
+        ClusterCommand::Token(command) => with_client(global, command, token::run),
+        ClusterCommand::Keyring(command) => keyring::dispatch(global, command),
         ClusterCommand::Status => with_client(global, (), async |context, ()| status::run(context).await),
         ClusterCommand::Members => with_client(global, (), async |context, ()| members::list(context).await),
         ClusterCommand::Add(args) => with_client(global, args, members::add),
@@ -62,6 +87,18 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Replace(args) => with_client(global, args, members::replace),
         ClusterCommand::TransferLeader(args) => with_client(global, args, members::transfer),
         ClusterCommand::Recover(args) => crate::cli::runtime()?.block_on(recover::run(&global, &args)),
+    }
+}
+
+/// Fails if the managers refuse the caller, which querying each of them reports only as missing responses.
+pub(super) async fn check_credentials(context: &Context) -> Result<(), Failure> {
+    if context.security.tls().is_none() {
+        return Ok(());
+    }
+    let client = context.client.with_deadline(Duration::from_secs(1));
+    match client.get_cluster_status(GetClusterStatusRequest {}).await {
+        Err(refusal @ ClientError::Api { .. }) => Err(refusal.into()),
+        _ => Ok(()),
     }
 }
 

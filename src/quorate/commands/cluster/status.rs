@@ -16,6 +16,9 @@ const FRAGILE: u8 = 12;
 
 pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     let responses = context.client.cluster_status_each().await;
+    if responses.iter().all(|one| one.answer.is_err()) {
+        super::check_credentials(context).await?;
+    }
     let view = View::new(&responses);
     let layout = context.printer.layout(&ListArgs::default());
     let document = view.to_json();

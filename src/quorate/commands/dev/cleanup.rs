@@ -2,22 +2,20 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use quorate_agent::config::{DockerConfig, LogLimits};
 use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::runtime::process::ProcessRuntime;
 use quorate_agent::runtime::{Owner, Runtime};
-use quorate_agent::step::Fault;
 use quorate_base::Clock;
 use quorate_client::{Client, ClientError, Options};
-use quorate_model::{RuntimeKind, StopPolicy};
+use quorate_model::RuntimeKind;
 use quorate_wire::api::DeleteJobRequest;
 
 use super::cluster::DevCluster;
 use crate::daemon::group;
-use crate::failure::Failure;
+use crate::node::leftovers::Leftovers;
 
-/// Time limit for the graceful phase, and for the forced phase of each runtime.
+/// Time limit for the graceful phase.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Purges every job, so that tasks get their stop signal and grace period.
@@ -43,62 +41,19 @@ pub(super) async fn purge_jobs(cluster: &DevCluster) {
     }
 }
 
-/// The runtimes that may still have processes or containers of this cluster after its agent has stopped.
-pub(super) struct Leftovers {
-    owner: Owner,
-    runtimes: Vec<Box<dyn Runtime>>,
-}
-
-impl Leftovers {
-    /// Returns `None` if the agent never joined the cluster, and so never ran a task.
-    pub(super) fn of(cluster: &DevCluster) -> Option<Self> {
-        let status =
-            cluster.agent.as_ref().map(|agent| agent.status()).filter(|status| !status.cluster.is_empty())?;
-        let (dir, shim) = (cluster.agent_dir().join("tasks"), cluster.shim.clone());
-        let processes =
-            ProcessRuntime::new(dir, shim, LogLimits::default(), Clock::system(), group("cleanup"));
-        let mut runtimes: Vec<Box<dyn Runtime>> = vec![Box::new(processes)];
-        if cluster.docker.is_ok() || status.runtimes.contains_key(&RuntimeKind::Docker) {
-            runtimes.push(Box::new(DockerRuntime::new(DockerConfig::default(), Clock::system())));
-        }
-        Some(Self { owner: Owner { cluster: status.cluster, node: status.node }, runtimes })
+/// Returns `None` if the agent never joined the cluster, and so never ran a task.
+pub(super) fn leftovers(cluster: &DevCluster) -> Option<Leftovers> {
+    let status =
+        cluster.agent.as_ref().map(|agent| agent.status()).filter(|status| !status.cluster.is_empty())?;
+    let (dir, shim) = (cluster.agent_dir().join("tasks"), cluster.shim.clone());
+    let processes = ProcessRuntime::new(dir, shim, LogLimits::default(), Clock::system(), group("cleanup"));
+    let mut runtimes: Vec<Box<dyn Runtime>> = vec![Box::new(processes)];
+    if cluster.docker.is_ok() || status.runtimes.contains_key(&RuntimeKind::Docker) {
+        runtimes.push(Box::new(DockerRuntime::new(DockerConfig::default(), Clock::system())));
     }
-
-    /// Kills and removes everything that belongs to this cluster.
-    pub(super) async fn remove(self) -> Result<(), Failure> {
-        let mut failures = Vec::new();
-        for runtime in &self.runtimes {
-            let removed = tokio::time::timeout(TIMEOUT, self.remove_from(runtime.as_ref())).await;
-            if let Err(error) = removed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
-                let hint = match runtime.kind() {
-                    RuntimeKind::Docker => {
-                        "docker ps -a --filter name=quorate-    list the remaining containers"
-                    }
-                    _ => "pgrep -af agent-shim    list the remaining processes",
-                };
-                failures
-                    .push(Failure::new(1, format!("some tasks may still be running: {error}")).hint(hint));
-            }
-        }
-        Failure::of_all(failures).map_or(Ok(()), Err)
-    }
-
-    async fn remove_from(&self, runtime: &dyn Runtime) -> Result<(), Fault> {
-        let kill = StopPolicy { signal: "SIGKILL".to_owned(), grace: Duration::ZERO };
-        let units = runtime.list(&self.owner).await?;
-        let removals = units.iter().map(async |unit| {
-            runtime.stop(unit, Some(&kill)).await?;
-            runtime.remove(unit).await
-        });
-        let failed = join_all(removals).await.into_iter().find_map(Result::err);
-        let Some(error) = failed else { return Ok(()) };
-        // Docker reports a conflict while a removal that the agent started is still in progress.
-        for _ in 0..50 {
-            if runtime.list(&self.owner).await?.is_empty() {
-                return Ok(());
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        Err(error)
-    }
+    Some(Leftovers {
+        owner: Owner { cluster: status.cluster, node: status.node },
+        runtimes,
+        secrets_dir: None,
+    })
 }

@@ -174,6 +174,7 @@ impl DevCluster {
             },
             orphan_grace: ORPHAN_GRACE,
             standby_after: STANDBY_AFTER,
+            secrets_dir: None,
             pressure: Some(PRESSURE),
         }
     }

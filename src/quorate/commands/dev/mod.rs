@@ -111,7 +111,7 @@ async fn serve(args: &DevArgs, dir: &Path, log: LogHandle, mut signals: Signals)
         say("Stopping tasks (press Ctrl-C again to kill them)...");
         signals.unless_interrupted(Box::pin(cleanup::purge_jobs(&cluster))).await;
     }
-    let leftovers = cleanup::Leftovers::of(&cluster);
+    let leftovers = cleanup::leftovers(&cluster);
     cluster.shutdown().await;
     let removed = match leftovers {
         Some(leftovers) => leftovers.remove().await,

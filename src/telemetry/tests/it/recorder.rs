@@ -75,3 +75,16 @@ fn buckets_go_from_half_a_millisecond_to_thirty_seconds() {
     assert_eq!((BUCKETS.first(), BUCKETS.last()), (Some(&0.0005), Some(&30.0)));
     assert!(BUCKETS.is_sorted());
 }
+
+#[test]
+fn task_metrics_have_a_job_label_that_prometheus_keeps() {
+    let handle = quorate_telemetry::recorder::install().unwrap();
+    quorate_telemetry::metrics::task_memory("shop", "web", 7);
+    quorate_telemetry::metrics::raft_voters(3);
+    let text = handle.render_without(quorate_telemetry::metrics::manager_gauges());
+    assert!(
+        text.contains(r#"quorate_task_memory_bytes{namespace="shop",job="web",job_name="web"} 7"#),
+        "{text}"
+    );
+    assert!(!text.contains("quorate_raft_voters"), "{text}");
+}

@@ -1,5 +1,8 @@
 //! Logging, runtime and signal handling shared by the long-running commands.
 
+pub(crate) mod notify;
+pub(crate) mod services;
+
 use std::future::Future;
 use std::io;
 

@@ -1,0 +1,123 @@
+# Tests for the alerting rules: promtool test rules alerts.test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a dead agent is not reported as a manager
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quorate", instance="m1", role="manager"}', values: 0x10 }
+      - { series: 'up{job="quorate", instance="m2", role="manager"}', values: 1x10 }
+      - { series: 'up{job="quorate", instance="unlabelled"}', values: 0x10 }
+      - { series: 'up{job="quorate", instance="n1", role="agent"}', values: 0x10 }
+      - { series: 'up{job="other", instance="db"}', values: 0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="QuorateManagerDown", instance="m1"}', value: 1 }
+          - { labels: '{alertname="QuorateManagerDown", instance="unlabelled"}', value: 1 }
+          - { labels: '{alertname="QuorateAgentDown", instance="n1"}', value: 1 }
+
+  - name: cluster-wide alerts survive a leader change
+    interval: 1m
+    input_series:
+      - { series: 'quorate_nodes{instance="m1", status="down"}', values: 1 1 1 1 stale }
+      - { series: 'quorate_nodes{instance="m2", status="down"}', values: _ _ _ _ 1 1 1 }
+    promql_expr_test:
+      - expr: count by (alertname, status) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="QuorateNodeDown", status="down"}', value: 1 }
+
+  - name: deployment alerts clear after a successful deployment
+    interval: 1m
+    input_series:
+      - { series: 'quorate_deployments{instance="m1", status="failed"}', values: 1x20 0x5 }
+      - { series: 'quorate_deployments{instance="m1", status="rolled_back"}', values: 1x20 0x5 }
+      - { series: 'quorate_deployments{instance="m1", status="paused"}', values: 1x20 0x5 }
+      - { series: 'quorate_deployments{instance="m1", status="running"}', values: 1x25 }
+    promql_expr_test:
+      - expr: count by (alertname, status) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="QuorateDeploymentFailed", status="failed"}', value: 1 }
+          - { labels: '{alertname="QuorateDeploymentFailed", status="rolled_back"}', value: 1 }
+          - { labels: '{alertname="QuorateDeploymentPaused", status="paused"}', value: 1 }
+      - expr: count by (alertname, status) (ALERTS{alertstate="firing"})
+        eval_time: 22m
+        exp_samples: []
+
+  - name: a restart loop names the job
+    interval: 1m
+    input_series:
+      - { series: 'quorate_task_restarts_total{job="quorate", namespace="shop", exported_job="web", job_name="web"}', values: 0+2x20 }
+      - { series: 'quorate_task_restarts_total{job="quorate", namespace="shop", exported_job="db", job_name="db"}', values: 9x20 }
+    promql_expr_test:
+      - expr: count by (alertname, job_name) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="QuorateTaskRestartLoop", job_name="web"}', value: 1 }
+
+  - name: renewal clears the certificate alert
+    interval: 1m
+    input_series:
+      - { series: 'quorate_certificate_expiry_timestamp_seconds{instance="bad"}', values: 518400x20 7776000x5 }
+      - { series: 'quorate_certificate_expiry_timestamp_seconds{instance="good"}', values: 691200x25 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - { labels: '{alertname="QuorateCertificateExpiring", instance="bad"}', value: 1 }
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 22m
+        exp_samples: []
+
+  - name: consensus alerts fire only for the unhealthy manager
+    interval: 1m
+    input_series:
+      - { series: 'quorate_raft_has_leader{instance="bad"}', values: 0x30 }
+      - { series: 'quorate_raft_has_leader{instance="good"}', values: 1x30 }
+      - { series: 'quorate_raft_is_leader{instance="bad"}', values: 1x30 }
+      - { series: 'quorate_raft_is_leader{instance="good"}', values: 1x30 }
+      - { series: 'quorate_state_divergences{instance="bad"}', values: 1x30 }
+      - { series: 'quorate_state_divergences{instance="good"}', values: 0x30 }
+      - { series: 'quorate_raft_term{instance="bad"}', values: 1+1x30 }
+      - { series: 'quorate_raft_term{instance="good"}', values: 7x30 }
+      - { series: 'quorate_raft_proposals_failed_total{instance="bad"}', values: 0+1x30 }
+      - { series: 'quorate_raft_proposals_failed_total{instance="good"}', values: 3x30 }
+      - { series: 'quorate_raft_timer_strain_ratio{instance="bad"}', values: 2x30 }
+      - { series: 'quorate_raft_timer_strain_ratio{instance="good"}', values: 0.5x30 }
+      - { series: 'quorate_raft_clock_offset_seconds{instance="bad"}', values: -11x30 }
+      - { series: 'quorate_raft_clock_offset_seconds{instance="good"}', values: 1x30 }
+      - { series: 'quorate_raft_replication_lag_entries{instance="bad"}', values: 20000x30 }
+      - { series: 'quorate_raft_replication_lag_entries{instance="good"}', values: 5x30 }
+      - { series: 'quorate_raft_failure_tolerance{instance="bad"}', values: 0x30 }
+      - { series: 'quorate_raft_failure_tolerance{instance="good"}', values: 0x30 }
+      - { series: 'quorate_raft_voters{instance="bad"}', values: 3x30 }
+      - { series: 'quorate_raft_voters{instance="good"}', values: 1x30 }
+      - { series: 'quorate_raft_commit_duration_seconds_bucket{instance="bad", le="0.1"}', values: 0x30 }
+      - { series: 'quorate_raft_commit_duration_seconds_bucket{instance="good", le="0.1"}', values: 0+9x30 }
+      - { series: 'quorate_raft_commit_duration_seconds_bucket{instance="bad", le="1"}', values: 0+9x30 }
+      - { series: 'quorate_raft_commit_duration_seconds_bucket{instance="good", le="1"}', values: 0+9x30 }
+      - { series: 'quorate_raft_commit_duration_seconds_bucket{instance="bad", le="+Inf"}', values: 0+9x30 }
+      - { series: 'quorate_raft_commit_duration_seconds_bucket{instance="good", le="+Inf"}', values: 0+9x30 }
+      - { series: 'quorate_store_fsync_duration_seconds_bucket{instance="bad", le="0.1"}', values: 0x30 }
+      - { series: 'quorate_store_fsync_duration_seconds_bucket{instance="good", le="0.1"}', values: 0+9x30 }
+      - { series: 'quorate_store_fsync_duration_seconds_bucket{instance="bad", le="1"}', values: 0+9x30 }
+      - { series: 'quorate_store_fsync_duration_seconds_bucket{instance="good", le="1"}', values: 0+9x30 }
+      - { series: 'quorate_store_fsync_duration_seconds_bucket{instance="bad", le="+Inf"}', values: 0+9x30 }
+      - { series: 'quorate_store_fsync_duration_seconds_bucket{instance="good", le="+Inf"}', values: 0+9x30 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="QuorateNoLeader", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateStatesDiffer", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateTermRising", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateProposalsFailing", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateTimersTight", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateClockOff", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateFollowerLag", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateQuorumAtRisk", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateCommitSlow", instance="bad"}', value: 1 }
+          - { labels: '{alertname="QuorateFsyncSlow", instance="bad"}', value: 1 }

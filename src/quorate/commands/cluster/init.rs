@@ -1,0 +1,141 @@
+//! `cluster init`
+
+use std::time::Duration;
+
+use clap::Args;
+use quorate_client::{Client, Options};
+use quorate_pki::{Mode, Role};
+use quorate_wire::api::{
+    CertificateRole, CreateJoinTokenRequest, GetCaRequest, GetUnlockKeyRequest, ListCertificatesRequest,
+    RevokeCertificateRequest,
+};
+
+use super::token::join_command;
+use crate::cli::connection;
+use crate::cli::contexts_file::{Contexts, Saved};
+use crate::cli::global::{Global, duration_arg};
+use crate::commands::auth::create_admin_token;
+use crate::failure::Failure;
+use crate::node::setup::{Setup, SetupArgs};
+
+const EXAMPLES: &str = "\
+Creates a certificate authority and an admin context (named by --context, default admin), starts the node and prints
+the commands that add other machines. Repeating it keeps the cluster and prints new join commands.
+
+Examples:
+  # Create a cluster on this machine
+  quorate cluster init
+  # Use a private address, and run no tasks on this manager
+  quorate cluster init --advertise 10.0.0.1 --dedicated";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct InitArgs {
+    #[command(flatten)]
+    setup: SetupArgs,
+    /// Lifetime of node certificates, which renew automatically [default: 90d]
+    #[arg(long, value_name = "TIME", value_parser = duration_arg)]
+    cert_lifetime: Option<Duration>,
+}
+
+pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
+    let context = global.context.as_deref().filter(|name| !name.is_empty()).unwrap_or("admin");
+    crate::cli::context::name("--context", context)?;
+    Contexts::load()?;
+    let mut setup = Setup::open(global, &args.setup)?;
+    // A restored backup has an identity but no configuration.
+    let is_new = !setup.dir.is_enrolled();
+    if is_new && setup.has_state() {
+        return Err(setup.conflict("has data but no certificate; join its cluster again"));
+    }
+    if setup.dir.membership().is_some_and(|membership| membership.role != Role::Manager) {
+        return Err(setup.conflict("is already an agent of a cluster"));
+    }
+    if setup.exists {
+        setup.resume()?;
+    } else {
+        let name = setup.configure(Role::Manager, &[])?;
+        if is_new {
+            let lifetime = args.cert_lifetime.unwrap_or(quorate_pki::DEFAULT_LIFETIME);
+            quorate_pki::init(&setup.dir.tls(), name.as_str(), lifetime)
+                .map_err(|error| Failure::new(5, error.to_string()))?;
+        }
+    }
+    setup.start(Box::pin(finish(global, &setup, context, is_new)))
+}
+
+async fn finish(global: &Global, setup: &Setup<'_>, context: &str, is_new: bool) -> Result<(), Failure> {
+    let client = setup.dir.client(Options { deadline: setup.timeout, ..Options::default() })?;
+    let token = async |role: CertificateRole| {
+        let request = CreateJoinTokenRequest { role: role.into(), ..CreateJoinTokenRequest::default() };
+        client.create_join_token(request).await
+    };
+    let (agent, manager) = (token(CertificateRole::Agent).await?, token(CertificateRole::Manager).await?);
+    let unlock_key = if is_new {
+        Some(client.get_unlock_key(GetUnlockKeyRequest::default()).await?.unlock_key)
+    } else {
+        None
+    };
+    if is_new {
+        // A new CA comes with an admin certificate. Its key was discarded, because the context uses a token.
+        let holders = client.list_certificates(ListCertificatesRequest::default()).await?.holders;
+        for user in holders.into_iter().filter(|holder| holder.role() == CertificateRole::User) {
+            client.revoke_certificate(RevokeCertificateRequest { id: user.id, ..Default::default() }).await?;
+        }
+    }
+    let context = save_context(setup, &client, context).await?;
+    setup.commit();
+
+    let mut text = format!(
+        "The current context is now {context}, which has admin rights.\n\n\
+         To add an agent, run this on its machine within 24 hours:\n  {}\n\n\
+         To add a manager (three tolerate one failure):\n  {}",
+        join_command(&agent),
+        join_command(&manager)
+    );
+    if let Some(key) = &unlock_key {
+        text.push_str(&format!(
+            "\n\nKeep this unlock key off the cluster. Restoring a backup needs it:\n  {key}"
+        ));
+    }
+    let fields = serde_json::json!({
+        "context": context, "agentToken": agent.token, "managerToken": manager.token, "unlockKey": unlock_key,
+    });
+    let role =
+        if is_new { "the first manager of a new cluster" } else { "a manager of its existing cluster" };
+    super::join::report(global, setup, role, fields, &text)
+}
+
+/// Makes an admin context current and returns its name. Never replaces a context, which may be the only way into
+/// another cluster.
+async fn save_context(setup: &Setup<'_>, client: &Client, wanted: &str) -> Result<String, Failure> {
+    let node_dir = Some(setup.dir.path().to_owned());
+    let mut working = None;
+    for (name, saved) in
+        Contexts::load()?.contexts.into_iter().filter(|(_, saved)| saved.node_dir == node_dir)
+    {
+        let saved = Saved { managers: client.managers(), ..saved };
+        if connection::client(&saved, Options::default())?.get_ca(GetCaRequest::default()).await.is_ok() {
+            working = Some(name);
+        }
+    }
+    if let Some(name) = working {
+        return Contexts::update(|contexts| Ok(contexts.current.insert(name).clone()));
+    }
+    let saved = Saved {
+        managers: client.managers(),
+        security: Some(Mode::Mtls.to_string()),
+        ca: client.get_ca(GetCaRequest::default()).await?.ca.map(|ca| ca.roots),
+        token: Some(create_admin_token(client, "admin").await?),
+        refresh: true,
+        node_dir,
+        ..Saved::default()
+    };
+    Contexts::update(|contexts| {
+        let mut names =
+            std::iter::once(wanted.to_owned()).chain((2..).map(|number| format!("{wanted}-{number}")));
+        let name = names.find(|name| !contexts.contexts.contains_key(name)).unwrap_or_default();
+        contexts.contexts.insert(name.clone(), saved);
+        Ok(contexts.current.insert(name).clone())
+    })
+}

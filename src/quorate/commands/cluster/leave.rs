@@ -1,0 +1,117 @@
+//! `cluster leave`
+
+use std::time::Duration;
+
+use clap::Args;
+use nix::sys::signal::{Signal, kill};
+use quorate_pki::Role;
+
+use crate::cli::contexts_file::Contexts;
+use crate::cli::global::Global;
+use crate::cli::output::Output;
+use crate::cli::print::{Printer, confirm, print, say};
+use crate::config::flags::LogArgs;
+use crate::failure::Failure;
+use crate::node::dir::{DirArgs, NodeDir};
+use crate::node::leftovers::Leftovers;
+use crate::node::systemd::Unit;
+
+const EXAMPLES: &str = "\
+Stops the node and its tasks, and deletes its service, keys and state. Docker volumes and images are kept.
+Drain the node first, and remove its record afterwards with quorate node rm.
+
+Examples:
+  # Take this machine out of its cluster
+  quorate cluster leave
+  # Destroy a cluster that has only this manager
+  quorate cluster leave --force";
+
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct LeaveArgs {
+    #[command(flatten)]
+    dir: DirArgs,
+    /// Leave even as a manager, which can cost the cluster its quorum or its only copy of the state
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure> {
+    let dir = args.dir.locate()?;
+    let record = dir.require_record()?;
+    let config = dir.config(&LogArgs::default())?;
+    let name = &config.manager.config.name;
+    let membership = dir.membership();
+    let is_manager =
+        membership.as_ref().map_or_else(|| dir.manager().exists(), |now| now.role == Role::Manager);
+    let is_last =
+        is_manager && membership.is_some_and(|now| now.managers.iter().all(|one| one.name == name.as_str()));
+    if is_manager && !args.force {
+        return Err(if is_last {
+            Failure::new(7, format!("{name} is the only manager; --force destroys the cluster"))
+        } else {
+            Failure::new(7, format!("{name} is a manager"))
+                .hint(format!("quorate node demote {name}    demote it first"))
+        });
+    }
+    let linked =
+        Contexts::load()?.contexts.values().any(|saved| saved.node_dir.as_deref() == Some(dir.path()));
+    let what = if is_last { "the whole cluster's state" } else { "its data" };
+    confirm(
+        global,
+        &format!("Stop node {name} and its tasks, and delete {what} in {}?", dir.path().display()),
+    )?;
+
+    record.unit.map_or(Ok(()), |path| Unit(path).remove())?;
+    stop(&dir, global.timeout.unwrap_or(STOP_TIMEOUT)).await?;
+    let _lock = dir.lock()?;
+    if let Some(leftovers) = Leftovers::of_agent(&config.agent.config, &dir.agent()).await {
+        leftovers.stop().await;
+        leftovers.remove().await?;
+    }
+    if !is_manager
+        && dir.is_enrolled()
+        && let Err(failure) = dir.revoke_key().await
+    {
+        say(&format!("warning: the cluster was not notified: {}", failure.message()));
+    }
+    if linked {
+        Contexts::update(|contexts| {
+            for saved in
+                contexts.contexts.values_mut().filter(|saved| saved.node_dir.as_deref() == Some(dir.path()))
+            {
+                saved.add_managers_of_node();
+                saved.node_dir = None;
+            }
+            Ok(())
+        })?;
+    }
+    dir.clear()?;
+    // The directory stays if the operator keeps other files there.
+    let _ = std::fs::remove_dir(dir.path());
+    match global.output() {
+        Output::Table | Output::Wide if is_last => {
+            print(&format!("node {name} and its cluster were deleted"))
+        }
+        Output::Table | Output::Wide => print(&format!(
+            "node {name} has left\nTo remove its record from the cluster: quorate node rm {name}"
+        )),
+        _ => Printer::new(global).object(&serde_json::json!({ "name": name.as_str() }), name.as_str()),
+    }
+}
+
+/// Stops a daemon that runs outside systemd.
+async fn stop(dir: &NodeDir, limit: Duration) -> Result<(), Failure> {
+    let Some(pid) = dir.owner().filter(|pid| pid.as_raw() > 0) else { return Ok(()) };
+    kill(pid, Signal::SIGINT)
+        .map_err(|error| Failure::new(1, format!("cannot stop process {pid}: {error}")))?;
+    let stopped = async {
+        while dir.owner() == Some(pid) {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let stuck = |_| Failure::new(9, format!("process {pid} did not stop; kill it and repeat this command"));
+    tokio::time::timeout(limit, stopped).await.map_err(stuck)
+}

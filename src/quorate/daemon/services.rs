@@ -1,0 +1,162 @@
+//! The manager and the agent of a daemon process: startup, health and shutdown.
+
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use quorate_agent::{Agent, AgentConfig, SessionState};
+use quorate_base::{Clock, TaskGroup, TaskKind};
+use quorate_manager::{Manager, ManagerConfig};
+use quorate_model::Name;
+use quorate_pki::{Profile, Security};
+use quorate_telemetry::logging::LogHandle;
+use quorate_telemetry::metrics;
+
+use super::notify::{self, Health, Notifier};
+use super::{Signals, group};
+use crate::failure::Failure;
+
+/// Intervals between health checks.
+const WHILE_UNREADY: Duration = Duration::from_millis(100);
+const WHILE_READY: Duration = Duration::from_secs(2);
+
+pub(crate) struct Services {
+    name: Name,
+    security: Security,
+    pub(crate) manager: Option<Manager>,
+    agent: Option<Agent>,
+    agent_tasks: TaskGroup,
+    /// Certificate renewal and the watchdog.
+    pub(crate) background: TaskGroup,
+}
+
+impl Services {
+    /// Starts certificate renewal if TLS is on. `seeds` are agent addresses of managers.
+    pub(crate) fn new(name: Name, security: Security, seeds: Vec<String>) -> Self {
+        let background = group("daemon");
+        if let Some(tls) = security.tls().cloned() {
+            background.spawn::<Infallible>(TaskKind::critical("certificate renewal"), async move {
+                match Box::pin(tls.renew(seeds)).await {}
+            });
+        }
+        Self { name, security, manager: None, agent: None, agent_tasks: group("agent"), background }
+    }
+
+    pub(crate) async fn start_manager(&mut self, config: ManagerConfig) -> Result<(), Failure> {
+        let started = Box::pin(Manager::start(config, Clock::system(), group("manager"))).await;
+        let failed = |error| Failure::new(1, format!("manager {} failed to start: {error}", self.name));
+        self.manager = Some(started.map_err(failed)?);
+        Ok(())
+    }
+
+    pub(crate) async fn start_agent(
+        &mut self,
+        config: AgentConfig,
+        admin: Option<SocketAddr>,
+        log: LogHandle,
+    ) -> Result<(), Failure> {
+        let failed =
+            |error: &dyn Display| Failure::new(1, format!("agent {} failed to start: {error}", self.name));
+        // Bind first, so that a port conflict is reported before any task starts.
+        let listener = match admin {
+            Some(address) => {
+                Some(config.security.listen(Profile::Admin, address).await.map_err(|error| failed(&error))?)
+            }
+            None => None,
+        };
+        let started = Agent::start(config, Clock::system(), self.agent_tasks.clone()).await;
+        let agent = started.map_err(|error| failed(&error))?;
+        match listener {
+            Some(listener) => agent.serve_admin(listener, Some(log)).map_err(|error| failed(&error))?,
+            None => agent.relay_admin(Some(log)).map_err(|error| failed(&error))?,
+        }
+        metrics::record_build_info(env!("CARGO_PKG_VERSION"), option_env!("QUORATE_COMMIT"));
+        self.agent = Some(agent);
+        Ok(())
+    }
+
+    /// Runs until a signal or a fatal error.
+    pub(crate) async fn serve(self, mut signals: Signals) -> Result<(), Failure> {
+        let mut notifier = Notifier::start(&self.background);
+        let signal = tokio::select! {
+            signal = signals.next() => signal,
+            failure = self.supervise(|health| _ = notifier.report(health)) => return Err(failure),
+        };
+        signals.unless_interrupted(self.stop(Some(signal))).await;
+        Ok(())
+    }
+
+    /// Reports health periodically until a fatal error.
+    pub(crate) async fn supervise(&self, mut report: impl FnMut(&Health)) -> Failure {
+        let reporting = async {
+            loop {
+                for (certificate, at) in self.security.tls().iter().flat_map(|tls| tls.expiries()) {
+                    metrics::certificate_expiry(certificate, at.as_millis() / 1_000);
+                }
+                let health = self.health();
+                report(&health);
+                tokio::time::sleep(if health.ready { WHILE_READY } else { WHILE_UNREADY }).await;
+            }
+        };
+        let manager = async {
+            match &self.manager {
+                Some(manager) => manager.failed().await,
+                None => pending().await,
+            }
+        };
+        let (part, reason) = tokio::select! {
+            reason = manager => ("manager", reason),
+            failure = self.agent_tasks.failed() => ("agent", failure.to_string()),
+            failure = self.background.failed() => ("node", failure.to_string()),
+            never = reporting => never,
+        };
+        tracing::error!(reason, "the {part} failed");
+        Failure::new(1, format!("{part} {} stopped: {reason}", self.name))
+    }
+
+    fn health(&self) -> Health {
+        if self.security.tls().is_some_and(|tls| tls.membership().borrow().removed) {
+            let status = "removed from the cluster; run quorate cluster leave, or join again with --force";
+            return Health { ready: false, status: status.to_owned() };
+        }
+        let manager = self.manager.as_ref().map(|manager| {
+            let now = manager.node().leadership().borrow().clone();
+            match now.leader {
+                Some(leader) => (true, format!("manager: leader {}, term {}", leader.name, now.term.0)),
+                None => (false, "manager: no leader".to_owned()),
+            }
+        });
+        let agent = self.agent.as_ref().map(|agent| match agent.status().session {
+            SessionState::Connected { leader, .. } => (true, format!("agent: connected to {leader}")),
+            SessionState::Connecting => (false, "agent: connecting".to_owned()),
+            SessionState::Lost { reason } => (false, format!("agent: {reason}")),
+        });
+        let (ready, parts): (Vec<bool>, Vec<String>) = manager.into_iter().chain(agent).unzip();
+        let status = if parts.is_empty() { "idle until promoted".to_owned() } else { parts.join("; ") };
+        Health { ready: !ready.contains(&false), status }
+    }
+
+    /// Stops the agent last, so that its lease does not lapse while the manager drains. Tasks keep running.
+    pub(crate) async fn stop(self, signal: Option<&'static str>) {
+        notify::send(sd_notify::NotifyState::Stopping);
+        let tasks = if self.agent.is_some() { "; tasks keep running" } else { "" };
+        tracing::info!(signal, "shutting down{tasks}");
+        let mut reports = Vec::new();
+        if let Some(manager) = self.manager {
+            // Ctrl-C implies interactive use, with no load balancer to drain.
+            if signal == Some("SIGTERM") {
+                manager.drain().await;
+            }
+            reports.push(manager.shutdown().await);
+        }
+        if let Some(agent) = self.agent {
+            reports.push(agent.shutdown().await);
+        }
+        self.background.cancel();
+        for report in reports.iter().filter(|report| !report.is_clean()) {
+            tracing::warn!(aborted = ?report.aborted, stuck = ?report.stuck, "shutdown timed out");
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Derives a node's name and address from the machine, without sending any traffic.
+
+use std::net::IpAddr;
+
+use nix::net::if_::InterfaceFlags;
+use quorate_model::Name;
+
+use crate::failure::Failure;
+
+/// Name prefixes of container and VM bridges, which other machines cannot reach.
+const LOCAL_BRIDGES: [&str; 7] = ["docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"];
+
+/// The first label of the host name.
+pub(crate) fn name() -> Result<Name, Failure> {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    name_of(&host.to_string_lossy()).ok_or_else(|| {
+        Failure::new(2, format!("cannot derive a unique node name from the host name {host:?}"))
+            .hint("add --name NAME")
+    })
+}
+
+fn name_of(host: &str) -> Option<Name> {
+    let label = if host.parse::<IpAddr>().is_ok() { host } else { host.split('.').next()? };
+    let label = label.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    Name::parse("", label.trim_matches('-')).ok().filter(|name| name.as_str() != "localhost")
+}
+
+/// One address of a network interface.
+#[derive(Debug)]
+struct Interface {
+    name: String,
+    address: IpAddr,
+}
+
+/// The address at which other nodes can reach this machine: the source address for traffic to `manager`, else that of
+/// the default route's interface, else the only one.
+pub(crate) fn address(manager: Option<&str>) -> Result<IpAddr, Failure> {
+    if let Some(source) = manager.and_then(source_towards) {
+        return Ok(source);
+    }
+    let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
+    choose(interfaces(), default_interface(&routes)).map_err(|why| {
+        Failure::new(2, why).hint("add --advertise with the address that other nodes should use")
+    })
+}
+
+/// Connecting a UDP socket only consults the routing table.
+fn source_towards(address: &str) -> Option<IpAddr> {
+    ["0.0.0.0:0", "[::]:0"].into_iter().find_map(|any| {
+        let socket = std::net::UdpSocket::bind(any).ok()?;
+        socket.connect(address).ok()?;
+        Some(socket.local_addr().ok()?.ip())
+    })
+}
+
+fn interfaces() -> Vec<Interface> {
+    let all = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    all.filter(|one| one.flags.contains(InterfaceFlags::IFF_UP))
+        .filter_map(|one| {
+            let socket = one.address?;
+            let v4 = socket.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
+            let address = v4.or_else(|| socket.as_sockaddr_in6().map(|v6| v6.ip().into()))?;
+            Some(Interface { name: one.interface_name, address })
+        })
+        .collect()
+}
+
+/// The interface of the default route with the lowest metric, given the text of `/proc/net/route`.
+fn default_interface(routes: &str) -> Option<&str> {
+    let defaults = routes.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, "00000000", _, _, _, _, metric, "00000000", ..] => Some((metric.parse::<u32>().ok()?, name)),
+        _ => None,
+    });
+    defaults.min().map(|(_, name)| name)
+}
+
+fn choose(mut all: Vec<Interface>, default: Option<&str>) -> Result<IpAddr, String> {
+    all.retain(|one| match one.address {
+        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
+    });
+    all.sort_by_key(|one| one.address.is_ipv6());
+    if let Some(found) = all.iter().find(|one| Some(one.name.as_str()) == default) {
+        return Ok(found.address);
+    }
+    all.retain(|one| !LOCAL_BRIDGES.iter().any(|prefix| one.name.starts_with(prefix)));
+    match &all[..] {
+        [] => Err("this machine has no network address that other machines can reach".to_owned()),
+        [first, rest @ ..] if rest.iter().all(|one| one.name == first.name) => Ok(first.address),
+        several => {
+            let list: Vec<_> = several.iter().map(|one| format!("{} ({})", one.address, one.name)).collect();
+            Err(format!("this machine has several addresses: {}", list.join(", ")))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_names_become_node_names() {
+        for (host, name) in [("Web_01.example.com", "web-01"), ("10.0.0.7", "10-0-0-7"), ("-a-", "a")] {
+            assert_eq!(name_of(host).unwrap().as_str(), name);
+        }
+        for host in ["", "localhost.localdomain", "__"] {
+            assert_eq!(name_of(host), None, "{host}");
+        }
+    }
+
+    #[test]
+    fn the_default_route_wins_and_ambiguity_is_an_error() {
+        let pick = |list: &str, default| {
+            let pairs = list.split(' ').map(|pair| pair.split_once('=').unwrap());
+            let all = pairs.map(|(name, ip)| Interface { name: name.into(), address: ip.parse().unwrap() });
+            choose(all.collect(), default).map(|ip| ip.to_string())
+        };
+        let two = "eth0=10.0.0.1 eth1=fd00::1 eth1=10.1.0.1";
+        assert_eq!(pick(two, Some("eth1")).unwrap(), "10.1.0.1");
+        assert!(pick(two, None).unwrap_err().contains("10.0.0.1 (eth0), 10.1.0.1 (eth1)"));
+        assert_eq!(
+            pick("lo=127.0.0.1 docker0=172.17.0.1 eth0=fe80::1 eth0=fd00::1", None).unwrap(),
+            "fd00::1"
+        );
+        assert!(pick("lo=127.0.0.1 docker0=172.17.0.1", None).unwrap_err().contains("no network address"));
+        let routes = "Iface Destination Gateway Flags RefCnt Use Metric Mask\n\
+            tun0 00000000 0100080A 0003 0 0 0 00000080\n\
+            eth0 00000000 0100000A 0003 0 0 600 00000000\n\
+            eth1 00000000 0100010A 0003 0 0 90 00000000\n";
+        assert_eq!(default_interface(routes), Some("eth1"));
+    }
+
+    #[test]
+    fn a_joining_node_uses_its_route_to_the_manager() {
+        let manager = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        assert!(address(Some(&manager.local_addr().unwrap().to_string())).unwrap().is_loopback());
+        manager.set_nonblocking(true).unwrap();
+        assert_eq!(manager.recv(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
+    }
+}

@@ -1,0 +1,103 @@
+//! Removes the tasks that a stopped agent left running.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_agent::AgentConfig;
+use quorate_agent::runtime::docker::DockerRuntime;
+use quorate_agent::runtime::process::ProcessRuntime;
+use quorate_agent::runtime::{Owner, Runtime};
+use quorate_agent::step::Fault;
+use quorate_base::Clock;
+use quorate_model::{RuntimeKind, StopPolicy};
+
+use crate::cli::print::say;
+use crate::daemon::group;
+use crate::failure::Failure;
+
+/// Time limit for the graceful phase, and for the forced phase of each runtime.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The runtimes that may still have processes or containers of a node.
+pub(crate) struct Leftovers {
+    pub(crate) owner: Owner,
+    pub(crate) secrets_dir: Option<PathBuf>,
+    pub(crate) runtimes: Vec<Box<dyn Runtime>>,
+}
+
+impl Leftovers {
+    /// Returns `None` if the agent never joined a cluster, and so never ran a task.
+    pub(crate) async fn of_agent(config: &AgentConfig, data_dir: &Path) -> Option<Self> {
+        let owner = Owner { cluster: quorate_agent::stored_cluster(data_dir)?, node: config.node.clone() };
+        let mut runtimes: Vec<Box<dyn Runtime>> = Vec::new();
+        if let Some(process) = config.runtimes.process.clone() {
+            let dir = data_dir.join("tasks");
+            runtimes.push(Box::new(ProcessRuntime::new(
+                dir,
+                process.shim,
+                process.logs,
+                Clock::system(),
+                group("cleanup"),
+            )));
+        }
+        if let Some(docker) = config.runtimes.docker.clone() {
+            let docker = DockerRuntime::new(docker, Clock::system());
+            match docker.probe().await {
+                Ok(_) => runtimes.push(Box::new(docker)),
+                Err(error) => {
+                    say(&format!("warning: containers, if there are any, were not removed: {error}"))
+                }
+            }
+        }
+        Some(Self { owner, runtimes, secrets_dir: config.secrets_dir.clone() })
+    }
+
+    /// Gives every task its stop signal and grace period. Best effort.
+    pub(crate) async fn stop(&self) {
+        let stops = self.runtimes.iter().map(async |runtime| {
+            let units = runtime.list(&self.owner).await.unwrap_or_default();
+            join_all(units.iter().map(|unit| runtime.stop(unit, None))).await;
+        });
+        let _ = tokio::time::timeout(TIMEOUT, join_all(stops)).await;
+    }
+
+    /// Kills and removes everything that belongs to the node.
+    pub(crate) async fn remove(self) -> Result<(), Failure> {
+        let mut failures = Vec::new();
+        for runtime in &self.runtimes {
+            let removed = tokio::time::timeout(TIMEOUT, self.remove_from(runtime.as_ref())).await;
+            if let Err(error) = removed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
+                let hint = match runtime.kind() {
+                    RuntimeKind::Docker => {
+                        "docker ps -a --filter name=quorate-    list the remaining containers"
+                    }
+                    _ => "pgrep -af agent-shim    list the remaining processes",
+                };
+                failures
+                    .push(Failure::new(1, format!("some tasks may still be running: {error}")).hint(hint));
+            }
+        }
+        quorate_agent::secrets::release_node(self.secrets_dir.as_deref(), &self.owner);
+        Failure::of_all(failures).map_or(Ok(()), Err)
+    }
+
+    async fn remove_from(&self, runtime: &dyn Runtime) -> Result<(), Fault> {
+        let kill = StopPolicy { signal: "SIGKILL".to_owned(), grace: Duration::ZERO };
+        let units = runtime.list(&self.owner).await?;
+        let removals = units.iter().map(async |unit| {
+            runtime.stop(unit, Some(&kill)).await?;
+            runtime.remove(unit).await
+        });
+        let failed = join_all(removals).await.into_iter().find_map(Result::err);
+        let Some(error) = failed else { return Ok(()) };
+        // Docker reports a conflict while a removal that the agent started is still in progress.
+        for _ in 0..50 {
+            if runtime.list(&self.owner).await?.is_empty() {
+                return Ok(());
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        Err(error)
+    }
+}

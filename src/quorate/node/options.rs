@@ -1,0 +1,179 @@
+//! The flags of `cluster init` and `cluster join`, and the configuration files that they produce.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use toml::{Table, Value};
+
+use super::detect;
+use crate::config;
+use crate::failure::Failure;
+
+const DEFAULT_PORT: u16 = 7420;
+/// Keys that a node derives from its directory and its certificate.
+const DERIVED: [&str; 6] =
+    ["node.name", "node.data_dir", "tls.mode", "tls.dir", "cluster.managers", "cluster.join"];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeOptions {
+    /// Name of this node, unique in the cluster [default: the host name]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// IP address or host name at which other nodes reach this one [default: detected from the routing table]
+    #[arg(long, value_name = "HOST", value_parser = config::host)]
+    advertise: Option<String>,
+    /// IP address to listen on [default: the advertised IP address, or 0.0.0.0 for a host name]
+    #[arg(long, value_name = "IP")]
+    listen: Option<IpAddr>,
+    /// API port; agents use PORT+1, Raft PORT+2, and health checks and metrics PORT+60 and PORT+61 [default: 7420]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65_474))]
+    port: Option<u16>,
+    /// IP address for health checks and metrics [default: 127.0.0.1]
+    #[arg(long, value_name = "IP")]
+    admin_listen: Option<IpAddr>,
+    /// Extra name for the API certificate, such as that of a load balancer; repeatable
+    #[arg(long = "api-name", value_name = "HOST", value_parser = config::host)]
+    api_names: Vec<String>,
+    /// Run no tasks on this manager
+    #[arg(long)]
+    pub(crate) dedicated: bool,
+    /// Node label; repeatable
+    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = pair)]
+    labels: Vec<(String, String)>,
+    /// Runtimes to enable: docker, process, fake [default: docker,process]
+    #[arg(long = "runtime", value_name = "NAME,…", value_delimiter = ',')]
+    runtimes: Vec<String>,
+    /// Path of the Docker engine's socket
+    #[arg(long, value_name = "PATH")]
+    docker_socket: Option<String>,
+    /// Any other setting, such as manager.raft.profile=wan or agent.node.max_tasks=50; repeatable
+    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
+    settings: Vec<(String, String)>,
+}
+
+fn pair(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
+}
+
+impl NodeOptions {
+    /// The manager's and the agent's configuration files. `seeds` are the addresses to join at, if any.
+    pub(super) fn render(&self, seeds: &[String]) -> Result<[String; 2], Failure> {
+        let name =
+            self.name.as_ref().map_or_else(detect::name, |name| crate::cli::context::name("--name", name))?;
+        let host = match (&self.advertise, self.listen.filter(|ip| !ip.is_unspecified())) {
+            (Some(host), _) => host.clone(),
+            (None, Some(ip)) => ip.to_string(),
+            (None, None) => detect::address(seeds.first().map(String::as_str))?.to_string(),
+        };
+        let listen = self.listen.or(host.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        let admin = self.admin_listen.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let port = self.port.unwrap_or(DEFAULT_PORT);
+        let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
+
+        let (mut manager, mut agent) = (Table::new(), Table::new());
+        set(&mut manager, "node.name", name.as_str());
+        set(&mut manager, "node.dedicated", self.dedicated);
+        for (table, offset) in [("api", 0), ("agents", 1), ("raft", 2)] {
+            set(&mut manager, &format!("{table}.listen"), at(listen, offset));
+            if host.parse() != Ok(listen) {
+                set(&mut manager, &format!("{table}.advertise"), config::with_port(&host, port + offset));
+            }
+        }
+        set(&mut manager, "admin.listen", at(admin, 60));
+        set(&mut manager, "tls.api_names", self.api_names.clone());
+        set(&mut agent, "admin.listen", at(admin, 61));
+        // The node learns the managers with its certificate.
+        set(&mut agent, "managers", Vec::<String>::new());
+        for (key, value) in &self.labels {
+            set(&mut agent, &format!("node.labels.{key}"), value.as_str());
+        }
+        if !self.runtimes.is_empty() {
+            set(&mut agent, "runtimes", self.runtimes.clone());
+        }
+        if let Some(socket) = &self.docker_socket {
+            // A service has another working directory.
+            let path = PathBuf::from(socket.strip_prefix("unix://").unwrap_or(socket));
+            let path = std::path::absolute(&path).unwrap_or(path);
+            set(&mut agent, "docker.socket", path.to_string_lossy().into_owned());
+        }
+        for (key, value) in &self.settings {
+            match key.split_once('.') {
+                Some((_, path)) if DERIVED.iter().any(|derived| path.starts_with(derived)) => {
+                    return Err(Failure::new(
+                        5,
+                        format!("--set {key:?}: a node manages this setting itself"),
+                    ));
+                }
+                Some(("manager", path)) => set(&mut manager, path, value.as_str()),
+                Some(("agent", path)) => set(&mut agent, path, value.as_str()),
+                _ => {
+                    return Err(Failure::new(
+                        5,
+                        format!("--set {key:?}: start the key with manager. or agent."),
+                    ));
+                }
+            }
+        }
+        Ok([manager, agent]
+            .map(|table| format!("# Restart the node after editing. See docs/configuration.md.\n{table}")))
+    }
+}
+
+/// Sets a dotted key. It has at most three parts, because the name of a label may contain dots.
+fn set(root: &mut Table, path: &str, value: impl Into<Value>) {
+    fn insert(table: &mut Table, path: &[&str], value: Value) {
+        let [key, rest @ ..] = path else { return };
+        if rest.is_empty() {
+            table.insert((*key).to_owned(), value);
+            return;
+        }
+        let mut inner = table.get(*key).and_then(Value::as_table).cloned().unwrap_or_default();
+        insert(&mut inner, rest, value);
+        table.insert((*key).to_owned(), inner.into());
+    }
+    insert(root, &path.splitn(3, '.').collect::<Vec<_>>(), value.into());
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn render(flags: &str) -> [Table; 2] {
+        let words = shlex::split(&format!("init --name m1 {flags}")).unwrap();
+        let matches =
+            NodeOptions::augment_args(clap::Command::new("init")).try_get_matches_from(words).unwrap();
+        NodeOptions::from_arg_matches(&matches)
+            .unwrap()
+            .render(&[])
+            .unwrap()
+            .map(|text| text.parse().unwrap())
+    }
+
+    #[test]
+    fn listen_and_advertise_addresses_default_to_each_other() {
+        for (flags, listen, advertise) in [
+            ("--advertise 10.0.0.1", "10.0.0.1:7422", None),
+            ("--listen 10.0.0.1 --port 9000", "10.0.0.1:9002", None),
+            ("--advertise m1.example", "0.0.0.0:7422", Some("m1.example:7422")),
+            ("--advertise [fd00::1] --listen ::", "[::]:7422", Some("[fd00::1]:7422")),
+        ] {
+            let [manager, _] = render(flags);
+            let key = |key: &str| manager["raft"].get(key).and_then(Value::as_str);
+            assert_eq!((key("listen"), key("advertise")), (Some(listen), advertise), "{flags}");
+        }
+    }
+
+    #[test]
+    fn values_stay_text_in_the_files() {
+        let [_, agent] =
+            render("--listen ::1 --label 'example.com/a=\"\n[x]' --docker-socket unix:///run/d.sock");
+        assert_eq!(agent["node"]["labels"]["example.com/a"].as_str(), Some("\"\n[x]"));
+        assert_eq!(agent["docker"]["socket"].as_str(), Some("/run/d.sock"));
+    }
+}

@@ -1,0 +1,310 @@
+//! The steps that `cluster init` and `cluster join` share: configure a node, start it, and undo a failed attempt.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::FalseyValueParser;
+use quorate_base::{Clock, format_duration};
+use quorate_model::{Name, NodeFacts, Resources};
+use quorate_pki::{Mode, Role, Security};
+
+use super::daemon::{self, Startup};
+use super::dir::{AGENT_FILE, DirArgs, ENTRIES, MANAGER_FILE, NodeConfig, NodeDir, Record};
+use super::options::NodeOptions;
+use super::systemd::{self, Unit};
+use crate::cli::global::Global;
+use crate::cli::print::say;
+use crate::config::flags::LogArgs;
+use crate::failure::Failure;
+use crate::files;
+
+const READY_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Args)]
+pub(crate) struct SetupArgs {
+    #[command(flatten)]
+    pub(crate) options: NodeOptions,
+    #[command(flatten)]
+    dir: DirArgs,
+    /// Run the node in this process instead of installing a systemd service
+    #[arg(long, env = "QUORATE_FOREGROUND", value_parser = FalseyValueParser::new())]
+    foreground: bool,
+    /// Directory for the systemd unit [default: /etc/systemd/system]
+    #[arg(long, value_name = "DIR")]
+    unit_dir: Option<PathBuf>,
+    #[command(flatten)]
+    log: LogArgs,
+}
+
+/// A node that is being set up. Dropping it removes a new node again, unless [`Setup::commit`] was called.
+pub(crate) struct Setup<'a> {
+    args: &'a SetupArgs,
+    pub(crate) dir: NodeDir,
+    pub(crate) record: Record,
+    /// Whether an earlier command configured and enrolled this node.
+    pub(crate) exists: bool,
+    pub(crate) timeout: Duration,
+    /// Whether another process was running the node when the command started.
+    running: bool,
+    lock: Cell<Option<File>>,
+    undo: Cell<bool>,
+    /// The directories that this command created, innermost first.
+    created: Vec<PathBuf>,
+    /// The previous contents of the files that it replaced.
+    replaced: Cell<Vec<(&'static str, String)>>,
+}
+
+impl<'a> Setup<'a> {
+    /// Inspects the node's directory without changing it.
+    pub(crate) fn open(global: &Global, args: &'a SetupArgs) -> Result<Self, Failure> {
+        if let Some(mode) = global.security.filter(|mode| *mode != Mode::Mtls) {
+            return Err(Failure::new(
+                2,
+                format!("this command sets up mutual TLS, but the security mode is {mode}"),
+            )
+            .hint("remove --security and unset QUORATE_SECURITY"));
+        }
+        let dir = args.dir.locate()?;
+        let record = dir.record()?;
+        if !dir.is_enrolled() && record.is_none() {
+            require_empty(dir.path())?;
+        }
+        Ok(Self {
+            args,
+            exists: record.is_some() && dir.is_enrolled(),
+            record: record.unwrap_or_default(),
+            timeout: global.timeout.unwrap_or(READY_TIMEOUT),
+            running: dir.owner().is_some(),
+            dir,
+            lock: Cell::default(),
+            undo: Cell::default(),
+            created: Vec::new(),
+            replaced: Cell::default(),
+        })
+    }
+
+    /// Continues with an existing node, provided that the flags do not contradict it.
+    pub(crate) fn resume(&mut self) -> Result<(), Failure> {
+        if ![&NodeOptions::default(), &self.record.options].contains(&&self.args.options) {
+            return Err(self.conflict("was set up with other options; edit its .toml files to change them"));
+        }
+        if self.running {
+            return Ok(());
+        }
+        self.lock.set(Some(self.dir.lock()?));
+        self.install(&self.config()?.manager.config.name)
+    }
+
+    pub(crate) fn conflict(&self, why: &str) -> Failure {
+        Failure::new(7, format!("the node in {} {why}", self.dir.path().display()))
+            .hint(format!("{}    remove it and start over", self.dir.command("cluster leave")))
+            .hint("for another node on this machine, add --name, --data-dir and --port")
+    }
+
+    /// Writes the configuration and checks everything that can fail locally. Returns the node's name.
+    pub(crate) fn configure(&mut self, role: Role, seeds: &[String]) -> Result<Name, Failure> {
+        let mut options = self.args.options.clone();
+        let keep_files = self.exists && [&NodeOptions::default(), &self.record.options].contains(&&options);
+        let enrolled_as =
+            Mode::Mtls.load(&self.dir.tls()).ok().and_then(|own| Some(own.tls()?.identity()?.name));
+        if let Some(name) = enrolled_as
+            && *options.name.get_or_insert_with(|| name.clone()) != name
+        {
+            return Err(self.conflict(&format!("is named {name} and cannot be renamed")));
+        }
+        let texts = if keep_files { Vec::new() } else { options.render(seeds)?.to_vec() };
+
+        let path = self.dir.path().to_owned();
+        self.created = path.ancestors().take_while(|dir| !dir.exists()).map(Path::to_owned).collect();
+        fs::create_dir_all(&path)
+            .and_then(|()| fs::set_permissions(&path, fs::Permissions::from_mode(0o700)))
+            .map_err(files::cannot("create", &path))?;
+        self.lock.set(Some(self.dir.lock()?));
+        self.running = false;
+        self.undo.set(!self.dir.is_enrolled() && !self.has_state());
+        if self.undo.get() {
+            // Marks the directory as a node's, in case this process is killed.
+            self.dir.save_record(&self.record)?;
+        }
+        for (name, text) in [MANAGER_FILE, AGENT_FILE].into_iter().zip(texts) {
+            self.replaced.get_mut().extend(fs::read_to_string(path.join(name)).map(|old| (name, old)));
+            self.dir.write(name, &text)?;
+            self.record.options = self.args.options.clone();
+        }
+        let config = self.config()?;
+        check(&config, role)?;
+        self.install(&config.manager.config.name)?;
+        Ok(config.manager.config.name)
+    }
+
+    /// Whether a manager or an agent has ever run here.
+    pub(crate) fn has_state(&self) -> bool {
+        self.dir.manager().exists() || self.dir.agent().exists()
+    }
+
+    pub(crate) fn config(&self) -> Result<NodeConfig, Failure> {
+        self.dir.config(&self.args.log)
+    }
+
+    fn install(&mut self, name: &Name) -> Result<(), Failure> {
+        if !self.args.foreground
+            && self.record.unit.is_none()
+            && let Some(unit_dir) = self.args.unit_dir.clone().or_else(systemd::unit_dir)
+        {
+            self.record.unit = Some(Unit::choose(&unit_dir, name.as_str(), self.dir.path())?.0);
+        }
+        let installed = self.unit().map_or(Ok(()), |unit| unit.install(self.dir.path()));
+        installed.map_err(|failure| failure.hint("add --foreground to run without systemd"))
+    }
+
+    fn unit(&self) -> Option<Unit> {
+        self.record.unit.clone().filter(|_| !self.args.foreground).map(Unit)
+    }
+
+    /// Keeps the node from now on, whatever fails later.
+    pub(crate) fn commit(&self) {
+        self.undo.set(false);
+        self.replaced.take();
+    }
+
+    /// Reverses [`Setup::commit`].
+    pub(crate) fn abandon(&self) {
+        self.undo.set(true);
+    }
+
+    /// Starts the node and runs `finish` once it is ready. In the foreground, returns when the node stops.
+    pub(crate) fn start(&self, finish: Startup<'_>) -> Result<(), Failure> {
+        self.dir.save_record(&self.record)?;
+        self.replaced.take();
+        if !self.running {
+            let Some(unit) = self.unit() else { return self.run_here(finish) };
+            self.lock.take();
+            unit.start()?;
+        }
+        crate::cli::runtime()?.block_on(async {
+            self.ready().await?;
+            finish.await
+        })
+    }
+
+    fn run_here(&self, finish: Startup<'_>) -> Result<(), Failure> {
+        let startup = async {
+            let done = async {
+                self.ready().await?;
+                finish.await
+            };
+            match done.await {
+                // An established node keeps running, because its cluster may need it to regain a quorum.
+                Err(failure) if !self.undo.get() => {
+                    tracing::warn!("{}", failure.message());
+                    Ok(())
+                }
+                result => result,
+            }
+        };
+        daemon::run(&self.dir, self.config()?, Box::pin(startup))?;
+        if self.undo.get() { Err(interrupted()) } else { Ok(()) }
+    }
+
+    async fn ready(&self) -> Result<(), Failure> {
+        let clock = Clock::system();
+        let started = clock.monotonic();
+        loop {
+            match self.dir.health() {
+                Some(health) if health.ready => return Ok(()),
+                health if clock.monotonic().since(started) >= self.timeout => {
+                    let status =
+                        health.map_or_else(|| "it has not started".to_owned(), |health| health.status);
+                    let message =
+                        format!("the node was not ready within {}: {status}", format_duration(self.timeout));
+                    return Err(Failure::new(9, message)
+                        .hint("check its log and the firewall, then repeat this command"));
+                }
+                _ => clock.sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Describes how the node runs.
+    pub(crate) fn describe(&self) -> String {
+        match self.unit() {
+            _ if self.running => "It was already running.".to_owned(),
+            Some(unit) => format!("It runs as the systemd unit {}.", unit.name()),
+            None => format!(
+                "It runs in the foreground. To start it again later: {}",
+                self.dir.command("node run")
+            ),
+        }
+    }
+
+    fn roll_back(&self) -> Result<(), Failure> {
+        self.replaced.take().iter().try_for_each(|(name, text)| self.dir.write(name, text))?;
+        if !self.undo.get() {
+            return Ok(());
+        }
+        if let Some(unit) = self.unit() {
+            // systemctl may be what failed. That only matters if the service is running.
+            unit.remove().or_else(|failure| match self.dir.owner() {
+                Some(_) => Err(failure),
+                None => files::remove(&unit.0),
+            })?;
+        }
+        self.dir.clear()?;
+        // Another node may have appeared in a parent directory.
+        let _ = self.created.iter().try_for_each(fs::remove_dir);
+        Ok(())
+    }
+}
+
+impl Drop for Setup<'_> {
+    fn drop(&mut self) {
+        if let Err(failure) = self.roll_back() {
+            say(&format!("warning: the cleanup is incomplete: {}", failure.message()));
+        }
+    }
+}
+
+pub(crate) fn interrupted() -> Failure {
+    Failure::new(130, "interrupted before the node was set up")
+}
+
+fn require_empty(dir: &Path) -> Result<(), Failure> {
+    let mut names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let Some(name) = names.find(|name| name != "lost+found") else { return Ok(()) };
+    let failure = Failure::new(7, format!("{} is not empty: it contains {name:?}", dir.display()))
+        .hint("choose an empty --data-dir");
+    if ENTRIES.iter().any(|entry| name == *entry) {
+        return Err(failure.hint("to move a plaintext cluster to mutual TLS, see docs/security.md"));
+    }
+    Err(failure)
+}
+
+/// Finds what would keep the node from starting, before the cluster learns of it.
+fn check(NodeConfig { manager, agent }: &NodeConfig, role: Role) -> Result<(), Failure> {
+    let own = &manager.config;
+    let ports = [&own.api, &own.agents, &own.raft, &own.admin].map(|address| address.listen);
+    let ports = ports.into_iter().filter(|_| role == Role::Manager);
+    for address in ports.chain(agent.admin.filter(|_| !manager.dedicated)) {
+        std::net::TcpListener::bind(address).map_err(|error| {
+            Failure::new(1, format!("cannot listen on {address}: {error}")).hint(match error.kind() {
+                std::io::ErrorKind::AddrNotAvailable => {
+                    "correct --advertise or, behind NAT, add --listen 0.0.0.0"
+                }
+                _ => "choose another --port",
+            })
+        })?;
+    }
+    let mut agent = agent.config.clone();
+    // There is no certificate yet, and validation opens no connection.
+    agent.security = Security::PlaintextAnywhere;
+    agent.managers.push(own.agents.advertised(own.agents.listen));
+    let capacity =
+        agent.capacity.unwrap_or(agent.reserved.plus(Resources { cpu_millis: 1, memory_bytes: 1 }));
+    let facts = NodeFacts { labels: agent.labels.clone(), capacity, ..NodeFacts::default() };
+    agent.validate(&facts).map_err(|error| Failure::new(5, error.to_string()))
+}

@@ -1,0 +1,8 @@
+//! Clusters with mutual TLS, made of real processes.
+
+mod access;
+mod harness;
+mod lifecycle;
+mod migration;
+mod service;
+mod setup;

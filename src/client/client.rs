@@ -8,6 +8,7 @@ use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Mono, RequestId, RequestIds, Rng};
 use quorate_model::TraceContext;
 use quorate_pki::Security;
+use quorate_pki::access_token::{AccessToken, TokenError};
 use quorate_wire::api::ListManagersRequest;
 use quorate_wire::api::cluster_service_client::ClusterServiceClient;
 use quorate_wire::common::{Consistency, ReadOptions, ResponseMeta};
@@ -103,6 +104,8 @@ impl Kind {
 pub struct Client {
     shared: Arc<Shared>,
     options: Options,
+    /// The `authorization` header.
+    bearer: Option<AsciiMetadataValue>,
 }
 
 struct Shared {
@@ -160,13 +163,29 @@ impl Client {
         let ids = RequestIds::new(clock.clone(), rng.fork("request ids"));
         let since = clock.monotonic();
         let shared = Shared { set, clock, since, ids, rng: Mutex::new(rng), session: Mutex::default() };
-        Ok(Self { shared: Arc::new(shared), options })
+        Ok(Self { shared: Arc::new(shared), options, bearer: None })
     }
 
     /// Returns a clone with a different per-call deadline.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { shared: Arc::clone(&self.shared), options: Options { deadline, ..self.options.clone() } }
+        let mut client = self.clone();
+        client.options.deadline = deadline;
+        client
+    }
+
+    /// Returns a clone that authenticates every call with an access token.
+    ///
+    /// # Errors
+    /// The token is malformed, or the client's security mode could send it in plain text.
+    pub fn with_token(&self, token: &str) -> Result<Self, TokenError> {
+        let header = format!("Bearer {}", token.parse::<AccessToken>()?.expose());
+        if !self.options.security.requires_authentication() {
+            return Err(TokenError::Plaintext);
+        }
+        let mut bearer = AsciiMetadataValue::try_from(header).map_err(|_| TokenError::Malformed)?;
+        bearer.set_sensitive(true);
+        Ok(Self { bearer: Some(bearer), ..self.clone() })
     }
 
     /// Generates a request ID, with which a write can be repeated safely after the client gives up.
@@ -239,7 +258,7 @@ impl Client {
             let left = deadline.since(began).saturating_sub(budget);
             let more = if request.asks_registry() { REGISTRY.min(left) } else { Duration::ZERO };
             let channel = next.candidate.channel;
-            let failure = match once(&send, channel.clone(), message, (budget, more), kind).await {
+            let failure = match once(self, &send, channel.clone(), message, (budget, more), kind).await {
                 Ok(reply) => {
                     self.learn(&address, &reply, clock.monotonic().since(began));
                     let limit = deadline.since(clock.monotonic());
@@ -276,9 +295,12 @@ impl Client {
         })
     }
 
-    /// Builds a request with this client's trace context.
+    /// Builds a request with this client's token and trace context.
     pub(crate) fn message<Q>(&self, body: Q) -> Request<Q> {
         let mut message = Request::new(body);
+        if let Some(bearer) = &self.bearer {
+            message.metadata_mut().insert("authorization", bearer.clone());
+        }
         if let Some(context) = self.options.trace
             && let Ok(context) = AsciiMetadataValue::try_from(context.to_string())
         {
@@ -322,7 +344,7 @@ impl Client {
             return;
         }
         let read = ReadOptions { consistency: Consistency::Stale.into(), ..ReadOptions::default() };
-        let mut request = Request::new(ListManagersRequest { read: Some(read) });
+        let mut request = self.message(ListManagersRequest { read: Some(read) });
         request.set_timeout(PROBE);
         let mut client = ClusterServiceClient::new(channel);
         match tokio::time::timeout(PROBE.min(limit), client.list_managers(request)).await {
@@ -393,6 +415,7 @@ impl Progress {
 /// Makes one attempt and sends its timeout to the server. A manager that passes a health probe once `budget` is
 /// spent gets `more` time.
 async fn once<Q, A, F>(
+    client: &Client,
     send: &impl Fn(Channel, Request<Q>) -> F,
     channel: Channel,
     mut request: Request<Q>,
@@ -410,7 +433,7 @@ where
     let mut reply = tokio::time::timeout(budget, &mut call).await;
     if reply.is_err() && !more.is_zero() {
         // The probe counts against the extension, so that the attempt ends by the call's deadline.
-        let extended = async { if is_healthy(channel).await { Some(call.await) } else { None } };
+        let extended = async { if is_healthy(client, channel).await { Some(call.await) } else { None } };
         if let Ok(Some(result)) = tokio::time::timeout(more, extended).await {
             reply = Ok(result);
         }
@@ -423,8 +446,8 @@ where
 }
 
 /// Whether the manager can serve a linearizable read, which rules out a freeze or partition.
-async fn is_healthy(channel: Channel) -> bool {
-    let mut request = Request::new(ListManagersRequest::default());
+async fn is_healthy(client: &Client, channel: Channel) -> bool {
+    let mut request = client.message(ListManagersRequest::default());
     request.set_timeout(PROBE);
     let mut client = ClusterServiceClient::new(channel);
     matches!(tokio::time::timeout(PROBE, client.list_managers(request)).await, Ok(Ok(_)))

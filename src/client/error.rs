@@ -141,6 +141,10 @@ impl Failure {
         if ApiError::is_ours(&status) {
             return Self::Api(Box::new(ApiError::from_status(&status)));
         }
+        // Another endpoint may still work, so this does not end the call.
+        if let Some(description) = quorate_pki::tls_failure(&status) {
+            return Self::NotConnected(description);
+        }
         let mut cause = status.source();
         let (mut innermost, mut connecting) = (None, false);
         while let Some(error) = cause {

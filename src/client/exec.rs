@@ -7,7 +7,7 @@ use quorate_wire::api::{ExecRequest, ExecResponse, ExecStart, exec_request, exec
 use quorate_wire::status::Reason;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Streaming};
+use tonic::Streaming;
 
 use crate::error::{Failure, Try};
 use crate::{Client, ClientError};
@@ -45,7 +45,7 @@ impl Client {
             // A fresh channel has room.
             let _full = say.try_send(first);
             let mut client = TaskServiceClient::new(candidate.channel);
-            let call = client.exec(Request::new(ReceiverStream::new(said)));
+            let call = client.exec(self.message(ReceiverStream::new(said)));
             let failure = match tokio::time::timeout(limit, call).await {
                 Ok(Ok(receive)) => {
                     let endpoint = candidate.address;

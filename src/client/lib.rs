@@ -23,6 +23,7 @@ pub use client::{Client, Options};
 pub use error::{ClientError, Try};
 pub use exec::{Exec, Input};
 pub use logs::{LogEvent, Logs};
+pub use quorate_pki::access_token::TokenError;
 pub use snapshot::Saving;
 pub use status::{ManagerAnswer, ManagerResponse, Told};
 pub use watch::{Watch, WatchEvent};

@@ -80,7 +80,7 @@ impl ManagerSet {
         {
             return Ok(());
         }
-        let channel = self.security.endpoint(Profile::Api, address)?.connect_lazy();
+        let channel = self.security.dialer(Profile::Api, address)?.connect_lazy();
         let address = address.to_owned();
         inner.members.push(Member { address, seed, channel, failed_at: None, latency: None });
         Ok(())

@@ -84,7 +84,7 @@ impl Client {
     {
         let (body, ask) = (&body, &ask);
         let one = |Candidate { address, channel, .. }: Candidate| async move {
-            let mut request = Request::new(body.clone());
+            let mut request = self.message(body.clone());
             request.set_timeout(limit);
             let failure = match tokio::time::timeout(limit, ask(channel, request)).await {
                 Ok(Ok(response)) => {

@@ -12,6 +12,7 @@ use axum::{
 };
 use quorate_base::tasks::TaskGroup;
 use quorate_model::Revision;
+use quorate_pki::Security;
 use quorate_storage::{DamagedSnapshot, SnapshotHeader, SnapshotStore};
 use quorate_telemetry::{admin, logging::LogHandle, metrics, process::Process, recorder};
 use serde::{Deserialize, Serialize};
@@ -61,6 +62,12 @@ pub fn routes(core: Core, sources: Sources, group: TaskGroup) -> Router {
         .route("/images", get(move || headers(stored)))
         .merge(admin::settings(settings))
         .merge(common)
+}
+
+/// The part of `routes` that the admin port serves in this security mode.
+pub(crate) fn exposed(routes: Router, security: &Security) -> Router {
+    let loopback = matches!(security, Security::PlaintextLoopback);
+    admin::expose(routes, admin::Exposure::new(security.requires_authentication(), loopback))
 }
 
 /// The body of a JSON probe response.

@@ -13,16 +13,19 @@ use std::{
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use prost::Message as _;
 use quorate_base::{tasks::TaskGroup, time::Clock};
-use quorate_model::{Name, Revision, TaskId, Term, TraceContext};
+use quorate_model::{ClusterVersion, Name, Revision, TaskId, Term};
 use quorate_raft::{Node, ProposeError, Reply};
-use quorate_state::{Actor, Command, Envelope, Receipt, Rejection, Request};
+use quorate_state::{Actor, Command, Envelope, ErrorKind, Receipt, Rejection, Request, pb::AuditContext};
 use quorate_telemetry::{
     metrics,
     trace::{self, Span},
 };
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tracing::{Instrument as _, debug};
+
+use crate::access;
 
 /// Queue capacity in commands.
 const QUEUE: usize = 8192;
@@ -176,7 +179,40 @@ impl Proposer {
         command: Command,
         bytes: usize,
     ) -> Result<Committed, WriteError> {
-        let request_id = request.as_ref().map(|request| tracing::field::display(request.id.clone()));
+        let audit = access::audit_context().filter(|_| matches!(actor, Actor::User(_)));
+        self.submit_traced(Envelope { request, audit, ..self.envelope(actor, command) }, bytes).await
+    }
+
+    /// Like [`Self::submit`], for an audited request that did not arrive on the API port.
+    ///
+    /// # Errors
+    /// As [`Self::submit`].
+    pub async fn submit_audited(
+        &self,
+        actor: Actor,
+        request: Option<Request>,
+        command: Command,
+        bytes: usize,
+        context: AuditContext,
+    ) -> Result<Committed, WriteError> {
+        let audit = Some(Arc::new(context));
+        self.submit_traced(Envelope { request, audit, ..self.envelope(actor, command) }, bytes).await
+    }
+
+    fn envelope(&self, actor: Actor, command: Command) -> Envelope {
+        Envelope {
+            proposed_at: self.clock.now(),
+            fence: None,
+            actor,
+            request: None,
+            trace: None,
+            audit: None,
+            command,
+        }
+    }
+
+    async fn submit_traced(&self, mut envelope: Envelope, bytes: usize) -> Result<Committed, WriteError> {
+        let request_id = envelope.request.as_ref().map(|request| tracing::field::display(request.id.clone()));
         // An error-level span keeps the request ID on log lines at every filter level.
         let span = tracing::error_span!("write", request_id);
         let submission = async {
@@ -184,8 +220,8 @@ impl Proposer {
             let part = Span::begin("raft.propose", from, self.clock.now());
             let started = self.clock.monotonic();
             // The command carries this context, so its effects on any machine become child spans.
-            let context = part.as_ref().map(Span::context).or(from);
-            let written = self.send(actor, request, None, context, (command, bytes)).await;
+            envelope.trace = part.as_ref().map(Span::context).or(from);
+            let written = self.send(envelope, bytes).await;
             if let Some(part) = part {
                 let took = self.clock.monotonic().since(started);
                 part.end(took, written.as_ref().err().map(ToString::to_string));
@@ -213,20 +249,29 @@ impl Proposer {
         let bytes = rough_size(&command);
         let permits = u32::try_from(tasks(&command)).unwrap_or(FENCED).clamp(MIN_FENCED, FENCED);
         let _permits = self.fenced.acquire_many(permits).await.map_err(|_closed| WriteError::Stopped)?;
-        self.send(actor, None, Some(term), None, (command, bytes)).await
+        self.send(Envelope { fence: Some(term), ..self.envelope(actor, command) }, bytes).await
     }
 
-    async fn send(
-        &self,
-        actor: Actor,
-        request: Option<Request>,
-        fence: Option<Term>,
-        trace: Option<TraceContext>,
-        (command, bytes): (Command, usize),
-    ) -> Result<Committed, WriteError> {
+    /// Checks a command against the cluster version and the caller's permissions.
+    fn admit(&self, envelope: &mut Envelope) -> Result<(), Rejection> {
+        let view = self.node.view();
         // A manager that does not support the command would halt or diverge when applying it.
-        self.node.view().allows(&command)?;
-        let envelope = Envelope { proposed_at: self.clock.now(), fence, actor, request, trace, command };
+        view.allows(&envelope.command)?;
+        if view.settings().version == ClusterVersion::V1 {
+            envelope.audit = None;
+        }
+        // Handlers check earlier. Checking here too means that none can forget.
+        let Command::ApplyJob { spec, .. } = &envelope.command else { return Ok(()) };
+        access::check_spec(&view, spec)
+            .map_err(|denied| Rejection::new(ErrorKind::PermissionDenied, denied.message))
+    }
+
+    async fn send(&self, mut envelope: Envelope, mut bytes: usize) -> Result<Committed, WriteError> {
+        self.admit(&mut envelope)?;
+        if let Some(audit) = &envelope.audit {
+            bytes += audit.encoded_len();
+            access::already_audited();
+        }
         let size = Size { bytes, tasks: tasks(&envelope.command) };
         let (to, receiver) = oneshot::channel();
         let responder = Responder { to, _pending: Pending::of(&self.pending) };
@@ -335,6 +380,7 @@ fn rough_size(command: &Command) -> usize {
         Command::RegisterNode { facts, .. } => {
             512 + facts.labels.iter().map(|(k, v)| k.len() + v.len()).sum::<usize>()
         }
+        Command::Operation(operation) => 64 + operation.encoded_len(),
         Command::ApplyJob { .. } => 16 << 10,
         Command::ScaleJob { .. }
         | Command::DeleteJob { .. }

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tonic::{Code, Request, Response, Status, metadata::AsciiMetadataValue, transport::Channel};
 
 use crate::{
+    access,
     api::{
         LeaderRequest,
         pages::{Pages, expired},
@@ -132,6 +133,36 @@ impl Router {
         })
     }
 
+    /// Forwards a request to the named manager. Needs no leader.
+    ///
+    /// # Errors
+    /// That manager's error, [`Reason::ManagerNotFound`] or [`Reason::ManagerUnreachable`].
+    pub(crate) async fn forward_to<Q, A, FF>(
+        &self,
+        name: &str,
+        request: Request<Q>,
+        forward: impl FnOnce(Channel, Request<Q>) -> FF,
+    ) -> Result<Response<A>, Status>
+    where
+        FF: Future<Output = Result<Response<A>, Status>>,
+    {
+        let address = self.core.api_address(name);
+        if address.is_empty() || request.metadata().contains_key(FORWARDED_BY) {
+            let text = format!("there is no manager {name}");
+            return Err(ApiError::new(Reason::ManagerNotFound, text).with("name", name).into());
+        }
+        let unreachable = |why: &str| {
+            let text = format!("manager {name} cannot be reached at {address}: {why}");
+            Status::from(ApiError::new(Reason::ManagerUnreachable, text))
+        };
+        let channel = self.channel(&address).await.map_err(|why| unreachable(&why))?;
+        let call = forward(channel, self.forwarded(request.into_inner()));
+        let response = tokio::time::timeout(self.core.at_most(FORWARD_DEADLINE), call).await;
+        let response = response.map_err(|_| unreachable("request timed out"))?;
+        response
+            .map_err(|status| if ApiError::is_ours(&status) { status } else { unreachable(status.message()) })
+    }
+
     /// Runs a write here when this manager leads, else at the leader.
     ///
     /// Retries briefly if the write certainly had no effect or is idempotent.
@@ -160,7 +191,10 @@ impl Router {
         loop {
             let mut again = true;
             let result = match self.route(&mut leadership, give_up).await {
-                Ok(Route::Local) => local(body.clone()).await.map(Response::new).map_err(Status::from),
+                Ok(Route::Local) => match access::audit_start(&self.core).await {
+                    Ok(()) => local(body.clone()).await.map(Response::new).map_err(Status::from),
+                    Err(error) => Err(error.into()),
+                },
                 Ok(Route::Remote { name, .. }) if forwarded => {
                     again = false;
                     Err(self.second_hop(&name).into())
@@ -204,12 +238,13 @@ impl Router {
         }
     }
 
-    /// Builds a forwarded request that continues the current trace.
+    /// Builds a forwarded request that keeps the current caller and trace.
     pub(crate) fn forwarded<Q>(&self, body: Q) -> Request<Q> {
         let mut request = Request::new(body);
         if let Ok(me) = AsciiMetadataValue::try_from(self.core.name.as_str()) {
             request.metadata_mut().insert(FORWARDED_BY, me);
         }
+        access::forward_caller(request.metadata_mut());
         if let Some(context) = trace::current()
             && let Ok(context) = AsciiMetadataValue::try_from(context.to_string())
         {
@@ -324,8 +359,8 @@ impl Router {
     }
 
     async fn connect(&self, address: &str) -> Result<Channel, String> {
-        let endpoint = self.core.security.endpoint(Profile::Api, address).map_err(|e| e.to_string())?;
-        match tokio::time::timeout(CONNECT_DEADLINE, quorate_pki::connect(&endpoint)).await {
+        let dialer = self.core.security.dialer(Profile::Api, address).map_err(|e| e.to_string())?;
+        match tokio::time::timeout(CONNECT_DEADLINE, dialer.connect()).await {
             Ok(connected) => connected.map_err(|error| error.to_string()),
             Err(_) => Err("connection timed out".to_owned()),
         }

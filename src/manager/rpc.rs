@@ -33,13 +33,19 @@ use self::failures::Failures;
 use crate::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 19] = [
+const OTHERS: [&str; 25] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
     "/quorate.agent.v1.AgentService/Relay",
     "/quorate.agent.v1.AgentService/Session",
+    "/quorate.agent.v1.SecretDeliveryService/FetchSecrets",
+    "/quorate.ca.v1.EnrollmentService/GetRoot",
+    "/quorate.ca.v1.EnrollmentService/Join",
+    "/quorate.ca.v1.EnrollmentService/Leave",
+    "/quorate.ca.v1.EnrollmentService/Renew",
+    "/quorate.raft.v1.KeyExchangeService/FetchKey",
     "/quorate.raft.v1.RaftService/Append",
     "/quorate.raft.v1.RaftService/CompareState",
     "/quorate.raft.v1.RaftService/Greet",
@@ -252,6 +258,12 @@ mod tests {
     #[test]
     fn every_call_of_agents_and_managers_is_known() {
         let protos = [
+            (
+                "quorate.agent.v1.SecretDeliveryService",
+                include_str!("../../proto/quorate/agent/v1/secret.proto"),
+            ),
+            ("quorate.ca.v1.EnrollmentService", include_str!("../../proto/quorate/ca/v1/enrollment.proto")),
+            ("quorate.raft.v1.KeyExchangeService", include_str!("../../proto/quorate/raft/v1/keyring.proto")),
             ("quorate.agent.v1.AgentService", include_str!("../../proto/quorate/agent/v1/agent.proto")),
             ("quorate.raft.v1.RaftService", include_str!("../../proto/quorate/raft/v1/raft.proto")),
         ];

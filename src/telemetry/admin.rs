@@ -1,5 +1,6 @@
 //! Admin HTTP routes shared by all daemons: `/metrics`, `/config`, `/log-level`, `/logs` and probe responses.
 
+mod access;
 mod logs;
 
 use axum::Router;
@@ -9,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use quorate_base::TaskGroup;
 
+pub use self::access::{Exposure, call, expose, foreign_host};
 use crate::logging::LogHandle;
 use crate::metrics::Metric;
 use crate::process::Process;

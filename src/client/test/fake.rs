@@ -124,6 +124,38 @@ pub(crate) fn options() -> crate::Options {
 
 #[tonic::async_trait]
 impl JobService for Fake {
+    async fn list_job_versions(
+        &self,
+        request: Request<ListJobVersionsRequest>,
+    ) -> Result<Response<ListJobVersionsResponse>, Status> {
+        let meta = self.act(&request, "").await?;
+        Ok(Response::new(ListJobVersionsResponse { meta, ..Default::default() }))
+    }
+
+    async fn diff_job_versions(
+        &self,
+        request: Request<DiffJobVersionsRequest>,
+    ) -> Result<Response<DiffJobVersionsResponse>, Status> {
+        let meta = self.act(&request, "").await?;
+        Ok(Response::new(DiffJobVersionsResponse { meta, ..Default::default() }))
+    }
+
+    async fn revert_job(
+        &self,
+        request: Request<RevertJobRequest>,
+    ) -> Result<Response<RevertJobResponse>, Status> {
+        let meta = self.act(&request, &request.get_ref().request_id).await?;
+        Ok(Response::new(RevertJobResponse { meta, ..Default::default() }))
+    }
+
+    async fn restart_job(
+        &self,
+        request: Request<RestartJobRequest>,
+    ) -> Result<Response<RestartJobResponse>, Status> {
+        let meta = self.act(&request, &request.get_ref().request_id).await?;
+        Ok(Response::new(RestartJobResponse { meta, ..Default::default() }))
+    }
+
     async fn plan_job(&self, request: Request<PlanJobRequest>) -> Result<Response<PlanJobResponse>, Status> {
         let meta = self.act(&request, "").await?;
         Ok(Response::new(PlanJobResponse { meta, ..Default::default() }))

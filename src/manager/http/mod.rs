@@ -15,11 +15,15 @@ use axum::{
     body::Body,
     extract::{Request, State},
     http::{HeaderMap, StatusCode, Version, header, request::Parts},
+    middleware::map_request_with_state,
     response::{IntoResponse, Response},
     routing::get,
 };
 use bytes::Bytes;
 use futures::StreamExt as _;
+use quorate_pki::Security;
+use quorate_telemetry::admin::foreign_host;
+use quorate_wire::status::{ApiError, Reason};
 use tonic::service::Routes;
 use tonic_web::{GrpcWebLayer, GrpcWebService};
 use tower::{Layer as _, ServiceExt as _};
@@ -40,6 +44,17 @@ const MAX_HEADERS: usize = 16 << 10;
 struct Services {
     grpc: Routes,
     web: GrpcWebService<Routes>,
+    /// Whether being local is all that protects the port.
+    loopback: bool,
+}
+
+impl Services {
+    fn check_host(&self, request: &Request) -> Result<(), HttpError> {
+        match self.loopback.then(|| foreign_host(request.uri(), request.headers())).flatten() {
+            Some(why) => Err(ApiError::new(Reason::PermissionDenied, why).into()),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The protocol of a request.
@@ -65,18 +80,26 @@ impl Protocol {
 }
 
 /// Exposes the `grpc` services over every supported protocol.
-pub(crate) fn routes_for(grpc: Routes) -> Routes {
+pub(crate) fn routes_for(grpc: Routes, security: &Security) -> Routes {
     let grpc = grpc.prepare();
     let web = GrpcWebLayer::new().layer(grpc.clone());
+    let services = Services { grpc, web, loopback: matches!(security, Security::PlaintextLoopback) };
+    let check_host = async |State(services): State<Services>, request: Request| {
+        services.check_host(&request).map(|()| request)
+    };
     axum::Router::new()
         .route(sse::PATH, get(sse::watch))
         .route(logs::PATH, get(logs::read))
+        .route_layer(map_request_with_state(services.clone(), check_host))
         .fallback(serve)
-        .with_state(Services { grpc, web })
+        .with_state(services)
         .into()
 }
 
 async fn serve(State(services): State<Services>, request: Request) -> Response {
+    if let Err(refused) = services.check_host(&request) {
+        return refused.into_response();
+    }
     let served = match (Protocol::of(request.headers()), request.version()) {
         // Calling the axum router directly avoids another box around the response body.
         (Protocol::Grpc, Version::HTTP_2) => {

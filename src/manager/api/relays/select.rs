@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Invalid, Job, JobId, JobKind, Name, Task, TaskId, TaskState};
+use quorate_model::{Invalid, Job, JobId, Name, Task, TaskId, TaskState};
 use quorate_state::State;
 use quorate_wire::{
     agent::LogOrder,
@@ -165,9 +165,9 @@ impl Query {
     /// Whether following includes this ended task: any task of the current batch run, or the newest in a service's
     /// slot unless it was stopped.
     fn belongs(&self, job: &Job, task: &Task, newest: bool) -> bool {
-        let batch = job.spec().is_some_and(|spec| matches!(spec.kind, JobKind::Batch { .. }));
+        let batch = job.spec().is_some_and(|spec| spec.kind.is_batch());
         let part =
-            if batch { task.version >= job.same_since } else { newest && task.desired <= TaskState::Running };
+            if batch { job.is_current(task.version) } else { newest && task.desired <= TaskState::Running };
         part || self.is_later(task.id)
     }
 
@@ -218,6 +218,7 @@ fn predecessor(view: &State, task: &Task) -> Result<Arc<Task>, ApiError> {
 #[cfg(test)]
 pub(super) mod tests {
     use quorate_base::time::Timestamp;
+    use quorate_model::JobKind;
     use quorate_model::{JobVersion, NodeId, Resources, Revision, Slot, TaskStatus};
     use quorate_state::{
         Command, NewTasks,
@@ -238,6 +239,7 @@ pub(super) mod tests {
             node: Some(NodeId(node)),
             desired: TaskState::Running,
             restarts_asked: 0,
+            tracking: Default::default(),
             not_before: Timestamp::EPOCH,
             status,
             explanation: None,

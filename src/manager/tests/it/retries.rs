@@ -13,7 +13,7 @@ use crate::{
 fn replicas(job: &pb::Job) -> Option<u32> {
     match job.spec.as_ref()?.kind.as_ref()? {
         pb::job_spec::Kind::Service(service) => Some(service.replicas),
-        pb::job_spec::Kind::Batch(_) => None,
+        _ => None,
     }
 }
 

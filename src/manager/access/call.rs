@@ -1,0 +1,200 @@
+//! The call that the current task serves: its caller and its audit trail.
+//!
+//! Spawned tasks do not inherit it. In plaintext modes there is none, and these functions allow everything.
+
+use std::sync::{Arc, Mutex};
+
+use quorate_base::sync::lock;
+use quorate_model::{JobSpec, TaskId};
+use quorate_state::{
+    Actor, Rejection, State,
+    access::{Permission, audit_log::clip},
+    pb::{AuditContext, access_operation::Kind},
+};
+use quorate_wire::{
+    api::{AuditEvent, AuditResult},
+    status::{ApiError, Reason},
+};
+use tonic::{
+    Code,
+    metadata::{AsciiMetadataValue, MetadataMap},
+};
+
+use super::{
+    audit_api::EVENT_BYTES,
+    caller::{ANONYMOUS, CALLER, Caller},
+    check::{self, Audit},
+    recorder::Recorder,
+};
+use crate::{core::Core, proposer::WriteError};
+
+tokio::task_local! {
+    static CALL: Arc<Call>;
+}
+
+/// An API call. Dropping it records its outcome, unless a log entry or another manager does.
+pub(crate) struct Call {
+    pub(super) caller: Caller,
+    trail: Option<Trail>,
+}
+
+struct Trail {
+    audit: Audit,
+    context: Arc<AuditContext>,
+    recorder: Recorder,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// It was proposed, replayed or forwarded.
+    delegated: bool,
+    /// Its start is in the audit log.
+    started: bool,
+    outcome: Option<(AuditResult, String)>,
+}
+
+impl Call {
+    pub(super) fn unaudited(caller: Caller) -> Arc<Self> {
+        Arc::new(Self { caller, trail: None })
+    }
+
+    pub(super) fn audited(
+        caller: Caller,
+        audit: Audit,
+        context: AuditContext,
+        recorder: Recorder,
+    ) -> Arc<Self> {
+        let (source, credential_id) = (caller.source.to_string(), caller.credential.parts().1.to_owned());
+        let context = Arc::new(AuditContext { source, credential_id, ..context });
+        Arc::new(Self { caller, trail: Some(Trail { audit, context, recorder, progress: Mutex::default() }) })
+    }
+
+    /// Runs `handler` as this call.
+    pub(super) fn scope<T>(self: Arc<Self>, handler: impl Future<Output = T>) -> impl Future<Output = T> {
+        CALL.scope(self, handler)
+    }
+
+    /// Sets the outcome. Only a denial keeps its message, because other errors may quote the request.
+    pub(crate) fn finish(&self, outcome: Result<String, &ApiError>) {
+        let Some(trail) = &self.trail else { return };
+        let mut progress = lock(&trail.progress);
+        progress.outcome = match outcome {
+            Ok(message) => Some((AuditResult::Ok, message)),
+            Err(error) => match error.reason {
+                Reason::PermissionDenied => Some((AuditResult::Denied, clip(&error.message))),
+                Reason::CommitTimeout => None,
+                // Nothing was done, and the client tries again.
+                reason if reason.code() == Code::Unavailable && !progress.started => None,
+                reason => Some((AuditResult::Failed, reason.as_str().to_owned())),
+            },
+        };
+    }
+
+    fn event(&self, trail: &Trail, result: AuditResult, message: String) -> AuditEvent {
+        let AuditContext { source, credential_id, action, namespace, target, detail } =
+            (*trail.context).clone();
+        let (user, result) = (self.caller.name.to_string(), result.into());
+        AuditEvent {
+            user,
+            credential_id,
+            source,
+            action,
+            namespace,
+            target,
+            detail,
+            result,
+            message,
+            ..Default::default()
+        }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let Some(trail) = &self.trail else { return };
+        let Progress { delegated, started, outcome } = std::mem::take(&mut *lock(&trail.progress));
+        let (result, message) = match outcome {
+            None if started => (AuditResult::Unknown, "interrupted".to_owned()),
+            Some(outcome) if started || !delegated => outcome,
+            _ => return,
+        };
+        let event = self.event(trail, result, message);
+        if started || result == AuditResult::Ok {
+            trail.recorder.action(event);
+        } else {
+            trail.recorder.refusal(event);
+        }
+    }
+}
+
+/// The current call, for reporting an outcome from another task.
+pub(crate) fn current() -> Option<Arc<Call>> {
+    CALL.try_with(Arc::clone).ok()
+}
+
+/// The author of the current call's writes.
+pub(crate) fn actor() -> Actor {
+    Actor::User(CALL.try_with(|call| call.caller.name.clone()).unwrap_or_else(|_| ANONYMOUS.into()))
+}
+
+/// Checks that the caller may run `spec`: its root-equivalent fields, secrets, configs and volumes.
+///
+/// # Errors
+/// `PERMISSION_DENIED`, naming the field.
+pub(crate) fn check_spec(view: &State, spec: &JobSpec) -> Result<(), ApiError> {
+    CALL.try_with(|call| check::check_spec(view, &call.caller, spec)).unwrap_or(Ok(()))
+}
+
+/// Whether the caller may read a task, for responses that span namespaces.
+pub(crate) fn can_see_task(view: &State, task: TaskId) -> bool {
+    let allowed = CALL.try_with(|call| {
+        let job = view.task(task).and_then(|task| view.job(task.job));
+        call.caller.grants.allows(Permission::ReadTask, job.map(|job| job.namespace.as_str()))
+    });
+    allowed.unwrap_or(true)
+}
+
+/// Notes that a log entry, an earlier attempt or another manager records the current call.
+pub(crate) fn already_audited() {
+    let _no_call = CALL.try_with(|call| {
+        if let Some(trail) = &call.trail {
+            lock(&trail.progress).delegated = true;
+        }
+    });
+}
+
+/// Adds the caller to a request for another manager, which authorizes and audits it.
+pub(crate) fn forward_caller(metadata: &mut MetadataMap) {
+    if let Ok(Ok(caller)) = CALL.try_with(|call| AsciiMetadataValue::try_from(call.caller.header())) {
+        metadata.insert(CALLER, caller);
+        already_audited();
+    }
+}
+
+/// The audit context for a command of the current call.
+pub(crate) fn audit_context() -> Option<Arc<AuditContext>> {
+    let call = current()?;
+    call.trail.as_ref().filter(|trail| trail.audit == Audit::Once).map(|trail| trail.context.clone())
+}
+
+/// On the leader, commits the start of a call that acts outside the state machine.
+///
+/// # Errors
+/// The event may not be committed, so the call must not run.
+pub(crate) async fn audit_start(core: &Core) -> Result<(), ApiError> {
+    let Some(call) = current() else { return Ok(()) };
+    let due = |trail: &&Trail| trail.audit == Audit::Around && !lock(&trail.progress).started;
+    let Some(trail) = call.trail.as_ref().filter(due) else { return Ok(()) };
+    let command = Kind::RecordAction(call.event(trail, AuditResult::Started, String::new())).into();
+    // Boxed, so that it does not enlarge the future of every write.
+    match Box::pin(core.proposer.submit(actor(), None, command, EVENT_BYTES)).await {
+        Ok(_) => lock(&trail.progress).started = true,
+        // Cluster version 1 has no audit log.
+        Err(WriteError::Rejected(Rejection::NeedsVersion { .. })) => {}
+        // The call itself has certainly not run.
+        Err(WriteError::Unknown) => return Err(core.no_leader()),
+        Err(error) => return Err(core.write_failed(error)),
+    }
+    Ok(())
+}

@@ -1,0 +1,232 @@
+//! The checks from which rules are built. Pure logic.
+
+use quorate_model::{Job, JobSpec, Name, secret::DataKind};
+use quorate_state::{
+    State,
+    access::{Grants, Permission, audit_log::clip, spec},
+    pb::AuditContext,
+};
+use quorate_wire::{
+    api::namespace,
+    status::{ApiError, Reason},
+};
+
+use super::caller::{Caller, Credential};
+use crate::api::find_task;
+
+/// How a call gets into the audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audit {
+    /// It is a read or a dry run.
+    No,
+    /// One event, in the same log entry as its command if it has one.
+    Once,
+    /// It acts outside the state machine, so one event is committed before it runs and another one afterwards.
+    Around,
+}
+
+/// Evaluates the rule of one request. It keeps the first failure, and describes the request even if it is denied.
+pub(super) struct Check<'a> {
+    pub(super) view: &'a State,
+    caller: &'a Caller,
+    pub(super) verdict: Verdict,
+}
+
+/// The result of a rule.
+pub(super) struct Verdict {
+    pub(super) error: Option<ApiError>,
+    pub(super) audit: Audit,
+    /// An empty namespace means all of them.
+    pub(super) context: AuditContext,
+}
+
+impl<'a> Check<'a> {
+    pub(super) fn new(view: &'a State, caller: &'a Caller, audit: Audit) -> Self {
+        Self { view, caller, verdict: Verdict { error: None, audit, context: AuditContext::default() } }
+    }
+
+    pub(super) fn require(&mut self, result: Result<(), ApiError>) -> &mut Self {
+        if self.verdict.error.is_none() {
+            self.verdict.error = result.err();
+        }
+        self
+    }
+
+    /// The request is about this cluster-wide object.
+    pub(super) fn target(&mut self, name: &str) -> &mut Self {
+        self.verdict.context.target = clip(name);
+        self
+    }
+
+    /// The request is about this object. An empty namespace is the default one.
+    pub(super) fn object(&mut self, space: &str, name: &str) -> &mut Self {
+        match namespace(space) {
+            Ok(space) => self.verdict.context.namespace = space.to_string(),
+            Err(_) if self.caller.grants.is_admin() => {}
+            Err(invalid) => return self.require(Err(invalid)),
+        }
+        self.target(name)
+    }
+
+    /// The request lists a namespace, or all of them if it names neither a namespace nor a job.
+    pub(super) fn listing(&mut self, space: &str, job: &str) -> &mut Self {
+        if space.is_empty() && job.is_empty() { self } else { self.object(space, job) }
+    }
+
+    /// Describes the request in the audit log. Never pass a value that may be secret.
+    pub(super) fn detail(&mut self, text: impl AsRef<str>) -> &mut Self {
+        self.verdict.context.detail = clip(text.as_ref());
+        self
+    }
+
+    /// A dry run needs the same permissions, but is not audited.
+    pub(super) fn dry_run(&mut self, dry_run: bool) -> &mut Self {
+        if dry_run {
+            self.verdict.audit = Audit::No;
+        }
+        self
+    }
+
+    /// Any authenticated user may make the request.
+    pub(super) fn anyone(&mut self) -> &mut Self {
+        self
+    }
+
+    /// Requires a permission in the request's namespace.
+    pub(super) fn needs(&mut self, permission: Permission) -> &mut Self {
+        let space = Some(self.verdict.context.namespace.as_str()).filter(|space| !space.is_empty());
+        if self.caller.grants.allows(permission, space) {
+            return self;
+        }
+        let advice = if space.is_none() && permission.is_namespaced() { ": specify a namespace" } else { "" };
+        let error = denied(self.caller, permission, space, advice);
+        self.require(Err(error))
+    }
+
+    /// Requires every permission, because the request could be used to gain them.
+    pub(super) fn admin(&mut self) -> &mut Self {
+        self.only(self.caller.grants.is_admin(), "needs the admin policy")
+    }
+
+    /// Requires a manager's own certificate.
+    pub(super) fn manager(&mut self) -> &mut Self {
+        self.only(matches!(self.caller.credential, Credential::Manager(_)), "is only for managers")
+    }
+
+    fn only(&mut self, allowed: bool, why: &str) -> &mut Self {
+        let text = || format!("permission denied for {}: this operation {why}", self.caller.name);
+        let result = if allowed { Ok(()) } else { Err(ApiError::new(Reason::PermissionDenied, text())) };
+        self.require(result)
+    }
+
+    /// Requires what the current spec of the request's job needs: controlling a job amounts to running it.
+    pub(super) fn controls_job(&mut self) -> &mut Self {
+        if self.caller.grants.is_admin() {
+            return self;
+        }
+        let AuditContext { namespace, target, .. } = &self.verdict.context;
+        let key = namespace.parse::<Name>().ok().zip(target.parse::<Name>().ok());
+        let spec = key.and_then(|(space, name)| self.view.job_named(&space, &name)?.spec());
+        self.require(spec.map_or(Ok(()), |spec| check_spec(self.view, self.caller, spec)))
+    }
+
+    /// A secret or config can be a script, so writing it needs the root-equivalent permissions of the jobs that use it.
+    pub(super) fn controls_users_of(&mut self, kind: DataKind, name: &str) -> &mut Self {
+        let Ok(space) = self.verdict.context.namespace.parse::<Name>() else { return self };
+        let (view, caller) = (self.view, self.caller);
+        let uses = |spec: &JobSpec| {
+            let mut references = spec.containers.values().flat_map(|container| container.references());
+            references.any(|reference| reference.kind == kind && reference.name() == name)
+        };
+        let allows = |permission: Permission, space: Option<&str>| {
+            !permission.is_root_equivalent() || caller.grants.allows(permission, space)
+        };
+        let mut users =
+            view.jobs_by_name(Some(&space), None).filter_map(|job| job.spec()).filter(|spec| uses(spec));
+        self.require(users.try_for_each(|spec| check_spec_with(view, caller, spec, allows)))
+    }
+
+    /// Requires a permission in the namespace of a task. Unless it only reads, the task's spec is checked too.
+    pub(super) fn task(&mut self, reference: &str, permission: Permission) -> &mut Self {
+        let (view, caller) = (self.view, self.caller);
+        let found = find_task(view, reference);
+        let job: Option<&Job> = found.as_ref().ok().and_then(|task| view.job(task.job)).map(|job| &**job);
+        if let Some((slot, _)) = reference.split_once('[') {
+            let space = slot.split_once('/').map_or("", |(space, _)| space);
+            self.object(space, reference).needs(permission);
+        } else if !caller.grants.allows(permission, job.map(|job| job.namespace.as_str())) {
+            // The same error for a foreign and a missing task, and without the namespace.
+            let text = format!(
+                "task {:?} does not exist, or {} lacks the permission \"{permission}\" in its namespace",
+                clip(reference),
+                caller.name
+            );
+            self.require(Err(denial(text, permission)));
+        }
+        match (&found, job) {
+            (Ok(task), Some(job)) => {
+                self.object(job.namespace.as_str(), &format!("{}[{}] {}", job.name, task.slot, task.id))
+            }
+            _ => self.target(reference),
+        };
+        if permission.verb() == "read" || caller.grants.is_admin() {
+            return self;
+        }
+        // The handler's newer view might find a task that is missing here, so that is an error too.
+        self.require(
+            found.and_then(|task| view.spec_of(&task).map_or(Ok(()), |spec| check_spec(view, caller, spec))),
+        )
+    }
+
+    /// Requires all of `grants`: nobody grants or takes away more than they hold.
+    pub(super) fn holds(&mut self, grants: &Grants) -> &mut Self {
+        let excess =
+            grants.iter().find(|(permission, space)| !self.caller.grants.allows(*permission, *space));
+        let why = ", and cannot grant or revoke it";
+        self.require(
+            excess.map_or(Ok(()), |(permission, space)| Err(denied(self.caller, permission, space, why))),
+        )
+    }
+}
+
+/// Checks the root-equivalent fields of a spec, and its use of secrets, configs and volumes.
+pub(super) fn check_spec(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
+    check_spec_with(view, caller, spec, |permission, space| caller.grants.allows(permission, space))
+}
+
+fn check_spec_with(
+    view: &State,
+    caller: &Caller,
+    spec: &JobSpec,
+    allows: impl Fn(Permission, Option<&str>) -> bool,
+) -> Result<(), ApiError> {
+    let Some(missing) = spec::missing(view, spec, allows) else { return Ok(()) };
+    let mut why = format!(", which {} of job {}/{} needs", missing.field, spec.namespace, spec.name);
+    if missing.permission.is_root_equivalent() {
+        why.push_str(": it amounts to root on the node");
+    } else if missing.namespace != Some(spec.namespace.as_str()) {
+        why.push_str(&format!(
+            ": start the volume's source with {}_ to keep it in this namespace",
+            spec.namespace
+        ));
+    }
+    Err(denied(caller, missing.permission, missing.namespace, &why))
+}
+
+fn denied(caller: &Caller, permission: Permission, space: Option<&str>, why: &str) -> ApiError {
+    let space = space.filter(|_| permission.is_namespaced());
+    let place = match space {
+        Some(space) => format!(" in namespace {space}"),
+        None if permission.is_namespaced() => " across all namespaces".to_owned(),
+        None => String::new(),
+    };
+    let error =
+        denial(format!("{} lacks the permission \"{permission}\"{place}{why}", caller.name), permission);
+    space.into_iter().fold(error, |error, space| error.with("namespace", space))
+}
+
+fn denial(text: String, permission: Permission) -> ApiError {
+    ApiError::new(Reason::PermissionDenied, text)
+        .with("verb", permission.verb())
+        .with("resource", permission.resource())
+}

@@ -1,0 +1,364 @@
+//! The rule of every API method: what it needs, and how it is audited.
+
+use bytes::Bytes;
+use prost::{DecodeError, Message as _};
+use quorate_model::secret::DataKind::{Config, Secret};
+use quorate_state::{
+    State,
+    access::{Grants, Permission::*, policy},
+};
+use quorate_wire::{
+    api::{self as pb, exec_request},
+    status::{ApiError, Reason},
+};
+
+use super::{
+    auth_api::find_token,
+    caller::Caller,
+    check::{Audit, Check, Verdict},
+};
+
+/// The methods that need no credentials: load balancers check health, and the schema is public.
+pub(super) const PUBLIC: [&str; 4] = [
+    "/grpc.health.v1.Health/Check",
+    "/grpc.health.v1.Health/Watch",
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+];
+
+/// The rule of one method.
+#[derive(Clone, Copy)]
+pub(super) struct Rule {
+    pub(super) method: &'static str,
+    audit: Audit,
+    check: fn(&mut Check<'_>, Bytes) -> Result<(), DecodeError>,
+}
+
+impl Rule {
+    /// Decides on a request, given its first message.
+    pub(super) fn evaluate(&self, view: &State, caller: &Caller, message: &Bytes) -> Verdict {
+        let mut check = Check::new(view, caller, self.audit);
+        if let Err(error) = (self.check)(&mut check, message.clone()) {
+            check.require(Err(ApiError::new(
+                Reason::ArgumentInvalid,
+                format!("invalid request message: {error}"),
+            )));
+        }
+        check.verdict
+    }
+}
+
+macro_rules! rules {
+    (|$c:ident, $r:ident| $($service:ident { $($audit:ident $method:ident($request:ident) => $check:expr;)+ })+) => {
+        /// The rule of the method at `path`.
+        pub(super) fn rule(path: &str) -> Option<Rule> {
+            match path.strip_prefix("/quorate.api.v1.")? {
+                $($(concat!(stringify!($service), "/", stringify!($method)) => Some(Rule {
+                    method: stringify!($method),
+                    audit: Audit::$audit,
+                    check: |$c, message| {
+                        #[allow(unused_variables, reason = "some rules do not depend on the request")]
+                        let $r = pb::$request::decode(message)?;
+                        $check;
+                        Ok(())
+                    },
+                }),)+)+
+                _ => None,
+            }
+        }
+
+        #[cfg(test)]
+        const REQUESTS: &[(&str, &str)] = &[$($((stringify!($method), stringify!($request)),)+)+];
+    };
+}
+
+// A spec that a request submits or restores is checked by its handler, once masks and versions are resolved.
+rules! { |c, r|
+    JobService {
+        Once ApplyJob(ApplyJobRequest) => submit(c.dry_run(r.validate_only), r.spec.as_ref());
+        // A plan sends the job's registry credentials to the registry that it names.
+        No PlanJob(PlanJobRequest) => submit(c, r.spec.as_ref());
+        No GetJob(GetJobRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+        No ListJobs(ListJobsRequest) => c.listing(&r.namespace, "").needs(ReadJob);
+        No ListJobVersions(ListJobVersionsRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+        No DiffJobVersions(DiffJobVersionsRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+        Once ScaleJob(ScaleJobRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).controls_job()
+            .detail(format!("replicas {}", r.replicas)).dry_run(r.validate_only);
+        Once RevertJob(RevertJobRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).controls_job()
+            .detail(format!("to version {}", r.version)).dry_run(r.validate_only);
+        Once RestartJob(RestartJobRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).controls_job()
+            .detail(flag("pull", r.pull)).dry_run(r.validate_only);
+        Once DeleteJob(DeleteJobRequest) => c.object(&r.namespace, &r.name).needs(DeleteJob)
+            .detail(flag("purge", r.purge)).dry_run(r.validate_only);
+    }
+    DeploymentService {
+        No GetDeployment(GetDeploymentRequest) => c.object(&r.namespace, &r.job).needs(ReadDeployment);
+        No ListDeployments(ListDeploymentsRequest) => c.listing(&r.namespace, &r.job).needs(ReadDeployment);
+        Once ControlDeployment(ControlDeploymentRequest) => c.object(&r.namespace, &r.job).needs(WriteDeployment)
+            .controls_job().detail(word(r.action().as_str_name())).dry_run(r.validate_only);
+    }
+    TaskService {
+        No GetTask(GetTaskRequest) => c.task(&r.id, ReadTask);
+        No ListTasks(ListTasksRequest) => c.listing(&r.namespace, &r.job).needs(ReadTask);
+        Once StopTask(StopTaskRequest) => c.task(&r.id, WriteTask).dry_run(r.validate_only);
+        Once RestartTask(RestartTaskRequest) => c.task(&r.id, WriteTask).dry_run(r.validate_only);
+        Once SignalTask(SignalTaskRequest) => c.task(&r.id, WriteTask).detail(&r.signal).dry_run(r.validate_only);
+        No ReadLogs(ReadLogsRequest) => match r.task.as_str() {
+            "" => c.object(&r.namespace, &r.job).needs(ReadLog),
+            task => c.task(task, ReadLog),
+        };
+        Around Exec(ExecRequest) => exec(c, &r);
+    }
+    WatchService {
+        No Watch(WatchRequest) => watch(c, &r);
+    }
+    SecretService {
+        Once CreateSecret(CreateSecretRequest) => c.object(&r.namespace, &r.name).needs(WriteSecret)
+            .controls_users_of(Secret, &r.name);
+        Once RotateSecret(RotateSecretRequest) => c.object(&r.namespace, &r.name).needs(WriteSecret)
+            .controls_users_of(Secret, &r.name);
+        No GetSecret(GetSecretRequest) => c.object(&r.namespace, &r.name).needs(ReadSecret);
+        No ListSecrets(ListSecretsRequest) => c.listing(&r.namespace, "").needs(ReadSecret);
+        Once DeleteSecret(DeleteSecretRequest) => c.object(&r.namespace, &r.name).needs(DeleteSecret);
+    }
+    ConfigService {
+        Once CreateConfig(CreateConfigRequest) => c.object(&r.namespace, &r.name).needs(WriteConfig)
+            .controls_users_of(Config, &r.name);
+        Once RotateConfig(RotateConfigRequest) => c.object(&r.namespace, &r.name).needs(WriteConfig)
+            .controls_users_of(Config, &r.name);
+        No GetConfig(GetConfigRequest) => c.object(&r.namespace, &r.name).needs(ReadConfig);
+        No ListConfigs(ListConfigsRequest) => c.listing(&r.namespace, "").needs(ReadConfig);
+        Once DeleteConfig(DeleteConfigRequest) => c.object(&r.namespace, &r.name).needs(DeleteConfig);
+    }
+    NodeService {
+        No GetNode(GetNodeRequest) => c.needs(ReadNode);
+        No ListNodes(ListNodesRequest) => c.needs(ReadNode);
+        // These two handlers leave out the tasks that the caller may not read.
+        No ListUsage(ListUsageRequest) => c.needs(ReadNode);
+        No PlanDrain(PlanDrainRequest) => c.needs(ReadNode);
+        Once CordonNode(CordonNodeRequest) => c.target(&r.name).needs(WriteNode)
+            .detail(flag("uncordon", r.cancel)).dry_run(r.validate_only);
+        Once DrainNode(DrainNodeRequest) => c.target(&r.name).needs(WriteNode)
+            .detail(flag("undrain", r.cancel)).dry_run(r.validate_only);
+        Once LabelNode(LabelNodeRequest) => c.target(&r.name).needs(WriteNode).detail(labels(&r)).dry_run(r.validate_only);
+        Once RemoveNode(RemoveNodeRequest) => c.target(&r.name).needs(DeleteNode)
+            .detail(flag("force", r.force)).dry_run(r.validate_only);
+    }
+    ClusterService {
+        No GetClusterStatus(GetClusterStatusRequest) => c.needs(ReadCluster);
+        // Every client discovers the managers.
+        No ListManagers(ListManagersRequest) => c.anyone();
+        Around AddManager(AddManagerRequest) => c.target(&r.address).needs(WriteCluster)
+            .detail(flag("learner", r.learner)).dry_run(r.validate_only);
+        Around SetManagerRole(SetManagerRoleRequest) => c.target(&r.names.join(" ")).needs(WriteCluster)
+            .detail(word(r.role().as_str_name())).dry_run(r.validate_only);
+        Around RemoveManagers(RemoveManagersRequest) => c.target(&r.names.join(" ")).needs(WriteCluster)
+            .dry_run(r.validate_only);
+        Around ReplaceManager(ReplaceManagerRequest) => c.target(&r.name).needs(WriteCluster)
+            .detail(format!("with {}", r.replacement)).dry_run(r.validate_only);
+        Around TransferLeadership(TransferLeadershipRequest) => c.target(&r.name).needs(WriteCluster)
+            .dry_run(r.validate_only);
+    }
+    RaftService {
+        // Every client checks the managers' versions before it submits a job.
+        No GetRaftStatus(GetRaftStatusRequest) => c.anyone();
+        // The log shows who changed what in every namespace.
+        No ListLogEntries(ListLogEntriesRequest) => c.needs(ReadAudit);
+        Once MarkState(MarkStateRequest) => c.needs(WriteDebug);
+        No ListStateDigests(ListStateDigestsRequest) => c.needs(ReadCluster);
+    }
+    SnapshotService {
+        Once SaveSnapshot(SaveSnapshotRequest) => c.needs(ReadSnapshot);
+    }
+    CaService {
+        No GetCa(GetCaRequest) => c.anyone();
+        Once RotateCa(RotateCaRequest) => c.admin();
+        Once IssueCertificate(IssueCertificateRequest) => c.target(&r.name).admin().detail(r.policies.join(" "));
+        No ListCertificates(ListCertificatesRequest) => c.needs(ReadToken);
+        Once RevokeCertificate(RevokeCertificateRequest) => c.target(identifier(&r.id)).admin();
+        Once CreateJoinToken(CreateJoinTokenRequest) => c.target(&r.node).admin().detail(word(r.role().as_str_name()));
+        No ListJoinTokens(ListJoinTokensRequest) => c.needs(ReadToken);
+        Once RevokeJoinToken(RevokeJoinTokenRequest) => c.target(identifier(&r.id)).admin();
+        Around SetNodeRole(SetNodeRoleRequest) => c.target(&r.name).admin().detail(word(r.role().as_str_name()));
+    }
+    KeyringService {
+        No GetKeyring(GetKeyringRequest) => c.needs(ReadCluster);
+        Once GetUnlockKey(GetUnlockKeyRequest) => c.admin();
+        Once UpdateKeyring(UpdateKeyringRequest) => c.admin().detail(keyring(&r));
+        Once UnlockKeyring(UnlockKeyringRequest) => c.admin();
+    }
+    AuthService {
+        No WhoAmI(WhoAmIRequest) => c.anyone();
+        No CheckAccess(CheckAccessRequest) => c.anyone();
+        Once CreateToken(CreateTokenRequest) => create_token(c, &r);
+        No ListTokens(ListTokensRequest) => c.needs(ReadToken);
+        Once RevokeToken(RevokeTokenRequest) => revoke_token(c, &r.name);
+        Once ApplyPolicy(ApplyPolicyRequest) => apply_policy(c, r.policy.unwrap_or_default());
+        No ListPolicies(ListPoliciesRequest) => c.needs(ReadPolicy);
+        Once DeletePolicy(DeletePolicyRequest) => holds_policies(c.target(&r.name).needs(DeletePolicy), &[r.name]);
+    }
+    AuditService {
+        No ListAuditEvents(ListAuditEventsRequest) => c.needs(ReadAudit);
+        No RecordAuditEvent(RecordAuditEventRequest) => c.manager();
+    }
+    AdminService {
+        Once CallAdminRoute(CallAdminRouteRequest) => match r.method.as_str() {
+            "" | "GET" => c.needs(ReadDebug).dry_run(true),
+            method => c.target(&[r.manager, r.node].concat()).needs(WriteDebug)
+                .detail(format!("{method} {} {}", r.path, r.body)),
+        };
+    }
+}
+
+fn submit(check: &mut Check<'_>, spec: Option<&pb::JobSpec>) {
+    let (namespace, name) = spec.map_or(("", ""), |spec| (spec.namespace.as_str(), spec.name.as_str()));
+    check.object(namespace, name).needs(WriteJob).controls_job();
+}
+
+/// Arguments and variables may hold passwords, so only the program is audited.
+fn exec(check: &mut Check<'_>, request: &pb::ExecRequest) {
+    let Some(exec_request::Body::Start(start)) = &request.body else {
+        check.needs(ExecTask);
+        return;
+    };
+    let program =
+        start.command.first().and_then(|program| program.split([' ', '=']).next()).unwrap_or_default();
+    let arguments = start.command.len().saturating_sub(1);
+    let user = flag(", user ", !start.user.is_empty());
+    let detail =
+        format!("{program} (arguments: {arguments}{user}{}{})", start.user, flag(", tty", start.tty));
+    check.task(&start.task, ExecTask).detail(detail);
+}
+
+/// A filter on a task matches only that task, and one on a namespace matches no node or manager.
+fn watch(check: &mut Check<'_>, request: &pb::WatchRequest) {
+    use pb::ObjectKind::{Deployment, Job, Manager, Node, Task, Unspecified};
+    let everywhere = request.namespace.is_empty() && request.job.is_empty();
+    if everywhere && !request.task.is_empty() {
+        check.task(&request.task, ReadTask);
+        return;
+    }
+    check.listing(&request.namespace, &request.job);
+    let defaults = [Job, Task, Node, Manager].into_iter().filter(|_| request.kinds.is_empty());
+    for kind in request.kinds().chain(defaults).collect::<std::collections::BTreeSet<_>>() {
+        check.needs(match kind {
+            Job => ReadJob,
+            Task => ReadTask,
+            Deployment => ReadDeployment,
+            Node if everywhere => ReadNode,
+            Manager if everywhere => ReadCluster,
+            Node | Manager | Unspecified => continue,
+        });
+    }
+}
+
+fn create_token(check: &mut Check<'_>, request: &pb::CreateTokenRequest) {
+    check.target(identifier(&request.name)).needs(WriteToken).detail(request.policies.join(" "));
+    if request.rate_limit != 0 {
+        check.admin();
+    }
+    // A policy that is unknown here could be created before the token is.
+    match policy::check_bindings(check.view, &request.policies) {
+        Ok(()) => holds_policies(check, &request.policies),
+        Err(rejection) => _ = check.require(Err(rejection.into())),
+    }
+}
+
+fn revoke_token(check: &mut Check<'_>, name: &str) {
+    check.target(identifier(name)).needs(DeleteToken);
+    if let Some(token) = find_token(check.view, name) {
+        holds_policies(check.target(&token.name), &token.policies);
+    }
+}
+
+fn apply_policy(check: &mut Check<'_>, policy: pb::Policy) {
+    check.target(&policy.name).needs(WritePolicy);
+    // The handler reports an invalid policy.
+    let Ok(policy) = policy::accept(policy) else { return };
+    let describe = |rule: &pb::PolicyRule| {
+        let scope = flag(" in ", !rule.namespaces.is_empty());
+        format!("{} {}{scope}{}", rule.verbs.join(","), rule.resources.join(","), rule.namespaces.join(","))
+    };
+    check
+        .holds(&Grants::of(&policy.rules))
+        .detail(policy.rules.iter().map(describe).collect::<Vec<_>>().join("; "));
+    holds_policies(check, &[policy.name]);
+}
+
+fn holds_policies(check: &mut Check<'_>, bindings: &[String]) {
+    let grants = check.view.grants(bindings);
+    check.holds(&grants);
+}
+
+/// Hides text that is too long for a name or ID: it is probably a token in the wrong place.
+pub(super) fn identifier(text: &str) -> &str {
+    if text.len() <= quorate_model::name::MAX_NAME { text } else { "(not shown)" }
+}
+
+fn flag(text: &str, set: bool) -> &str {
+    if set { text } else { "" }
+}
+
+/// The last word of an enum value's name.
+fn word(name: &str) -> String {
+    name.rsplit('_').next().unwrap_or_default().to_ascii_lowercase()
+}
+
+fn labels(request: &pb::LabelNodeRequest) -> String {
+    let set = request.set.iter().map(|(key, value)| format!("{key}={value}"));
+    set.chain(request.remove.iter().map(|key| format!("{key}-"))).collect::<Vec<_>>().join(" ")
+}
+
+fn keyring(request: &pb::UpdateKeyringRequest) -> String {
+    let autolock = request.autolock.map(|on| if on { "autolock on" } else { "autolock off" });
+    let rotate = request.rotate_unlock_key.then_some("rotate the unlock key");
+    autolock.into_iter().chain(rotate).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_base::{Rng, Timestamp};
+    use quorate_wire::json::METHODS;
+
+    use super::*;
+    use crate::access::caller::Credential;
+
+    #[test]
+    fn every_method_has_a_rule_that_decodes_its_own_request() {
+        for method in METHODS {
+            assert!(rule(method.path).is_some(), "{} has no access rule", method.path);
+        }
+        assert_eq!(REQUESTS.len(), METHODS.len());
+        for (method, request) in REQUESTS {
+            assert_eq!(*request, format!("{method}Request"));
+        }
+    }
+
+    #[test]
+    fn no_fuzzed_request_is_allowed_without_permissions() {
+        let (view, mut rng) = (State::new(), Rng::seeded(3));
+        let anonymous =
+            Credential::None.resolve(([127, 0, 0, 1], 1).into(), &view, Timestamp::EPOCH).unwrap();
+        let nobody = Caller { grants: Grants::default(), ..anonymous };
+        let texts = ["", "default", "t1", "a/b[0]", "b[", "/[", "*", "GET", "é\u{1b}", "\n\u{2}t1"];
+        // A watch that can match nothing needs no permission.
+        let open = ["ListManagers", "GetRaftStatus", "GetCa", "WhoAmI", "CheckAccess", "Watch"];
+        for rule in METHODS.iter().filter_map(|method| rule(method.path)) {
+            for _ in 0..200 {
+                let mut message = Vec::new();
+                for _ in 0..rng.below(4) {
+                    let text = (*rng.pick(&texts).unwrap()).to_owned();
+                    prost::encoding::string::encode(rng.between(1, 6) as u32, &text, &mut message);
+                }
+                message.extend(rng.chance(0.1).then(|| rng.bytes::<2>()).into_iter().flatten());
+                let verdict = rule.evaluate(&view, &nobody, &message.clone().into());
+                assert!(
+                    verdict.error.is_some() || open.contains(&rule.method),
+                    "{}: {message:?}",
+                    rule.method
+                );
+                assert!(!(verdict.context.target + &verdict.context.detail).contains(char::is_control));
+            }
+        }
+    }
+}

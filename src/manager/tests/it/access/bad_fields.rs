@@ -1,0 +1,89 @@
+//! Bad values for the fields that methods share, generated from the descriptors.
+
+use quorate_wire::{json::METHODS, status::Reason};
+use serde_json::{Value, json};
+use tonic::Code::{self, InvalidArgument, NotFound};
+
+use super::harness::{Api, descriptors, fields, name_of, spec};
+use crate::{bad_table::has_rows, ca::cluster::SecureCluster};
+
+/// A well-formed value for a required field.
+fn good(method: &str, field: &str) -> Option<Value> {
+    Some(match field {
+        "name" | "job" => json!("web"),
+        "id" => json!("0123456789abcdef"),
+        "value" => json!("eA=="),
+        "version" | "from_version" | "to_version" => json!(1),
+        "action" if method == "ControlDeployment" => json!("DEPLOYMENT_ACTION_PAUSE"),
+        "role" => json!("CERTIFICATE_ROLE_AGENT"),
+        "set" => json!({"a": "b"}),
+        "autolock" => json!(false),
+        "csr" => json!(quorate_pki::PrivateKey::generate().unwrap().csr().unwrap()),
+        "policies" => json!(["reader"]),
+        "policy" => json!({"name": "web", "rules": [{"verbs": ["read"], "resources": ["job"]}]}),
+        "verb" => json!("read"),
+        "resource" => json!("job"),
+        "path" => json!("/config"),
+        "event" => json!({}),
+        _ => return None,
+    })
+}
+
+/// Missing, wrong, oversized, unknown and conflicting values, with the code of their errors.
+fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
+    let long = "a".repeat(5000);
+    let all = |values: &[&str], code| values.iter().map(|value| (json!(value), code)).collect::<Vec<_>>();
+    let malformed = all(&["A B=\u{1b}", &long], InvalidArgument);
+    let required = [malformed.clone(), all(&[""], InvalidArgument)].concat();
+    match (method, field) {
+        // A filter that matches nothing.
+        ("ListAuditEvents", "namespace") => Vec::new(),
+        ("RevokeToken", "name") | (_, "id") => all(&["0123456789abcdef"], NotFound),
+        ("CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => required,
+        ("ListDeployments", "job") => malformed,
+        (_, "name" | "job") => [required, all(&["gone"], NotFound)].concat(),
+        (_, "namespace" | "selector" | "page_token" | "etag" | "node" | "manager") => malformed,
+        (_, "verb" | "resource" | "path" | "csr") => required,
+        (_, "unlock_key") => malformed,
+        (_, "request_id") => [malformed, all(&["used"], InvalidArgument)].concat(),
+        (_, "read") => vec![(json!({"consistency": "CONSISTENCY_BOUNDED"}), InvalidArgument)],
+        (_, "ttl" | "deadline" | "grace") => all(&["-1s"], InvalidArgument),
+        (_, "policies") => vec![(json!([]), InvalidArgument), (json!(["gone"]), NotFound)],
+        (_, "policy") => vec![(json!({}), InvalidArgument)],
+        (_, "value" | "token_sha256") => all(&[&"A".repeat(700_000)], InvalidArgument),
+        _ => Vec::new(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_bad_field_is_refused_and_changes_nothing() {
+    let (cluster, set) = (SecureCluster::start(1).await, descriptors());
+    let api = Api { channel: cluster.api(0, &cluster.manager_security(0)), headers: Vec::new() };
+    api.ok("ApplyJob", json!({"spec": spec("default", "web"), "requestId": "used"})).await;
+    for method in ["CreateSecret", "CreateConfig"] {
+        api.ok(method, json!({"name": "web", "value": "eQ=="})).await;
+    }
+    let changes =
+        async || api.ok("ListAuditEvents", json!({"result": "AUDIT_RESULT_OK"})).await["events"].take();
+    let (before, mut wrong) = (changes().await, Vec::new());
+    for method in METHODS.iter().filter(|method| !has_rows(method)).map(|method| name_of(method.path)) {
+        let fields = fields(&set, method);
+        assert!(
+            fields.is_empty() || fields.iter().any(|field| !bad(method, field).is_empty()),
+            "{method} is untested"
+        );
+        let valid: Value = fields.iter().filter_map(|field| Some((*field, good(method, field)?))).collect();
+        for field in fields {
+            for (value, code) in bad(method, field) {
+                let mut request = valid.clone();
+                request[field] = value.clone();
+                let reason = api.call(method, request).await.err().map(|error| error.reason);
+                if reason.map(Reason::code) != Some(code) {
+                    wrong.push(format!("{method}.{field} = {:.20}: {reason:?}", value.to_string()));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert_eq!(changes().await, before);
+}

@@ -157,6 +157,11 @@ impl Failure {
         }
         match innermost {
             Some(description) if connecting => Self::NotConnected(description),
+            // How HTTP/2 reads the first bytes of another protocol, such as a TLS alert.
+            Some(description) if description.ends_with("detected: frame with invalid size") => Self::NotConnected(
+                "the port does not speak plain-text gRPC; if the cluster uses TLS, give its CA certificate (--tls-ca)"
+                    .to_owned(),
+            ),
             Some(description) => Self::Lost(description),
             // These codes come from a proxy whose backend is down, or from a reset stream.
             None => match status.code() {

@@ -17,7 +17,10 @@ use prost::Message as _;
 use quorate_base::{tasks::TaskGroup, time::Clock};
 use quorate_model::{ClusterVersion, Name, Revision, TaskId, Term};
 use quorate_raft::{Node, ProposeError, Reply};
-use quorate_state::{Actor, Command, Envelope, ErrorKind, Receipt, Rejection, Request, pb::AuditContext};
+use quorate_state::{
+    Actor, Command, Envelope, ErrorKind, Receipt, Rejection, Request,
+    pb::{AuditContext, operation::Area, rollout_operation::Kind as Rollout},
+};
 use quorate_telemetry::{
     metrics,
     trace::{self, Span},
@@ -357,6 +360,16 @@ impl Edited {
                 Some(Self::Job(namespace.clone(), name.clone()))
             }
             Command::OrderTask { task, .. } => Some(Self::Task(*task)),
+            Command::Operation(operation) => {
+                let Area::Rollout(rollout) = operation.area() else { return None };
+                let (namespace, job) = match rollout.kind.as_ref()? {
+                    Rollout::Control(edit) => (&edit.namespace, &edit.job),
+                    Rollout::Revert(edit) => (&edit.namespace, &edit.job),
+                    Rollout::Restart(edit) => (&edit.namespace, &edit.job),
+                    _ => return None,
+                };
+                Some(Self::Job(namespace.parse().ok()?, job.parse().ok()?))
+            }
             _ => None,
         }
     }

@@ -78,14 +78,13 @@ impl Call {
     /// Sets the outcome. Only a denial keeps its message, because other errors may quote the request.
     pub(crate) fn finish(&self, outcome: Result<String, &ApiError>) {
         let Some(trail) = &self.trail else { return };
-        let mut progress = lock(&trail.progress);
-        progress.outcome = match outcome {
+        lock(&trail.progress).outcome = match outcome {
             Ok(message) => Some((AuditResult::Ok, message)),
             Err(error) => match error.reason {
                 Reason::PermissionDenied => Some((AuditResult::Denied, clip(&error.message))),
                 Reason::CommitTimeout => None,
-                // Nothing was done, and the client tries again.
-                reason if reason.code() == Code::Unavailable && !progress.started => None,
+                // The client tries again. A leadership transfer ends this way even if it succeeds.
+                reason if reason.code() == Code::Unavailable => None,
                 reason => Some((AuditResult::Failed, reason.as_str().to_owned())),
             },
         };

@@ -89,3 +89,11 @@ async fn agents_and_controllers_wait_where_users_are_refused() {
     let users = join_all((0..2 * QUEUE).map(|_| asked())).await;
     assert!(users.contains(&Err(WriteError::Overloaded)), "the queue has an end");
 }
+
+#[test]
+fn a_restart_is_an_edit_of_its_job() {
+    let (namespace, job) = ("shop".to_owned(), "web".to_owned());
+    let edited = Edited::Job(namespace.parse().unwrap(), job.parse().unwrap());
+    let restart = quorate_state::pb::RolloutRestart { namespace, job, ..Default::default() };
+    assert_eq!(Edited::by(&Rollout::Restart(restart).into()), Some(edited));
+}

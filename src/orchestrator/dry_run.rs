@@ -10,7 +10,10 @@ use std::{
 };
 
 use quorate_base::time::Timestamp;
-use quorate_model::{JobId, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus, Term};
+use quorate_model::{
+    JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus, Term,
+    update::MIN_HEALTHY,
+};
 use quorate_state::{
     Actor, Command, Envelope, Position, Receipt, Rejection, Report, State, apply,
     pb::{self, rollout_operation::Kind},
@@ -58,15 +61,8 @@ pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRu
     let Receipt::Job { id, unchanged, .. } = receipt else {
         return Err(Rejection::Gone { what: "job", id: 0 });
     };
-    // Waits do not change where tasks end up.
-    let mut quick = Arc::unwrap_or_clone(spec);
-    quick.job_options.depends_on.clear();
-    if view.has_deployments() && !quick.kind.is_batch() {
-        let update = quick.job_options.update.get_or_insert_default();
-        (update.min_healthy, update.delay) = ("0s".to_owned(), String::new());
-        quick.job_options.migrate.get_or_insert_default().min_healthy = "0s".to_owned();
-    }
-    let stored = simulation.state.swap_job_options(id, quick.job_options);
+    let stored = spec.job_options.clone();
+    simulation.state.set_job_options(id, JobOptions { depends_on: Vec::new(), ..stored.clone() });
     let mut settled = false;
     for round in 0..MAX_ROUNDS {
         if !simulation.round(id, round == 0) {
@@ -74,7 +70,7 @@ pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRu
             break;
         }
     }
-    simulation.state.swap_job_options(id, stored);
+    simulation.state.set_job_options(id, stored);
     let slots = slots(view, &simulation.state, id);
     Ok(DryRun { state: simulation.state, job: id, unchanged, slots, settled })
 }
@@ -109,7 +105,8 @@ impl Simulation {
         self.moved = false;
         let jobs = BTreeSet::from([job]);
         let tick = Tick { jobs: (!first).then_some(&jobs), ..Tick::full(self.now) };
-        for command in reconcile(&self.state, &tick).commands {
+        let outcome = reconcile(&self.state, &tick);
+        for command in outcome.commands {
             // A command invalidated earlier in this pass is replanned in the next.
             let _refused = self.run(command);
         }
@@ -124,7 +121,24 @@ impl Simulation {
                 pb::RolloutControl { namespace, job, version: 0, verb: pb::RolloutVerb::Promote.into() };
             let _refused = self.run(Kind::Control(promote).into());
         }
-        self.moved
+        self.moved || outcome.timers.get(&job).is_some_and(|at| self.wait(job, *at))
+    }
+
+    /// Advances the clock if `until` ends a wait for a ready task, rather than a deadline.
+    fn wait(&mut self, job: JobId, until: Timestamp) -> bool {
+        let Some(spec) = self.state.job(job).and_then(|job| job.spec()) else { return false };
+        let update = spec.update_policy();
+        let longest =
+            (update.min_healthy.unwrap_or(MIN_HEALTHY) + update.delay).max(spec.migrate_policy().min_healthy);
+        let waits = self
+            .state
+            .tasks_of(job)
+            .filter_map(|task| task.ready_since())
+            .any(|since| until.since(since) <= longest);
+        if waits {
+            self.now = until;
+        }
+        waits
     }
 
     /// Moves the job's tasks on ready nodes to their desired state.

@@ -122,8 +122,12 @@ impl Passes {
         self.sweep_at = now.saturating_add(SWEEP_INTERVAL);
         let mut tasks = 0;
         for job in view.jobs_by_name(None, self.swept.take()) {
-            jobs.insert(job.id);
-            tasks += view.tasks_of(job.id).take(SWEEP_TASKS).count().max(1);
+            let size = view.tasks_of(job.id).take(SWEEP_TASKS).count();
+            // A large job would delay whatever is waiting, such as a rollout.
+            if size < SWEEP_TASKS || self.timers.is_empty() {
+                jobs.insert(job.id);
+            }
+            tasks += size.max(1);
             if tasks >= SWEEP_TASKS {
                 self.swept = Some((job.namespace.clone(), job.name.clone()));
                 break;

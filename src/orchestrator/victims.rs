@@ -17,11 +17,13 @@ enum Loss {
     Nothing,
     /// A task that is not running yet.
     Start,
-    /// A running one.
+    /// A running task that a rollback or a drain would replace anyway.
+    Leaving,
+    /// Any other running task.
     Work,
 }
 
-/// `count` slots to close (SwarmKit's order): unplaced first, then not running, then the last copy
+/// `count` slots to close in this order: unplaced, not running, about to be replaced, then the last copy
 /// on the most crowded node, then the highest slot. If `checks` is set, a task must pass them to count as running.
 pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize, checks: bool) -> BTreeSet<Slot> {
     if count == 0 {
@@ -50,8 +52,15 @@ pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize, check
 fn rank(view: &State, slot: &SlotTasks<'_>, checks: bool) -> (Loss, Option<NodeId>, Slot) {
     let placed =
         slot.tasks.iter().filter(|task| task.is_live() && task.node.is_some() && !is_lost(view, task));
-    let losses = placed
-        .map(|task| (if view.is_available(task, checks) { Loss::Work } else { Loss::Start }, task.node));
+    let losses = placed.map(|task| {
+        let outdated = view.job(task.job).filter(|job| !job.is_current(task.version));
+        let rolled_back =
+            outdated.is_some_and(|job| job.also_current.iter().any(|older| *older < task.version));
+        let leaving = rolled_back || view.node_of(task).is_some_and(|node| node.drain.is_some());
+        let running = if leaving { Loss::Leaving } else { Loss::Work };
+        let loss = if view.is_available(task, checks) { running } else { Loss::Start };
+        (loss, task.node)
+    });
     let (loss, node) = losses.max().unwrap_or((Loss::Nothing, None));
     (loss, node, slot.id)
 }

@@ -120,7 +120,7 @@ fn update(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<SlotC
 fn relocation(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<SlotChange> {
     let (old, stands_in, moves) = (replica.primary, awaits_return(cx, replica), replica.must_move(cx));
     let settled = |task: &Task| cx.is_ready_for(task, cx.migrate.min_healthy) && cx.confirmed();
-    let gone = !old.is_live() || cx.view.is_lost(old) || is_evicted(cx.view, old);
+    let gone = !old.is_live() || cx.view.is_lost(old) || (moves && is_evicted(cx.view, old));
     if !surge.is_live() && (moves || stands_in) {
         reschedule(cx, SlotAction::Surge, surge)
     } else if !is_viable(cx, surge) {

@@ -80,12 +80,12 @@ impl Budget<'_> {
         let checks = self.policy.checks;
         let available = |task: &Task| state.is_available(task, checks);
         let (primary, surge) = (available(heads.primary), heads.surge.is_some_and(available));
+        let forced =
+            !self.spec.kind.is_global() && state.node_of(heads.primary).is_some_and(|n| n.drain_expired());
         let minimum = match action {
             SlotAction::Unspecified => return false,
             SlotAction::Refill => return !primary,
-            SlotAction::Evict | SlotAction::Promote
-                if state.node_of(heads.primary).is_some_and(|n| n.drain_expired()) =>
-            {
+            SlotAction::Evict | SlotAction::Promote if forced => {
                 self.ready = None;
                 return true;
             }

@@ -45,11 +45,13 @@ impl Cause<'_> {
 }
 
 impl State {
-    /// Replaces the options of a job's newest version in place and returns the old ones. Only for dry runs on a copy.
-    pub fn swap_job_options(&mut self, id: JobId, options: JobOptions) -> JobOptions {
+    /// Replaces the options of a job's newest version in place. Only for dry runs on a copy.
+    pub fn set_job_options(&mut self, id: JobId, options: JobOptions) {
         let job = self.jobs.get_mut(&id).map(Arc::make_mut);
         let spec = job.and_then(|job| job.specs.get_mut(&job.version)).map(Arc::make_mut);
-        spec.map(|spec| std::mem::replace(&mut spec.job_options, options)).unwrap_or_default()
+        if let Some(spec) = spec {
+            spec.job_options = options;
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task};
+use quorate_model::{Job, JobKind, JobSpec, Node, NodeStatus, Slot, Task, TaskState};
 use quorate_state::{Command, State};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -43,14 +43,18 @@ fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
         JobKind::Global => node.evicts_global_tasks() || spec.placement.violated_by(node).is_some(),
         _ => node.drain_expired(),
     });
+    let closed = |task: &Task| step.after.task(task.id).is_none_or(|task| task.desired == TaskState::Remove);
+    let replaced = chosen.iter().filter(|(task, _)| !closed(task)).count();
     for (task, _) in chosen {
         let (policy, desired) = (spec.update_policy(), step.before.desired_count(job));
         let promoted = step.before.deployment(job).is_none_or(|deployment| deployment.promoted);
         let primary = step.before.tasks_of_slot(job.id, task.slot).find(|t| t.is_live()).map_or(*task, |t| t);
         let single = spec.single_instance() || job.specs[&primary.version].single_instance();
         let stops_first = single || (!job.is_current(primary.version) && !policy.start_first && promoted);
-        let minimum = desired - if stops_first { policy.parallelism.of(desired) } else { 0 };
-        ensure(after.len() + forced.len() >= minimum as usize, || {
+        let budget = if stops_first { policy.parallelism.of(desired) as usize } else { 0 };
+        // Scaling down has no budget, but may share a step with replacements that do.
+        let minimum = (desired as usize).saturating_sub(if closed(task) { replaced } else { budget });
+        ensure(after.len() + forced.len() >= minimum, || {
             format!(
                 "stopping {} leaves {} with {} ready replicas, below {minimum}",
                 task.id,
@@ -70,7 +74,7 @@ fn ready<'a>(state: &'a State, job: &Job) -> BTreeMap<Slot, (&'a Task, &'a Node)
 
 #[cfg(test)]
 mod tests {
-    use quorate_model::{ClusterVersion, JobId, NodeId, TaskId, TaskState};
+    use quorate_model::{ClusterVersion, JobId, NodeId, TaskId};
     use quorate_state::lab;
 
     use super::*;

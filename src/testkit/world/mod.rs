@@ -38,6 +38,8 @@ pub const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
 const SAFETY_MS: u64 = 60_000;
 /// Time allowed for convergence, in milliseconds. It covers leases, an 8 s backoff and several rollouts.
 const LIVENESS_MS: u64 = 200_000;
+/// A run ends early once nothing was planned for this long, in milliseconds. It outlasts every simulated wait.
+const SETTLED_MS: u64 = 30_000;
 /// Machines of a world.
 const AGENTS: usize = 5;
 
@@ -182,7 +184,7 @@ impl World {
 
     fn next_event(&mut self) -> Option<Event> {
         let (at, event) = self.queue.pop()?;
-        if at > SAFETY_MS + LIVENESS_MS {
+        if at > (SAFETY_MS + LIVENESS_MS).min(self.journal.last_plan.max(operators::RESUME_MS) + SETTLED_MS) {
             return None;
         }
         self.now = at;

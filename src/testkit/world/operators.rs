@@ -12,7 +12,7 @@ use super::{SAFETY_MS, World, queue::Event};
 use crate::generate::{self, GLOBAL, GLOBAL_BATCH, SERVICES, pick};
 
 /// When the operators resume halted deployments: once the cluster has recovered from its last faults.
-const RESUME_MS: u64 = SAFETY_MS + 30_000;
+pub(super) const RESUME_MS: u64 = SAFETY_MS + 30_000;
 /// How often they check on deployments after the faults, in milliseconds.
 const ROUND_MS: u64 = 5_000;
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{Explanation, JobSpec, Revision, RuntimeKind, TaskId};
 use quorate_orchestrator::{DryRun, SlotPlan, dry_run};
-use quorate_state::State;
+use quorate_state::{Command, State};
 use quorate_wire::{
     api::{self as pb, SeenJob, plan_etag, spec_diff},
     status::{ApiError, Reason},
@@ -25,8 +25,9 @@ impl JobApi {
         let view = self.core.view(request.read.as_ref()).await?;
         let (mut spec, _) = merged(&view, request.spec, &request.update_mask.unwrap_or_default().paths)?;
         crate::access::check_spec(&view, &spec)?;
-        let warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
+        let mut warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
         settle_stop_signals(&view, &mut spec);
+        warnings.extend(self.dependency_warnings(&spec)?);
         let (meta, now) = (self.core.meta(&view), self.core.clock.now());
         // A dry run of a large job is slow, so keep it off the async workers.
         let planned = tokio::task::spawn_blocking(move || {
@@ -39,6 +40,20 @@ impl JobApi {
         let mut planned = planned?;
         planned.warnings.splice(0..0, warnings);
         Ok(pb::PlanJobResponse { meta: Some(meta), ..planned })
+    }
+
+    /// The dependencies that the job would wait for. The plan itself assumes that they are met.
+    fn dependency_warnings(&self, spec: &JobSpec) -> Result<Vec<String>, ApiError> {
+        if spec.job_options.depends_on.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (state, _) =
+            super::dry_run(&self.core, Command::ApplyJob { spec: Arc::new(spec.clone()), expect: None })?;
+        let unmet = state
+            .job_named(&spec.namespace, &spec.name)
+            .into_iter()
+            .flat_map(|job| state.unmet_dependencies(job));
+        Ok(unmet.map(|dependency| format!("the job would wait for {dependency}")).collect())
     }
 }
 
@@ -120,8 +135,6 @@ fn warnings(view: &State, spec: &JobSpec, outcome: &DryRun) -> Vec<String> {
             "the rollout would stall: {stuck} tasks would stay on an older version because their replacements cannot be placed"
         ));
     }
-    let unmet = job.map(|job| outcome.state.unmet_dependencies(job)).unwrap_or_default();
-    warnings.extend(unmet.iter().map(|dependency| format!("the job would wait for {dependency}")));
     let policy = spec.update_policy();
     let replaces = outcome.slots.iter().any(|slot| action(slot) == pb::TaskAction::Replace);
     if replaces && policy.has_canaries() && !policy.auto_promote {

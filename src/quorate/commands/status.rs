@@ -46,7 +46,11 @@ pub(super) async fn overview(context: &Context) -> Result<(), Failure> {
         let nodes =
             pages::nodes(context, ListNodesRequest { read: context.read(), ..ListNodesRequest::default() })
                 .await;
-        for node in nodes.iter().flat_map(|list| &list.nodes).filter(|node| !node.warnings.is_empty()) {
+        for node in nodes
+            .iter()
+            .flat_map(|list| &list.nodes)
+            .filter(|node| !node.warnings.is_empty() || !node.conditions.is_empty())
+        {
             print(&format!("warning: node {}: {}", node.name, crate::render::node::reason(node)))?;
         }
         print("")?;

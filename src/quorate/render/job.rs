@@ -66,7 +66,10 @@ pub(crate) fn details(
     ];
     let mut out = flow(parts.iter().map(String::as_str), " · ", "  ", layout.width);
     out.push_str(&format!("\netag {}", job.etag));
-    let notable = job.deployment.iter().filter(|_| job.status() == JobStatus::Active && !job.converged);
+    let notable = job
+        .deployment
+        .iter()
+        .filter(|_| job.status() == JobStatus::Active && !job.converged && job.waiting_for.is_empty());
     for one in notable {
         out.push_str(&format!("\ndeployment {}: {}", deployment::name(one), deployment::summary(one)));
         for step in deployment::next_steps(one) {

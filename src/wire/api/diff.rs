@@ -15,6 +15,8 @@ use crate::{
 
 /// The maximum number of paths in a mask.
 const MAX_PATHS: usize = 256;
+/// The only job option whose change replaces tasks.
+const SINGLE_INSTANCE: &str = "jobOptions.onNodeLoss.singleInstance";
 /// The job types, which exclude each other.
 const KINDS: [&str; 4] = ["service", "batch", "global", "globalBatch"];
 
@@ -48,38 +50,11 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
                 path: path.clone(),
                 old: was.cloned().unwrap_or_default(),
                 new: is.cloned().unwrap_or_default(),
-                replaces_tasks: parts(&replacing, top, path, old, &before, &after),
+                replaces_tasks: replacing.iter().any(|key| *key == top)
+                    && (top != "jobOptions" || path == SINGLE_INSTANCE),
             }
         })
         .collect())
-}
-
-/// Whether changing this field replaces tasks: its section must, and so must the field alone if it can be tested alone.
-fn parts(
-    replacing: &BTreeSet<&String>,
-    top: &str,
-    path: &str,
-    old: Option<&JobSpec>,
-    before: &Map<String, Value>,
-    after: &Map<String, Value>,
-) -> bool {
-    let Some(old) = old else { return false };
-    if !replacing.iter().any(|key| key.as_str() == top) {
-        return false;
-    }
-    if top == "jobOptions" {
-        return path == "jobOptions.onNodeLoss.singleInstance";
-    }
-    // Placement fields are tested individually; other sections as a whole.
-    let Some(key) = path.strip_prefix("placement.") else { return true };
-    let key = key.split(['.', '[']).next().unwrap_or_default();
-    let inner =
-        |tree: &Map<String, Value>| tree.get(top).and_then(Value::as_object).cloned().unwrap_or_default();
-    let mut mixed = before.clone();
-    let mut placement = inner(before);
-    put(&mut placement, key, inner(after).get(key).cloned());
-    mixed.insert(top.to_owned(), Value::Object(placement));
-    !runs_like(old, mixed)
 }
 
 /// Whether changing only this section replaces tasks.

@@ -95,16 +95,22 @@ impl ChangeStream {
                 return Poll::Ready(Ok(message));
             }
             if std::mem::take(&mut self.bookmark_due) {
-                return Poll::Ready(Ok(self.watch.bookmark()));
+                return Poll::Ready(self.bookmark());
             }
             if self.full {
                 self.read()?;
             } else if std::mem::take(&mut self.behind) {
-                return Poll::Ready(Ok(self.watch.bookmark()));
+                return Poll::Ready(self.bookmark());
             } else if self.watch.handle.park(context.waker()) {
                 return Poll::Pending;
             }
         }
+    }
+
+    /// A bookmark. Revisions without changes wake no watch, so it first advances past those.
+    fn bookmark(&mut self) -> Result<Bytes, End> {
+        self.read()?;
+        Ok(self.watch.bookmark())
     }
 
     /// The next buffered message.

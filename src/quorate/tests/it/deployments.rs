@@ -158,6 +158,9 @@ fn dependencies_are_submitted_first_and_a_cycle_writes_nothing() {
     cluster.run(0, &[&job("a", "b"), &job("b", "c"), &job("c", "")], &[]);
     assert_eq!(cluster.home.read("order"), "c\nb\na\n");
     cluster.run(5, &[&job("x", ""), &job("c", "a")], &["cycle: c → a → b → c"]);
+    // A replay ends even if the newest revision changed nothing.
+    cluster.run(0, &[&job("c", "")], &["unchanged"]);
+    cluster.home.ok(&format!("timeout 60 {}", cluster.line("events --since 1")));
     cluster.expect(6, "status x", &[]);
 }
 

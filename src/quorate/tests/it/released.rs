@@ -69,8 +69,6 @@ impl Released {
 
     fn manager_command(&self, args: &[&str], data_dir: &str) -> Command {
         let mut command = self.command(args);
-        // The recorded node must not be marked down during a test.
-        command.env("QUORATE_MANAGER_NODES__LEASE", "5m");
         command.args(["--name", "m1", "--data-dir"]).arg(self.path(data_dir));
         for (listener, port) in ["api", "agents", "raft", "admin"].iter().zip(&self.ports) {
             command.arg(format!("--{listener}-listen={}", port.addr()));
@@ -81,6 +79,14 @@ impl Released {
     fn start_manager(&mut self, data_dir: &str) {
         self.daemons.push(self.manager_command(&["manager", "run"], data_dir).spawn().unwrap());
         wait_for("the manager", || self.client(&["job", "ls"]).output().unwrap().status.success());
+    }
+
+    /// Also gives the recorded node, which has no agent, a new lease. The stored one is five seconds.
+    fn restart_manager(&mut self, data_dir: &str) {
+        let mut manager = self.daemons.pop().unwrap();
+        manager.kill().unwrap();
+        manager.wait().unwrap();
+        self.start_manager(data_dir);
     }
 
     fn start_agent(&mut self) {
@@ -163,7 +169,9 @@ fn a_manager_opens_its_data_directory_and_reapplying_changes_nothing() {
     let mut released = Released::unpack();
     released.start_manager("manager");
     released.assert_state_is_complete();
+    released.restart_manager("manager");
     released.assert_job_files_are_unchanged();
+    released.restart_manager("manager");
     released.assert_state_is_complete();
 }
 

@@ -393,7 +393,7 @@ fn views_name_what_the_state_numbers() {
     assert_eq!(waiting.not_before.unwrap().seconds, 1_796_000_010);
 
     let job = api::job(&state, state.job(JobId(0)).unwrap());
-    assert_eq!((job.name.as_str(), job.version, job.etag.as_str()), ("web", 2, "W/\"18\""));
+    assert_eq!((job.name.as_str(), job.version, job.etag.as_str()), ("web", 3, "W/\"34\""));
     assert_eq!(JobSpec::try_from(job.spec.unwrap()).unwrap().kind, JobKind::Service { replicas: 2 });
 
     let node = api::node(&state, state.node(NodeId(0)).unwrap());

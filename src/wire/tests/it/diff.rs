@@ -30,7 +30,7 @@ fn a_diff_names_each_field_and_whether_it_replaces_tasks() {
         [
             ("containers.app.env.NEW", Added, "", "\"x\"", true),
             ("labels.tier", Removed, "\"front\"", "", false),
-            ("placement.constraints[1]", Removed, "\"node.os == linux\"", "", true),
+            ("placement.constraints[1]", Removed, "\"node.os == linux\"", "", false),
             ("placement.maxPerNode", Changed, "2", "7", false),
             ("priority", Changed, "60", "61", false),
             ("service.replicas", Changed, "3", "5", false),

@@ -309,6 +309,20 @@ mod tests {
         }
     }
 
+    /// Stored data and operators' unlock keys depend on these values, which Python's `hmac` module confirms.
+    #[test]
+    fn derived_keys_never_change() {
+        assert_eq!(key(1).id(), "1eca51ce3fdd4c80");
+        assert_eq!(
+            URL_SAFE_NO_PAD.encode(key(1).0.cipher.as_slice()),
+            "01erK5r_I6_saSNb1rlqp_5EJybu5eAIwhaM723kXDs"
+        );
+        assert_eq!(
+            key(1).unlock_key(0).unwrap().expose(),
+            "QKEY-1-6zOKqCfaCkVtQbKwv8HnqSnmgIZDfwJ0uNb5M4oBXWU"
+        );
+    }
+
     #[test]
     fn a_fingerprint_depends_on_key_context_and_value() {
         let print = key(1).fingerprint("a", b"bc");

@@ -27,6 +27,9 @@ use crate::core::{Core, RETRY_AFTER};
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a failure to obtain, store or erase the key.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Consecutive failures before the first warning, and between warnings.
+const WARN_AFTER: u32 = 6;
+const WARN_EVERY: u32 = 600;
 /// How long a write waits for other managers to obtain a new key.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -170,17 +173,19 @@ async fn reconcile(core: &Core) -> Result<(), ApiError> {
 pub(crate) fn start(core: &Core, group: &TaskGroup) {
     let (mut applied, core) = (core.node.applied(), core.clone());
     group.spawn(TaskKind::critical("keyring"), async move {
-        let mut reported = None;
+        let mut failures = 0_u32;
         loop {
             applied.mark_unchanged();
             if let Err(error) = reconcile(&core).await {
-                if reported.replace(error.reason) != Some(error.reason) {
+                failures = failures.wrapping_add(1);
+                // The first attempts of a starting manager often fail.
+                if failures % WARN_EVERY == WARN_AFTER {
                     warn!(%error, "the keyring is not ready; retrying");
                 }
                 tokio::time::sleep(RETRY_INTERVAL).await;
                 continue;
             }
-            reported = None;
+            failures = 0;
             tokio::time::sleep(CHECK_INTERVAL).await;
             if applied.changed().await.is_err() {
                 return Ok::<(), Infallible>(());

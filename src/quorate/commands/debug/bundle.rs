@@ -350,6 +350,14 @@ mod tests {
     }
 
     #[test]
+    fn probe_headers_and_arguments_are_redacted() {
+        let probe = |secret: &str| json!({ "http": { "headers": { "Authorization": secret } }, "exec": ["check", secret] });
+        let mut value = probe("s3cret");
+        hide_secrets(&mut value);
+        assert_eq!(value, probe(HIDDEN));
+    }
+
+    #[test]
     fn errors_are_recorded_in_the_bundle() {
         let mut bundle = Bundle::default();
         bundle.finish();

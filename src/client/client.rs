@@ -428,12 +428,13 @@ where
     if !kind.is_open() {
         request.set_timeout(budget.saturating_add(more));
     }
-    let mut call = std::pin::pin!(send(channel.clone(), request));
+    let mut call = Box::pin(send(channel.clone(), request));
     // tonic's timer starts only once connected. This one also covers connecting.
     let mut reply = tokio::time::timeout(budget, &mut call).await;
     if reply.is_err() && !more.is_zero() {
         // The probe counts against the extension, so that the attempt ends by the call's deadline.
-        let extended = async { if is_healthy(client, channel).await { Some(call.await) } else { None } };
+        let extended =
+            async { if Box::pin(is_healthy(client, channel)).await { Some(call.await) } else { None } };
         if let Ok(Some(result)) = tokio::time::timeout(more, extended).await {
             reply = Ok(result);
         }

@@ -95,7 +95,7 @@ fn wanted(uri: &Uri, headers: &HeaderMap) -> Result<WatchRequest, HttpError> {
         let known = known.filter(|known| *known != ObjectKind::Unspecified);
         known
             .map(i32::from)
-            .ok_or_else(|| bad(format!("unknown kind {kind:?}: use job, task, node, manager")))
+            .ok_or_else(|| bad(format!("unknown kind {kind:?}: use job, task, node, manager, deployment")))
     });
     let mut request = WatchRequest {
         kinds: kinds.collect::<Result<_, _>>()?,

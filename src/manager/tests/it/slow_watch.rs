@@ -62,18 +62,21 @@ async fn a_watcher_that_does_not_read_is_cut_off_alone_and_resumes() {
         written
     };
     let reading = async move {
-        // It cannot know which revision is the last one, but how many there are.
-        let mut seen = Vec::new();
-        while seen.len() < 30 {
+        // It cannot know which revision is the last one, but how many jobs there are. Deployments update them in between.
+        let (mut seen, mut created) = (Vec::new(), Vec::new());
+        while created.len() < 30 {
             let message = eager.next().await.unwrap().unwrap();
             if !message.bookmark && !message.snapshot {
                 seen.push(message.revision);
             }
+            if message.changes.iter().any(|change| change.kind() == api::ChangeKind::Created) {
+                created.push(message.revision);
+            }
         }
-        (seen, eager)
+        (seen, created, eager)
     };
-    let (written, (seen, still_open)) = tokio::join!(writing, reading);
-    assert_eq!(seen, written, "the other one gets everything");
+    let (written, (all, created, still_open)) = tokio::join!(writing, reading);
+    assert_eq!(created, written, "the other one gets everything");
 
     const CUT: &str = "quorate_api_watches_cut_total{reason=\"slow\"}";
     until("the idle watch to be cut off", async || {
@@ -91,12 +94,12 @@ async fn a_watcher_that_does_not_read_is_cut_off_alone_and_resumes() {
     assert_eq!(cut.reason, Reason::WatchTooSlow);
     let place: u64 = cut.metadata["revision"].parse().unwrap();
     assert_eq!(seen.last(), Some(&place), "what was sent before arrives");
-    assert!(seen.len() < 30);
+    assert!(seen.len() < all.len());
     let mut resumed = Watch::open(&cluster, 0, jobs_alone(place)).await.unwrap();
     let (rest, error) = revisions(&mut resumed, written[29]).await;
     assert!(error.is_none());
     seen.extend(rest);
-    assert_eq!(seen, written, "nothing is missing and nothing comes twice");
+    assert_eq!(seen, all, "nothing is missing and nothing comes twice");
 }
 
 /// Versions of jobs by name.

@@ -75,7 +75,7 @@ fn text(node: &Node, report: &mut Report) -> String {
 }
 
 fn unknown(entry: &Entry, known: [&str; 3], report: &mut Report) {
-    let advice = did_you_mean(&entry.key, known.into_iter())
+    let advice = did_you_mean(&entry.key, known)
         .map_or_else(|| format!("use {}", known.join(", ")), |word| format!("did you mean {word}?"));
     report.push(entry.key_at, format!("unknown key {:?}: {advice}", entry.key));
 }

@@ -22,9 +22,11 @@ use quorate_wire::json::Encoded;
 use quorate_wire::status::{ApiError, Reason};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
+use crate::credentials::{Bearer, Credentials};
 use crate::history::Outcome;
 
 /// Some drills put managers on non-loopback addresses.
@@ -45,7 +47,9 @@ pub struct Api {
     pub name: String,
     /// Where its API listens.
     pub address: String,
-    channel: Channel,
+    /// How it authenticates.
+    pub credentials: Credentials,
+    channel: InterceptedService<Channel, Bearer>,
 }
 
 /// An acknowledged write.
@@ -92,16 +96,35 @@ impl Api {
     /// # Errors
     /// The address is invalid.
     pub fn new(name: &str, address: &str) -> Result<Self> {
-        Self::through(name, address, |endpoint| endpoint)
+        Self::through(name, address, &Credentials::PLAINTEXT, |endpoint| endpoint)
     }
 
-    /// Like [`Self::new`], with custom endpoint settings.
+    /// Another connection to the same manager.
     ///
     /// # Errors
     /// The address is invalid.
-    pub fn through(name: &str, address: &str, tune: impl FnOnce(Endpoint) -> Endpoint) -> Result<Self> {
-        let endpoint = tune(SECURITY.endpoint(Profile::Api, address)?);
-        Ok(Self { name: name.to_owned(), address: address.to_owned(), channel: endpoint.connect_lazy() })
+    pub fn again(&self) -> Result<Self> {
+        Self::through(&self.name, &self.address, &self.credentials, |endpoint| endpoint)
+    }
+
+    /// Like [`Self::new`], with credentials and custom endpoint settings.
+    ///
+    /// # Errors
+    /// The address is invalid.
+    pub fn through(
+        name: &str,
+        address: &str,
+        credentials: &Credentials,
+        tune: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<Self> {
+        let channel = credentials.security.dialer(Profile::Api, address)?.tune(tune).connect_lazy();
+        let channel = InterceptedService::new(channel, credentials.bearer()?);
+        Ok(Self {
+            name: name.to_owned(),
+            address: address.to_owned(),
+            credentials: credentials.clone(),
+            channel,
+        })
     }
 
     /// The manager's status. Works without a leader.

@@ -6,6 +6,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use quorate_chaos::bench;
 use quorate_chaos::demo::runtime::Choice;
 use quorate_chaos::drills::faults::Kind;
+use quorate_chaos::drills::secure::Scenario;
 use quorate_chaos::queue::Impairment;
 
 /// Run the demo, fault drills and benchmarks against a real local cluster.
@@ -36,6 +37,12 @@ pub(crate) enum Command {
     Recover(RecoverArgs),
     /// Upgrade a cluster of the last release, one process at a time, under writes (needs Docker).
     Upgrade(UpgradeArgs),
+    /// Update, roll back and drain an HTTP service across leader kills, counting the replicas that respond.
+    Deploy(DeployArgs),
+    /// Kill, freeze and restart a host's Docker engine, with and without live-restore.
+    Engine(BedArgs),
+    /// Form an mTLS cluster of five hosts with the manual's commands, run a drill on it and search it for a secret.
+    Secure(SecureArgs),
     /// Test the API with grpcio, connect-python and curl, across a leader kill.
     Foreign(ForeignArgs),
     /// Restart managers one by one behind the shipped HAProxy and nginx configurations.
@@ -76,7 +83,8 @@ impl Command {
 
     /// Whether it needs private network and mount namespaces.
     pub(crate) fn needs_namespaces(&self) -> bool {
-        matches!(self, Self::Control(_)) || self.faults().is_some_and(Kind::needs_namespaces)
+        matches!(self, Self::Control(_) | Self::Deploy(_) | Self::Engine(_) | Self::Secure(_))
+            || self.faults().is_some_and(Kind::needs_namespaces)
     }
 }
 
@@ -186,6 +194,37 @@ pub(crate) struct UpgradeArgs {
     /// Keep logs, configuration and data afterwards.
     #[arg(long)]
     pub(crate) keep: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BedArgs {
+    /// Keep logs, configuration and data afterwards.
+    #[arg(long)]
+    pub(crate) keep: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeployArgs {
+    /// Seed of the moments at which the leader is killed (default: random; always printed).
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    #[command(flatten)]
+    pub(crate) bed: BedArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SecureArgs {
+    /// What to run on the cluster.
+    #[arg(value_enum)]
+    pub(crate) scenario: Scenario,
+    /// Number of kills in kill-leader.
+    #[arg(long, default_value_t = 5)]
+    pub(crate) rounds: u32,
+    /// Seed of the workload (default: random; always printed).
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    #[command(flatten)]
+    pub(crate) bed: BedArgs,
 }
 
 #[derive(Debug, Args)]

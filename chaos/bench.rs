@@ -1,5 +1,6 @@
 //! Benchmarks on a real cluster, compared with etcd where possible. Results are printed, never asserted.
 
+pub mod agent;
 pub mod catch_up;
 pub mod comparison;
 pub mod elections;
@@ -11,8 +12,10 @@ pub mod pair;
 pub mod placement;
 pub mod reads;
 pub mod restart;
+pub mod rollout;
 pub mod syncs;
 pub mod target;
+pub mod tls;
 pub mod watches;
 pub mod writes;
 
@@ -68,6 +71,20 @@ pub struct Plan {
     pub parts: Vec<Part>,
 }
 
+impl Plan {
+    fn cluster(&self, managers: usize, agents: usize, runtimes: &[&'static str]) -> ClusterPlan {
+        ClusterPlan {
+            quorate: self.quorate.clone(),
+            managers,
+            agents,
+            runtimes: runtimes.to_vec(),
+            lease: Duration::from_secs(5),
+            documented_ports: false,
+            proxied: false,
+        }
+    }
+}
+
 /// A benchmark that can be selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Part {
@@ -89,6 +106,12 @@ pub enum Part {
     Restart,
     /// Thousands of agents: heartbeats, listings and reconnection to a new leader.
     Fleet,
+    /// The latency and cost of a rollout step, and the log entries of passing probes.
+    Rollout,
+    /// Writes and failover with TLS and authorization, compared with plaintext.
+    Tls,
+    /// The memory of an idle agent.
+    Agent,
 }
 
 /// Runs the selected benchmarks and prints the results.
@@ -117,6 +140,15 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Fleet) {
         Box::pin(fleet::print(plan, term)).await?;
+    }
+    if asked(Part::Rollout) {
+        Box::pin(rollout::print(plan, term)).await?;
+    }
+    if asked(Part::Tls) {
+        Box::pin(tls::print(plan, term)).await?;
+    }
+    if asked(Part::Agent) {
+        Box::pin(agent::print(plan, term)).await?;
     }
     Ok(())
 }
@@ -154,15 +186,7 @@ async fn beside_etcd(plan: &Plan, term: &Term) -> Result<()> {
 
 /// The benchmarks on a small cluster.
 async fn few_agents(plan: &Plan, term: &Term) -> Result<()> {
-    let mut cluster = Cluster::configure(ClusterPlan {
-        quorate: plan.quorate.clone(),
-        managers: 3,
-        agents: usize::try_from(plan.agents)?,
-        runtimes: vec!["fake"],
-        lease: Duration::from_secs(5),
-        documented_ports: false,
-        proxied: false,
-    })?;
+    let mut cluster = Cluster::configure(plan.cluster(3, usize::try_from(plan.agents)?, &["fake"]))?;
     let run = Run::begin(&cluster)?;
     let disk = flushes(cluster.directory(), 1)?;
     term.say(&format!(

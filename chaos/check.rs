@@ -2,6 +2,8 @@
 //!
 //! Each rule has a test with a deliberately incorrect history, to show that the checker can fail.
 
+pub mod availability;
+pub mod leaks;
 pub mod orphans;
 pub mod requests;
 pub mod tasks;
@@ -56,6 +58,10 @@ pub enum Rule {
     LeaderIsFound,
     /// Third-party clients see the documented behaviour.
     ThirdPartyClientsWork,
+    /// A service's responding replicas never fall below its budget.
+    BudgetIsKept,
+    /// No file that Quorate writes to disk contains a secret.
+    NoSecretOnDisk,
 }
 
 impl fmt::Display for Rule {
@@ -78,6 +84,8 @@ impl fmt::Display for Rule {
             Self::ReadsAreSpread => "every ready manager serves a share of reads",
             Self::LeaderIsFound => "the leader port reaches the leader",
             Self::ThirdPartyClientsWork => "third-party clients see the documented behaviour",
+            Self::BudgetIsKept => "responding replicas stay within the budget",
+            Self::NoSecretOnDisk => "no secret is readable on disk",
         })
     }
 }

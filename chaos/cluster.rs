@@ -10,6 +10,7 @@ pub mod ports;
 pub mod process;
 pub mod proxies;
 pub mod scratch;
+pub(crate) mod secure;
 pub mod sweep;
 pub mod usage;
 
@@ -22,6 +23,8 @@ use quorate_base::Clock;
 use quorate_base::time::Mono;
 
 use crate::api::{Api, ManagerStatus};
+use crate::bed::Bed;
+use crate::bed::engine::Socket;
 use crate::cluster::config::{AgentFiles, ManagerFiles};
 use crate::cluster::disk::Disk;
 use crate::cluster::hosts::Hosts;
@@ -88,6 +91,10 @@ pub struct Cluster {
     pub proxies: Option<Proxies>,
     /// The managers' fault-injecting disks, if mounted.
     pub disks: Vec<Disk>,
+    /// The test bed, if it runs in one.
+    pub bed: Option<Bed>,
+    /// Whether the managers also run tasks.
+    pub managers_are_nodes: bool,
     clock: Clock,
     // Dropped last: it cleans up after the processes above.
     scratch: Scratch,
@@ -116,17 +123,80 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::configure`].
     pub fn configure_on(plan: Plan, hosts: &Hosts) -> Result<Self> {
+        let mut cluster = Self::empty(plan)?;
+        cluster.add_daemons(hosts)?;
+        Ok(cluster)
+    }
+
+    /// A run's directory, without any daemons yet.
+    ///
+    /// # Errors
+    /// The executable is missing, or the directory cannot be created.
+    pub fn empty(plan: Plan) -> Result<Self> {
         if !plan.quorate.is_file() {
             bail!(
                 "{} does not exist; build it with `cargo build --release -p quorate`",
                 plan.quorate.display()
             );
         }
-        let scratch = Scratch::create()?;
-        let files = config::managers(&plan, hosts, scratch.path())?;
-        let agents = config::agents(&plan, hosts, scratch.path(), &files)?;
-        let proxies = plan.proxied.then(|| proxied(&files, &agents)).transpose()?;
-        let managers = files
+        Ok(Self {
+            plan,
+            managers: Vec::new(),
+            agents: Vec::new(),
+            proxies: None,
+            disks: Vec::new(),
+            bed: None,
+            managers_are_nodes: false,
+            clock: Clock::system(),
+            scratch: Scratch::create()?,
+        })
+    }
+
+    /// Creates a test bed with a host for each planned manager (m1, …) and agent (n1, …), and installs `quorate` on them.
+    ///
+    /// # Errors
+    /// As [`Bed::create`].
+    pub async fn create_bed(&mut self) -> Result<&mut Bed> {
+        let managers = (1..=self.plan.managers).map(|number| format!("m{number}"));
+        let names: Vec<String> =
+            managers.chain((1..=self.plan.agents).map(|number| format!("n{number}"))).collect();
+        let bed = Bed::create(self.directory(), &names).await?;
+        for host in &bed.hosts {
+            std::os::unix::fs::symlink(&self.plan.quorate, host.directory.join("bin/quorate"))?;
+        }
+        Ok(self.bed.insert(bed))
+    }
+
+    /// Like [`Cluster::create_bed`], and configures a plaintext daemon on each host.
+    ///
+    /// # Errors
+    /// As [`Bed::create`].
+    pub async fn configure_in_bed(&mut self) -> Result<&mut Bed> {
+        let (addresses, within) =
+            self.create_bed().await?.hosts.iter().map(|host| (host.address, host.enter())).unzip();
+        self.add_daemons(&Hosts { addresses, within, ..Hosts::default() })?;
+        self.bed()
+    }
+
+    /// The test bed.
+    ///
+    /// # Errors
+    /// The cluster does not run in one.
+    pub fn bed(&mut self) -> Result<&mut Bed> {
+        self.bed.as_mut().context("the cluster is not in a test bed")
+    }
+
+    /// The engines of the test bed; none if the agents use the machine's.
+    pub fn engines(&self) -> Vec<Socket> {
+        self.bed.iter().flat_map(|bed| &bed.engines).map(|engine| engine.socket.clone()).collect()
+    }
+
+    fn add_daemons(&mut self, hosts: &Hosts) -> Result<()> {
+        let (plan, scratch) = (&self.plan, &self.scratch);
+        let files = config::managers(plan, hosts, scratch.path())?;
+        let agents = config::agents(plan, hosts, scratch.path(), &files)?;
+        self.proxies = plan.proxied.then(|| proxied(&files, &agents)).transpose()?;
+        self.managers = files
             .into_iter()
             .enumerate()
             .map(|(index, files)| {
@@ -135,11 +205,14 @@ impl Cluster {
                 Ok(Manager { process, api, files })
             })
             .collect::<Result<_>>()?;
-        let agents = agents
-            .into_iter()
-            .map(|files| Agent { process: Process::new(files.program(&plan.quorate)), files })
+        self.agents = (plan.managers..)
+            .zip(agents)
+            .map(|(index, files)| Agent {
+                process: Process::new(hosts.program(index, files.program(&plan.quorate))),
+                files,
+            })
             .collect();
-        Ok(Self { plan, managers, agents, proxies, disks: Vec::new(), clock: Clock::system(), scratch })
+        Ok(())
     }
 
     /// Where logs, configuration and data are.
@@ -162,12 +235,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts all processes without waiting for readiness.
+    /// Starts all processes that are not running, without waiting for readiness.
     ///
     /// # Errors
     /// When one cannot be started.
     pub fn start(&mut self) -> Result<()> {
-        for process in self.processes() {
+        for process in self.processes().filter(|process| process.pid().is_none()) {
             process.start()?;
         }
         Ok(())
@@ -201,7 +274,8 @@ impl Cluster {
     /// # Errors
     /// `limit` expires, or a process exits.
     pub async fn ready(&mut self, limit: Duration, note: &Note) -> Result<Leader> {
-        let wanted = u32::try_from(self.agents.len())?;
+        let managers = if self.managers_are_nodes { self.managers.len() } else { 0 };
+        let wanted = u32::try_from(self.agents.len() + managers)?;
         let leader = until("the cluster to be ready", limit, async || {
             self.must_run()?;
             let look = match self.agreed_leader().await {
@@ -308,6 +382,16 @@ impl Cluster {
         stop_all(self.agents.iter_mut().map(|agent| &mut agent.process).collect()).await?;
         // Together: the last one would wait for a quorum to hand its leadership to.
         stop_all(self.managers.iter_mut().map(|manager| &mut manager.process).collect()).await
+    }
+
+    /// The process of the manager or agent of this name.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn process(&mut self, name: &str) -> Result<&mut Process> {
+        self.processes()
+            .find(|process| process.name() == name)
+            .with_context(|| format!("there is no node {name}"))
     }
 
     fn processes(&mut self) -> impl Iterator<Item = &mut Process> {

@@ -3,11 +3,14 @@
 pub mod agent_faults;
 pub mod balance;
 pub mod control;
+pub mod deploy;
+pub mod engine;
 pub mod faults;
 pub mod foreign;
 pub mod kill_agents;
 pub mod kill_leader;
 pub mod recover;
+pub mod secure;
 pub mod upgrade;
 pub mod watch;
 
@@ -19,6 +22,7 @@ use quorate_base::{Clock, RequestIds, Rng, TaskGroup};
 use quorate_wire::api::{JobSpec, JobStatus};
 
 use crate::api::Api;
+use crate::bed::engine::Socket;
 use crate::check::tasks::{InstanceFact, TaskFact, same_instances, untouched};
 use crate::check::{Violation, writes};
 use crate::cluster::Cluster;
@@ -59,6 +63,7 @@ pub struct Standing {
     pub tasks: Vec<TaskFact>,
     /// Their instances as the engine or the kernel reports them.
     pub instances: std::collections::BTreeMap<String, InstanceFact>,
+    engines: Vec<Socket>,
 }
 
 impl Standing {
@@ -67,9 +72,17 @@ impl Standing {
     /// # Errors
     /// When the manager or the engine does not respond.
     pub async fn look(api: &Api, namespace: &str) -> Result<Self> {
+        Self::look_in(Vec::new(), api, namespace).await
+    }
+
+    /// Like [`Self::look`], on the engines of a test bed.
+    ///
+    /// # Errors
+    /// When the manager or an engine does not respond.
+    pub async fn look_in(engines: Vec<Socket>, api: &Api, namespace: &str) -> Result<Self> {
         let tasks: Vec<TaskFact> = api.tasks(namespace).await?.iter().map(truth::fact).collect();
-        let instances = truth::instances(&tasks).await?;
-        Ok(Self { tasks, instances })
+        let instances = truth::instances(&tasks, &engines).await?;
+        Ok(Self { tasks, instances, engines })
     }
 
     /// Excludes the tasks of one node.
@@ -88,7 +101,7 @@ impl Standing {
         let after: Vec<TaskFact> = api.tasks(namespace).await?.iter().map(truth::fact).collect();
         let mut found = untouched(&self.tasks, &after);
         // Inspect the original instances; the managers' view of them was compared above.
-        found.extend(same_instances(&self.instances, &truth::instances(&self.tasks).await?));
+        found.extend(same_instances(&self.instances, &truth::instances(&self.tasks, &self.engines).await?));
         Ok(found)
     }
 }
@@ -118,7 +131,11 @@ pub async fn submit_and_settle(
 /// `limit` expires first.
 pub async fn settled(api: &Api, namespace: &str, name: &str, limit: Duration, note: &Note) -> Result<()> {
     until(&format!("all tasks of {name} to run"), limit, async || {
-        let counts = api.job(namespace, name).await?.counts.unwrap_or_default();
+        let counts = match api.job(namespace, name).await {
+            Ok(job) => job.counts.unwrap_or_default(),
+            // Starting containers can stall the shared disk for long enough to cause an election.
+            Err(error) => return Ok(Poll::NotYet(format!("{error:#}"))),
+        };
         let look = if counts.running >= counts.desired && counts.desired > 0 {
             Poll::Done(())
         } else {
@@ -161,7 +178,10 @@ pub async fn delete_all(api: &Api, ids: &RequestIds, limit: Duration, note: &Not
         }
     }
     until("all tasks to end", limit, async || {
-        let left = api.tasks("").await?.len();
+        let left = match api.tasks("").await {
+            Ok(tasks) => tasks.len(),
+            Err(error) => return Ok(Poll::NotYet(format!("{error:#}"))),
+        };
         Ok(if left == 0 { Poll::Done(()) } else { Poll::NotYet(format!("{left} are left")) }.noted(note))
     })
     .await

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// Request timeout.
@@ -27,21 +27,36 @@ pub async fn post(address: &str, path: &str, json: &str) -> Result<(u16, String)
     ask(address, head + &body).await
 }
 
+/// Sends a GET request over an open connection. It uses HTTP/1.0, so that the body is not chunked.
+///
+/// # Errors
+/// No complete response arrives in time.
+pub async fn get_over(stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> Result<(u16, String)> {
+    exchange(async { Ok(stream) }, format!("GET {path} HTTP/1.0\r\n\r\n")).await
+}
+
 async fn ask(address: &str, request: String) -> Result<(u16, String)> {
+    exchange(TcpStream::connect(address), request).await.with_context(|| format!("request to {address}"))
+}
+
+async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
+    connect: impl Future<Output = std::io::Result<S>>,
+    request: String,
+) -> Result<(u16, String)> {
     let response = async {
-        let mut stream = TcpStream::connect(address).await?;
+        let mut stream = connect.await?;
         stream.write_all(request.as_bytes()).await?;
         let mut response = Vec::new();
         stream.read_to_end(&mut response).await?;
         Ok::<_, std::io::Error>(String::from_utf8_lossy(&response).into_owned())
     };
     let response = tokio::time::timeout(REQUEST_TIMEOUT, response).await.context("timed out")??;
-    parse(&response).with_context(|| format!("invalid HTTP/1.1 response from {address}: {response:?}"))
+    parse(&response).with_context(|| format!("invalid HTTP response: {response:?}"))
 }
 
 fn parse(response: &str) -> Option<(u16, String)> {
     let (head, body) = response.split_once("\r\n\r\n")?;
-    Some((head.strip_prefix("HTTP/1.1 ")?.get(..3)?.parse().ok()?, body.to_owned()))
+    Some((head.strip_prefix("HTTP/1.")?.get(2..5)?.parse().ok()?, body.to_owned()))
 }
 
 #[cfg(test)]

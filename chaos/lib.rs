@@ -5,19 +5,24 @@
 
 pub mod all;
 pub mod api;
+pub mod bed;
 pub mod bench;
 pub mod check;
+mod cli;
 pub mod cluster;
+pub mod credentials;
 pub mod demo;
 pub mod drills;
 pub mod etcd;
 pub mod history;
 pub mod http;
+mod manual;
 pub mod metrics;
 pub mod namespaces;
 pub mod probe;
 pub mod queue;
 pub mod readers;
+mod replicas;
 pub mod report;
 pub mod term;
 pub mod truth;

@@ -4,6 +4,8 @@
 ROOT=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 TARGET=${CARGO_TARGET_DIR:-$ROOT/target}
 [[ $TARGET == /* ]] || TARGET=$PWD/$TARGET
+TOOLS=$TARGET/tools
+PATH=$PATH:$TOOLS/bin
 TEST_IMAGE=quorate-test/busybox:1
 ENGINE_PID=""
 ENGINE_LOG=""
@@ -140,6 +142,43 @@ need_fault_tools() {
     have iptables || missing+=(iptables)
     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || missing+=(libfaketime)
     ((${#missing[@]} == 0)) || apt_install "${missing[@]}" || fail "these packages could not be installed: ${missing[*]}"
+}
+
+# unpack_tool PACKAGE PROGRAM: puts one program of a Debian package into $TOOLS, so that its service is never started.
+unpack_tool() {
+    have "$2" && return 0
+    local work
+    work=$(mktemp -d)
+    say "fetching $2 (Debian package $1) …"
+    (cd "$work" && apt-get download "$1" >/dev/null 2>&1) ||
+        { as_root apt-get update >/dev/null 2>&1 && (cd "$work" && apt-get download "$1" >/dev/null); } ||
+        { rm -rf "$work"; fail "$2 is missing, and the Debian package $1 could not be fetched"; }
+    dpkg-deb -x "$work/$1"_*.deb "$work/package"
+    install -D "$work/package/usr/bin/$2" "$TOOLS/bin/$2"
+    rm -rf "$work"
+}
+
+# The agent's tests pull from a local registry with TLS and a password.
+need_registry() {
+    unpack_tool docker-registry docker-registry
+    { have htpasswd && have openssl; } || apt_install apache2-utils openssl || fail "htpasswd and openssl could not be installed"
+}
+
+# Debian has no grpcurl package.
+need_grpcurl() {
+    have grpcurl && return 0
+    have micromamba || fail "grpcurl is missing: put it on the PATH, or install micromamba so that it can be fetched"
+    say "installing grpcurl (conda-forge) …"
+    rm -rf "$TOOLS/grpcurl"
+    micromamba create --quiet --yes --prefix "$TOOLS/grpcurl" --channel conda-forge grpcurl >&2 || fail "grpcurl could not be installed"
+    install -D "$TOOLS/grpcurl/bin/grpcurl" "$TOOLS/bin/grpcurl"
+}
+
+# The test bed starts its own engines, and copies the test image from the machine's. The caller runs stop_engine on exit.
+need_bed() {
+    need_fault_tools
+    need_docker
+    { have dockerd && have containerd; } || apt_install docker.io || fail "the test bed needs dockerd and containerd"
 }
 
 # Optimised builds of quorate and chaos, for drills and benchmarks.

@@ -14,7 +14,9 @@ use quorate_chaos::check::Violation;
 use quorate_chaos::cluster::{Cluster, Plan as ClusterPlan, scratch};
 use quorate_chaos::demo::runtime::{Choice, choose};
 use quorate_chaos::drills::faults::{self, Kind};
-use quorate_chaos::drills::{balance, control, foreign, kill_agents, kill_leader, recover, upgrade, watch};
+use quorate_chaos::drills::{
+    balance, control, deploy, engine, foreign, kill_agents, kill_leader, recover, secure, upgrade, watch,
+};
 use quorate_chaos::queue;
 use quorate_chaos::term::Term;
 use quorate_chaos::workload::{Plan as WritePlan, TaskRuntime};
@@ -22,8 +24,8 @@ use quorate_chaos::{all, bench, demo, drills, namespaces};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{
-    BalanceArgs, Cli, Command, DemoArgs, FaultArgs, ForeignArgs, KillAgentsArgs, KillLeaderArgs, RecoverArgs,
-    UpgradeArgs, WatchArgs,
+    BalanceArgs, BedArgs, Cli, Command, DemoArgs, DeployArgs, FaultArgs, ForeignArgs, KillAgentsArgs,
+    KillLeaderArgs, RecoverArgs, SecureArgs, UpgradeArgs, WatchArgs,
 };
 
 /// How a command ended.
@@ -97,6 +99,9 @@ async fn run(cli: Cli) -> Result<Verdict> {
         Command::Watch(args) => Box::pin(run_watch(quorate, args, &term)).await,
         Command::Recover(args) => Box::pin(run_recover(quorate, root, args, &term)).await,
         Command::Upgrade(args) => Box::pin(run_upgrade(quorate, args, &term)).await,
+        Command::Deploy(args) => Box::pin(run_deploy(quorate, args, &term)).await,
+        Command::Engine(args) => Box::pin(run_in_bed(quorate, (1, 2), args, &term, engine::drill)).await,
+        Command::Secure(args) => Box::pin(run_secure(quorate, root, args, &term)).await,
         Command::Foreign(args) => Box::pin(run_foreign(quorate, root, args, &term)).await,
         Command::Balance(args) => Box::pin(run_balance(quorate, root, args, &term)).await,
         Command::Bench(args) => {
@@ -220,6 +225,42 @@ async fn run_upgrade(quorate: PathBuf, args: UpgradeArgs, term: &Term) -> Result
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&upgrade::drill(&mut cluster, &plan, term).await?, term)) }))
             .await;
+    finish(cluster, drilled, args.keep, term).await
+}
+
+async fn run_deploy(quorate: PathBuf, args: DeployArgs, term: &Term) -> Result<Verdict> {
+    let seed = seed(args.seed);
+    term.say(&format!("seed {seed}"));
+    run_in_bed(quorate, (3, 3), args.bed, term, async |cluster, term| {
+        Box::pin(deploy::drill(cluster, seed, term)).await
+    })
+    .await
+}
+
+async fn run_secure(quorate: PathBuf, root: PathBuf, args: SecureArgs, term: &Term) -> Result<Verdict> {
+    let plan = secure::Plan { root, scenario: args.scenario, rounds: args.rounds, seed: seed(args.seed) };
+    term.say(&format!("seed {}", plan.seed));
+    run_in_bed(quorate, (3, 2), args.bed, term, async |cluster, term| {
+        Box::pin(secure::drill(cluster, &plan, term)).await
+    })
+    .await
+}
+
+/// Runs a drill that builds its cluster in the test bed.
+async fn run_in_bed(
+    quorate: PathBuf,
+    (managers, agents): (usize, usize),
+    args: BedArgs,
+    term: &Term,
+    drill: impl AsyncFnOnce(&mut Cluster, &Term) -> Result<Vec<Violation>>,
+) -> Result<Verdict> {
+    let on = choose(Choice::Docker).await?.on;
+    // Long enough for a node to restart on a busy machine.
+    let lease = Duration::from_secs(15);
+    let mut cluster =
+        Cluster::empty(ClusterPlan { managers, agents, lease, ..three_by_three(quorate, on, false) })?;
+    term.say(&format!("Logs and data: {}", cluster.directory().display()));
+    let drilled = guarded(Box::pin(async { Ok(verdict(&drill(&mut cluster, term).await?, term)) })).await;
     finish(cluster, drilled, args.keep, term).await
 }
 

@@ -11,12 +11,17 @@ const MARK: &str = "QUORATE_CHAOS_WORLD";
 /// Where `ip` keeps named network namespaces.
 const NAMES: &str = "/run/netns";
 
+/// Whether this process is inside the namespaces.
+pub fn entered() -> bool {
+    std::env::var_os(MARK).is_some()
+}
+
 /// Re-executes this command in new namespaces. Inside them, sets them up and returns.
 ///
 /// # Errors
 /// The namespaces cannot be created; root is required.
 pub fn enter() -> Result<()> {
-    if std::env::var_os(MARK).is_some() {
+    if entered() {
         std::fs::create_dir_all(NAMES)?;
         run(&["mount", "-t", "tmpfs", "names", NAMES])?;
         return run(&["ip", "link", "set", "lo", "up"]);

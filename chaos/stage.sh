@@ -16,6 +16,7 @@ build() { within 40m cargo build "${workspace[@]}" --bins --tests; }
 
 run_tests() {
     need_nextest
+    need_registry
     within 40m cargo nextest run "${workspace[@]}" --tests "$@"
 }
 
@@ -68,6 +69,11 @@ case ${1:-} in
         ;;
     python) lint_python ;;
     proto) within 5m chaos/proto.sh ;;
+    alerts)
+        unpack_tool prometheus promtool
+        within 2m promtool check config config/prometheus.yml
+        within 2m promtool test rules config/alerts.test.yml
+        ;;
     clippy) within 30m cargo clippy "${workspace[@]}" --all-targets -- -D warnings ;;
     build) build ;;
     tests) run_tests ;;
@@ -101,7 +107,8 @@ case ${1:-} in
         released=$(within 40m chaos/released.sh)
         drill upgrade --from "$released"
         ;;
-    foreign | balance) drill_with_tools "$1" ;;
+    foreign | balance | deploy | engine) drill_with_tools "$1" ;;
+    secure-kill-leader | secure-recover | secure-clients) drill_with_tools secure "${1#secure-}" ;;
     # One round for each kind of fault.
     partition | disk) drill_with_tools "$1" --rounds 9 ;;
     clock) drill_with_tools clock --rounds 7 ;;

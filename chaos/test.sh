@@ -5,10 +5,10 @@ set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-lints=(format shell python proto clippy)
+lints=(format shell python proto alerts clippy)
 fast=("${lints[@]}" build tests smoke)
 full=("${fast[@]}" fresh-seeds rustdoc simulation release demo kill-leader foreign kill-agents watch pause recover balance
-    upgrade partition weather disk clock control)
+    upgrade deploy engine secure-kill-leader secure-recover secure-clients partition weather disk clock control)
 
 stages=()
 for name in "${@:-fast}"; do

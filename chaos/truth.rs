@@ -11,6 +11,7 @@ use quorate_wire::api::{JobSpec, Task, TaskState};
 use quorate_wire::common::Runtime;
 use tokio::process::Command;
 
+use crate::bed::engine::Socket;
 use crate::check::tasks::{InstanceFact, TaskFact};
 use crate::cluster::scratch::began;
 use crate::cluster::sweep::container_prefix;
@@ -60,11 +61,12 @@ pub fn fact(task: &Task) -> TaskFact {
     }
 }
 
-/// Looks up the tasks' instances in the kernel or the engine, skipping fake ones.
+/// Looks up the tasks' instances in the kernel or the engine, skipping fake ones. Without `engines`, it asks the
+/// machine's engine.
 ///
 /// # Errors
 /// The engine does not respond, or a running task has no valid instance.
-pub async fn instances(tasks: &[TaskFact]) -> Result<BTreeMap<String, InstanceFact>> {
+pub async fn instances(tasks: &[TaskFact], engines: &[Socket]) -> Result<BTreeMap<String, InstanceFact>> {
     let mut facts = BTreeMap::new();
     let mut containers = Vec::new();
     for task in tasks.iter().filter(|task| task.running) {
@@ -86,7 +88,7 @@ pub async fn instances(tasks: &[TaskFact]) -> Result<BTreeMap<String, InstanceFa
         }
     }
     if !containers.is_empty() {
-        facts.extend(inspect(&containers).await?);
+        facts.extend(inspect(&containers, engines).await?);
     }
     Ok(facts)
 }
@@ -121,9 +123,14 @@ pub async fn running(directory: &Path, engine_of: Option<&str>) -> Result<BTreeS
     Ok(found)
 }
 
-async fn inspect(ids: &[&str]) -> Result<BTreeMap<String, InstanceFact>> {
+async fn inspect(ids: &[&str], engines: &[Socket]) -> Result<BTreeMap<String, InstanceFact>> {
     const FORMAT: &str = "{{.Id}} {{.State.Running}} {{.State.StartedAt}} pid={{.State.Pid}}";
-    let listed = docker(&[&["inspect", "--format", FORMAT], ids].concat()).await?;
+    let command = [&["inspect", "--format", FORMAT], ids].concat();
+    let mut listed = if engines.is_empty() { docker(&command).await? } else { String::new() };
+    for engine in engines {
+        let host = format!("--host=unix://{}", engine.path.display());
+        listed += &docker(&[&[host.as_str()], command.as_slice()].concat()).await?;
+    }
     let mut facts: BTreeMap<String, InstanceFact> =
         ids.iter().map(|id| ((*id).to_owned(), InstanceFact::Gone)).collect();
     for line in listed.lines() {
@@ -219,13 +226,13 @@ mod tests {
     async fn a_process_counts_only_with_its_own_begin() {
         let pid = std::process::id();
         let own = format!("{pid}:{}", began(pid).unwrap());
-        let facts = instances(&[task_as(&own), task_as(&format!("{pid}:1"))]).await.unwrap();
+        let facts = instances(&[task_as(&own), task_as(&format!("{pid}:1"))], &[]).await.unwrap();
         assert_eq!(facts[&own], InstanceFact::RunsSince(began(pid).unwrap()));
         assert_eq!(facts[&format!("{pid}:1")], InstanceFact::Gone);
     }
 
     #[tokio::test]
     async fn a_running_task_without_an_instance_is_an_error() {
-        assert!(instances(&[task_as("")]).await.is_err());
+        assert!(instances(&[task_as("")], &[]).await.is_err());
     }
 }

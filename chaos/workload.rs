@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use quorate_base::{Clock, RequestId, RequestIds, Rng, TaskGroup, TaskKind};
 use quorate_client::{ClientError, Options};
 use quorate_wire::api::{JobSpec, ServiceSpec, job_spec::Kind};
 use quorate_wire::common::{ContainerSpec, PullPolicy, Runtime, StopPolicy};
 
-use crate::api::{self, Api, Refused, SECURITY};
+use crate::api::{self, Api, Refused};
 use crate::history::{End, History, Op, Outcome, PendingCall};
 
 /// Namespace of the jobs that writers create.
@@ -146,7 +146,8 @@ impl Client {
         history: &Arc<History>,
         ids: &Arc<RequestIds>,
     ) -> Result<Self> {
-        let options = Options { deadline: CALL, security: SECURITY, ..Options::default() };
+        let security = managers.first().context("no managers")?.credentials.security.clone();
+        let options = Options { deadline: CALL, security, ..Options::default() };
         Self::with(name, managers, options, rng, history, ids)
     }
 
@@ -163,9 +164,12 @@ impl Client {
         ids: &Arc<RequestIds>,
     ) -> Result<Self> {
         let addresses: Vec<String> = managers.iter().map(|api| api.address.clone()).collect();
-        let client = quorate_client::Client::with(&addresses, options, Clock::system(), rng)?;
+        let mut client = quorate_client::Client::with(&addresses, options, Clock::system(), rng)?;
+        if let Some(token) = managers.first().and_then(|api| api.credentials.token.as_ref()) {
+            client = client.with_token(token)?;
+        }
         // Separate connections, so that another client's call cannot reconnect a dead one.
-        let managers = managers.iter().map(|api| Api::new(&api.name, &api.address)).collect::<Result<_>>()?;
+        let managers = managers.iter().map(Api::again).collect::<Result<_>>()?;
         let (history, ids) = (Arc::clone(history), Arc::clone(ids));
         Ok(Self { name: name.to_owned(), client, managers, history, ids })
     }

@@ -40,7 +40,7 @@ impl Sample {
         })
     }
 
-    fn rate(&self) -> f64 {
+    pub(super) fn rate(&self) -> f64 {
         count(self.spans.len()) / self.took.as_secs_f64().max(f64::EPSILON)
     }
 }
@@ -103,7 +103,7 @@ impl Comparison {
     }
 }
 
-fn row(label: String, side: &str, samples: &[Sample], ratio: String) -> Vec<String> {
+pub(super) fn row(label: String, side: &str, samples: &[Sample], ratio: String) -> Vec<String> {
     let rates = Median::of(samples.iter().map(Sample::rate));
     let percentile = |percent| {
         let spans: Spans = samples.iter().map(|sample| sample.spans.percentile(percent)).collect();
@@ -134,14 +134,14 @@ pub fn print(term: &Term, heading: &str, what: &str, each: &str, comparisons: &[
 
 /// A median and the range around it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Median {
+pub(super) struct Median {
     median: f64,
     least: f64,
     most: f64,
 }
 
 impl Median {
-    fn of(values: impl Iterator<Item = f64>) -> Self {
+    pub(super) fn of(values: impl Iterator<Item = f64>) -> Self {
         let mut all: Vec<f64> = values.collect();
         all.sort_by(f64::total_cmp);
         let at = |index: usize| all.get(index).copied().unwrap_or_default();
@@ -153,11 +153,11 @@ impl Median {
         format!("{:.0}", self.median)
     }
 
-    fn fine(&self) -> String {
+    pub(super) fn fine(&self) -> String {
         format!("{:.2}", self.median)
     }
 
-    fn spread(&self, decimals: usize) -> String {
+    pub(super) fn spread(&self, decimals: usize) -> String {
         format!("({:.decimals$}–{:.decimals$})", self.least, self.most)
     }
 }

@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
+pub(super) enum Fault {
     /// Its process dies.
     Kill,
     /// Its process is paused, with all connections open.
@@ -33,7 +33,7 @@ enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 3] = [Self::Kill, Self::Freeze, Self::Stop];
+    pub(super) const ALL: [Self; 3] = [Self::Kill, Self::Freeze, Self::Stop];
 
     const fn signal(self) -> Signal {
         match self {
@@ -43,7 +43,7 @@ impl Fault {
         }
     }
 
-    const fn summary(self) -> &'static str {
+    pub(super) const fn summary(self) -> &'static str {
         match self {
             Self::Kill => "SIGKILL → next write",
             Self::Freeze => "SIGSTOP → next write",
@@ -107,7 +107,7 @@ fn table(fault: Fault, spans: [Spans; 3]) -> Vec<Vec<String>> {
 }
 
 /// Fails the leader once, then waits for full recovery so that a starting member does not slow the next round.
-async fn round<T: Target>(
+pub(super) async fn round<T: Target>(
     target: &mut T,
     fault: Fault,
     label: &str,

@@ -64,7 +64,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
             Ok((cluster.ready(LIMIT, &note).await?, String::new()))
         })
         .await?;
-    let fleet = Process::new(program(plan, &cluster));
+    let fleet = Process::new(program(plan.fleet, &cluster));
     let mut bench = Bench { cluster, leader: leader.index, fleet, agents: plan.fleet, rows: Vec::new() };
     let without = bench.heartbeats(plan, "no agents", term).await?;
     bench.connect(term).await?;
@@ -86,12 +86,12 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     bench.cluster.stop().await
 }
 
-fn program(plan: &Plan, cluster: &Cluster) -> Program {
+pub(super) fn program(agents: u32, cluster: &Cluster) -> Program {
     let managers: Vec<&str> = cluster.managers.iter().map(|m| m.files.agents.as_str()).collect();
-    let words = ["agent", "fleet", "--count", &plan.fleet.to_string(), "--managers", &managers.join(",")]
+    let words = ["agent", "fleet", "--count", &agents.to_string(), "--managers", &managers.join(",")]
         .map(std::ffi::OsString::from);
     let (name, log) = ("fleet".to_owned(), cluster.directory().join("fleet.log"));
-    Program { name, path: plan.quorate.clone(), args: words.to_vec(), log }
+    Program { name, path: cluster.plan.quorate.clone(), args: words.to_vec(), log }
 }
 
 impl Bench {

@@ -104,7 +104,7 @@ impl Pair {
 type EtcdLeader = <EtcdCluster as Target>::Member;
 type OurLeader = <Ours as Target>::Member;
 
-async fn leader<T: Target>(target: &mut T, note: &Note) -> Result<T::Member> {
+pub(super) async fn leader<T: Target>(target: &mut T, note: &Note) -> Result<T::Member> {
     let index = target.leader(note).await?;
     let member = target.members().into_iter().nth(index);
     member.ok_or_else(|| anyhow::anyhow!("the leader is not a known member"))?.again()

@@ -181,11 +181,11 @@ impl Member for Manager {
     type Events = Streaming<Bytes>;
 
     fn again(&self) -> Result<Self> {
-        Ok(Self { api: Api::new(&self.api.name, &self.api.address)?, ids: Arc::clone(&self.ids) })
+        Ok(Self { api: self.api.again()?, ids: Arc::clone(&self.ids) })
     }
 
     fn narrow(&self) -> Result<Self> {
-        let api = Api::through(&self.api.name, &self.api.address, machine::narrow)?;
+        let api = Api::through(&self.api.name, &self.api.address, &self.api.credentials, machine::narrow)?;
         Ok(Self { api, ids: Arc::clone(&self.ids) })
     }
 

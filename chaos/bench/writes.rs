@@ -75,7 +75,7 @@ fn compare_with_lower_bound(alone: &Comparison, directory: &Path) -> Result<Stri
     Ok(format!("a single client waits {ours:.1} × as long as {parts}; with etcd, {etcd:.1} ×"))
 }
 
-async fn write<T: Target>(
+pub(super) async fn write<T: Target>(
     target: &T,
     leader: &T::Member,
     clients: usize,

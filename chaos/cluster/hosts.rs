@@ -17,8 +17,8 @@ const TRIES: usize = 100;
 pub struct Hosts {
     /// Each manager's address, on which it uses the default ports.
     pub addresses: Vec<Ipv4Addr>,
-    /// Each manager's wrapper command, for example to enter a network namespace. `{home}` stands for its data
-    /// directory.
+    /// Each manager's wrapper command, then each agent's, for example to enter a network namespace. `{home}` stands for
+    /// its data directory.
     pub within: Vec<Vec<String>>,
     /// The managers' `drain_delay`.
     pub drain: Duration,
@@ -48,7 +48,7 @@ impl Hosts {
         self.addresses.iter().any(|address| !address.is_loopback())
     }
 
-    /// How to start a manager here.
+    /// How to start a daemon here.
     pub(super) fn program(&self, index: usize, program: Program) -> Program {
         let home = program.log.with_extension("").display().to_string();
         let mut words =

@@ -26,6 +26,15 @@ pub struct Program {
     pub log: PathBuf,
 }
 
+impl Program {
+    /// A program from its command line.
+    pub fn new(name: &str, log: PathBuf, words: impl IntoIterator<Item = String>) -> Self {
+        let mut words = words.into_iter();
+        let path = words.next().unwrap_or_default().into();
+        Self { name: name.to_owned(), path, args: words.map(Into::into).collect(), log }
+    }
+}
+
 /// A program and, while it runs, its process.
 #[derive(Debug)]
 pub struct Process {
@@ -47,6 +56,11 @@ impl Process {
     /// Sets the executable of the next start.
     pub fn set_executable(&mut self, path: &Path) {
         path.clone_into(&mut self.program.path);
+    }
+
+    /// Sets the program of the next start.
+    pub fn set_program(&mut self, program: Program) {
+        self.program = program;
     }
 
     /// Starts it.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context as _, Result};
 
@@ -27,8 +28,10 @@ impl Scratch {
     /// # Errors
     /// When it cannot be created.
     pub fn create() -> Result<Self> {
-        let pid = std::process::id();
-        let path = std::env::temp_dir().join(format!("{PREFIX}{pid}"));
+        static CREATED: AtomicU32 = AtomicU32::new(0);
+        let (pid, number) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        // Clean-up searches for the path, so none may be a prefix of another.
+        let path = std::env::temp_dir().join(format!("{PREFIX}{pid}-{number:02}"));
         // Only an earlier process of the same id can have left it.
         sweep_one(&path);
         fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
@@ -94,6 +97,7 @@ fn sweep_one(path: &Path) -> bool {
 
 fn end(path: &Path) {
     sweep::end_processes(path);
+    sweep::remove_cgroups(path);
     if let Ok(cluster_id) = fs::read_to_string(path.join(CLUSTER)) {
         sweep::remove_containers(cluster_id.trim());
     }

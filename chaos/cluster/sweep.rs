@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
@@ -22,6 +23,29 @@ pub fn end_processes(directory: &Path) {
             // It may be gone already.
             let _gone = signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
+    }
+}
+
+/// Removes the cgroups of a test bed, which are named after its directory, and kills what is left in them.
+pub fn remove_cgroups(directory: &Path) {
+    let (root, Some(name)) = (Path::new("/sys/fs/cgroup"), directory.file_name()) else { return };
+    // Version 1 has a hierarchy per controller; version 2 has one at the root.
+    let hierarchies = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    hierarchies.chain([root.to_owned()]).for_each(|hierarchy| remove_cgroup(&hierarchy.join(name)));
+}
+
+fn remove_cgroup(path: &Path) {
+    let Ok(entries) = fs::read_dir(path) else { return };
+    entries.flatten().for_each(|entry| remove_cgroup(&entry.path()));
+    for _ in 0..PASSES {
+        if fs::remove_dir(path).is_ok() {
+            return;
+        }
+        let members = fs::read_to_string(path.join("cgroup.procs")).unwrap_or_default();
+        for pid in members.lines().filter_map(|pid| pid.parse::<i32>().ok()).filter(|pid| *pid > 0) {
+            let _gone = signal::kill(Pid::from_raw(pid), Signal::SIGKILL);
+        }
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 

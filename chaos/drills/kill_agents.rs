@@ -112,7 +112,7 @@ async fn round(
     agent.process.ended(LIMIT).await?;
     run.history.fault("kill", &name);
     note.set("checking its tasks while it is down");
-    let mut found = same_instances(&standing.instances, &truth::instances(&standing.tasks).await?);
+    let mut found = same_instances(&standing.instances, &truth::instances(&standing.tasks, &[]).await?);
     agent.process.start()?;
     run.history.fault("start", &name);
     note.set("waiting for it to take work again");

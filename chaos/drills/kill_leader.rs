@@ -65,7 +65,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         .step(&title, async |note| {
             let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
             submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
-            Ok((Standing::look(&api, STANDING).await?, "all running".to_owned()))
+            Ok((Standing::look_in(cluster.engines(), &api, STANDING).await?, "all running".to_owned()))
         })
         .await?;
 

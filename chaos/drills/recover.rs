@@ -13,14 +13,17 @@ use crate::api::Api;
 use crate::check::Violation;
 use crate::cluster::Cluster;
 use crate::drills::{Run, Standing, check_history, submit_and_settle, watch_over_a_lease};
+use crate::manual;
 use crate::term::Term;
 use crate::wait::{Poll, until};
 use crate::workload::{Plan as WritePlan, TaskRuntime, Writers, idle_service};
 
 /// The runbook for the loss of a majority.
-const QUORUM_LOST: &str = "docs/runbooks/quorum-lost.md";
+pub(super) const QUORUM_LOST: &str = "docs/runbooks/quorum-lost.md";
 /// The runbook for backup and restore.
-const RESTORE: &str = "docs/runbooks/restore.md";
+pub(super) const RESTORE: &str = "docs/runbooks/restore.md";
+/// The section of each runbook for clusters without TLS. The rest is for the [secure drill](super::secure).
+pub(super) const PLAINTEXT: &str = "Plaintext clusters";
 /// The data directory in the runbooks.
 const DATA: &str = "/var/lib/quorate/manager";
 /// The configuration file and the backup directory in the runbooks.
@@ -88,7 +91,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
 }
 
 /// A cluster with tasks and acknowledged writes, all of which the first manager has.
-async fn begin(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Result<Standing> {
+pub(super) async fn begin(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Result<Standing> {
     let title = format!("Starting a cluster with {} tasks on {}", plan.standing, plan.on.name());
     let standing = term
         .step(&title, async |note| {
@@ -97,7 +100,7 @@ async fn begin(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Re
             let api = first(cluster)?;
             let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
             submit_and_settle(&api, run, spec, LIMIT, &note).await?;
-            Ok((Standing::look(&api, STANDING).await?, "all running".to_owned()))
+            Ok((Standing::look_in(cluster.engines(), &api, STANDING).await?, "all running".to_owned()))
         })
         .await?;
     term.step("Writing", async |note| {
@@ -216,7 +219,12 @@ async fn shell(cluster: &Cluster, step: &Step) -> Result<(i32, String)> {
 }
 
 /// Checks the tasks and the write history.
-async fn judge(cluster: &mut Cluster, run: &Run, standing: &Standing, term: &Term) -> Result<Vec<Violation>> {
+pub(super) async fn judge(
+    cluster: &mut Cluster,
+    run: &Run,
+    standing: &Standing,
+    term: &Term,
+) -> Result<Vec<Violation>> {
     let mut violations = term
         .step("Watching the long-running tasks for longer than a lease", async |note| {
             cluster.ready(LIMIT, &note).await?;
@@ -243,31 +251,14 @@ fn first(cluster: &Cluster) -> Result<Api> {
     cluster.apis().into_iter().next().context("the cluster has no manager")
 }
 
-/// The commands of a runbook.
+/// The commands of a runbook for a plaintext cluster.
 fn steps(root: &Path, runbook: &str) -> Result<Vec<Step>> {
-    let text = fs::read_to_string(root.join(runbook)).with_context(|| format!("cannot read {runbook}"))?;
-    Ok(commands(&text))
-}
-
-/// The commands in its blocks: lines like `m1$ quorate cluster status`.
-fn commands(text: &str) -> Vec<Step> {
-    let step = |line: &str| {
-        let (machine, command) = line.strip_prefix('m')?.split_once("$ ")?;
-        let machine = machine.parse::<usize>().ok()?.checked_sub(1)?;
-        Some(Step { machine, command: command.to_owned() })
+    let step = |step: manual::Step| {
+        let machine = ["m1", "m2", "m3"].iter().position(|name| *name == step.host);
+        Ok(Step {
+            machine: machine.with_context(|| format!("{runbook} names the host {}", step.host))?,
+            command: step.command,
+        })
     };
-    text.lines().filter_map(step).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_are_told_from_what_they_print_and_from_words() {
-        let text =
-            "# Title\nmake sure:\n```console\nm2$ quorate ps\nm1  leader $ 5\n```\nm3 is lost\nm1$ ls -l\n";
-        let step = |machine, command: &str| Step { machine, command: command.to_owned() };
-        assert_eq!(commands(text), [step(1, "quorate ps"), step(0, "ls -l")]);
-    }
+    manual::steps(root, runbook)?.into_iter().filter(|step| step.section == PLAINTEXT).map(step).collect()
 }

@@ -2,7 +2,6 @@
 //!
 //! The order is m1, n1, m2, m3, n2. Agent n1 goes early so that a new agent meets mixed managers; n3 stays on the release.
 
-mod cli;
 mod jobs;
 mod new_field;
 
@@ -13,9 +12,9 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::api::Api;
 use crate::check::Violation;
+use crate::cli::Cli;
 use crate::cluster::Cluster;
 use crate::cluster::process::Process;
-use crate::drills::upgrade::cli::Cli;
 use crate::drills::{Run, Standing, check_history, watch_over_a_lease};
 use crate::term::{Note, Term};
 use crate::wait::{Poll, until};

@@ -3,9 +3,9 @@
 use anyhow::{Result, ensure};
 use quorate_wire::api::{Task, TaskState};
 
-use super::cli::Cli;
 use super::{LIMIT, retry};
 use crate::api::Api;
+use crate::cli::Cli;
 use crate::wait::{Poll, until};
 use crate::workload::IMAGE;
 

@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_wire::api::TaskState;
 use quorate_wire::common::ContainerOptions;
 
-use super::cli::Cli;
 use super::jobs::{container, container_on, tasks_of};
 use super::{LIMIT, retry};
 use crate::api::Api;
+use crate::cli::Cli;
 use crate::drills::Run;
 use crate::truth;
 use crate::wait::{Poll, until};

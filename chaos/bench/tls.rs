@@ -1,0 +1,101 @@
+//! The cost of TLS and authorization: a plaintext and an mTLS cluster, measured in alternating rounds.
+
+use anyhow::Result;
+
+use crate::bench::comparison::{Median, Sample, row};
+use crate::bench::failover::{self, Fault};
+use crate::bench::machine::{cores, load_average, version};
+use crate::bench::pair::leader;
+use crate::bench::target::Ours;
+use crate::bench::writes::write;
+use crate::bench::{LIMIT, Plan, WARM_UP};
+use crate::cluster::{Cluster, secure};
+use crate::drills::Run;
+use crate::report::{Spans, columns, millis};
+use crate::term::Term;
+
+/// Measures and prints.
+///
+/// # Errors
+/// A cluster fails or times out.
+pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
+    let mut plain = Cluster::configure(plan.cluster(3, 0, &[]))?;
+    let mut mtls = Cluster::empty(plan.cluster(3, 0, &[]))?;
+    term.step("Starting 3 managers in plaintext and 3 with mTLS", async |note| {
+        plain.start()?;
+        plain.ready(LIMIT, &note).await?;
+        Box::pin(secure::form_on_loopback(&mut mtls, &note)).await?;
+        Ok(((), format!("{} cores, load average {}", cores(), load_average())))
+    })
+    .await?;
+    let target = |cluster: Cluster| -> Result<Ours> {
+        let Run { ids, group, .. } = Run::begin(&cluster)?;
+        Ok(Ours { cluster, ids, group, version: version(&plan.quorate)? })
+    };
+    let mut sides = [target(plain)?, target(mtls)?];
+    Box::pin(failovers(plan, &mut sides, term)).await?;
+    Box::pin(writes(plan, &mut sides, term)).await?;
+    for side in &mut sides {
+        side.cluster.stop().await?;
+    }
+    Ok(())
+}
+
+async fn failovers(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()> {
+    let mut rows = vec![
+        ["THE LEADER GETS", "PLAINTEXT P50", "P99", "MTLS P50", "P99", "RATIO OF P50"]
+            .map(ToOwned::to_owned)
+            .to_vec(),
+    ];
+    for (kind, fault) in Fault::ALL.into_iter().enumerate() {
+        let mut spans: [Spans; 2] = Default::default();
+        term.step(fault.summary(), async |note| {
+            for number in 0..plan.kills {
+                for (side, spans) in sides.iter_mut().zip(&mut spans) {
+                    let (label, group) = (format!("{kind}-{number}"), side.group.clone());
+                    spans.push(Box::pin(failover::round(side, fault, &label, &group, &note)).await?);
+                }
+            }
+            Ok(((), String::new()))
+        })
+        .await?;
+        let ratio = spans[1].percentile(50).div_duration_f64(spans[0].percentile(50));
+        let cells = spans.iter().flat_map(|spans| [50, 99].map(|percent| millis(spans.percentile(percent))));
+        rows.push(
+            [fault.summary().to_owned()].into_iter().chain(cells).chain([format!("{ratio:.2}")]).collect(),
+        );
+    }
+    term.heading(&format!("Loss of the leader, {} rounds of each", plan.kills));
+    columns(&rows).iter().for_each(|line| term.quote(line));
+    Ok(())
+}
+
+async fn writes(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()> {
+    let mut rows = vec![
+        ["CLIENTS", "", "WRITES/S", "RATIO", "P50", "P99", "CPU EACH", "HARNESS"]
+            .map(ToOwned::to_owned)
+            .to_vec(),
+    ];
+    for &clients in &plan.clients {
+        let mut samples: [Vec<Sample>; 2] = Default::default();
+        term.step(&format!("{clients} clients write"), async |note| {
+            for round in 0..=plan.rounds {
+                let span = if round == 0 { WARM_UP } else { plan.span };
+                for (side, samples) in sides.iter_mut().zip(&mut samples) {
+                    let (leader, label) = (leader(side, &note).await?, format!("r{round}"));
+                    let sample = Box::pin(write(&*side, &leader, clients, span, &label, &side.group)).await?;
+                    samples.extend((round > 0).then_some(sample));
+                }
+            }
+            Ok(((), String::new()))
+        })
+        .await?;
+        let [plain, mtls] = &samples;
+        let ratio = Median::of(plain.iter().zip(mtls).map(|(plain, mtls)| mtls.rate() / plain.rate()));
+        rows.push(row(clients.to_string(), "plaintext", plain, String::new()));
+        rows.push(row(String::new(), "mtls", mtls, format!("{} {}", ratio.fine(), ratio.spread(2))));
+    }
+    term.heading("Durable writes at the leader; with mTLS, each is authorized by token and audited");
+    columns(&rows).iter().for_each(|line| term.quote(line));
+    Ok(())
+}

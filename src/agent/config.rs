@@ -80,6 +80,8 @@ pub struct DockerConfig {
     pub auth_file: Option<PathBuf>,
     /// How long the engine may be unreachable before its tasks are replaced. Defaults to [`OUTAGE_GRACE`].
     pub outage_grace: Option<Duration>,
+    /// Parses image references outside the agent's process, to save memory.
+    pub shim: Option<ShimCommand>,
 }
 
 /// The runtimes that the agent offers.

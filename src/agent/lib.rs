@@ -29,5 +29,15 @@ mod worker;
 pub use agent::{Agent, AgentStatus, StartError};
 pub use config::{AgentConfig, ConfigError};
 pub use data_dir::{DataDirError, Identity, stored_cluster};
-pub use runtime::shim::shim_main;
 pub use session::SessionState;
+
+/// The entry point of the agent's child processes. `args` follow the `agent-shim` subcommand.
+#[must_use]
+pub fn shim_main(args: impl IntoIterator<Item = std::ffi::OsString>) -> std::process::ExitCode {
+    use runtime::docker::reference;
+    let mut args = args.into_iter().peekable();
+    match args.next_if(|first| first == reference::FLAG) {
+        Some(_) => reference::main(&args.next().unwrap_or_default().to_string_lossy()),
+        None => runtime::shim::shim_main(args),
+    }
+}

@@ -15,7 +15,7 @@ mod inspect;
 mod logs;
 mod oom;
 mod options;
-mod reference;
+pub(crate) mod reference;
 mod stats;
 mod tty;
 
@@ -65,6 +65,7 @@ pub struct DockerRuntime {
     /// Cached from the last connection.
     host: RwLock<Host>,
     images: image::Images,
+    references: reference::Parser,
     ooms: oom::Ooms,
     pulled: collect::PulledImages,
     watchers: events::Watchers,
@@ -86,6 +87,7 @@ impl DockerRuntime {
     #[must_use]
     pub fn new(config: DockerConfig, clock: Clock) -> Self {
         Self {
+            references: reference::Parser::new(config.shim.clone()),
             config,
             clock,
             engine: RwLock::new(None),

@@ -168,7 +168,7 @@ mod tests {
     async fn login(text: &str, image: &str) -> Result<String, Fault> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();
-        let image = Image::parse(image).await.unwrap();
+        let image = Image::parse(image).unwrap();
         let server = if image.alias.is_some() { INDEX } else { &image.registry };
         let found = read(file.path(), &image, server).await?.credentials.unwrap_or_default();
         Ok([found.username, found.password, found.identitytoken]
@@ -180,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn each_form_of_a_login_is_read() {
-        let default = Image::parse("a").await.unwrap().registry;
+        let default = Image::parse("a").unwrap().registry;
         let auth = r#""auth":"YW5uOnM6ZQ==""#;
         for (key, entry, image, expected) in [
             ("r.test:5000", auth, "r.test:5000/a/b:1", "ann s:e"),
@@ -218,7 +218,7 @@ mod tests {
             let message = login(text, "r.test/a").await.unwrap_err().message;
             assert!(message.ends_with(why) && !message.contains("s3cret"), "{message}");
         }
-        let image = Image::parse("r.test/a").await.unwrap();
+        let image = Image::parse("r.test/a").unwrap();
         let missing = read(Path::new("/nowhere/config.json"), &image, "r.test").await.err().unwrap();
         assert!(missing.message.ends_with("/nowhere/config.json: No such file or directory"), "{missing}");
     }

@@ -15,7 +15,7 @@ use quorate_base::{Clock, format_duration};
 use quorate_model::{ImagePull, JobVersion, Name};
 
 use super::fault::{Operation, is_status};
-use super::reference::{self, Image};
+use super::reference;
 use super::{DockerRuntime, collect};
 use crate::runtime::{PullProgress, Work, within};
 use crate::secrets::RegistrySecret;
@@ -148,7 +148,7 @@ impl DockerRuntime {
                 Err(_) => {}
             }
         }
-        let parsed = Image::parse(image).await?;
+        let parsed = self.references.parse(image).await?;
         let login = self.login(&parsed, secret).await?;
         let before = collect::image_ids(engine).await;
         let options =
@@ -178,13 +178,16 @@ impl DockerRuntime {
         if !fresh {
             match engine.inspect_image(image).await {
                 Ok(found) => {
-                    return Ok(reference::known_digest(image, &found.repo_digests.unwrap_or_default()).await);
+                    return Ok(self
+                        .references
+                        .known_digest(image, &found.repo_digests.unwrap_or_default())
+                        .await);
                 }
                 Err(error) if is_status(&error, 404) => {}
                 Err(error) => return Err(Operation::Pull(image).fault(&error)),
             }
         }
-        let login = self.login(&Image::parse(image).await?, secret).await?;
+        let login = self.login(&self.references.parse(image).await?, secret).await?;
         let asked = engine.inspect_registry_image(image, login.credentials.clone());
         let found = within(&self.clock, RESOLVE_TIMEOUT, asked).await;
         let found = found

@@ -25,6 +25,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         return ExitCode::FAILURE;
     };
     let shim = ShimCommand { program, args: Vec::new() };
+    let docker = Some(DockerConfig { shim: Some(shim.clone()), ..DockerConfig::default() });
     let process = Some(ProcessConfig { shim, logs: LogLimits::default() });
     let config = AgentConfig {
         node,
@@ -35,7 +36,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         reserved: Resources::default(),
         capacity: None,
         max_tasks: 0,
-        runtimes: RuntimeConfig { docker: Some(DockerConfig::default()), process, fake: None },
+        runtimes: RuntimeConfig { docker, process, fake: None },
         orphan_grace: Duration::from_millis(100),
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,

@@ -168,3 +168,11 @@ async fn a_running_container_is_measured() {
     assert!(used.memory_bytes > 0 && used.pids > 0, "{used:?}");
     assert!(runtime.data_root().is_some());
 }
+
+#[test]
+fn the_shim_parses_references() {
+    let mut shim = std::process::Command::new(crate::support::shim().program);
+    let output = shim.args(["--parse-image", "r.test/a:2"]).output().unwrap();
+    let parsed: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!([&parsed["Ok"]["repository"], &parsed["Ok"]["version"]], ["r.test/a", "2"]);
+}

@@ -38,11 +38,16 @@ fn capable() -> Hello {
     hello
 }
 
-/// Returns the revision.
+/// Returns the revision. Retries during an election, as a client does.
 async fn create(cluster: &Cluster, at: usize, [name, value, request_id]: [&str; 3]) -> Result<u64, Status> {
     let (name, value, request_id) = (name.into(), value.to_owned().into(), request_id.into());
     let request = pb::CreateSecretRequest { name, value, request_id, ..Default::default() };
-    Ok(SecretServiceClient::new(api(cluster, at)).create_secret(request).await?.into_inner().revision)
+    let attempt =
+        async || match SecretServiceClient::new(api(cluster, at)).create_secret(request.clone()).await {
+            Err(status) if status.code() == tonic::Code::Unavailable => None,
+            result => Some(result.map(|created| created.into_inner().revision)),
+        };
+    until("a leader responds", attempt).await
 }
 
 async fn wait_for_key_files(cluster: &Cluster, present: bool) {

@@ -188,7 +188,13 @@ fn runtimes(layers: &mut Layers, shim: ShimCommand) -> RuntimeConfig {
     logs.files = max.and_then(|files| u32::try_from(files).ok()).unwrap_or(logs.files);
     let has = |kind| wanted.contains(&kind);
     RuntimeConfig {
-        docker: has(RuntimeKind::Docker).then_some(DockerConfig { socket, logs, auth_file, outage_grace }),
+        docker: has(RuntimeKind::Docker).then_some(DockerConfig {
+            socket,
+            logs,
+            auth_file,
+            outage_grace,
+            shim: Some(shim.clone()),
+        }),
         process: has(RuntimeKind::Process).then_some(ProcessConfig { shim, logs }),
         fake: has(RuntimeKind::Fake).then(FakeStore::new),
     }

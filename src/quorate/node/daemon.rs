@@ -20,6 +20,9 @@ const RETRY: Duration = Duration::from_secs(5);
 /// How long a node whose manager failed waits to learn that it is no longer one, as after a recovery without it.
 const DEMOTION_GRACE: Duration = Duration::from_secs(2);
 
+/// How long a manager must be refused before it is stopped. A restored manager is refused until it registers its key.
+const REMOVAL_GRACE: Duration = Duration::from_secs(10);
+
 /// Work that runs alongside a starting node. An error stops the node.
 pub(crate) type Startup<'a> = LocalBoxFuture<'a, Result<(), Failure>>;
 
@@ -46,7 +49,7 @@ pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Re
     let serve = async {
         let signals = Signals::new()?;
         let services = Services::new(name.clone(), security, agent.config.managers.clone());
-        let mut node = Node { dir, services, membership, manager: manager.config };
+        let mut node = Node { dir, services, membership, manager: manager.config, suspended: false };
         if initial.role == Role::Manager {
             node.start_manager().await?;
         }
@@ -66,6 +69,8 @@ struct Node<'a> {
     services: Services,
     membership: watch::Receiver<Membership>,
     manager: ManagerConfig,
+    /// Whether the manager was stopped, with its data kept, because the cluster refuses this node.
+    suspended: bool,
 }
 
 impl Node<'_> {
@@ -88,6 +93,7 @@ impl Node<'_> {
             tokio::select! {
                 ended = &mut end => break ended,
                 () = self.role_changed(delay) => {}
+                () = self.manager_removed() => self.suspended = true,
                 failure = self.services.supervise(report) => {
                     let demoted = tokio::time::timeout(DEMOTION_GRACE, self.role_changed(Duration::ZERO));
                     if !is_manager || demoted.await.is_err() {
@@ -112,30 +118,50 @@ impl Node<'_> {
     /// Waits until the node's role differs from what it runs.
     async fn role_changed(&self, delay: Duration) {
         tokio::time::sleep(delay).await;
-        let differs = |now: &Membership| (now.role == Role::Manager) != self.services.manager.is_some();
+        let differs =
+            |now: &Membership| !now.removed && (now.role == Role::Manager) != self.services.manager.is_some();
         if self.membership.clone().wait_for(differs).await.is_err() {
             pending::<()>().await;
         }
     }
 
-    /// Both directions delete the manager's directory: an agent must not keep the cluster's state and keys, and a
-    /// manager must not reuse a Raft ID.
-    async fn change_role(&mut self) -> Result<(), Failure> {
-        if let Some(manager) = self.services.manager.take() {
-            tracing::info!("demoted; stopping the manager and deleting its data");
-            manager.shutdown().await;
-            return files::remove(&self.dir.manager());
+    /// Waits until the cluster refuses a running manager, which was removed before it learned of its demotion.
+    async fn manager_removed(&self) {
+        let mut membership = self.membership.clone();
+        while let Some(manager) = &self.services.manager {
+            if membership.wait_for(|now| now.removed).await.is_err() {
+                break;
+            }
+            let lasts =
+                tokio::time::timeout(REMOVAL_GRACE, membership.wait_for(|now| !now.removed)).await.is_err();
+            if lasts && !manager.node().leadership().borrow().me {
+                return;
+            }
         }
-        tracing::info!("promoted; starting the manager");
-        files::remove(&self.dir.manager())?;
-        self.start_manager().await
+        pending::<()>().await;
+    }
+
+    /// Promotion and demotion delete the manager's directory: an agent must not keep the cluster's state and keys, and
+    /// a new manager must not reuse a Raft ID.
+    async fn change_role(&mut self) -> Result<(), Failure> {
+        let discard = || if self.suspended { Ok(()) } else { files::remove(&self.dir.manager()) };
+        if let Some(manager) = self.services.manager.take() {
+            tracing::info!(keeps_data = self.suspended, "this node is no longer a manager");
+            manager.shutdown().await;
+            return discard();
+        }
+        tracing::info!("this node is now a manager");
+        discard()?;
+        self.start_manager().await?;
+        self.suspended = false;
+        Ok(())
     }
 
     async fn start_manager(&mut self) -> Result<(), Failure> {
         let mut config = self.manager.clone();
         let known = self.membership.borrow().managers.clone();
         let others = known.iter().filter(|one| one.name != config.name.as_str());
-        config.join.extend(others.map(|one| one.raft.clone()));
+        config.join.extend(others.map(|one| one.raft.clone()).filter(|address| !address.is_empty()));
         if !config.join.is_empty() {
             // A node that knows other managers never bootstraps a cluster.
             config.managers.clear();

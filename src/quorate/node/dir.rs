@@ -186,7 +186,7 @@ impl NodeDir {
         Ok(Client::new(&managers, Options { security, ..options })?)
     }
 
-    /// Asks the cluster to forget this agent's key, which frees its name.
+    /// Asks the cluster to forget this agent's key.
     pub(crate) async fn revoke_key(&self) -> Result<(), Failure> {
         match Mode::Mtls.load(&self.tls())?.tls() {
             Some(tls) => Ok(Box::pin(tls.leave(&[])).await?),

@@ -30,7 +30,7 @@ const DEFAULT_PORT: u16 = 7421;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct JoinArgs {
-    /// API or agent addresses of managers; one is enough [default port: 7421]
+    /// Addresses on which managers listen for agents; one is enough [default port: 7421]
     #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',', value_parser = address)]
     addresses: Vec<String>,
     /// Join token
@@ -102,7 +102,9 @@ fn check_repeat(setup: &Setup<'_>, token: &JoinToken) -> Result<(), Failure> {
     }
     let roots = std::fs::read_to_string(setup.dir.tls().join("ca.pem")).unwrap_or_default();
     if !Certificate::from_pem(&roots).is_ok_and(|root| token.pins(&root)) {
-        return Err(setup.conflict("belongs to a cluster with another CA; --force enrolls it again"));
+        return Err(
+            setup.conflict("belongs to a cluster with another CA; if this is the same cluster, add --force")
+        );
     }
     if setup.dir.membership().is_some_and(|membership| membership.role != token.role()) {
         return Err(setup.conflict("has joined in another role; use quorate node promote or demote"));

@@ -54,6 +54,7 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         } else {
             Failure::new(7, format!("{name} is a manager"))
                 .hint(format!("quorate node demote {name}    demote it first"))
+                .hint("if the cluster has already removed it, add --force")
         });
     }
     let linked =
@@ -95,9 +96,12 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         Output::Table | Output::Wide if is_last => {
             print(&format!("node {name} and its cluster were deleted"))
         }
-        Output::Table | Output::Wide => print(&format!(
-            "node {name} has left\nTo remove its record from the cluster: quorate node rm {name}"
+        Output::Table | Output::Wide if is_manager => print(&format!(
+            "node {name} has left\nIf the cluster still lists it: quorate node demote {name} && quorate node rm --force {name}"
         )),
+        Output::Table | Output::Wide => {
+            print(&format!("node {name} has left\nTo free its name: quorate node rm --force {name}"))
+        }
         _ => Printer::new(global).object(&serde_json::json!({ "name": name.as_str() }), name.as_str()),
     }
 }

@@ -27,6 +27,10 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     context.printer.list(&document, &managers, name, || view.to_text(&layout))?;
     match view.health() {
         Health::Good => Ok(()),
+        Health::Fragile if responses.iter().all(|one| one.answer.is_ok()) => {
+            Err(Failure::new(FRAGILE, "one more manager failure will stop all writes")
+                .hint("quorate cluster members    check that three or more voters have caught up"))
+        }
         Health::Fragile => Err(Failure::new(FRAGILE, "one more manager failure will stop all writes")
             .hint("start the unreachable managers")),
         Health::Diverged => Err(Failure::new(DIFFERENT, "manager states have diverged")

@@ -121,11 +121,22 @@ pub(super) async fn run(context: &Context, command: TokenCommand) -> Result<(), 
 }
 
 pub(super) fn join_command(response: &CreateJoinTokenResponse) -> String {
+    // After a restore, a manager has no address until it is back.
+    let addresses: Vec<&str> =
+        response.addresses.iter().map(String::as_str).filter(|one| !one.is_empty()).collect();
     let node = response.info.as_ref().filter(|info| !info.node.is_empty());
     let name = node.map(|info| format!(" --name {}", quoted(&info.node))).unwrap_or_default();
-    format!(
-        "quorate cluster join --token {} {}{name}",
-        quoted(&response.token),
-        quoted(&response.addresses.join(","))
-    )
+    format!("quorate cluster join --token {} {}{name}", quoted(&response.token), quoted(&addresses.join(",")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_join_command_omits_managers_without_an_address() {
+        let addresses = ["a:1", "", "b:1"].map(str::to_owned).to_vec();
+        let response = CreateJoinTokenResponse { token: "T".into(), addresses, ..Default::default() };
+        assert_eq!(join_command(&response), "quorate cluster join --token T a:1,b:1");
+    }
 }

@@ -42,12 +42,12 @@ fn a_plaintext_cluster_moves_to_mutual_tls_without_restarting_a_task() {
     machine.ok("quorate ca init --name m1 --dir m1/tls");
     restart(&machine, "m1", "mtls-permissive");
     let admin = "--tls-ca admin-ca.pem --tls-cert admin.pem --tls-key admin-key.pem";
-    let at_first = format!("quorate -m {} {admin}", machine.address("m1", "api"));
+    machine.ok(&format!("quorate context set secure -m {addresses} {admin}"));
     for (name, role) in [("m2", "manager"), ("m3", "manager"), ("n1", "agent")] {
         until(&format!("{name} has a certificate"), || {
             machine.succeeds("quorate cluster transfer-leader m1")
                 && machine.succeeds(&format!(
-                    "{at_first} cluster token create -q --role {role} --node {name} > token"
+                    "quorate --context secure cluster token create -q --role {role} > token"
                 ))
                 && machine.succeeds(&format!(
                     "quorate ca enroll --name {name} --dir {name}/tls --token-file token {}",
@@ -57,8 +57,8 @@ fn a_plaintext_cluster_moves_to_mutual_tls_without_restarting_a_task() {
     }
     ALL[1..].iter().for_each(|name| restart(&machine, name, "mtls-permissive"));
     machine.ok("quorate ps");
-    machine.ok(&format!("quorate context set prod {admin}"));
-    ALL.iter().for_each(|name| restart(&machine, name, "mtls"));
+    machine.ok("quorate context use secure");
+    ALL.iter().rev().for_each(|name| restart(&machine, name, "mtls"));
 
     until("the task is reachable", || machine.succeeds("quorate exec 'web[0]' -- true"));
     assert_eq!(machine.live_tasks(), tasks);

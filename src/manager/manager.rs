@@ -12,7 +12,7 @@ use quorate_base::{
     tasks::{ShutdownReport, TaskGroup, TaskKind},
     time::{Clock, format_duration},
 };
-use quorate_pki::{ListenError, Listener, PkiError, Profile};
+use quorate_pki::{Connections, ListenError, Listener, PkiError, Profile};
 use quorate_raft::{Advertised, FatalError, Node, Setup, StartError as ConsensusError};
 use quorate_storage::{LogOptions, OpenError, Opened, Storage};
 use quorate_telemetry::{metrics, process::Process, recorder};
@@ -107,6 +107,8 @@ pub struct Manager {
     calls: TaskGroup,
     consensus: TaskGroup,
     lane: Lane,
+    /// Connections outlive their servers, and the process outlives a demoted manager.
+    connections: [Connections; 2],
     addresses: Addresses,
     data_dir: PathBuf,
     drain: Duration,
@@ -233,13 +235,14 @@ impl Manager {
         let settings = admin::settings(&config);
         let sources = admin::Sources { metrics, process, snapshots, hub, log: config.log.clone(), settings };
         let calls = group.child("calls");
+        let connections = [&listeners.api, &listeners.agents].map(Listener::connections);
         serve(&config, &core, &dispatcher, listeners, sources, &lane, (&group, &calls)).await?;
         let duty_config = (config.settings.clone(), config.compare);
         Duties::start(core.clone(), dispatcher, duty_config, leading, &group);
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,
               admin = %addresses.admin, "manager started");
         let (data_dir, drain) = (config.data_dir, config.drain);
-        Ok(Self { core, group, calls, consensus, lane, addresses, data_dir, drain })
+        Ok(Self { core, group, calls, consensus, lane, connections, addresses, data_dir, drain })
     }
 
     /// Where it listens.
@@ -292,6 +295,7 @@ impl Manager {
         report.aborted.extend(last.aborted);
         self.core.node.shutdown().await;
         self.consensus.shutdown(STOP_DEADLINE).await;
+        self.connections.iter().flat_map(Connections::list).for_each(|connection| connection.close());
         drop(self.lane);
         report
     }

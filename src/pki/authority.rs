@@ -4,11 +4,12 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use quorate_base::{Rng, Timestamp};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType,
-    SubjectPublicKeyInfo,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PublicKeyData as _, SanType, SubjectPublicKeyInfo,
 };
+use rustls::pki_types::{CertificateSigningRequestDer, pem::PemObject as _};
 use time::OffsetDateTime;
+use x509_parser::prelude::{FromDer as _, X509CertificationRequest};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -78,9 +79,18 @@ impl PublicKey {
         if pem.len() > MAX_CSR_BYTES {
             return Err(PkiError::invalid("the certificate signing request is larger than 16 KiB"));
         }
-        let invalid = |error| PkiError::invalid(format!("invalid certificate signing request: {error}"));
-        let request = CertificateSigningRequestParams::from_pem(&tidy_pem(pem)).map_err(invalid)?;
-        Ok(Self(request.public_key.subject_public_key_info()))
+        let invalid = |why| PkiError::invalid(format!("invalid certificate signing request: {why}"));
+        let der = CertificateSigningRequestDer::from_pem_slice(tidy_pem(pem).as_bytes());
+        let der = der.map_err(|_| invalid("expected -----BEGIN CERTIFICATE REQUEST-----"))?;
+        // rcgen's parser infers the curve from the signature's hash, which is wrong for P-384 with SHA-256.
+        let (_, request) =
+            X509CertificationRequest::from_der(&der).map_err(|_| invalid("it is malformed"))?;
+        let key = SubjectPublicKeyInfo::from_der(request.certification_request_info.subject_pki.raw).ok();
+        let key = key.filter(|_| request.verify_signature().is_ok());
+        let key = key.ok_or_else(|| {
+            invalid("it must be signed by its RSA (2048 bits or more), P-256, P-384 or Ed25519 key")
+        })?;
+        Ok(Self(key.subject_public_key_info()))
     }
 
     /// The key of a certificate.

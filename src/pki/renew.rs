@@ -103,6 +103,10 @@ impl Tls {
             let limit = if wait { RENEWAL_POLL + MARGIN } else { MARGIN };
             let response = tokio::time::timeout(limit, client.renew(request)).await;
             let response = response.map_err(|_| PkiError::Unavailable("timed out".to_owned()))??.into_inner();
+            // A manager without a leader, such as this node's own, may not know of the removal.
+            if response.stale && self.shared.membership.borrow().removed {
+                return Ok(None);
+            }
             if let Some(enrollment) = response.enrollment {
                 *revision = enrollment.revision;
                 let reissued = !enrollment.certificate.is_empty();

@@ -42,7 +42,7 @@ impl EnrollmentService for Gate {
 
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
         let (certificate, request) = (client_certificate(request.extensions())?, request.get_ref());
-        let (mut changed, mut leadership) = (self.changed.subscribe(), self.core.node.leadership());
+        let (mut changed, mut isolated) = (self.changed.subscribe(), self.isolated.subscribe());
         let response = self.renewal(certificate, request).await?;
         let current = |now: &pb::Enrollment| now.certificate.is_empty() && now.roots == request.roots;
         if !request.wait
@@ -51,14 +51,9 @@ impl EnrollmentService for Gate {
         {
             return Ok(Response::new(response));
         }
-        let leaderless = async {
-            drop(leadership.wait_for(|now| now.leader.is_none()).await);
-            // Most elections are over by then, and need not compete with every node reconnecting.
-            self.core.clock.sleep(Duration::from_secs(1)).await;
-        };
         tokio::select! {
             _ = changed.changed() => {}
-            () = leaderless => {}
+            _ = isolated.wait_for(|isolated| *isolated) => {}
             () = self.core.leaving.cancelled() => {}
             () = self.core.clock.sleep(RENEWAL_POLL) => {}
         }
@@ -122,7 +117,10 @@ impl Gate {
         }
         let who = self.admit(Profile::Agent, &view, certificate)?;
         let leader = self.leader_address(&view);
-        let mut response = pb::RenewResponse { stale: leader.is_err(), ..pb::RenewResponse::default() };
+        let mut response = pb::RenewResponse {
+            stale: leader.is_err() || *self.isolated.borrow(),
+            ..pb::RenewResponse::default()
+        };
         if let Some(operation) = self.unrecorded(&view, &who, certificate) {
             let unregistered = matches!(operation, Op::RegisterManager(_));
             if let Ok(None) = leader {

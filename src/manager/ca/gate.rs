@@ -25,6 +25,9 @@ use crate::core::{Core, RETRY_AFTER};
 const DEBOUNCE: Duration = Duration::from_millis(20);
 /// How often connections are checked for expired user certificates.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The silence of the leader after which nodes are sent elsewhere. Most elections are over by then, and need not
+/// compete with every node reconnecting.
+const ISOLATION: Duration = Duration::from_secs(1);
 /// The size limit of an enrollment request, which anyone may send.
 const MAX_ENROLLMENT_MESSAGE: usize = 64 << 10;
 
@@ -35,6 +38,8 @@ pub(crate) struct Gate {
     tls: Tls,
     /// The revision of the last change to a root, a role or a key's validity.
     pub(super) changed: watch::Sender<Option<Revision>>,
+    /// Whether this manager was removed or has lost its leader, so that it would miss such a change.
+    pub(super) isolated: watch::Sender<bool>,
 }
 
 impl Gate {
@@ -44,8 +49,12 @@ impl Gate {
         listeners: [(Profile, Connections); 3],
         group: &TaskGroup,
     ) -> Option<Self> {
-        let gate =
-            Self { core: core.clone(), tls: core.security.tls()?.clone(), changed: watch::Sender::default() };
+        let gate = Self {
+            core: core.clone(),
+            tls: core.security.tls()?.clone(),
+            changed: watch::Sender::default(),
+            isolated: watch::Sender::default(),
+        };
         group.spawn(TaskKind::critical("revocations"), gate.clone().follow(listeners));
         Some(gate)
     }
@@ -140,7 +149,11 @@ impl Gate {
             let due = tokio::select! {
                 Ok(()) = applied.changed() => false,
                 _ = expiry.tick() => true,
+                () = tokio::time::sleep(ISOLATION / 4) => false,
             };
+            let isolated =
+                self.core.node.is_removed() || self.core.last_contact().is_none_or(|ago| ago > ISOLATION);
+            self.isolated.send_if_modified(|known| std::mem::replace(known, isolated) != isolated);
             let revision = self.core.node.view().stored(CaAuthority::KIND, "").map(|stored| stored.changed);
             let changed =
                 self.changed.send_if_modified(|known| std::mem::replace(known, revision) != revision);

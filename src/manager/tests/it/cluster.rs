@@ -87,7 +87,13 @@ impl Cluster {
 
     /// Starts a member that does not run.
     pub(crate) async fn run(&mut self, at: usize) {
-        self.try_run(at).await.unwrap();
+        // The store stays locked until the last connection of the previous run has been dropped.
+        let unlocked = |result: &Result<(), StartError>| {
+            !matches!(result, Err(StartError::Store(quorate_storage::OpenError::Locked { .. })))
+        };
+        until("the store's lock", async || Some(Box::pin(self.try_run(at)).await).filter(unlocked))
+            .await
+            .unwrap();
     }
 
     /// Like `run`, but returns startup errors.

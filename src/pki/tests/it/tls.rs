@@ -112,3 +112,20 @@ async fn stalled_handshakes_block_nobody_and_time_out() {
         () = clients => {}
     }
 }
+
+#[test]
+fn a_request_from_openssl_keeps_its_curve() {
+    // A P-384 key signed with SHA-256. The ID is the start of the SHA-256 hash of `openssl pkey -pubout -outform der`.
+    let csr = "-----BEGIN CERTIFICATE REQUEST-----
+        MIIBBTCBiwIBADAMMQowCAYDVQQDDAF4MHYwEAYHKoZIzj0CAQYFK4EEACIDYgAE
+        OE/0+E3Hk2G+mkfWj8zIGMLlmo/OyUZxWSVoWaPYutDVCTlapBJVr6xtZuoli920
+        AvhCRZg5BW1pzqjnHHlYkByIqsVNzRMj1dslbFuHcTBJ/s3610WLflahRsHaWATh
+        oAAwCgYIKoZIzj0EAwIDaQAwZgIxAJwa+MuLRQGS7EwaSv6qiCW2jYvL8NJKkxSF
+        HnoEqghzF7rQZXbqtjiMDjd9hOyDMwIxAIJJrozJtrGh50ua4QuPQCFcEMUMZNvj
+        LrzZcReNl+yi/lF1yRUirt8FkCUpwupLdQ==
+        -----END CERTIFICATE REQUEST-----";
+    assert_eq!(
+        quorate_pki::PublicKey::from_csr(csr).unwrap().id(),
+        "0ee75203db0e8b5005ab1c642e14a7baf64f0be5"
+    );
+}

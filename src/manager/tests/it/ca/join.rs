@@ -80,5 +80,7 @@ async fn a_name_is_taken_over_only_with_a_token_for_it() {
     refused(&cluster, "n1", &bound, "already been used").await;
 
     new.tls().unwrap().leave(&[]).await.unwrap();
-    cluster.join("n1", &token).await.unwrap();
+    assert_eq!(session(&cluster, 0, &new, "n1").await.unwrap_err().code(), Code::Unauthenticated);
+    // Its tasks and volumes are still recorded under the name.
+    refused(&cluster, "n1", &token, "already has a node named n1").await;
 }

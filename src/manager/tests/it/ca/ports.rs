@@ -138,3 +138,25 @@ async fn revocation_ends_open_streams() {
     until("the node to notice", async || agent.tls()?.membership().borrow().removed.then_some(())).await;
     assert!(revoke(&cluster.manager_security(0)).await.unwrap_err().to_string().contains("node demote m1"));
 }
+
+#[tokio::test]
+async fn a_user_cannot_extend_a_certificate_by_signing_it_again() {
+    let (cluster, key) = (SecureCluster::start(1).await, PrivateKey::generate().unwrap());
+    let ttl = Some(quorate_wire::common::duration(std::time::Duration::from_secs(1)));
+    let request = api::IssueCertificateRequest {
+        name: "ci".into(),
+        policies: vec!["reader".into()],
+        csr: key.csr().unwrap(),
+        ttl,
+        ..Default::default()
+    };
+    let issued = cluster.admin_client().issue_certificate(request).await.unwrap();
+    let (now, public) = (Clock::system().now(), key.public());
+    let subject = Subject { name: "admin", role: Role::User, key: &public, hosts: &[], revision: None };
+    let own = Authority::generate(now).unwrap().issue(subject, now, DEFAULT_LIFETIME).unwrap();
+    for pem in [issued.certificate, own] {
+        let user = Security::Tls(Tls::client(Some(&issued.roots), Some((&pem, &key.to_pem()))).unwrap());
+        let expired = |status: &Status| status.message().contains("has expired");
+        until("expiry", async || list_jobs(&cluster, 0, &user).await.err().filter(expired)).await;
+    }
+}

@@ -191,6 +191,9 @@ impl<'a> Check<'a> {
 
 /// Checks the root-equivalent fields of a spec, and its use of secrets, configs and volumes.
 pub(super) fn check_spec(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
+    if caller.grants.is_admin() {
+        return Ok(());
+    }
     check_spec_with(view, caller, spec, |permission, space| caller.grants.allows(permission, space))
 }
 

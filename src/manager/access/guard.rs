@@ -1,6 +1,6 @@
 //! The middleware that every API call passes, whatever its protocol.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, task::Poll, time::Duration};
 
 use axum::{
     body::Body,
@@ -12,7 +12,7 @@ use axum::{
 use bytes::Bytes;
 use futures::FutureExt as _;
 use quorate_pki::Connection;
-use quorate_state::pb::AuditContext;
+use quorate_state::{State as View, pb::AuditContext};
 use quorate_wire::{
     json,
     status::{ApiError, Reason},
@@ -74,7 +74,7 @@ async fn serve(State(guard): State<Arc<Guard>>, request: Request, next: Next) ->
 impl Guard {
     async fn serve(self: &Arc<Self>, request: Request, next: Next) -> Result<Response, ApiError> {
         let (parts, body) = request.into_parts();
-        let caller = self.authenticate(&parts).await?;
+        let (caller, view) = self.authenticate(&parts).await?;
         // The manager that forwarded the call has counted it.
         if !parts.headers.contains_key(CALLER) {
             self.limit_rate(&caller)?;
@@ -83,9 +83,19 @@ impl Guard {
         let Some((method, rule)) = json::method(path).zip(rules::rule(path)) else {
             return Err(ApiError::new(Reason::Unsupported, format!("unknown method {path}")));
         };
-        let first = tokio::time::timeout(MESSAGE_DEADLINE, body::first_message(&parts.headers, body)).await;
-        let (message, mut body) = first.map_err(|_| body::invalid("it did not arrive in time"))??;
-        let (call, audit) = self.authorize(&caller, rule, &message).await?;
+        let ((message, mut body), current) = {
+            let mut first = std::pin::pin!(body::first_message(&parts.headers, body));
+            // The message usually arrives with the headers.
+            if let Poll::Ready(first) = futures::poll!(first.as_mut()) {
+                (first?, (caller, view))
+            } else {
+                drop(view);
+                let first = tokio::time::timeout(MESSAGE_DEADLINE, first).await;
+                // The credential may have been revoked in the meantime.
+                (first.map_err(|_| body::invalid("it did not arrive in time"))??, self.refresh(&caller)?)
+            }
+        };
+        let (call, audit) = self.authorize(current, rule, &message).await?;
 
         // Both halves end, because a client that does not read could otherwise keep sending.
         let lost = || self.clone().lost(call.caller.clone(), rule, message.clone()).boxed().shared();
@@ -112,17 +122,19 @@ impl Guard {
     }
 
     /// Uses the local state, so that it is cheap and works without a quorum.
-    async fn authenticate(&self, parts: &Parts) -> Result<Caller, ApiError> {
+    async fn authenticate(&self, parts: &Parts) -> Result<(Caller, View), ApiError> {
         let core = &self.core;
         let Some(connection) = parts.extensions.get::<Connection>() else {
             return Err(ApiError::new(Reason::Internal, "the request has no connection"));
         };
         let required = core.security.requires_authentication();
         let attempt = || {
-            caller::authenticate(&core.node.view(), connection, &parts.headers, required, core.clock.now())
+            let view = core.node.view();
+            caller::authenticate(&view, connection, &parts.headers, required, core.clock.now())
+                .map(|caller| (caller, view))
         };
         let mut error = match attempt() {
-            Ok(caller) => return Ok(caller),
+            Ok(current) => return Ok(current),
             Err(error) => error,
         };
         let (source, now) = (connection.address(), core.clock.monotonic());
@@ -141,7 +153,7 @@ impl Guard {
                 return Err(ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER));
             }
             error = match attempt() {
-                Ok(caller) => return Ok(caller),
+                Ok(current) => return Ok(current),
                 Err(error) => error,
             };
         }
@@ -167,22 +179,23 @@ impl Guard {
         })
     }
 
+    /// The latest view, and the caller according to it.
+    fn refresh(&self, caller: &Caller) -> Result<(Caller, View), ApiError> {
+        let view = self.core.node.view();
+        Ok((caller.refreshed(&view, self.core.clock.now())?, view))
+    }
+
     async fn authorize(
         &self,
-        caller: &Caller,
+        current: (Caller, View),
         rule: Rule,
         message: &Bytes,
     ) -> Result<(Arc<Call>, Audit), ApiError> {
-        // The credential may have been revoked while the message was arriving.
-        let evaluate = || {
-            let view = self.core.node.view();
-            let caller = caller.refreshed(&view, self.core.clock.now())?;
-            Ok::<_, ApiError>((rule.evaluate(&view, &caller, message), caller))
-        };
-        let mut evaluated = evaluate()?;
+        let evaluate = |(caller, view): (Caller, View)| (rule.evaluate(&view, &caller, message), caller);
+        let mut evaluated = evaluate(current);
         // The policy or the task may be newer than this manager's state.
         if evaluated.0.error.is_some() && self.catch_up().await {
-            evaluated = evaluate()?;
+            evaluated = evaluate(self.refresh(&evaluated.1)?);
         }
         let (Verdict { error, audit, context }, caller) = evaluated;
         let call = match audit {
@@ -204,8 +217,7 @@ impl Guard {
 
     /// Whether an authorized request is still allowed.
     fn recheck(&self, caller: &Caller, rule: Rule, message: &Bytes) -> Result<(), ApiError> {
-        let view = self.core.node.view();
-        let now = caller.refreshed(&view, self.core.clock.now())?;
+        let (now, view) = self.refresh(caller)?;
         if now.grants == caller.grants {
             return Ok(());
         }

@@ -48,6 +48,29 @@ impl Rule {
     }
 }
 
+/// The requests as rules decode them.
+mod requests {
+    pub(super) use quorate_wire::api::*;
+
+    /// Only the fields that its rule reads, so that a spec is not decoded twice.
+    #[derive(prost::Message)]
+    pub(super) struct ApplyJobRequest {
+        #[prost(message, required, tag = "1")]
+        pub(super) spec: JobKey,
+        #[prost(bool, tag = "4")]
+        pub(super) validate_only: bool,
+    }
+
+    /// The start of a `JobSpec`.
+    #[derive(prost::Message)]
+    pub(super) struct JobKey {
+        #[prost(string, tag = "1")]
+        pub(super) namespace: String,
+        #[prost(string, tag = "2")]
+        pub(super) name: String,
+    }
+}
+
 macro_rules! rules {
     (|$c:ident, $r:ident| $($service:ident { $($audit:ident $method:ident($request:ident) => $check:expr;)+ })+) => {
         /// The rule of the method at `path`.
@@ -58,7 +81,7 @@ macro_rules! rules {
                     audit: Audit::$audit,
                     check: |$c, message| {
                         #[allow(unused_variables, reason = "some rules do not depend on the request")]
-                        let $r = pb::$request::decode(message)?;
+                        let $r = requests::$request::decode(message)?;
                         $check;
                         Ok(())
                     },
@@ -75,9 +98,10 @@ macro_rules! rules {
 // A spec that a request submits or restores is checked by its handler, once masks and versions are resolved.
 rules! { |c, r|
     JobService {
-        Once ApplyJob(ApplyJobRequest) => submit(c.dry_run(r.validate_only), r.spec.as_ref());
+        Once ApplyJob(ApplyJobRequest) => c.object(&r.spec.namespace, &r.spec.name).needs(WriteJob).controls_job()
+            .dry_run(r.validate_only);
         // A plan sends the job's registry credentials to the registry that it names.
-        No PlanJob(PlanJobRequest) => submit(c, r.spec.as_ref());
+        No PlanJob(PlanJobRequest) => plan(c, r.spec.as_ref());
         No GetJob(GetJobRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
         No ListJobs(ListJobsRequest) => c.listing(&r.namespace, "").needs(ReadJob);
         No ListJobVersions(ListJobVersionsRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
@@ -210,7 +234,7 @@ rules! { |c, r|
     }
 }
 
-fn submit(check: &mut Check<'_>, spec: Option<&pb::JobSpec>) {
+fn plan(check: &mut Check<'_>, spec: Option<&pb::JobSpec>) {
     let (namespace, name) = spec.map_or(("", ""), |spec| (spec.namespace.as_str(), spec.name.as_str()));
     check.object(namespace, name).needs(WriteJob).controls_job();
 }
@@ -332,6 +356,15 @@ mod tests {
         for (method, request) in REQUESTS {
             assert_eq!(*request, format!("{method}Request"));
         }
+    }
+
+    #[test]
+    fn the_partial_apply_request_reads_the_same_fields_as_the_whole() {
+        let spec =
+            pb::JobSpec { namespace: "shop".into(), name: "web".into(), priority: 3, ..Default::default() };
+        let whole = pb::ApplyJobRequest { spec: Some(spec), validate_only: true, ..Default::default() };
+        let part = requests::ApplyJobRequest::decode(&whole.encode_to_vec()[..]).unwrap();
+        assert_eq!((&*part.spec.namespace, &*part.spec.name, part.validate_only), ("shop", "web", true));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use quorate_base::tasks::{TaskGroup, TaskKind, compute};
-use quorate_model::{Name, NodeStatus, Revision, Term};
+use quorate_model::{Name, NodeId, NodeStatus, Revision, Term};
 use quorate_orchestrator::Passes;
 use quorate_state::{Command, Receipt, State};
 use quorate_telemetry::metrics;
@@ -32,7 +32,8 @@ const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
 /// Starts the driver in the term's group.
 pub(super) fn start(core: &Core, term: Term, liveness: Arc<Liveness>, group: &TaskGroup) {
-    let driver = Driver { core: core.clone(), term, liveness, passes: Passes::default() };
+    let driver =
+        Driver { core: core.clone(), term, liveness, passes: Passes::default(), previous: core.node.view() };
     group.spawn(TaskKind::critical("controller"), driver.run());
 }
 
@@ -41,6 +42,8 @@ struct Driver {
     term: Term,
     liveness: Arc<Liveness>,
     passes: Passes,
+    /// The view of the last pass.
+    previous: State,
 }
 
 /// What a pass found.
@@ -77,6 +80,9 @@ impl Driver {
     /// Plans off the async workers: a pass over a large state takes milliseconds.
     async fn plan(&mut self) -> Result<Pass, WriteError> {
         let view = self.core.node.view();
+        // A pass can see a registration before its session has renewed the lease.
+        newly_ready(&self.previous, &view).for_each(|node| self.liveness.heard(node));
+        self.previous = view.clone();
         let silence = self.liveness.silence(&view);
         let next_silence = silence.next;
         let clock_now = self.core.clock.now();
@@ -155,6 +161,20 @@ impl Driver {
     }
 }
 
+/// The nodes that joined or returned between two views.
+fn newly_ready<'a>(before: &'a State, after: &'a State) -> impl Iterator<Item = NodeId> + 'a {
+    let changed = after
+        .nodes()
+        .filter(|node| node.status == NodeStatus::Ready && node.changed > before.applied().index);
+    changed
+        .filter(|node| {
+            before
+                .node(node.id)
+                .is_none_or(|old| old.status_since != node.status_since || old.status != node.status)
+        })
+        .map(|node| node.id)
+}
+
 /// The decision metric's label for a scheduler command.
 fn decision(command: &Command) -> Option<&'static str> {
     match command {
@@ -179,4 +199,24 @@ fn count_kinds(commands: &[Command]) -> BTreeMap<u16, usize> {
         *kinds.entry(command.kind().number()).or_insert(0) += 1;
     }
     kinds
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::Resources;
+    use quorate_state::lab::Lab;
+
+    use super::*;
+
+    #[test]
+    fn only_joining_and_returning_nodes_get_a_fresh_lease() {
+        let mut lab = Lab::new();
+        let nodes = [0, 1].map(|number| lab.node(number, Resources::default()).unwrap());
+        lab.done(Command::SetNodeStatus { node: nodes[1], status: NodeStatus::Down, reason: String::new() })
+            .unwrap();
+        let before = lab.state.clone();
+        let nodes =
+            [0, 1, 2].map(|number| lab.node(number, Resources { cpu_millis: 1, memory_bytes: 1 }).unwrap());
+        assert_eq!(newly_ready(&before, &lab.state).collect::<Vec<_>>(), nodes[1..]);
+    }
 }

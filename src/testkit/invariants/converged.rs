@@ -54,6 +54,8 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
         stuck || !t.is_live() || waits(t)
     });
     let open = state.deployment(job).filter(|deployment| deployment.is_open());
+    // A failed deployment stays halted even if its task has since recovered.
+    let halted = halted || open.is_some_and(|deployment| deployment.failed_task.is_some());
     let stated = open
         .and_then(|deployment| deployment.progress.as_ref())
         .is_some_and(|p| p.waiting.contains("cannot move"));

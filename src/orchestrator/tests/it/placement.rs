@@ -4,7 +4,10 @@ use quorate_model::{Resources, TaskState};
 use quorate_orchestrator::MAX_TASKS;
 use quorate_state::Command;
 
-use crate::cluster::{Cluster, service};
+use crate::{
+    cluster::{Cluster, service},
+    scenario::Scenario,
+};
 
 #[test]
 fn placements_come_in_bounded_commands() {
@@ -45,4 +48,22 @@ fn a_reason_is_written_once_and_again_when_it_changes() {
     cluster.converge();
     assert_eq!(cluster.count(job, TaskState::Running), 11);
     assert!(cluster.lab.state.tasks().all(|t| t.explanation.is_none()));
+}
+
+#[test]
+fn a_large_backlog_is_skipped_by_rollouts_and_placed_when_capacity_appears() {
+    let mut s = Scenario::new(1, service(2));
+    let backlog = s.cluster.submit(crate::cluster::batch(300, 300));
+    s.wait(10);
+    s.cluster.submit(quorate_state::lab::with_image(service(2), "app:2"));
+    for _ in 0..5 {
+        let outcome = s.passes.pass(&s.cluster.lab.state, s.cluster.lab.now, &[]);
+        assert!(!s.passes.covered_backlog());
+        outcome.commands.into_iter().for_each(|command| s.cluster.run(command));
+        s.cluster.step_agents();
+    }
+    assert_eq!((s.serving("app:2"), s.cluster.count(backlog, TaskState::Running)), (1, 8));
+    s.cluster.delete("web", false);
+    s.wait(0);
+    assert_eq!(s.cluster.count(backlog, TaskState::Running), 10);
 }

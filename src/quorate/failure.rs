@@ -263,11 +263,6 @@ impl From<ClientError> for Failure {
             let hints = &mut failure.report.hints;
             hints.insert(hints.len().min(1), DEV_HINT.to_owned());
         }
-        // HTTP/2 reports this when it reads a TLS alert.
-        if error.tries().iter().any(|one| one.failure.contains("frame with invalid size")) {
-            failure = failure
-                .first_hint("the cluster may use TLS: select its context, or pass --tls-ca and credentials");
-        }
         failure.report.request_id = request_id;
         failure
     }

@@ -64,9 +64,21 @@ pub(crate) fn info(state: &State, edit: &Edit, version: JobVersion, cause: &str)
 pub(crate) fn keep_digests(spec: &Arc<JobSpec>, stored: &JobSpec) -> Arc<JobSpec> {
     let mut kept = JobSpec::clone(spec);
     for (name, container) in kept.containers.iter_mut().filter(|(_, c)| c.pull != ImagePull::Always) {
-        container.digest = stored.containers.get(name).and_then(|old| old.digest.clone());
+        container.digest =
+            stored.containers.get(name).and_then(|old| old.digest.clone()).or(container.digest.take());
     }
-    if kept.runs_like(stored) { Arc::new(kept) } else { spec.clone() }
+    if satisfies(stored, &kept) { Arc::new(kept) } else { spec.clone() }
+}
+
+/// Whether tasks of `running` may stay under `spec`. Pinning an image that had no digest affects only new tasks.
+fn satisfies(running: &JobSpec, spec: &JobSpec) -> bool {
+    let mut pinned = running.clone();
+    for (name, container) in &mut pinned.containers {
+        if container.digest.is_none() && container.pull != ImagePull::Always {
+            container.digest = spec.containers.get(name).and_then(|new| new.digest.clone());
+        }
+    }
+    pinned.runs_like(spec)
 }
 
 /// Checks a valid spec against the cluster, and makes it the job's newest version.
@@ -81,7 +93,7 @@ pub(crate) fn submit(
         tx.state.check_dependencies(spec)?;
     }
     let all = matches!(cause, Cause::Redeploy(_));
-    if all || old.spec().is_none_or(|stored| !spec.runs_like(stored)) {
+    if all || old.spec().is_none_or(|stored| !satisfies(stored, spec)) {
         overlap::check(tx.state, old, spec, all, has_canaries(old, spec, cause))?;
     }
     Ok(commit(tx, old, spec, cause))
@@ -109,13 +121,13 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
     let constrained = spec.placement.constraints != stored.placement.constraints;
     let replaces = matches!(cause, Cause::Redeploy(_) | Cause::Rollback { .. })
-        || !spec.runs_like(stored)
+        || !satisfies(stored, spec)
         || (batch && stopped)
         || (ended && spec.kind != stored.kind)
         || (old.status == JobStatus::Failed && (constrained || spec.reschedule != stored.reschedule));
     if replaces {
         let reusable = !batch && !matches!(cause, Cause::Redeploy(_));
-        let alike = job.specs.range(..version).filter(|(_, other)| reusable && other.runs_like(spec));
+        let alike = job.specs.range(..version).filter(|(_, other)| reusable && satisfies(other, spec));
         (job.same_since, job.also_current) = (version, alike.map(|(version, _)| *version).collect());
         if batch {
             (job.succeeded, job.failed) = (0, 0);

@@ -230,3 +230,13 @@ fn an_overlap_that_can_never_fit_is_refused() {
     next.job_options.on_node_loss.get_or_insert_default().single_instance = true;
     assert!(s.refused(apply(next)).contains("singleInstance forbids"));
 }
+
+#[test]
+fn a_late_digest_is_stored_without_replacing_tasks() {
+    let (mut s, mut spec) = (Scenario::new(1, service(1)), service(2));
+    let first = s.ids()[0];
+    spec.containers.values_mut().for_each(|c| c.digest = Some(format!("sha256:{:064}", 7)));
+    s.run(apply(spec.clone()), 30);
+    assert_eq!(**s.cluster.lab.job_record(s.job).unwrap().spec().unwrap(), spec);
+    assert_eq!(s.ids()[0], first);
+}

@@ -24,6 +24,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 const INTERVAL: Duration = Duration::from_millis(200);
 /// The agents give up on their engine sooner than by default.
 const SETTINGS: &str = "\n[docker]\noutage_grace = \"10s\"\n";
+/// What `node ls` says about a dead and a frozen engine.
+const REASONS: [&str; 2] = ["the Docker engine is", "the docker runtime does not respond"];
 /// The agents' hosts, and whether their engines have live-restore.
 const HOSTS: [(&str, bool); 2] = [("n1", false), ("n2", true)];
 
@@ -38,7 +40,12 @@ pub async fn drill(cluster: &mut Cluster, term: &Term) -> Result<Vec<Violation>>
     let mut violations = Vec::new();
     // An outage moves all replicas to the other host, whose turn is next.
     for signal in [Signal::SIGTERM, Signal::SIGKILL, Signal::SIGSTOP] {
-        for (host, live_restore) in HOSTS {
+        let mut hosts = HOSTS;
+        // A slow restart can have moved them too.
+        if cluster.bed()?.engine(hosts[0].0)?.socket.containers().await?.is_empty() {
+            hosts.reverse();
+        }
+        for (host, live_restore) in hosts {
             let (own, others): (Vec<_>, Vec<_>) =
                 cluster.engines().into_iter().partition(|engine| engine.host == host);
             let affected = replicas::containers(&own).await?.len();
@@ -125,7 +132,9 @@ async fn resume(
 async fn reported(cli: &Cli, host: &str, down: bool) -> Result<()> {
     until(&format!("node ls to show the state of {host}'s engine"), LIMIT, async || {
         let table = cli.run(&["node", "ls"]).await?;
-        if table.lines().any(|line| line.contains(host) && line.contains("Docker engine")) == down {
+        if table.lines().any(|line| line.contains(host) && REASONS.iter().any(|reason| line.contains(reason)))
+            == down
+        {
             return Ok(Poll::Done(()));
         }
         Clock::system().sleep(INTERVAL).await;

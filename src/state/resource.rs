@@ -19,10 +19,12 @@ pub trait Resource: Message + Default + Debug + PartialEq + 'static {
     fn key(&self) -> String;
 }
 
+type Decode = fn(&[u8]) -> Result<Arc<dyn Erased>, DecodeError>;
+
 /// The decoder of one [`Resource`].
 pub(crate) struct Kind {
     number: u32,
-    decode: fn(&[u8]) -> Result<Arc<dyn Erased>, DecodeError>,
+    decode: Decode,
 }
 
 impl Kind {

@@ -343,7 +343,7 @@ impl JobService for JobApi {
                 .plan_job(request)
                 .await
         };
-        self.router.write(request, local, forward).await
+        Box::pin(self.router.write(request, local, forward)).await
     }
 
     async fn apply_job(
@@ -354,7 +354,7 @@ impl JobService for JobApi {
         let local = |body| self.apply(body);
         let forward = async |channel, request| JobServiceClient::new(channel).apply_job(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, local, forward).await.map_err(with_request_id(id))
+        Box::pin(self.router.write(request, local, forward)).await.map_err(with_request_id(id))
     }
 
     async fn get_job(

@@ -27,6 +27,9 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("agent", "FetchSecretsResponse"),
     ("agent", "ResolveOrder"),
     ("raft", "FetchKeyResponse"),
+    ("api", "CreateTokenResponse"),
+    ("api", "CreateJoinTokenResponse"),
+    ("ca", "JoinRequest"),
 ];
 
 fn main() -> Result<()> {

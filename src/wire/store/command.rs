@@ -21,13 +21,11 @@ pub(super) fn encode(command: &Command) -> Vec<u8> {
             expect: revision(*expect),
         }
         .encode_to_vec(),
-        C::DeleteJob { namespace, name, purge, expect } => pb::DeleteJob {
-            namespace: text(namespace),
-            name: text(name),
-            purge: *purge,
-            expect: revision(*expect),
+        C::DeleteJob { namespace, name, purge, expect } => {
+            let expect = revision(*expect);
+            pb::DeleteJob { namespace: text(namespace), name: text(name), purge: *purge, expect }
+                .encode_to_vec()
         }
-        .encode_to_vec(),
         C::SetJobStatus { job, version, status } => {
             let status = number::<pb::JobStatus, _>(*status);
             pb::SetJobStatus { job: job.0, version: version.0, status }.encode_to_vec()

@@ -182,7 +182,6 @@ async fn one_trace_goes_from_the_callers_span_to_the_running_task() {
         prefix: "n".to_owned(),
         managers: managers.iter().map(|manager| manager.addresses().agents.to_string()).collect(),
         security: Security::PlaintextLoopback,
-        secrets_dir: None,
         capacity: Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
         labels: BTreeMap::new(),
     };

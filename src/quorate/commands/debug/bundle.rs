@@ -144,8 +144,10 @@ impl Bundle {
         let reported = usage.as_ref().map(|usage| usage.nodes.clone()).unwrap_or_default();
         self.document("usage.json", usage.map_err(Failure::from));
         let mut addresses: Vec<(String, String)> = Vec::new();
-        for node in reported.iter().filter(|node| !node.admin_address.is_empty()) {
-            if context.security.tls().is_some() {
+        // With TLS the leader relays the requests, so an agent needs no admin port.
+        let relayed = context.security.tls().is_some();
+        for node in reported.iter().filter(|node| relayed || !node.admin_address.is_empty()) {
+            if relayed {
                 addresses.push((format!("node/{}", node.node), node.node.clone()));
                 continue;
             }

@@ -34,7 +34,7 @@ fn read(folder: &Path, product: &mut String, tests: &mut String) -> io::Result<(
         };
         // The catalogue names every reason; only where it turns refusals into errors does it give one.
         let own = match own.split_once("impl From<Rejection> for ApiError") {
-            Some((_, giving)) => giving,
+            Some((_, giving)) => &giving.replace("=> Self::", "=> Reason::"),
             None => own,
         };
         product.push_str(own);

@@ -36,7 +36,7 @@ impl PrivateKey {
     /// # Errors
     /// The system has no randomness.
     pub fn generate() -> Result<Self, PkiError> {
-        Ok(Self(KeyPair::generate()?))
+        Ok(Self(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?))
     }
 
     /// Reads a PKCS #8 key.
@@ -232,4 +232,15 @@ fn params(unit: &str, name: &str, now: Timestamp, lifetime: Duration) -> Result<
     params.distinguished_name.push(DnType::OrganizationalUnitName, unit);
     params.distinguished_name.push(DnType::CommonName, name);
     Ok(params)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn handshakes_use_the_curves_that_ring_accelerates() {
+        assert_eq!(PrivateKey::generate().unwrap().0.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        assert_eq!(crate::verify::PROVIDER.kx_groups[0].name(), rustls::NamedGroup::X25519);
+    }
 }

@@ -23,8 +23,12 @@ use rustls::{
 use crate::{Certificate, MANAGER_NAME, PkiError, certificate::parse_pem};
 
 #[allow(deprecated, reason = "ring lacks post-quantum key exchange, a limit that docs/security.md states")]
-pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
+pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    use rustls::crypto::ring::{default_provider, kx_group};
+    // The default prefers P-384, which ring computes slowly enough to delay a failover.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..default_provider() })
+});
 
 /// A set of trusted roots.
 #[derive(Debug)]

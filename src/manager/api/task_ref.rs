@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_model::{Invalid, Job, Slot, Task, TaskId};
+use quorate_model::{Invalid, Job, Slot, SlotRole, Task, TaskId};
 use quorate_state::State;
 use quorate_wire::{
     api::namespace,
@@ -11,13 +11,15 @@ use quorate_wire::{
 
 use crate::api::{invalid, jobs, name};
 
-/// Resolves a task reference. A slot resolves to its newest task.
+/// Resolves a task reference. A slot resolves to its newest primary task, not to a canary or a discarded successor.
 ///
 /// # Errors
 /// `ARGUMENT_INVALID` for a malformed reference, `JOB_NOT_FOUND` or `TASK_NOT_FOUND`.
 pub(crate) fn find_task(view: &State, text: &str) -> Result<Arc<Task>, ApiError> {
     let found = match slot_of(view, text)? {
-        Some((job, slot)) => view.tasks_of_slot(job.id, slot).next_back(),
+        Some((job, slot)) => {
+            view.tasks_of_slot(job.id, slot).max_by_key(|task| task.tracking.role == SlotRole::Primary)
+        }
         None => view.task(text.parse::<TaskId>().map_err(|_| no_reference(text))?),
     };
     found.cloned().ok_or_else(|| task_not_found(text))

@@ -125,6 +125,10 @@ fn a_canary_waits_for_promotion_and_versions_can_be_compared_and_restored() {
     cluster.run(0, &[&web(GOOD, QUICK)], &[]);
     let canary = web("exec sleep 301", "canary: 1, minHealthy: 100ms");
     cluster.run(0, &[&canary], &["1/1 canaries healthy", "quorate deployment promote default/web"]);
+    for slot in 0..2 {
+        let replica = cluster.json(&format!("task inspect 'web[{slot}]'"));
+        assert_eq!(replica["task"]["jobVersion"], 1, "a slot names its replica, not a canary");
+    }
     cluster.expect(7, "deployment promote web@1", &["version 2"]);
     cluster.expect(0, "deployment promote web@2", &["2/2"]);
     assert_eq!(cluster.column("web", "version"), "2 2");

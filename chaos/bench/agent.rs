@@ -25,11 +25,16 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     .await?;
     term.heading(&format!("Resident memory of an agent after {} s without tasks", plan.window.as_secs()));
     for (mode, mut cluster) in [("plaintext", plain), ("mtls", mtls)] {
-        let memory = Usage::of(cluster.process("n1")?.pid().context("the agent does not run")?)?.memory;
+        let pid = cluster.process("n1")?.pid().context("the agent does not run")?;
+        let [memory, anonymous] =
+            [Usage::of(pid)?.memory, Usage::anonymous_memory(pid)?].map(|bytes| bytes as f64 / 1e6);
         let nodes = cluster.managers[0].api.nodes().await?;
         let node = nodes.into_iter().find(|node| node.name == "n1").context("the agent is not a node")?;
         let runtimes: Vec<String> = node.runtimes.into_keys().collect();
-        term.quote(&format!("{mode:<9}  {:.1} MB (runtimes: {})", memory as f64 / 1e6, runtimes.join(", ")));
+        term.quote(&format!(
+            "{mode:<9}  {memory:.1} MB, {anonymous:.1} MB of it anonymous (runtimes: {})",
+            runtimes.join(", ")
+        ));
         cluster.stop().await?;
     }
     Ok(())

@@ -36,6 +36,15 @@ impl Usage {
         Ok(Self { cpu, memory: memory << 10, written })
     }
 
+    /// The bytes of a process's resident memory that no file backs.
+    ///
+    /// # Errors
+    /// The process does not exist.
+    pub fn anonymous_memory(pid: u32) -> Result<u64> {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+        Ok(field(&status, "RssAnon:").context("cannot parse /proc/PID/status")? << 10)
+    }
+
     /// Share of one core since `before`, in percent.
     #[must_use]
     pub fn percent_since(&self, before: &Self, span: Duration) -> f64 {

@@ -16,6 +16,8 @@ pub const RENEWAL_POLL: Duration = Duration::from_secs(10);
 /// How much longer the response may take.
 const MARGIN: Duration = Duration::from_secs(5);
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(20), Duration::from_secs(2));
+/// The pause after a working connection fails, so that new handshakes do not compete with an election.
+const AFTER_LOSS: Duration = Duration::from_millis(200);
 /// Consecutive failures between warnings.
 const WARN_EVERY: u32 = 60;
 /// How often the operator's API certificate is read again.
@@ -54,10 +56,17 @@ impl Tls {
             turn += 1;
             let address =
                 next.take().or_else(|| all.get(turn % all.len().max(1)).cloned()).unwrap_or_default();
+            let mut settled = false;
             let result = tokio::select! {
-                result = self.poll(&address, &mut revision, || delays.reset()) => result,
+                result = self.poll(&address, &mut revision, || settled = true) => result,
                 _ = local.changed() => Ok(None),
             };
+            if settled {
+                delays.reset();
+                if matches!(result, Err(PkiError::Unavailable(_))) {
+                    tokio::time::sleep(AFTER_LOSS).await;
+                }
+            }
             match result {
                 Ok(address) => next = address,
                 Err(PkiError::Refused(reason)) => {

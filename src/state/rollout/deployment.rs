@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::{
-    Job, JobId, JobSpec, JobVersion, Task, TaskState,
+    Job, JobId, JobKind, JobSpec, JobVersion, Task, TaskState,
     task::{MAX_REASON, cut},
     update::OnFailure,
 };
@@ -78,7 +78,11 @@ pub(crate) fn start(tx: &mut Transaction<'_>, job: &Job, start: Start) {
         cancel(tx, job, &format!("superseded by version {}", job.version));
         prune(tx, job, KEPT - 1);
     }
-    tx.put(new(tx, job, start));
+    let deployment = new(tx, job, start);
+    // A new service without replicas has nothing to assess, which saves the leader a second write.
+    let idle = job.spec().is_some_and(|spec| spec.kind == JobKind::Service { replicas: 0 });
+    let status = if idle && job.version == JobVersion(1) { Status::Successful } else { Status::Running };
+    write(tx, deployment, status);
 }
 
 fn new(tx: &Transaction<'_>, job: &Job, start: Start) -> Deployment {

@@ -205,3 +205,12 @@ fn a_digest_that_managers_filled_in_makes_no_new_version_unless_the_image_is_pul
         assert_eq!(record(&lab, JobId(0)).version, JobVersion(version), "{pull:?}");
     }
 }
+
+#[test]
+fn a_new_service_without_replicas_is_deployed_by_its_own_write() {
+    let mut lab = Lab::newest();
+    for (job, replicas, status) in [("idle", 0, "successful"), ("busy", 1, "running")] {
+        let id = lab.job(JobSpec { name: name(job), ..service(replicas) }).unwrap();
+        assert_eq!(lab.state.deployment(&record(&lab, id)).unwrap().status().as_str(), status);
+    }
+}

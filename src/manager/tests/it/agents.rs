@@ -21,6 +21,8 @@ const RUNNING: u32 = 512;
 pub(crate) struct Agent {
     pub(crate) say: mpsc::Sender<pb::SessionRequest>,
     hear: Streaming<pb::SessionResponse>,
+    address: String,
+    hello: pb::Hello,
 }
 
 pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
@@ -48,12 +50,17 @@ pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
 
 impl Agent {
     pub(crate) async fn dial(cluster: &Cluster, manager: usize, hello: pb::Hello) -> Self {
-        let mut client =
-            AgentServiceClient::new(channel(&cluster.members[manager].addresses.agents.to_string()));
+        Self::connect(cluster.members[manager].addresses.agents.to_string(), hello).await
+    }
+
+    async fn connect(address: String, hello: pb::Hello) -> Self {
+        let mut client = AgentServiceClient::new(channel(&address));
         let (say, said) = mpsc::channel(16);
-        say.send(pb::SessionRequest { body: Some(session_request::Body::Hello(hello)) }).await.unwrap();
+        say.send(pb::SessionRequest { body: Some(session_request::Body::Hello(hello.clone())) })
+            .await
+            .unwrap();
         let hear = client.session(ReceiverStream::new(said)).await.unwrap().into_inner();
-        Self { say, hear }
+        Self { say, hear, address, hello }
     }
 
     pub(crate) async fn next(&mut self) -> Body {
@@ -67,7 +74,16 @@ impl Agent {
 
     /// Welcome and the complete set.
     pub(crate) async fn opened(&mut self) -> (pb::Welcome, pb::AssignmentSet) {
-        let Body::Welcome(welcome) = self.next().await else { panic!("no welcome") };
+        let welcome = until("a welcome", async || match self.next().await {
+            Body::Welcome(welcome) => Some(welcome),
+            // A new leader redirects until its dispatcher has started. A standby stream must not need that.
+            Body::Redirect(_) if !self.hello.standby => {
+                *self = Self::connect(self.address.clone(), self.hello.clone()).await;
+                None
+            }
+            other => panic!("no welcome: {other:?}"),
+        })
+        .await;
         let Body::Complete(set) = self.next().await else { panic!("no complete set") };
         (welcome, set)
     }

@@ -121,3 +121,19 @@ tests:
           - { labels: '{alertname="QuorateQuorumAtRisk", instance="bad"}', value: 1 }
           - { labels: '{alertname="QuorateCommitSlow", instance="bad"}', value: 1 }
           - { labels: '{alertname="QuorateFsyncSlow", instance="bad"}', value: 1 }
+
+  - name: a hung backup is overdue without having failed
+    interval: 1m
+    input_series:
+      - { series: 'quorate_backup_age_seconds{instance="hung"}', values: 7200+60x15 }
+      - { series: 'quorate_backup_age_seconds{instance="failed"}', values: 3600+60x15 }
+      - { series: 'quorate_backup_interval_seconds{instance="hung"}', values: 3600x15 }
+      - { series: 'quorate_backup_interval_seconds{instance="failed"}', values: 3600x15 }
+      - { series: 'quorate_backup_failing{instance="hung"}', values: 0x15 }
+      - { series: 'quorate_backup_failing{instance="failed"}', values: 1x15 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - { labels: '{alertname="QuorateBackupStale", instance="hung"}', value: 1 }
+          - { labels: '{alertname="QuorateBackupFailed", instance="failed"}', value: 1 }

@@ -121,3 +121,16 @@ groups:
         annotations:
           summary: "A certificate expires within 7 days"
           description: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} is about to expire. For node, check the log for renewal errors; for ca, run 'quorate cluster ca rotate'; for api, replace the file."
+      - alert: QuorateBackupFailed
+        expr: quorate_backup_failing == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "A scheduled backup failed"
+          description: "The latest backup of {{ $labels.instance }} failed; older ones are kept. Run 'quorate cluster status' for the cause."
+      - alert: QuorateBackupStale
+        expr: quorate_backup_age_seconds > 2 * quorate_backup_interval_seconds
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups are overdue"
+          description: "The newest backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old. Check that it has a quorum and that its backup directory responds."

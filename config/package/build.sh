@@ -1,0 +1,73 @@
+#!/usr/bin/env bash
+# Builds a Debian package, a tarball and their checksums: config/package/build.sh [DIRECTORY]
+# QUORATE names a prebuilt executable. REVISION and MAINTAINER set those fields of the package.
+set -euo pipefail
+# shellcheck source=chaos/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../../chaos/lib.sh"
+umask 022
+
+have dpkg-shlibdeps || apt_install dpkg-dev || fail "packaging needs dpkg-dev: run this on Debian or Ubuntu"
+need_programs
+quorate=${QUORATE:-$TARGET/release/quorate}
+out=$(realpath -m "${1:-$TARGET/dist}")
+version=$("$quorate" --version | cut -d' ' -f2)
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git -C "$ROOT" log -1 --format=%ct 2>/dev/null || date +%s)}
+export SOURCE_DATE_EPOCH
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+usr=$work/debian/quorate/usr
+mkdir -p "$out"
+
+# The files of both packages, laid out for /usr or /usr/local.
+install -D "$quorate" "$usr/bin/quorate"
+"$quorate" man "$usr/share/man/man1"
+for page in "$usr"/share/man/man1/*.[2-9]; do
+    [[ -e $page ]] || continue
+    mkdir -p "$usr/share/man/man${page##*.}"
+    mv "$page" "$usr/share/man/man${page##*.}"
+done
+gzip -9nr "$usr/share/man"
+mkdir -p "$usr"/share/{bash-completion/completions,zsh/site-functions,fish/vendor_completions.d,doc/quorate}
+"$quorate" completion bash >"$usr/share/bash-completion/completions/quorate"
+"$quorate" completion zsh >"$usr/share/zsh/site-functions/_quorate"
+"$quorate" completion fish >"$usr/share/fish/vendor_completions.d/quorate.fish"
+cp -r "$ROOT"/{README.md,LICENSE-APACHE,LICENSE-MIT,docs,config} "$usr/share/doc/quorate"
+rm -r "$usr/share/doc/quorate/config/package"
+
+name=quorate-$version-linux-$(uname -m)
+tar --create --gzip --file "$out/$name.tar.gz" --sort=name --owner=0 --group=0 --numeric-owner \
+    --mtime="@$SOURCE_DATE_EPOCH" --transform "s,^,$name/," --directory "$usr" bin share
+
+root=$work/debian/quorate
+mv "$usr"/share/zsh/{site-functions,vendor-completions}
+install -D -m 644 -t "$root/lib/systemd/system" "$ROOT"/config/systemd/*.service
+cat "$ROOT"/LICENSE-{MIT,APACHE} >"$usr/share/doc/quorate/copyright"
+for script in postinst prerm postrm; do
+    install -D "$ROOT/config/package/$script.sh" "$root/DEBIAN/$script"
+done
+(cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
+touch "$work/debian/control"
+libraries=$(cd "$work" && dpkg-shlibdeps -O "$usr/bin/quorate")
+architecture=$(dpkg --print-architecture)
+# In Debian's ordering, a tilde marks a pre-release.
+release=${version/-/\~}-${REVISION:-1}
+cat >"$root/DEBIAN/control" <<EOF
+Package: quorate
+Version: $release
+Architecture: $architecture
+Maintainer: ${MAINTAINER:-The Quorate contributors}
+Installed-Size: $(du -sk --apparent-size "$root" | cut -f1)
+Depends: ${libraries#shlibs:Depends=}, conntrack, e2fsprogs, iproute2, iptables, nftables, passwd
+Recommends: ca-certificates, docker.io | docker-ce | moby-engine
+Suggests: wireguard-tools
+Section: admin
+Priority: optional
+Description: highly available container orchestrator
+ Quorate runs Compose applications and jobs on a cluster of machines. One
+ executable contains the manager, the agent, the web UI and the client.
+EOF
+deb=quorate_${release}_$architecture.deb
+dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out/$deb" >/dev/null
+
+(cd "$out" && sha256sum "$deb" "$name.tar.gz" >SHA256SUMS)
+printf '%s\n' "$out"/{"$deb","$name.tar.gz",SHA256SUMS}

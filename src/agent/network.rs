@@ -1,0 +1,155 @@
+//! The agent's side of the data plane: follows the network map, runs what the cluster's mode needs, and attaches tasks.
+
+mod feed;
+mod mode;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use quorate_base::{TaskGroup, TaskKind};
+use quorate_model::TaskId;
+use quorate_network::daemon::{self, Supervisor};
+use quorate_network::{Desired, Status, host};
+use quorate_telemetry::logging::{self, Format, Identity, LogConfig};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::config::{AgentConfig, ShimCommand, Storage};
+use crate::session::SessionState;
+
+/// The shim's flag that selects the network daemon.
+pub(crate) const FLAG: &str = "--network";
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a withdrawal waits without a leader. This outlasts an election.
+const LEADERLESS_WAIT: Duration = Duration::from_secs(3);
+
+/// The agent's network settings. The default takes no part in cluster networking.
+#[derive(Debug, Clone, Default)]
+pub struct NetworkConfig {
+    /// Whether the agent follows the network map.
+    pub enabled: bool,
+    /// Starts the network daemon, which overlay mode needs.
+    pub daemon: Option<ShimCommand>,
+    /// Whether this agent serves ingress ports and the gateway in bridge mode.
+    pub proxy: bool,
+    /// The data plane's settings.
+    pub node: quorate_network::Config,
+}
+
+impl NetworkConfig {
+    /// The settings of an agent that supports bridge mode only.
+    #[must_use]
+    pub fn in_process(proxy: bool) -> Self {
+        Self { enabled: true, proxy, ..Self::default() }
+    }
+}
+
+/// A handle to the node's data plane.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Network {
+    desired: watch::Sender<Desired>,
+    status: watch::Sender<Status>,
+    /// The tasks whose withdrawal is awaited.
+    withdrawing: watch::Sender<BTreeSet<u64>>,
+    /// Whether a leader is sending the map.
+    following: watch::Sender<bool>,
+}
+
+impl Network {
+    /// Resumes from the saved map, and follows the session's leader.
+    pub(crate) fn start(
+        &self,
+        config: &AgentConfig,
+        agent_id: &str,
+        session: watch::Receiver<SessionState>,
+        tasks: &TaskGroup,
+    ) {
+        let NetworkConfig { enabled, daemon, proxy, node } = config.network.clone();
+        let supervisor = match (daemon, &config.storage) {
+            (Some(ShimCommand { program, mut args }), Storage::Directory(dir)) => {
+                args.push(FLAG.to_owned());
+                Some(Supervisor { dir: dir.join(daemon::DIRECTORY), program, args })
+            }
+            _ => None,
+        };
+        if !enabled {
+            self.status.send_modify(|status| status.problem = Some("network.enabled is false".to_owned()));
+            if let Some(Supervisor { dir, .. }) = supervisor {
+                tasks.spawn(TaskKind::best_effort("network"), async move { daemon::remove(&dir).await });
+            }
+            return;
+        }
+        let mut desired = supervisor.as_ref().and_then(|own| daemon::load(&own.dir)).unwrap_or_default();
+        (desired.node.name, desired.node.config) = (config.node.to_string(), node);
+        if let Ok(executable) = std::fs::metadata("/proc/self/exe") {
+            desired.node.build = format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
+        }
+        self.desired.send_replace(desired);
+        let feed = feed::Feed { network: self.clone(), security: config.security.clone(), agent_id: agent_id.to_owned() };
+        let modes = mode::Modes { network: self.clone(), supervisor, proxy, tasks: tasks.clone() };
+        tasks.spawn(TaskKind::critical("network"), async move {
+            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()));
+            Ok::<_, Infallible>(())
+        });
+    }
+
+    /// Connects the network namespace of `pid`, once the node has rules for the task. `dns` replaces the node's servers
+    /// for external names. Idempotent.
+    pub(crate) async fn attach(&self, address: Ipv4Addr, pid: u32, dns: Vec<IpAddr>) -> Result<(), String> {
+        self.desired.send_if_modified(|desired| {
+            let all = &mut desired.node.task_dns;
+            if dns.is_empty() { all.remove(&address).is_some() } else { all.insert(address, dns.clone()) != Some(dns) }
+        });
+        if host::is_attached(pid) {
+            return Ok(());
+        }
+        let mut changes = self.status.subscribe();
+        let _in_time = timeout(ATTACH_TIMEOUT, changes.wait_for(|now| now.tasks.contains_key(&address))).await.is_ok();
+        let mut status = changes.borrow().clone();
+        match (status.tasks.remove(&address), status.gateway) {
+            (Some(None), Some(gateway)) => Box::pin(host::attach(pid, address, gateway, status.mtu)).await,
+            (Some(Some(error)), _) => Err(error),
+            _ => Err(status.problem.unwrap_or_else(|| format!("the node's network map does not list {address} yet"))),
+        }
+    }
+
+    /// Waits until no live node sends new traffic to the task or has a gateway request to it, for at most `limit`.
+    pub(crate) async fn withdrawn(&self, task: TaskId, limit: Duration) {
+        if !self.desired.borrow().map.endpoints.contains_key(&task.0) {
+            return;
+        }
+        self.withdrawing.send_if_modified(|tasks| tasks.insert(task.0));
+        let (mut pending, mut following) = (self.withdrawing.subscribe(), self.following.subscribe());
+        let leaderless = async {
+            while timeout(LEADERLESS_WAIT, following.wait_for(|now| *now)).await.is_ok() {
+                let _lost = following.wait_for(|now| !*now).await.is_ok();
+            }
+        };
+        let confirmed = async { timeout(limit, pending.wait_for(|tasks| !tasks.contains(&task.0))).await.is_ok() };
+        tokio::select! {
+            _ = confirmed => {}
+            () = leaderless => {}
+        }
+        if self.withdrawing.send_if_modified(|tasks| tasks.remove(&task.0)) {
+            tracing::warn!(%task, "stopping the task before every node has confirmed its withdrawal");
+        }
+    }
+}
+
+/// The entry point of the network daemon.
+pub(crate) fn daemon_main(dir: &Path) -> ExitCode {
+    let filter = std::env::var("QUORATE_AGENT_LOG__LEVEL").unwrap_or_else(|_| "info".to_owned());
+    let _log = logging::init(LogConfig { filter, format: Format::Text, identity: Identity::Anonymous });
+    match daemon::main(dir) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!(%error, "the network daemon failed");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The network map's stream from the leader.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_base::Backoff;
+use quorate_pki::{Profile, Security};
+use quorate_wire::agent::network_map_service_client::NetworkMapServiceClient;
+use quorate_wire::agent::sync_network_request::Body as Request;
+use quorate_wire::agent::sync_network_response::Body as Response;
+use quorate_wire::agent::{NetworkAnnouncement, NetworkApplied, NetworkHello, SyncNetworkRequest};
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status};
+
+use super::Network;
+use crate::session::{SessionState, innermost};
+
+const RETRY: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(3));
+const MAX_BYTES: usize = 128 << 20;
+
+pub(super) struct Feed {
+    pub(super) network: Network,
+    pub(super) security: Security,
+    pub(super) agent_id: String,
+}
+
+impl Feed {
+    /// Keeps a stream open to the leader of each session.
+    pub(super) async fn run(&self, mut session: watch::Receiver<SessionState>) {
+        loop {
+            let state = session.borrow_and_update().clone();
+            let follow = async {
+                if let SessionState::Connected { address, .. } = &state {
+                    self.follow(address).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                () = follow => {}
+                changed = session.changed() => if changed.is_err() { return },
+            }
+            self.network.following.send_replace(false);
+        }
+    }
+
+    /// Returns if the leader is of a release without networks.
+    async fn follow(&self, address: &str) {
+        let mut failures = 0;
+        loop {
+            match Box::pin(self.stream(address)).await {
+                Err(status) if status.code() == Code::Unimplemented => return,
+                // Earlier failures are normal while leadership moves.
+                Err(status) if failures == 6 => tracing::warn!(address, error = status.message(), "no network map"),
+                _ => {}
+            }
+            failures = if self.network.following.send_replace(false) { 0 } else { failures + 1 };
+            tokio::time::sleep(RETRY.nominal(failures)).await;
+        }
+    }
+
+    async fn stream(&self, address: &str) -> Result<(), Status> {
+        let dialer = self.security.dialer(Profile::Agent, address).map_err(|error| Status::internal(error.to_string()))?;
+        let channel = dialer.connect().await.map_err(|error| Status::unavailable(innermost(&error)))?;
+        let resolved = tokio::net::lookup_host(address).await.into_iter().flatten();
+        let manager = resolved.map(|found| found.ip()).min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
+        // Kept once known, so that the data interface does not change with the leader.
+        self.network.desired.send_if_modified(|desired| {
+            desired.node.manager.is_none_or(|ip| ip.is_loopback())
+                && std::mem::replace(&mut desired.node.manager, manager) != manager
+        });
+        let (outbound, requests) = mpsc::channel(16);
+        let receive = async {
+            let mut client = NetworkMapServiceClient::new(channel).max_decoding_message_size(MAX_BYTES);
+            let mut inbound = client.sync_network(ReceiverStream::new(requests)).await?.into_inner();
+            while let Some(response) = inbound.message().await? {
+                response.body.into_iter().for_each(|body| self.accept(body));
+            }
+            Ok(())
+        };
+        tokio::select! {
+            result = receive => result,
+            Some(()) = self.report(outbound) => Ok(()),
+        }
+    }
+
+    fn accept(&self, response: Response) {
+        let Network { desired, withdrawing, following, .. } = &self.network;
+        match response {
+            Response::Complete(map) => {
+                desired.send_modify(|desired| desired.map = Arc::new(map));
+                following.send_replace(true);
+            }
+            Response::Update(update) => desired.send_modify(|desired| Arc::make_mut(&mut desired.map).apply(update)),
+            Response::Tls(tls) => desired.send_modify(|desired| desired.set_tls(tls)),
+            Response::Withdrawn(task) => drop(withdrawing.send_if_modified(|tasks| tasks.remove(&task))),
+        }
+    }
+
+    /// Sends the hello, then whatever changes. Returns `None` when the stream has ended.
+    async fn report(&self, outbound: mpsc::Sender<SyncNetworkRequest>) -> Option<()> {
+        let send = |body| outbound.send(SyncNetworkRequest { body: Some(body) });
+        send(self.hello()).await.ok()?;
+        self.network.following.subscribe().wait_for(|now| *now).await.ok()?;
+        let (mut status, mut withdrawing) = (self.network.status.subscribe(), self.network.withdrawing.subscribe());
+        let (mut sent, mut asked) = ([None, None], BTreeSet::new());
+        loop {
+            let current = status.borrow_and_update().clone();
+            for (report, last) in self.reports(current).into_iter().zip(&mut sent) {
+                if std::mem::replace(last, report.clone()) != report
+                    && let Some(report) = report
+                {
+                    send(report).await.ok()?;
+                }
+            }
+            let pending = withdrawing.borrow_and_update().clone();
+            for task in &pending - &asked {
+                send(Request::AwaitWithdrawal(task)).await.ok()?;
+            }
+            asked = pending;
+            tokio::select! {
+                _ = status.changed() => {}
+                _ = withdrawing.changed() => {}
+            }
+        }
+    }
+
+    fn hello(&self) -> Request {
+        let desired = self.network.desired.borrow();
+        let (node, agent_id) = (desired.node.name.clone(), self.agent_id.clone());
+        Request::Hello(NetworkHello { node, agent_id, epoch: desired.map.epoch, revision: desired.map.revision })
+    }
+
+    fn reports(&self, status: quorate_network::Status) -> [Option<Request>; 2] {
+        let announcement = (status.address.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
+            address: status.address.map(|address| address.to_string()).unwrap_or_default(),
+            wireguard_key: status.wireguard_key,
+            problem: status.problem.unwrap_or_default(),
+        });
+        let applied = status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.epoch);
+        let applied = applied.map(|(_, revision)| NetworkApplied { revision, draining: Vec::from_iter(status.draining) });
+        [announcement.map(Request::Announce), applied.map(Request::Applied)]
+    }
+}

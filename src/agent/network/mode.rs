@@ -1,0 +1,65 @@
+//! Runs the data plane that the cluster's network mode needs.
+
+use quorate_base::TaskGroup;
+use quorate_network::daemon::{self, Supervisor};
+use quorate_network::{DataPlane, Desired, Status};
+use quorate_wire::common::NetworkSettings;
+
+use super::Network;
+
+pub(super) struct Modes {
+    pub(super) network: Network,
+    pub(super) supervisor: Option<Supervisor>,
+    pub(super) proxy: bool,
+    pub(super) tasks: TaskGroup,
+}
+
+impl Modes {
+    pub(super) async fn run(&self) {
+        let mut desired = self.network.desired.subscribe();
+        let mode = |desired: &Desired| desired.map.settings.as_ref().map(|settings| settings.mode.clone());
+        loop {
+            let settings = desired.borrow().map.settings.clone();
+            let current = settings.as_ref().map(|settings| settings.mode.clone());
+            let serve = async {
+                // Until the mode is known, a running daemon is left alone.
+                if let Some(settings) = &settings {
+                    Box::pin(self.serve(settings)).await;
+                }
+                std::future::pending::<()>().await;
+            };
+            tokio::select! {
+                biased;
+                _ = async { desired.wait_for(|now| mode(now) != current).await.is_ok() } => {}
+                () = serve => {}
+            }
+            self.network.status.send_replace(Status::default());
+        }
+    }
+
+    async fn serve(&self, settings: &NetworkSettings) {
+        let (mut desired, status) = (self.network.desired.subscribe(), &self.network.status);
+        match (&self.supervisor, settings.is_overlay()) {
+            (Some(supervisor), true) => return supervisor.run(desired, status).await,
+            (Some(supervisor), false) => {
+                if let Err(error) = daemon::remove(&supervisor.dir).await {
+                    tracing::error!(error, "cannot remove the overlay network from this host");
+                }
+            }
+            (None, true) => {
+                let problem = "this agent supports bridge mode only: set up the node with quorate cluster join";
+                status.send_modify(|status| status.problem = Some(problem.to_owned()));
+            }
+            (None, false) => {}
+        }
+        if settings.is_bridge() && self.proxy {
+            return DataPlane::userspace(status.clone(), &self.tasks).run(desired).await;
+        }
+        // With nothing to program, every map is applied as it arrives.
+        desired.mark_changed();
+        while settings.is_enabled() && desired.changed().await.is_ok() {
+            let map = desired.borrow().map.clone();
+            status.send_modify(|status| status.applied = Some((map.epoch, map.revision)));
+        }
+    }
+}

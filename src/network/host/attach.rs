@@ -1,0 +1,61 @@
+//! Connects a task's network namespace to the node.
+
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::MetadataExt as _;
+
+use nix::sched::{CloneFlags, setns};
+
+use super::command::{batch, run};
+use crate::plan::links::{Route, mac};
+use crate::plan::{rules, task_device};
+
+/// Whether [`attach`] has completed for the namespace of `pid`.
+#[must_use]
+pub fn is_attached(pid: u32) -> bool {
+    let routes = fs::read_to_string(format!("/proc/{pid}/net/route")).unwrap_or_default();
+    routes.lines().any(|route| route.starts_with("eth0\t"))
+}
+
+/// Gives the namespace of `pid` a routed veth pair. The pair and its route disappear with the namespace.
+///
+/// # Errors
+/// The process has ended, or a command failed. Calling it again starts over.
+pub async fn attach(pid: u32, address: Ipv4Addr, gateway: Ipv4Addr, mtu: u32) -> Result<(), String> {
+    let namespace = File::open(format!("/proc/{pid}/ns/net"))
+        .map_err(|error| format!("cannot open the network namespace of process {pid}: {error}"))?;
+    let own = fs::metadata("/proc/thread-self/ns/net").map(|own| own.ino()).ok();
+    if namespace.metadata().map(|other| other.ino()).ok() == own {
+        return Err(format!("process {pid} has no network namespace of its own"));
+    }
+    let (device, host_mac, task_mac) = (task_device(address), mac(gateway), mac(address));
+    if nix::net::if_::if_nametoindex(device.as_str()).is_ok() {
+        // Left by an interrupted attempt, or by a namespace that the kernel is still dismantling.
+        let _gone = run(&format!("ip link delete {device}"), "").await;
+    }
+    let outside = [
+        format!(
+            "link add {device} address {host_mac} mtu {mtu} type veth \
+             peer name eth0 address {task_mac} mtu {mtu} netns {pid}"
+        ),
+        format!("link set {device} up"),
+        Route::to_task(address, gateway).command(),
+    ];
+    batch("ip", &outside).await?;
+    super::on_new_thread(async move {
+        setns(namespace, CloneFlags::CLONE_NEWNET)
+            .map_err(|error| format!("cannot enter the network namespace of process {pid}: {error}"))?;
+        let _without_ipv6 = super::sysctl("ipv6/conf/eth0/disable_ipv6", "1");
+        super::sysctl("ipv4/conf/eth0/route_localnet", "1")?;
+        run("nft -f -", &rules::inside_task(address, gateway)).await?;
+        // The route comes last, because it marks the task as attached. The neighbour entry makes the host's ARP
+        // settings irrelevant.
+        let inside = format!(
+            "link set lo up\naddress add {address}/32 dev eth0\nlink set eth0 up\n\
+             neighbour replace {gateway} lladdr {host_mac} dev eth0 nud permanent\n\
+             route add default via {gateway} dev eth0 onlink\n"
+        );
+        run("ip -batch -", &inside).await.map(drop)
+    })
+    .await
+}

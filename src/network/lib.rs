@@ -1,0 +1,22 @@
+//! A node's data plane: tunnels, balancing, isolation and DNS.
+//!
+//! `plan` turns the network map into rules and routes, without IO. [`host`] applies them. [`DataPlane`] drives both and
+//! serves DNS, published ports and the gateway: inside the agent in bridge mode, and in the [`daemon`] in overlay mode.
+
+pub mod daemon;
+mod dns;
+pub mod doctor;
+pub mod host;
+mod overlay;
+mod plan;
+mod plane;
+mod probe;
+mod proxy;
+mod routes;
+mod socket;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use plane::DataPlane;
+pub use state::{Config, Desired, Node, Status, parse_range};

@@ -1,0 +1,160 @@
+//! Reconciles the host with the overlay: rules, devices, routes and the name server.
+
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use quorate_base::TaskGroup;
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::sync::watch;
+
+use crate::daemon::files::HostClaim;
+use crate::dns::Resolver;
+use crate::host::wireguard::Key;
+use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
+use crate::plan::ports::Ports;
+use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink};
+use crate::socket::spawn;
+use crate::{Desired, Node, Status, probe};
+
+pub(crate) struct Overlay {
+    dir: PathBuf,
+    tasks: TaskGroup,
+    pub(crate) table: nft::Table,
+    claim: Option<HostClaim>,
+    key: Option<Key>,
+    /// The data interface, and the configuration that selected it.
+    uplink: Option<(Node, Uplink)>,
+    /// The ranges that were found not to overlap the host's routes.
+    ranges: Option<[Ipv4Net; 2]>,
+    /// The topology that devices and routes were last reconciled with.
+    linked: Option<Topology>,
+    warnings: Vec<String>,
+    resolver: Arc<Resolver>,
+    servers: Option<(Ipv4Addr, TaskGroup)>,
+    loaded: watch::Sender<conntrack::Loaded>,
+}
+
+impl Overlay {
+    pub(crate) fn new(dir: PathBuf, tasks: &TaskGroup) -> Self {
+        let (loaded, changes) = watch::channel(None);
+        spawn(tasks, "conntrack", conntrack::sweep(changes));
+        Self {
+            dir,
+            tasks: tasks.clone(),
+            table: nft::Table::default(),
+            claim: None,
+            key: None,
+            uplink: None,
+            ranges: None,
+            linked: None,
+            warnings: Vec::new(),
+            resolver: Arc::default(),
+            servers: None,
+            loaded,
+        }
+    }
+
+    /// Applies what has changed, and fills in `status`. With `audit`, also inspects the host for drift.
+    pub(crate) async fn apply(
+        &mut self,
+        desired: &Desired,
+        ports: Ports,
+        audit: bool,
+        status: &mut Status,
+    ) -> Result<(), String> {
+        let own = plan::find_node(&desired.map, &desired.node.name).and_then(|(_, own)| own.subnet.parse().ok());
+        self.resolver.update(desired);
+        if let Some(subnet) = own {
+            // A restarted daemon answers at once. On a new host this fails until the address exists.
+            let _early = self.listen(plan::gateway_of(subnet)).await;
+        }
+        let prepared = Box::pin(self.prepare(desired, audit)).await;
+        status.address = self.uplink.as_ref().map(|(_, uplink)| uplink.announced);
+        status.wireguard_key = self.key.as_ref().map(|key| key.public.clone()).unwrap_or_default();
+        let Some(topology) = Topology::new(desired, prepared?) else { return Ok(()) };
+
+        // The rules come first, so that the tunnel is never open without them.
+        if self.table.load(plan::rules::plan(&topology, &desired.map, &ports)).await? {
+            self.loaded.send_replace(Some(Arc::new((topology.clone(), Arc::clone(&desired.map), ports))));
+        }
+        if audit || self.linked.as_ref() != Some(&topology) {
+            Box::pin(self.link(&topology)).await?;
+        }
+        let gateway = topology.gateway();
+        let listening = self.listen(gateway).await;
+        listening.map_err(|error| format!("cannot listen on {gateway}, ports {DNS_PORT} and {ECHO_PORT}: {error}"))?;
+        for (address, _) in plan::members(&desired.map).filter(|(_, task)| task.node == topology.node) {
+            status.tasks.entry(address).or_default();
+        }
+        (status.gateway, status.mtu) = (Some(gateway), topology.mtu);
+        status.warnings.extend(self.warnings.iter().cloned());
+        Ok(())
+    }
+
+    /// Checks everything that can be checked before the host is changed.
+    async fn prepare(&mut self, desired: &Desired, audit: bool) -> Result<Uplink, String> {
+        let settings = desired.settings();
+        host::prerequisites(&settings)?;
+        let uplink = match self.uplink.take() {
+            Some((node, uplink)) if !audit && node == desired.node => uplink,
+            known => match (uplink::select(&desired.node, &links::list().await?), known) {
+                // Local tasks still need their rules while the interface is down.
+                (Err(_), Some((node, uplink))) if node == desired.node => uplink,
+                (selected, _) => selected?,
+            },
+        };
+        self.uplink = Some((desired.node.clone(), uplink.clone()));
+        let ranges = plan::ranges(&settings)?;
+        if self.ranges != Some(ranges) {
+            host::check_ranges(&settings).await?;
+            self.ranges = Some(ranges);
+        }
+        if self.claim.is_none() {
+            self.claim = Some(HostClaim::take(&self.dir)?);
+        }
+        if settings.is_wireguard() && self.key.is_none() {
+            self.key = Some(Key::open(&self.dir).await?);
+        }
+        Ok(uplink)
+    }
+
+    async fn link(&mut self, topology: &Topology) -> Result<(), String> {
+        let was_linked = self.linked.take().as_ref() == Some(topology);
+        let key = self.key.as_ref().filter(|_| topology.wireguard);
+        let changed = match links::reconcile(topology, key).await {
+            Ok(changed) => changed,
+            // A task's device can vanish between the listing and a command.
+            Err(_) => links::reconcile(topology, key).await?,
+        };
+        if changed {
+            let verb = if was_linked { "repaired" } else { "configured" };
+            tracing::info!(subnet = %topology.subnet, peers = topology.peers.len(), "{verb} devices and routes");
+        }
+        self.warnings = firewall::open().await.err().into_iter().chain(command::locate("conntrack").err()).collect();
+        self.linked = Some(topology.clone());
+        Ok(())
+    }
+
+    async fn listen(&mut self, address: Ipv4Addr) -> std::io::Result<()> {
+        if self.servers.as_ref().is_some_and(|(current, _)| *current == address) {
+            return Ok(());
+        }
+        self.close().await;
+        let (udp, tcp) = (UdpSocket::bind((address, DNS_PORT)).await?, TcpListener::bind((address, DNS_PORT)).await?);
+        let (echo, group) = (UdpSocket::bind((address, ECHO_PORT)).await?, self.tasks.child("servers"));
+        self.resolver.serve(udp, tcp, &group);
+        spawn(&group, "echo", probe::respond(echo));
+        self.servers = Some((address, group));
+        Ok(())
+    }
+
+    /// Closes the listeners. The kernel keeps forwarding.
+    pub(crate) async fn close(&mut self) {
+        if let Some((_, group)) = self.servers.take() {
+            group.shutdown(Duration::from_secs(1)).await;
+        }
+    }
+}

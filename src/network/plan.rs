@@ -1,0 +1,155 @@
+//! Pure functions from the network map to rules, routes and listeners.
+//!
+//! Every value is parsed before it is used, so no text from the map reaches a command.
+
+pub(crate) mod flows;
+pub(crate) mod links;
+pub(crate) mod ports;
+pub(crate) mod rules;
+pub(crate) mod ruleset;
+pub(crate) mod wireguard;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+
+use ipnet::Ipv4Net;
+use quorate_proto::agent::{MapEndpoint, MapPeer, NetworkMap};
+use quorate_proto::common::NetworkSettings;
+
+/// Holds the node's own overlay address.
+pub(crate) const GATEWAY_DEVICE: &str = "qr-gw";
+pub(crate) const VXLAN_DEVICE: &str = "qr-vx";
+pub(crate) const WIREGUARD_DEVICE: &str = "qr-wg";
+/// Port 53 of the node's overlay address is redirected here, so that the host can run its own name server.
+pub(crate) const DNS_PORT: u16 = 7453;
+/// Answers the path probes of other nodes.
+pub(crate) const ECHO_PORT: u16 = 7454;
+
+/// The interface that carries the tunnel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Uplink {
+    pub(crate) name: String,
+    /// Its index, if tunnel packets are accepted on no other interface.
+    pub(crate) exclusive: Option<u32>,
+    pub(crate) local: IpAddr,
+    /// Differs from `local` behind NAT.
+    pub(crate) announced: IpAddr,
+    pub(crate) mtu: u32,
+}
+
+/// Another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Peer {
+    pub(crate) address: IpAddr,
+    pub(crate) subnet: Ipv4Net,
+    pub(crate) wireguard_key: String,
+}
+
+/// The part of the overlay that does not depend on tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Topology {
+    pub(crate) node: u32,
+    pub(crate) subnet: Ipv4Net,
+    pub(crate) task_range: Ipv4Net,
+    pub(crate) service_range: Ipv4Net,
+    pub(crate) wireguard: bool,
+    pub(crate) port: u32,
+    pub(crate) mtu: u32,
+    pub(crate) uplink: Uplink,
+    pub(crate) peers: Vec<Peer>,
+}
+
+impl Topology {
+    /// Returns `None` until the node has a subnet.
+    pub(crate) fn new(desired: &crate::Desired, uplink: Uplink) -> Option<Self> {
+        let settings = desired.settings();
+        let (node, own) = find_node(&desired.map, &desired.node.name)?;
+        let [task_range, service_range] = ranges(&settings).ok()?;
+        let wireguard = settings.is_wireguard();
+        let peer = |(id, peer): (&u32, &MapPeer)| {
+            let address: IpAddr = peer.address.parse().ok()?;
+            // A VXLAN device has one address family.
+            let usable = *id != node && (wireguard || address.is_ipv4() == uplink.local.is_ipv4());
+            let subnet = peer.subnet.parse().ok().filter(|_| usable)?;
+            Some(Peer { address, subnet, wireguard_key: peer.wireguard_key.clone() })
+        };
+        let overhead = match (wireguard, uplink.local) {
+            (true, _) => 80,
+            (false, IpAddr::V4(_)) => 50,
+            (false, IpAddr::V6(_)) => 70,
+        };
+        let configured = desired.node.config.mtu.or(settings.mtu).filter(|mtu| *mtu != 0);
+        Some(Self {
+            node,
+            subnet: own.subnet.parse().ok()?,
+            task_range,
+            service_range,
+            wireguard,
+            port: settings.tunnel_port,
+            mtu: configured.unwrap_or(uplink.mtu.saturating_sub(overhead)),
+            peers: desired.map.peers.iter().filter_map(peer).collect(),
+            uplink,
+        })
+    }
+
+    pub(crate) fn gateway(&self) -> Ipv4Addr {
+        gateway_of(self.subnet)
+    }
+
+    pub(crate) const fn tunnel(&self) -> &'static str {
+        if self.wireguard { WIREGUARD_DEVICE } else { VXLAN_DEVICE }
+    }
+}
+
+/// The task range and the service range.
+pub(crate) fn ranges(settings: &NetworkSettings) -> Result<[Ipv4Net; 2], String> {
+    let parse = |text: &String| text.parse().map_err(|_| format!("invalid address range {text:?}"));
+    Ok([parse(&settings.task_range)?, parse(&settings.service_range)?])
+}
+
+pub(crate) fn find_node<'m>(map: &'m NetworkMap, name: &str) -> Option<(u32, &'m MapPeer)> {
+    map.peers.iter().rev().find(|(_, peer)| peer.name == name).map(|(id, peer)| (*id, peer))
+}
+
+/// A node's own address in its subnet.
+pub(crate) fn gateway_of(subnet: Ipv4Net) -> Ipv4Addr {
+    Ipv4Addr::from_bits(subnet.network().to_bits() | 1)
+}
+
+/// The host end of a task's veth pair. The name encodes the address, so routes can be repaired without other state.
+pub(crate) fn task_device(address: Ipv4Addr) -> String {
+    format!("qr-t{:08x}", address.to_bits())
+}
+
+pub(crate) fn task_of_device(name: &str) -> Option<Ipv4Addr> {
+    u32::from_str_radix(name.strip_prefix("qr-t")?, 16).ok().map(Ipv4Addr::from_bits)
+}
+
+/// The endpoints that have an overlay address.
+pub(crate) fn members(map: &NetworkMap) -> impl Iterator<Item = (Ipv4Addr, &MapEndpoint)> {
+    map.endpoints.values().filter_map(|endpoint| Some((endpoint.address.parse().ok()?, endpoint)))
+}
+
+/// An endpoint's overlay address, or else its node's.
+pub(crate) fn address_of(map: &NetworkMap, endpoint: &MapEndpoint) -> Option<Ipv4Addr> {
+    endpoint.address.parse().ok().or_else(|| map.peers.get(&endpoint.node)?.address.parse().ok())
+}
+
+/// The ready endpoints by service.
+pub(crate) fn ready(map: &NetworkMap) -> BTreeMap<u32, Vec<&MapEndpoint>> {
+    let mut ready: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for endpoint in map.endpoints.values().filter(|endpoint| endpoint.ready) {
+        ready.entry(endpoint.service).or_default().push(endpoint);
+    }
+    ready
+}
+
+/// The backends of each virtual address that has any.
+pub(crate) fn vips(map: &NetworkMap) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
+    let backends = |(service, endpoints): (u32, Vec<&MapEndpoint>)| {
+        let vip = map.services.get(&service)?.vip.parse().ok()?;
+        let addresses: Vec<_> = endpoints.into_iter().filter_map(|one| address_of(map, one)).collect();
+        (!addresses.is_empty()).then_some((vip, addresses))
+    };
+    ready(map).into_iter().filter_map(backends).collect()
+}

@@ -1,0 +1,56 @@
+//! Finds the tracked UDP flows that no longer lead where the rules do.
+//!
+//! The kernel translates only a flow's first packet. A TCP connection ends with its backend, but a UDP client that keeps
+//! sending would keep its flow to a removed backend forever.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+
+use quorate_proto::agent::NetworkMap;
+
+use super::ports::{Port, Ports};
+use super::{DNS_PORT, Topology};
+
+/// The source, the requested destination and the actual destination in a line of `conntrack -L`.
+fn parse(line: &str) -> Option<(Ipv4Addr, SocketAddrV4, SocketAddrV4)> {
+    let field = |key: &str, index| line.split(' ').filter_map(|word| word.strip_prefix(key)).nth(index);
+    let socket = |ip, port, index| {
+        Some(SocketAddrV4::new(field(ip, index)?.parse().ok()?, field(port, index)?.parse().ok()?))
+    };
+    Some((field("src=", 0)?.parse().ok()?, socket("dst=", "dport=", 0)?, socket("src=", "sport=", 1)?))
+}
+
+/// The `conntrack -D` filters for the stale flows of `listing`.
+pub(crate) fn stale(topology: &Topology, map: &NetworkMap, ports: &Ports, listing: &str) -> BTreeSet<String> {
+    let vips = super::vips(map);
+    let mut known: BTreeSet<_> = super::members(map).map(|(address, _)| address).collect();
+    known.extend(topology.peers.iter().map(|peer| super::gateway_of(peer.subnet)).chain([topology.gateway()]));
+    // The address may be reused in another network.
+    let is_gone = |ip: &Ipv4Addr| topology.task_range.contains(ip) && !known.contains(ip);
+    let leads_to = |ip: Option<IpAddr>, number, backend| {
+        let target = ports.get(&Port { ip, number, udp: true });
+        target.is_some_and(|target| target.backends.contains(&SocketAddr::V4(backend)))
+    };
+    let filter = |(source, requested, actual): (Ipv4Addr, SocketAddrV4, SocketAddrV4)| {
+        let (ip, port, backend) = (*requested.ip(), requested.port(), actual.ip());
+        if is_gone(&source) {
+            return Some(format!("--orig-src {source}"));
+        }
+        if is_gone(backend) {
+            return Some(format!("--reply-src {backend}"));
+        }
+        if topology.service_range.contains(&ip) {
+            let valid = vips.get(&ip).is_some_and(|backends| backends.contains(backend));
+            return (!valid).then(|| format!("--orig-dst {ip} --reply-src {backend}"));
+        }
+        let valid = if ip == topology.gateway() && port == 53 {
+            actual.port() == DNS_PORT
+        } else {
+            let published = requested != actual && topology.task_range.contains(backend);
+            !published || leads_to(None, port, actual) || leads_to(Some(ip.into()), port, actual)
+        };
+        let to = actual.port();
+        (!valid).then(|| format!("--orig-dst {ip} --orig-port-dst {port} --reply-src {backend} --reply-port-src {to}"))
+    };
+    listing.lines().filter_map(parse).filter_map(filter).collect()
+}

@@ -1,0 +1,200 @@
+//! The node's nftables rules: balancing, published ports, isolation and tunnel admission.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use quorate_proto::agent::NetworkMap;
+
+use super::ports::Ports;
+use super::ruleset::Ruleset;
+use super::{DNS_PORT, ECHO_PORT, Topology, gateway_of, members, task_device};
+
+pub(crate) fn plan(topology: &Topology, map: &NetworkMap, ports: &Ports) -> Ruleset {
+    let mut table = Ruleset::default();
+    let vips = super::vips(map).into_iter();
+    let vips = vips.map(|(vip, backends)| (vip.to_string(), backends.iter().map(ToString::to_string).collect()));
+    balancer(&mut table, "vip", ("ip daddr", "ipv4_addr"), "ip daddr", vips.collect());
+    published(&mut table, topology, ports);
+    membership(&mut table, topology, map);
+    translation(&mut table, topology);
+    admission(&mut table, topology);
+    filter(&mut table, topology);
+    table
+}
+
+/// The map `NAMEs` leads to a chain per backend count, which draws an index into a map that its services share. A map
+/// per service would take time quadratic in their number to load.
+fn balancer(
+    table: &mut Ruleset,
+    name: &str,
+    (key, key_type): (&str, &str),
+    value: &str,
+    frontends: Vec<(String, Vec<String>)>,
+) {
+    let (mut verdicts, mut by_count) = (BTreeMap::new(), BTreeMap::<usize, BTreeMap<_, _>>::new());
+    for (frontend, backends) in frontends {
+        verdicts.insert(frontend.clone(), format!("goto {name}{}", backends.len()));
+        let targets = by_count.entry(backends.len()).or_default();
+        targets.extend(backends.into_iter().enumerate().map(|(index, to)| (format!("{frontend} . {index}"), to)));
+    }
+    table.map(&format!("{name}s"), &format!("type {key_type} : verdict"), verdicts);
+    let guard = if value.contains("dport") { "meta l4proto { tcp, udp }" } else { "" };
+    // nft 1.0.6 cannot add such a rule to an existing map, so each is created together with its own.
+    for (count, targets) in by_count {
+        let (name, key) = (format!("{name}{count}"), format!("{key} . numgen random mod {count}"));
+        table.map(&name, &format!("typeof {key} : {value}"), targets);
+        table.chain(&name, "", format!("{guard} dnat ip to {key} map @{name}"));
+    }
+}
+
+/// Traffic that is not translated here reaches the port's userspace proxy: loopback, IPv6 and backends outside the overlay.
+fn published(table: &mut Ruleset, topology: &Topology, ports: &Ports) {
+    let (mut any, mut bound, mut closed) = (Vec::new(), Vec::new(), Vec::new());
+    let element = |backend: &SocketAddr| match backend.ip() {
+        IpAddr::V4(ip) if topology.task_range.contains(&ip) => Some(format!("{ip} . {}", backend.port())),
+        _ => None,
+    };
+    for (port, target) in ports {
+        let Some(backends) = target.backends.iter().map(element).collect::<Option<Vec<_>>>() else { continue };
+        let key = format!("{} . {}", port.protocol(), port.number);
+        match (port.ip, backends.is_empty()) {
+            (None, true) => closed.push(key),
+            (None, false) => any.push((key, backends)),
+            (Some(IpAddr::V4(ip)), false) => bound.push((format!("{ip} . {key}"), backends)),
+            (Some(_), _) => {}
+        }
+    }
+    let (key, key_type, value) = ("meta l4proto . th dport", "inet_proto . inet_service", "ip daddr . th dport");
+    balancer(table, "port", (key, key_type), value, any);
+    balancer(table, "bound_port", (&format!("ip daddr . {key}"), &format!("ipv4_addr . {key_type}")), value, bound);
+    table.set("closed_ports", key_type, closed.iter());
+}
+
+/// Isolation is enforced at the destination, so a node needs only the networks of its own tasks.
+fn membership(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
+    let local: BTreeMap<_, _> = members(map).filter(|(_, task)| task.node == topology.node).collect();
+    let mut networks: BTreeMap<u32, Vec<Ipv4Addr>> =
+        local.values().flat_map(|task| &task.networks).map(|id| (*id, Vec::new())).collect();
+    for (address, task) in members(map) {
+        for id in &task.networks {
+            networks.entry(*id).and_modify(|addresses| addresses.push(address));
+        }
+    }
+    for (id, addresses) in networks {
+        table.set(&format!("network{id}"), "ipv4_addr", addresses.iter());
+    }
+    let mut verdicts = BTreeMap::new();
+    for (address, task) in &local {
+        let name = format!("task_{:08x}", address.to_bits());
+        let rules: Vec<_> = task.networks.iter().map(|id| format!("ip saddr @network{id} accept")).collect();
+        table.chain(&name, "", rules.join("\n"));
+        verdicts.insert(address.to_string(), format!("jump {name}"));
+    }
+    table.map("tasks", "type ipv4_addr : verdict", verdicts);
+    table.set("sources", "ifname . ipv4_addr", local.keys().map(|ip| format!("\"{}\" . {ip}", task_device(*ip))));
+    table.set("hairpin", "ipv4_addr . ipv4_addr", local.keys().map(|ip| format!("{ip} . {ip}")));
+    table.set("internal", "ipv4_addr", local.iter().filter(|(_, task)| task.internal).map(|(ip, _)| ip));
+    table.set("nodes", "ipv4_addr", topology.peers.iter().map(|peer| gateway_of(peer.subnet)));
+}
+
+fn translation(table: &mut Ruleset, topology: &Topology) {
+    let Topology { subnet, task_range, service_range, .. } = topology;
+    let (gateway, tunnel) = (topology.gateway(), topology.tunnel());
+    let services = format!(
+        "ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}:{DNS_PORT}
+         ip daddr vmap @vips"
+    );
+    table.chain("services", "", services);
+    let published = "ip saddr @internal return
+         ip daddr . meta l4proto . th dport vmap @bound_ports
+         meta l4proto . th dport vmap @ports";
+    table.chain("published", "", published.to_owned());
+    let both = "jump services\nip daddr != 127.0.0.0/8 fib daddr type local jump published";
+    table.chain("nat_prerouting", "nat hook prerouting priority -110", format!("iifname \"qr-t*\" {both}"));
+    table.chain("nat_output", "nat hook output priority -110", both.to_owned());
+    // Traffic to a published port crosses the tunnel as the node's own, so that the reply comes back this way.
+    let source = format!(
+        r#"ip saddr . ip daddr @hairpin snat ip to {gateway}
+           oifname "{tunnel}" ip saddr != {subnet} snat ip to {gateway} fully-random
+           oifname "{tunnel}" ct status dnat ct original ip daddr != {service_range} snat ip to {gateway} fully-random
+           ip saddr {subnet} ip daddr != {task_range} oifname != "lo" masquerade"#
+    );
+    table.chain("nat_postrouting", "nat hook postrouting priority 90", source);
+}
+
+/// Drops forged sources. VXLAN has no authentication, so its port is open to members only, and closed to forwarded
+/// packets, which masquerading would give a member's address.
+fn admission(table: &mut Ruleset, topology: &Topology) {
+    let Topology { subnet, task_range, port, uplink, .. } = topology;
+    let tunnel = topology.tunnel();
+    let mut inbound = format!(
+        r#"iifname "qr-t*" iifname . ip saddr @sources accept
+           iifname "{tunnel}" ip saddr {task_range} ip daddr {subnet} accept
+           iifname "qr-*" drop"#
+    );
+    let (mut received, mut forwarded) = (String::new(), String::new());
+    if !topology.wireguard {
+        let local = uplink.local;
+        let (ip, key) = if local.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
+        table.set(&format!("peers_{ip}"), key, topology.peers.iter().map(|peer| peer.address));
+        let interface = uplink.exclusive.map(|index| format!("iif {index}")).unwrap_or_default();
+        let from_peer = format!("{interface} {ip} saddr @peers_{ip} {ip} daddr {local}");
+        inbound.push_str(&format!("\nudp dport {port} {from_peer} notrack"));
+        let outbound = format!("udp dport {port} {ip} daddr @peers_{ip} notrack");
+        table.chain("raw_output", "filter hook output priority -300", outbound);
+        received = format!("{from_peer} accept\ncounter drop");
+        forwarded = format!("{ip} daddr @peers_{ip} {ip} saddr != @peers_{ip} counter drop");
+    }
+    table.chain("raw_prerouting", "filter hook prerouting priority -300", inbound);
+    table.chain("tunnel_input", "", received);
+    table.chain("tunnel_forward", "", forwarded);
+}
+
+fn filter(table: &mut Ruleset, topology: &Topology) {
+    let Topology { task_range, service_range, port, .. } = topology;
+    let (gateway, tunnel) = (topology.gateway(), topology.tunnel());
+    table.chain("refuse", "", "meta l4proto tcp reject with tcp reset\nreject".to_owned());
+    let input = format!(
+        r#"udp dport {port} jump tunnel_input
+           ct state established,related accept
+           ip daddr {gateway} iifname != "qr-*" iifname != "lo" drop
+           ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport {DNS_PORT} accept
+           ip daddr {gateway} udp dport {ECHO_PORT} ip saddr != @nodes drop
+           ip saddr @internal goto refuse
+           meta l4proto . th dport @closed_ports goto refuse"#
+    );
+    table.chain("filter_input", "filter hook input priority -10", input);
+    // A virtual address that was not translated has no ready backend.
+    let unbalanced = format!("ip daddr {service_range} ct state new goto refuse");
+    let forward = format!(
+        r#"udp dport {port} jump tunnel_forward
+           ct state established,related accept
+           iifname "qr-*" ct state invalid drop
+           {unbalanced}
+           ip saddr @internal ip daddr != {task_range} goto refuse
+           ip saddr @internal ip daddr @nodes goto refuse
+           oifname "qr-*" goto deliver
+           iifname "qr-*" oifname "docker0" ct status & dnat == 0 drop"#
+    );
+    table.chain("filter_forward", "filter hook forward priority -10", forward);
+    table.chain("filter_output", "filter hook output priority -10", unbalanced);
+    let deliver = format!(
+        r#"ct status dnat ct original ip daddr != {service_range} accept
+           iifname != "qr-*" drop
+           oifname "{tunnel}" accept
+           ip saddr @nodes accept
+           ip daddr vmap @tasks
+           counter drop"#
+    );
+    table.chain("deliver", "", deliver);
+}
+
+/// The rules inside a task, which make Docker's resolver address work for configurations that name it.
+pub(crate) fn inside_task(address: Ipv4Addr, gateway: Ipv4Addr) -> String {
+    let mut table = Ruleset::default();
+    let redirect = format!("ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}");
+    table.chain("nat_output", "nat hook output priority -100", redirect);
+    let source = format!("ip saddr 127.0.0.0/8 ip daddr {gateway} snat ip to {address}");
+    table.chain("nat_postrouting", "nat hook postrouting priority 100", source);
+    table.replacement()
+}

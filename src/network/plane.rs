@@ -1,0 +1,123 @@
+//! The loop that keeps a node's data plane in line with the map.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate_base::{Clock, TaskGroup};
+use tokio::sync::watch;
+
+use crate::overlay::Overlay;
+use crate::plan::ports::{self, Ports};
+use crate::proxy::Proxy;
+use crate::routes::Routes;
+use crate::{Desired, Status};
+
+/// How often the firewall is checked and failures are retried.
+const TICK: Duration = Duration::from_secs(1);
+/// How often devices and routes are checked.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A node's data plane. Dropping it closes its sockets and leaves the kernel as it is.
+pub struct DataPlane {
+    tasks: TaskGroup,
+    status: watch::Sender<Status>,
+    proxy: Proxy,
+    routes: Routes,
+    overlay: Option<Overlay>,
+}
+
+impl DataPlane {
+    /// A data plane for bridge mode, which only listens on ports.
+    #[must_use]
+    pub fn userspace(status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
+        let tasks = tasks.child("data-plane");
+        Self { proxy: Proxy::new(&tasks), routes: Routes::default(), overlay: None, status, tasks }
+    }
+
+    pub(crate) fn overlay(dir: PathBuf, status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
+        let mut plane = Self::userspace(status, tasks);
+        plane.overlay = Some(Overlay::new(dir, &plane.tasks));
+        plane
+    }
+
+    /// Follows `desired` until its sender is dropped. Maps that arrive during an update are coalesced.
+    pub async fn run(&mut self, mut desired: watch::Receiver<Desired>) {
+        let clock = Clock::system();
+        let (mut audited, mut changed) = (clock.monotonic(), true);
+        loop {
+            // An audit waits for a pause between updates, but not forever.
+            let audit = clock.monotonic().since(audited) >= AUDIT_INTERVAL * (1 + u32::from(changed));
+            let drifted = self.overlay.as_mut().is_some_and(|overlay| !overlay.table.check());
+            if audit {
+                audited = clock.monotonic();
+            }
+            if changed || audit || drifted || self.is_degraded() {
+                let current = desired.borrow_and_update().clone();
+                Box::pin(self.apply(&current, audit || (drifted && !changed))).await;
+            }
+            changed = match tokio::time::timeout(TICK, desired.changed()).await {
+                Ok(Err(_closed)) => return,
+                result => result.is_ok(),
+            };
+        }
+    }
+
+    fn is_degraded(&self) -> bool {
+        let status = self.status.borrow();
+        status.problem.is_some() || !status.warnings.is_empty()
+    }
+
+    async fn apply(&mut self, desired: &Desired, audit: bool) {
+        self.route(desired);
+        let mut next = Status { applied: Some((desired.map.epoch, desired.map.revision)), ..Status::default() };
+        let mut ports = ports::plan(desired);
+        for (port, error) in self.proxy.update(&ports).await {
+            next.tasks.extend(ports.remove(&port).and_then(|target| Some((target.owner?, Some(error.clone())))));
+            next.warnings.push(error);
+        }
+        if let Some(overlay) = self.overlay.as_mut().filter(|_| desired.settings().is_overlay()) {
+            next.problem = Box::pin(overlay.apply(desired, ports, audit, &mut next)).await.err();
+        }
+        next.warnings.extend(self.routes.gateway().and_then(quorate_gateway::Gateway::problem));
+        self.status.send_if_modified(|status| {
+            next.build.clone_from(&status.build);
+            next.draining.clone_from(&status.draining);
+            next.log_changes(status);
+            std::mem::replace(status, next) != *status
+        });
+    }
+
+    fn route(&mut self, desired: &Desired) {
+        let (withdrawn, requests) = self.routes.update(desired, &self.tasks);
+        if !requests.is_done() {
+            let status = self.status.clone();
+            status.send_modify(|status| status.draining.extend(&withdrawn));
+            crate::socket::spawn(&self.tasks, "drain", async move {
+                requests.wait().await;
+                status.send_modify(|status| status.draining.retain(|task| !withdrawn.contains(task)));
+            });
+        }
+    }
+
+    /// Closes all listeners, calls `closed`, and waits for the open connections to end.
+    pub(crate) async fn drain(&mut self, closed: impl FnOnce()) {
+        let gateway = futures::future::OptionFuture::from(self.routes.gateway().map(|gateway| gateway.shutdown()));
+        let others = async {
+            self.proxy.update(&Ports::new()).await;
+            if let Some(overlay) = &mut self.overlay {
+                overlay.close().await;
+            }
+            // The gateway's listeners close in tasks of their own.
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            closed();
+            self.proxy.drained().await;
+        };
+        futures::future::join(gateway, others).await;
+    }
+}
+
+impl Drop for DataPlane {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+    }
+}

@@ -1,0 +1,51 @@
+//! Measures the path through the tunnel to another node.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::net::UdpSocket;
+
+use crate::socket::{MAX_DATAGRAM, connect_udp};
+
+/// The first byte of a datagram. The two differ, so that two responders cannot answer each other forever.
+const REQUEST: u8 = 0;
+const RESPONSE: u8 = 1;
+/// The IPv4 and UDP headers.
+const HEADERS: u32 = 28;
+const SMALLEST: u32 = 68;
+
+pub(crate) async fn respond(socket: UdpSocket) {
+    let mut buffer = vec![0; MAX_DATAGRAM];
+    loop {
+        if let Ok((length @ 1.., peer)) = socket.recv_from(&mut buffer).await
+            && std::mem::replace(&mut buffer[0], RESPONSE) == REQUEST
+        {
+            let _lost = socket.send_to(&buffer[..length], peer).await;
+        }
+    }
+}
+
+/// The largest packet up to `mtu` that makes the round trip, if any does.
+pub(crate) async fn path_mtu(peer: SocketAddr, mtu: u32) -> Option<u32> {
+    if passes(peer, mtu, 6).await {
+        return Some(mtu);
+    }
+    let (mut good, mut bad) = (passes(peer, SMALLEST, 4).await.then_some(SMALLEST)?, mtu);
+    while good + 1 < bad {
+        let size = good.midpoint(bad);
+        if passes(peer, size, 2).await { good = size } else { bad = size }
+    }
+    Some(good)
+}
+
+async fn passes(peer: SocketAddr, size: u32, attempts: u32) -> bool {
+    let Ok(socket) = connect_udp(peer).await else { return false };
+    let request = vec![REQUEST; size.saturating_sub(HEADERS) as usize];
+    for _ in 0..attempts {
+        let _lost = socket.send(&request).await;
+        if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_millis(300), socket.recv(&mut [0])).await {
+            return true;
+        }
+    }
+    false
+}

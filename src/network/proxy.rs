@@ -1,0 +1,155 @@
+//! The userspace proxy for published ports.
+//!
+//! In bridge mode it carries all their traffic. In overlay mode it carries what the kernel does not translate, and its
+//! sockets reserve the ports, so that no rule takes over a port of another program.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_base::TaskGroup;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::{Semaphore, mpsc, watch};
+
+use crate::plan::ports::{Port, Ports};
+use crate::socket::{self, MAX_DATAGRAM, spawn};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Backends that are tried for one connection.
+const MAX_ATTEMPTS: usize = 3;
+/// TCP connections or UDP clients per port.
+const MAX_CLIENTS: usize = 8_192;
+const UDP_IDLE: Duration = Duration::from_secs(60);
+/// Datagrams queued per client.
+const UDP_QUEUE: usize = 64;
+
+type Backends = watch::Receiver<Vec<SocketAddr>>;
+
+pub(crate) struct Proxy {
+    listeners: BTreeMap<Port, (TaskGroup, watch::Sender<Vec<SocketAddr>>)>,
+    /// TCP connections outlive their listener.
+    tasks: TaskGroup,
+}
+
+impl Proxy {
+    pub(crate) fn new(tasks: &TaskGroup) -> Self {
+        Self { listeners: BTreeMap::new(), tasks: tasks.child("proxy") }
+    }
+
+    /// Listens on exactly `ports`. Returns the errors of those that are unavailable; the next call tries them again.
+    pub(crate) async fn update(&mut self, ports: &Ports) -> BTreeMap<Port, String> {
+        let closed: Vec<_> = self.listeners.extract_if(.., |port, _| !ports.contains_key(port)).collect();
+        for (_, (group, _)) in closed {
+            group.shutdown(Duration::from_secs(1)).await;
+        }
+        let mut errors = BTreeMap::new();
+        for (port, target) in ports {
+            if let Some((_, backends)) = self.listeners.get(port) {
+                if *backends.borrow() != target.backends {
+                    backends.send_replace(target.backends.clone());
+                }
+            } else if let Err(error) = self.listen(*port, target.backends.clone()).await {
+                errors.insert(*port, format!("cannot publish {port}: {}; free it or choose another", error.kind()));
+            }
+        }
+        errors
+    }
+
+    /// Waits until the connections of closed listeners have ended.
+    pub(crate) async fn drained(&self) {
+        while !self.tasks.running().is_empty() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn listen(&mut self, port: Port, backends: Vec<SocketAddr>) -> io::Result<()> {
+        let address = SocketAddr::new(port.ip.unwrap_or_else(socket::wildcard), port.number);
+        let (group, (sender, backends)) = (self.tasks.child("port"), watch::channel(backends));
+        if port.udp {
+            spawn(&group, "udp", serve_udp(Arc::new(UdpSocket::bind(address).await?), backends, group.clone()));
+        } else {
+            spawn(&group, "tcp", serve_tcp(TcpListener::bind(address).await?, backends, self.tasks.clone()));
+        }
+        self.listeners.insert(port, (group, sender));
+        Ok(())
+    }
+}
+
+/// The next backends in round-robin order.
+fn candidates(backends: &Backends, turn: &mut usize) -> Vec<SocketAddr> {
+    let backends = backends.borrow();
+    *turn = (*turn + 1) % backends.len().max(1);
+    backends.iter().cycle().skip(*turn).take(backends.len().min(MAX_ATTEMPTS)).copied().collect()
+}
+
+async fn serve_tcp(listener: TcpListener, backends: Backends, tasks: TaskGroup) {
+    let (permits, mut turn) = (Arc::new(Semaphore::new(MAX_CLIENTS)), 0);
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
+        let (client, _) = socket::accept(&listener).await;
+        let candidates = candidates(&backends, &mut turn);
+        spawn(&tasks, "connection", async move { (relay_tcp(client, candidates).await, permit) });
+    }
+}
+
+async fn relay_tcp(mut client: TcpStream, candidates: Vec<SocketAddr>) -> io::Result<()> {
+    for backend in candidates {
+        if let Ok(Ok(mut server)) = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(backend)).await {
+            for stream in [&client, &server] {
+                stream.set_nodelay(true)?;
+                socket2::SockRef::from(stream).set_keepalive(true)?;
+            }
+            return tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop);
+        }
+    }
+    Ok(())
+}
+
+async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup) {
+    let mut sessions: BTreeMap<SocketAddr, (SocketAddr, mpsc::Sender<Vec<u8>>)> = BTreeMap::new();
+    let (mut buffer, mut turn) = (Vec::with_capacity(MAX_DATAGRAM), 0);
+    loop {
+        buffer.clear();
+        let Ok((_, client)) = socket.recv_buf_from(&mut buffer).await else { continue };
+        if sessions.get(&client).is_none_or(|(to, queue)| queue.is_closed() || !backends.borrow().contains(to)) {
+            sessions.remove(&client);
+            if sessions.len() >= MAX_CLIENTS {
+                sessions.retain(|_, (_, queue)| !queue.is_closed());
+                // Clients such as resolvers use a new port for each request, so most sessions are finished.
+                while sessions.len() > MAX_CLIENTS * 7 / 8 {
+                    sessions.pop_first();
+                }
+            }
+            let Some(&backend) = candidates(&backends, &mut turn).first() else { continue };
+            let (queue, datagrams) = mpsc::channel(UDP_QUEUE);
+            spawn(&tasks, "session", relay_udp(Arc::clone(&socket), client, backend, datagrams));
+            sessions.insert(client, (backend, queue));
+        }
+        if let Some((_, queue)) = sessions.get(&client) {
+            let _dropped = queue.try_send(buffer.clone());
+        }
+    }
+}
+
+async fn relay_udp(
+    listener: Arc<UdpSocket>,
+    client: SocketAddr,
+    backend: SocketAddr,
+    mut datagrams: mpsc::Receiver<Vec<u8>>,
+) -> io::Result<()> {
+    let (server, mut reply) = (socket::connect_udp(backend).await?, Vec::with_capacity(MAX_DATAGRAM));
+    loop {
+        reply.clear();
+        tokio::select! {
+            next = tokio::time::timeout(UDP_IDLE, datagrams.recv()) => {
+                let Ok(Some(datagram)) = next else { return Ok(()) };
+                server.send(&datagram).await?;
+            }
+            received = server.recv_buf(&mut reply) => {
+                received?;
+                listener.send_to(&reply, client).await?;
+            }
+        }
+    }
+}

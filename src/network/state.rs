@@ -1,0 +1,136 @@
+//! The data plane's input and output.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use quorate_proto::agent::{GatewayTls, NetworkMap};
+use quorate_proto::common::NetworkSettings;
+use serde::{Deserialize, Serialize};
+
+/// A node's own settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Config {
+    /// The interface that carries the tunnel.
+    pub interface: Option<String>,
+    /// The address at which other nodes reach the tunnel.
+    pub address: Option<IpAddr>,
+    /// Overrides the MTU of tasks.
+    pub mtu: Option<u32>,
+    /// Name servers for external names. Empty means those of `/etc/resolv.conf`.
+    pub dns: Vec<SocketAddr>,
+    /// The address of ingress ports and the gateway. Defaults to all, or to loopback in bridge mode.
+    pub listen: Option<IpAddr>,
+    /// Address ranges whose forwarding headers the gateway accepts.
+    pub trusted_proxies: Vec<String>,
+}
+
+/// The node that a data plane serves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    /// Its name.
+    pub name: String,
+    /// Its settings.
+    pub config: Config,
+    /// A manager's address. The route to it selects the default data interface.
+    pub manager: Option<IpAddr>,
+    /// Identifies the agent's executable.
+    pub build: String,
+    /// The name servers of the tasks that specify their own.
+    pub task_dns: BTreeMap<Ipv4Addr, Vec<IpAddr>>,
+}
+
+/// What a data plane is to put into effect.
+#[derive(Clone, Debug, Default)]
+pub struct Desired {
+    /// The node.
+    pub node: Node,
+    /// The network map.
+    pub map: Arc<NetworkMap>,
+    /// The gateway's certificates, once known.
+    pub tls: Option<Arc<GatewayTls>>,
+}
+
+impl Desired {
+    /// The cluster's settings.
+    #[must_use]
+    pub fn settings(&self) -> NetworkSettings {
+        self.map.settings.clone().unwrap_or_default()
+    }
+
+    /// Replaces the certificates. One that a locked manager sent without its key keeps the known key.
+    pub fn set_tls(&mut self, mut tls: GatewayTls) {
+        for certificate in tls.certificates.iter_mut().filter(|certificate| certificate.pem.is_empty()) {
+            let known = self.tls.iter().flat_map(|old| &old.certificates).find(|old| old.hosts == certificate.hosts);
+            certificate.pem = known.map(|old| old.pem.clone()).unwrap_or_default();
+        }
+        self.tls = Some(Arc::new(tls));
+    }
+
+    /// Takes over `next`, except where it knows less: a restarted agent has an older map and no certificates.
+    pub(crate) fn merge(&mut self, next: Self) {
+        let order = |map: &NetworkMap| (map.epoch, map.revision);
+        if next.map.cluster_id != self.map.cluster_id || order(&next.map) >= order(&self.map) {
+            self.map = next.map;
+        }
+        self.node = next.node;
+        self.tls = next.tls.or(self.tls.take());
+    }
+
+    /// The address of listeners that name none. `None` means all addresses.
+    pub(crate) fn listen(&self) -> Option<IpAddr> {
+        let default = self.settings().is_bridge().then_some(Ipv4Addr::LOCALHOST.into());
+        self.node.config.listen.or(default)
+    }
+}
+
+/// What a data plane has put into effect.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Status {
+    /// [`Node::build`] at the daemon's start.
+    pub build: String,
+    /// The epoch and revision of the last processed map.
+    pub applied: Option<(u64, u64)>,
+    /// Withdrawn tasks with gateway requests in flight.
+    pub draining: BTreeSet<u64>,
+    /// The data address.
+    pub address: Option<IpAddr>,
+    /// The WireGuard public key, or empty.
+    pub wireguard_key: String,
+    /// The node's address in its subnet.
+    pub gateway: Option<Ipv4Addr>,
+    /// The MTU of tasks.
+    pub mtu: u32,
+    /// The local tasks that have rules, each with the error of a host port that is unavailable.
+    pub tasks: BTreeMap<Ipv4Addr, Option<String>>,
+    /// Why the node cannot attach tasks.
+    pub problem: Option<String>,
+    /// Lesser faults, such as an ingress port that another program holds.
+    pub warnings: Vec<String>,
+}
+
+impl Status {
+    /// Logs the faults that `before` did not have.
+    pub(crate) fn log_changes(&self, before: &Self) {
+        match &self.problem {
+            same if *same == before.problem => {}
+            Some(problem) => tracing::error!("this node cannot attach tasks: {problem}"),
+            None => tracing::info!("this node can attach tasks again"),
+        }
+        for warning in self.warnings.iter().filter(|warning| !before.warnings.contains(warning)) {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// Parses an address range or a single address.
+///
+/// # Errors
+/// It is neither.
+pub fn parse_range(text: &str) -> Result<ipnet::IpNet, String> {
+    let range = text.trim().parse().or_else(|_| text.trim().parse::<IpAddr>().map(Into::into));
+    range.map_err(|_| format!("invalid address range {text:?}; use a form such as 10.0.0.0/24"))
+}

@@ -1,0 +1,97 @@
+//! Tests of the plan, the name server and the proxy, on a small map.
+
+mod dns;
+mod links;
+mod proxy;
+mod rules;
+
+use std::sync::Arc;
+
+use quorate_base::TaskGroup;
+use quorate_proto::agent::{GatewayCertificate, GatewayTls, MapEndpoint, MapPeer, MapService, NetworkMap};
+use quorate_proto::common::{IngressPort, NetworkMembership, NetworkSettings, TaskPort};
+
+use crate::daemon::files;
+use crate::plan::{Topology, Uplink};
+use crate::{Desired, Node};
+
+/// Task `id` of a service, in the network of the same number.
+fn endpoint(id: u32, service: u32, node: u32) -> (u64, MapEndpoint) {
+    let port = TaskPort { container: 80, count: 2, udp: true, ingress: 8000, ..TaskPort::default() };
+    let endpoint = MapEndpoint {
+        service,
+        slot: id,
+        node,
+        address: format!("10.210.{node}.{id}"),
+        networks: vec![service],
+        ready: true,
+        primary: true,
+        ports: vec![port],
+        ..MapEndpoint::default()
+    };
+    (id.into(), endpoint)
+}
+
+/// Node n1's input. `web` has tasks 2 (n1) and 3 (n2) and UDP ingress ports; `db` has task 4 (n2).
+fn sample(change: impl FnOnce(&mut NetworkMap)) -> Desired {
+    let mut map = NetworkMap {
+        settings: Some(NetworkSettings {
+            mode: "overlay".into(),
+            task_range: "10.210.0.0/16".into(),
+            service_range: "10.211.0.0/16".into(),
+            tunnel_port: 4790,
+            ..NetworkSettings::default()
+        }),
+        endpoints: [endpoint(2, 1, 1), endpoint(3, 1, 2), endpoint(4, 2, 2)].into(),
+        ..NetworkMap::default()
+    };
+    for (id, name) in [(1, "web"), (2, "db")] {
+        let (address, subnet) = (format!("10.0.0.{id}"), format!("10.210.{id}.0/24"));
+        map.peers.insert(id, MapPeer { name: format!("n{id}"), address, subnet, ..MapPeer::default() });
+        let aliases = vec![format!("Old_{name}")];
+        let networks = vec![NetworkMembership { id, name: format!("net{id}"), aliases, internal: false }];
+        let vip = format!("10.211.0.{id}");
+        map.services.insert(id, MapService { name: name.into(), vip, networks, ..MapService::default() });
+    }
+    let ingress = IngressPort { port: 8000, count: 2, udp: true, ..IngressPort::default() };
+    map.services.get_mut(&1).unwrap().ingress.push(ingress);
+    change(&mut map);
+    Desired { node: Node { name: "n1".into(), ..Node::default() }, map: Arc::new(map), tls: None }
+}
+
+fn topology(desired: &Desired) -> Topology {
+    let local = [10, 0, 0, 1].into();
+    Topology::new(desired, Uplink { name: "eth0".into(), exclusive: None, local, announced: local, mtu: 1500 }).unwrap()
+}
+
+fn group() -> TaskGroup {
+    TaskGroup::new("test", |failure| panic!("{failure}"))
+}
+
+fn tls(pem: &'static str) -> GatewayTls {
+    let certificates = vec![GatewayCertificate { hosts: vec!["shop.test".into()], pem: pem.into() }];
+    GatewayTls { certificates, ..GatewayTls::default() }
+}
+
+#[test]
+fn a_restarted_agent_or_locked_manager_takes_nothing_back() {
+    let mut current = sample(|map| map.revision = 9);
+    current.set_tls(tls("key"));
+    current.set_tls(tls(""));
+    current.merge(sample(|map| map.revision = 8));
+    assert_eq!((current.map.revision, current.tls.as_deref()), (9, Some(&tls("key"))));
+    current.merge(sample(|map| map.epoch = 1));
+    assert_eq!((current.map.epoch, current.map.revision), (1, 0));
+}
+
+#[test]
+fn the_saved_map_has_no_keys_and_a_damaged_one_is_ignored() {
+    let (dir, mut desired) = (tempfile::tempdir().unwrap(), sample(|_| {}));
+    desired.set_tls(tls("key"));
+    files::save(dir.path(), desired.clone()).unwrap();
+    let loaded = files::load(dir.path()).unwrap();
+    assert_eq!((loaded.node, loaded.map, loaded.tls), (desired.node, desired.map, None));
+    let path = dir.path().join("map");
+    std::fs::write(&path, &std::fs::read(&path).unwrap()[..300]).unwrap();
+    assert!(files::load(dir.path()).is_none());
+}

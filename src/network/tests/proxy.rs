@@ -1,0 +1,51 @@
+use std::net::SocketAddr;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
+
+use super::group;
+use crate::plan::ports::{Port, Ports, Target};
+use crate::proxy::Proxy;
+
+/// No other test uses this address, so a port that is released stays free.
+const ANY: &str = "127.81.0.1:0";
+
+fn ports(address: SocketAddr, udp: bool, backends: Vec<SocketAddr>) -> Ports {
+    [(Port { ip: Some(address.ip()), number: address.port(), udp }, Target { backends, owner: None })].into()
+}
+
+#[tokio::test]
+async fn tcp_waits_for_its_port_skips_dead_backends_and_outlives_the_listener() {
+    let (taken, backend) = (TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap());
+    let dead = TcpSocket::new_v4().unwrap();
+    dead.bind(ANY.parse().unwrap()).unwrap();
+    let (mut proxy, address) = (Proxy::new(&group()), taken.local_addr().unwrap());
+    let wanted = ports(address, false, vec![backend.local_addr().unwrap(), dead.local_addr().unwrap()]);
+    assert!(proxy.update(&wanted).await.values().any(|error| error.contains("address in use")));
+    drop(taken);
+    assert!(proxy.update(&wanted).await.is_empty());
+
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let (mut server, _) = backend.accept().await.unwrap();
+    proxy.update(&Ports::new()).await;
+    assert!(TcpStream::connect(address).await.is_err());
+    client.shutdown().await.unwrap();
+    assert_eq!(server.read(&mut [0]).await.unwrap(), 0);
+    server.write_u8(7).await.unwrap();
+    assert_eq!(client.read_u8().await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn a_udp_client_moves_when_its_backend_is_withdrawn() {
+    let bind = async || UdpSocket::bind(ANY).await.unwrap();
+    let (client, backends) = (bind().await, [bind().await, bind().await]);
+    let (mut proxy, address) = (Proxy::new(&group()), bind().await.local_addr().unwrap());
+    for backend in backends {
+        assert!(proxy.update(&ports(address, true, vec![backend.local_addr().unwrap()])).await.is_empty());
+        let mut buffer = vec![0; 9_000];
+        client.send_to(&buffer[..8_000], address).await.unwrap();
+        let (length, session) = backend.recv_from(&mut buffer).await.unwrap();
+        backend.send_to(&buffer[..length], session).await.unwrap();
+        assert_eq!(client.recv_from(&mut buffer).await.unwrap(), (8_000, address));
+    }
+}

@@ -1,0 +1,119 @@
+use std::collections::BTreeMap;
+
+use quorate_base::Rng;
+
+use super::{endpoint, sample, topology};
+use crate::Desired;
+use crate::plan::ruleset::Ruleset;
+use crate::plan::{flows, ports, rules};
+
+fn table(desired: &Desired) -> Ruleset {
+    rules::plan(&topology(desired), &desired.map, &ports::plan(desired))
+}
+
+#[test]
+fn an_unready_task_leaves_the_balancers_but_not_its_network() {
+    let table = table(&sample(|map| map.endpoints.get_mut(&2).unwrap().ready = false));
+    assert_eq!(table.sets["vips"].elements["10.211.0.1"], "goto vip1");
+    assert_eq!(table.sets["vip1"].elements["10.211.0.1 . 0"], "10.210.2.3");
+    assert_eq!(table.sets["port1"].elements["udp . 8001 . 0"], "10.210.2.3 . 81");
+    assert_eq!(Vec::from_iter(table.sets["network1"].elements.keys()), ["10.210.1.2", "10.210.2.3"]);
+    assert!(!table.sets.contains_key("network2"), "no local task is in it");
+}
+
+#[test]
+fn a_replaced_task_changes_only_its_element() {
+    let after = sample(|map| map.endpoints.get_mut(&4).unwrap().address = "10.210.2.9".into());
+    assert_eq!(
+        table(&after).changes_from(&table(&sample(|_| {}))),
+        "delete element inet quorate vip1 { 10.211.0.2 . 0 }\nadd element inet quorate vip1 { 10.211.0.2 . 0 : 10.210.2.9 }\n"
+    );
+}
+
+#[test]
+fn text_from_the_map_never_reaches_the_rules() {
+    let text = "1 }; flush ruleset";
+    let desired = sample(|map| {
+        let web = map.services.get_mut(&1).unwrap();
+        (web.name, web.vip, web.ingress[0].host_ip) = (text.into(), text.into(), text.into());
+        map.peers.get_mut(&2).unwrap().address = text.into();
+        map.endpoints.get_mut(&2).unwrap().address = text.into();
+    });
+    assert!(!table(&desired).replacement().contains("flush"));
+}
+
+/// The rules of each chain and the elements of each `@set`.
+type Kernel = BTreeMap<String, Vec<String>>;
+
+/// Refuses what the kernel refuses: duplicates, missing objects and dangling references.
+fn execute(kernel: &mut Kernel, script: &str) {
+    for line in script.lines() {
+        let words: Vec<_> = line.splitn(6, ' ').collect();
+        let name = format!("{}{}", if ["chain", "rule"].contains(&words[1]) { "" } else { "@" }, words[4]);
+        match (words[0], words[1]) {
+            (verb, "element") => {
+                let set = kernel.get_mut(&name).unwrap();
+                for element in words[5].trim_matches(['{', '}', ' ']).split(", ") {
+                    let found = set.iter().position(|old| old.split(" : ").next() == element.split(" : ").next());
+                    assert_eq!(found.is_some(), verb == "delete", "{line}");
+                    match found {
+                        Some(index) => drop(set.remove(index)),
+                        None => set.push(element.into()),
+                    }
+                }
+                set.sort();
+            }
+            (_, "rule") => kernel.get_mut(&name).unwrap().push(words[5].into()),
+            ("flush", _) => kernel.get_mut(&name).unwrap().clear(),
+            ("add", _) => assert!(kernel.insert(name, Vec::new()).is_none(), "{line}"),
+            _ => assert!(kernel.remove(&name).is_some(), "{line}"),
+        }
+        for text in kernel.values().flatten() {
+            for (before, word) in text.split(' ').zip(text.split(' ').skip(1)) {
+                let is_reference = word.starts_with('@') || ["goto", "jump"].contains(&before);
+                assert!(!is_reference || kernel.contains_key(word), "{word} is missing after {line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn increments_are_valid_and_equal_a_full_load() {
+    let (mut rng, mut kernel, mut old) = (Rng::seeded(1), Kernel::new(), Ruleset::default());
+    for _ in 0..25 {
+        let new = table(&sample(|map| {
+            map.settings.as_mut().unwrap().tunnel = if rng.chance(0.2) { "wireguard" } else { "vxlan" }.into();
+            let mut either = || 1 + u32::from(rng.chance(0.5));
+            map.endpoints = (2..8).map(|id| endpoint(id, either(), either())).collect();
+            map.endpoints.values_mut().for_each(|task| task.ready = rng.chance(0.6));
+        }));
+        let mut fresh = Kernel::new();
+        execute(&mut fresh, &new.changes_from(&Ruleset::default()));
+        execute(&mut kernel, &new.changes_from(&old));
+        assert_eq!(kernel, fresh);
+        old = new;
+    }
+}
+
+#[test]
+fn only_flows_that_the_rules_no_longer_make_are_stale() {
+    let desired = sample(|map| map.endpoints.get_mut(&3).unwrap().ready = false);
+    for (source, (to, port), (backend, backend_port), stale) in [
+        ("10.210.1.2", ("10.211.0.1", 9), ("10.210.1.2", 9), false),
+        ("10.210.1.2", ("10.211.0.1", 9), ("10.210.2.3", 9), true),
+        ("10.210.1.2", ("10.211.0.1", 9), ("10.211.0.1", 9), true),
+        ("10.210.1.2", ("10.210.2.3", 9), ("10.210.2.3", 9), false),
+        ("10.210.2.9", ("10.210.1.2", 9), ("10.210.1.2", 9), true),
+        ("10.210.1.2", ("10.210.1.1", 53), ("10.210.1.1", 7453), false),
+        ("10.210.1.2", ("10.210.1.1", 53), ("10.210.1.1", 53), true),
+        ("10.0.0.9", ("10.0.0.1", 8001), ("10.210.1.2", 81), false),
+        ("10.0.0.9", ("10.0.0.1", 8001), ("10.210.2.3", 81), true),
+        ("10.0.0.9", ("10.0.0.1", 5000), ("172.17.0.2", 80), false),
+    ] {
+        let line = format!(
+            "udp      17 29 src={source} dst={to} sport=1 dport={port} [UNREPLIED] src={backend} dst={source} sport={backend_port} dport=1"
+        );
+        let found = flows::stale(&topology(&desired), &desired.map, &ports::plan(&desired), &line);
+        assert_eq!(!found.is_empty(), stale, "{line}");
+    }
+}

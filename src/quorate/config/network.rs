@@ -1,0 +1,71 @@
+//! The `[network]` table of an agent's configuration.
+
+use std::net::{IpAddr, SocketAddr};
+
+use quorate_agent::config::{NetworkConfig, ShimCommand};
+use quorate_jobfile::document::fields;
+
+use super::layers::{Layers, list};
+
+pub(super) fn read(layers: &mut Layers, shim: ShimCommand) -> NetworkConfig {
+    let range = |text: String| quorate_network::parse_range(&text).map(|range| range.to_string());
+    let node = quorate_network::Config {
+        interface: layers.get("network.interface", |node| interface(&fields::text(node)?)),
+        address: layers.get("network.address", |node| data_address(&fields::text(node)?)),
+        mtu: layers.get("network.mtu", |node| fields::whole(node, 576, 65_000)),
+        dns: layers
+            .get("network.dns", |node| list(node)?.iter().map(|text| name_server(text)).collect())
+            .unwrap_or_default(),
+        listen: layers.get("network.listen", |node| address(&fields::text(node)?)),
+        trusted_proxies: layers
+            .get("network.trusted_proxies", |node| list(node)?.into_iter().map(range).collect())
+            .unwrap_or_default(),
+    };
+    NetworkConfig {
+        enabled: layers.get("network.enabled", fields::flag).unwrap_or(true),
+        proxy: layers.get("network.proxy", fields::flag).unwrap_or(true),
+        daemon: Some(shim),
+        node,
+    }
+}
+
+pub(crate) fn interface(text: &str) -> Result<String, String> {
+    let name = text.trim();
+    let valid = (1..=15).contains(&name.len()) && !name.contains(|c: char| c.is_whitespace() || "/:".contains(c));
+    if valid && name.parse::<IpAddr>().is_err() {
+        return Ok(name.to_owned());
+    }
+    Err(format!("invalid interface name {text:?}; use a name that ip link lists, such as eth1"))
+}
+
+fn address(text: &str) -> Result<IpAddr, String> {
+    text.trim().trim_matches(['[', ']']).parse().map_err(|_| format!("invalid IP address {text:?}"))
+}
+
+pub(crate) fn data_address(text: &str) -> Result<IpAddr, String> {
+    let reachable = |ip: &IpAddr| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast());
+    Some(address(text)?).filter(reachable).ok_or_else(|| format!("other nodes cannot reach {text}; use an address of this machine"))
+}
+
+fn name_server(text: &str) -> Result<SocketAddr, String> {
+    text.trim().parse().or_else(|_| address(text).map(|ip| SocketAddr::new(ip, 53)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_normalized_or_refused() {
+        assert_eq!(interface(" bond0.12 ").unwrap(), "bond0.12");
+        for bad in ["", "eth 0", "10.0.0.1", "a-name-that-is-too-long"] {
+            assert!(interface(bad).unwrap_err().contains("such as eth1"), "{bad}");
+        }
+        for bad in ["0.0.0.0", "127.0.0.1", "eth0", "10.0.0.1/24"] {
+            assert!(data_address(bad).is_err(), "{bad}");
+        }
+        for (text, server) in [("10.0.0.9", "10.0.0.9:53"), ("[fd00::9]", "[fd00::9]:53"), ("10.0.0.9:54", "10.0.0.9:54")] {
+            assert_eq!(name_server(text).unwrap().to_string(), server);
+        }
+    }
+}

@@ -13,12 +13,13 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Rng};
-use quorate_model::{Epoch, TaskId};
+use quorate_model::{Epoch, Name, TaskId};
 use quorate_wire::agent::{AssignedTask, Fence};
 use tokio::sync::watch;
 
 use crate::durable;
 use crate::step::Record;
+use crate::step::group::Members;
 
 pub(crate) use file::Damaged;
 
@@ -34,6 +35,19 @@ pub(crate) struct TaskEntry {
     pub(crate) epoch: Epoch,
     /// Its local state.
     pub(crate) record: Record,
+    /// The state of each container, if it has several.
+    pub(crate) members: Members,
+}
+
+impl TaskEntry {
+    /// The record of one container.
+    pub(crate) fn record_of(&self, container: &Name) -> &Record {
+        self.members.records.get(container).unwrap_or(&self.record)
+    }
+
+    pub(crate) fn record_mut(&mut self, container: &Name) -> &mut Record {
+        self.members.records.get_mut(container).unwrap_or(&mut self.record)
+    }
 }
 
 /// The persisted state.

@@ -1,6 +1,8 @@
-//! Drives one task: gets the next action from `step`, records and reports the status, then performs the action.
+//! Drives one container: gets the next action from `step`, records and reports the status, then performs the action.
 
+mod group;
 mod operations;
+mod sandbox;
 mod watching;
 
 use std::sync::Arc;
@@ -8,6 +10,7 @@ use std::time::Duration;
 
 use quorate_base::sync::lock;
 use quorate_base::{Backoff, Clock, Delays, Mono, Rng, Timestamp};
+use quorate_model::group::Role;
 use quorate_model::{NodeFacts, TaskId, TaskState, TaskStatus, TraceContext};
 use quorate_wire::agent::Workload;
 use tokio::sync::watch;
@@ -16,11 +19,13 @@ use crate::lease::Lease;
 use crate::ledger::{Change, Contents, Ledger};
 use crate::reporter::Reporter;
 use crate::runtime::set::Runtimes;
-use crate::runtime::{Runtime, Unit, Work, within};
+use crate::runtime::{Runtime, Sandbox, Unit, Work, within};
 use crate::secrets::Secrets;
 use crate::start::Start;
+use crate::step::group::{copy_events, restart_policy};
 use crate::step::{Action, Goal, Observed, Outage, Step, View, needs_report, step};
 use crate::worker::Orphans;
+pub(crate) use group::GroupRunner;
 
 /// Backoff while the runtime is failing.
 const FAULT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
@@ -38,6 +43,9 @@ pub(crate) struct Core {
     pub(crate) lease: Lease,
     pub(crate) orphans: Orphans,
     pub(crate) secrets: Secrets,
+    pub(crate) network: crate::network::Network,
+    /// `None` without the Docker runtime.
+    pub(crate) volumes: Option<crate::volumes::Volumes>,
     pub(crate) clock: Clock,
     /// The node facts at startup, for runtime variables.
     pub(crate) facts: NodeFacts,
@@ -72,6 +80,12 @@ impl Core {
         });
     }
 
+    fn forget(&self, task: TaskId) {
+        self.ledger.change(|contents| contents.tasks.remove(&task));
+        self.reporter.acknowledge(task, u64::MAX);
+        tracing::info!(%task, "task removed");
+    }
+
     /// An independent stream of randomness.
     pub(crate) fn fork(&self, purpose: &str) -> Rng {
         lock(&self.rng).fork(purpose)
@@ -93,10 +107,12 @@ struct Decision {
     action: Action,
     /// Whether the record must be on disk before the action.
     durable: bool,
+    /// Whether the container has stopped for good.
+    over: bool,
     change: Change,
 }
 
-/// Drives one task.
+/// Drives one container. If it is the only one of its task, its record is the task's.
 #[derive(Debug)]
 pub(crate) struct Runner {
     core: Arc<Core>,
@@ -119,6 +135,11 @@ pub(crate) struct Runner {
     unavailable: Option<Mono>,
     /// Whether the preStop hook has run for the current run.
     hook_done: bool,
+    role: Role,
+    /// Set if the task has several containers.
+    group: Option<Arc<group::Shared>>,
+    /// Whether it has a holder to remove. A group removes its own.
+    holds: bool,
 }
 
 impl Runner {
@@ -132,7 +153,9 @@ impl Runner {
         intent: watch::Receiver<Intent>,
     ) -> Self {
         let pull = workload.containers.get(&unit.container).is_some_and(|spec| spec.image.is_some());
-        let restart = workload.restart;
+        let role = workload.containers.get(&unit.container).map_or(Role::Main, |spec| spec.role());
+        let restart = restart_policy(role, workload.restart);
+        let holds = workload.containers.len() == 1 && Sandbox::of(&workload).address().is_some();
         let goal = Goal { desired: TaskState::Ready, removed: false, restart, pull, restarts_asked: 0 };
         let backoff = FAULT_BACKOFF.delays(core.fork("trouble"));
         let id = unit.task;
@@ -143,7 +166,8 @@ impl Runner {
             .get(&id)
             .is_some_and(|entry| entry.record.status.state <= TaskState::Accepted);
         let node = unit.owner.node.as_str();
-        let start = fresh.then(|| Box::new(Start::new(core.clock.clone(), id, node, trace)));
+        let start =
+            (fresh && role == Role::Main).then(|| Box::new(Start::new(core.clock.clone(), id, node, trace)));
         let view = View { adopting: !fresh, ..View::default() };
         let changes = runtime.changes(&unit);
         Self {
@@ -161,6 +185,9 @@ impl Runner {
             checks: None,
             unavailable: None,
             hook_done: false,
+            role,
+            group: None,
+            holds,
         }
     }
 
@@ -177,13 +204,14 @@ impl Runner {
             self.goal.restarts_asked = restarts_asked;
             self.view.outage = self.outage();
             self.view.lease_lapsed = self.workload.single_instance.then(|| self.core.lease.is_lapsed());
-            let Some(Decision { action, durable, change }) = self.decide() else { return };
+            let Some(Decision { action, durable, over, change }) = self.decide() else { return };
             if durable {
                 // A slow disk must not keep a single instance running past its lease.
                 let limit = if action == Action::Stop { Duration::from_secs(1) } else { Duration::MAX };
                 Box::pin(within(&self.core.clock, limit, self.core.ledger.durable(change))).await;
             }
             match action {
+                _ if over && self.holds => Box::pin(self.release()).await,
                 Action::Forget => {
                     self.core.secrets.release(&self.unit);
                     return self.forget();
@@ -212,29 +240,36 @@ impl Runner {
         let core = &self.core;
         let advance = |contents: &mut Contents| {
             let Some(entry) = contents.tasks.get_mut(&self.id) else { return (None, false) };
-            let Step { mut record, action } = step(&self.goal, &entry.record, &self.view, now);
-            let news = needs_report(&entry.record.status, &record.status);
+            let own = entry.record_mut(&self.unit.container);
+            let Step { mut record, action } = step(&self.goal, own, &self.view, now);
+            let news = needs_report(&own.status, &record.status);
             if news {
-                record.status.seq = core.next_seq(entry.record.status.seq);
+                record.status.seq = core.next_seq(own.status.seq);
                 let status = &record.status;
                 tracing::info!(task = %self.id, state = %status.state, reason = &*status.reason, "task");
                 // Report under the ledger lock to keep a task's reports in order.
-                if !self.goal.removed {
+                if !self.goal.removed && self.group.is_none() {
                     core.reporter.report(self.id, status.clone());
                 }
             }
             let state = record.status.state;
             let settled = news && (state == TaskState::Running || state.is_terminal());
             let settled = settled.then(|| (state, Arc::clone(&record.status.reason)));
-            let changed = record != entry.record;
+            let changed = record != *own;
             // After a crash the agent must not repeat a restart, or take the exit of a stopped batch for its result.
-            let durable = record.restarts_done != entry.record.restarts_done
+            let durable = record.restarts_done != own.restarts_done
                 || (changed && action == Action::Stop && !self.goal.restart.covers(false));
-            entry.record = record;
+            let old = std::mem::replace(own, record);
+            if let Some(new) = entry.members.records.get(&self.unit.container) {
+                let hook = (self.role != Role::Main).then_some(&self.unit.container);
+                copy_events(&mut entry.record.status, hook, &old.status, &new.status);
+            }
             (Some((action, settled, durable, state)), changed)
         };
         let (decision, change) = core.ledger.change_if(advance);
         let (action, settled, durable, state) = decision?;
+        self.notify_group(state.is_terminal() && matches!(self.view.outage, Some(Outage::Exceeded(_))));
+        let over = state.is_terminal() && matches!(action, Action::Rest | Action::Remove | Action::Forget);
         if state.is_terminal() && action == Action::Rest {
             core.secrets.release(&self.unit);
         }
@@ -246,7 +281,7 @@ impl Runner {
         }
         (self.view.fault, self.view.started, self.view.done) = (None, false, None);
         self.view.adopting &= self.view.seen.is_none();
-        Some(Decision { action, durable, change })
+        Some(Decision { action, durable, over, change })
     }
 
     /// The input of one runtime operation, boxed to keep the runner's long-lived future small.
@@ -255,9 +290,9 @@ impl Runner {
     }
 
     fn forget(&self) {
-        self.core.ledger.change(|contents| contents.tasks.remove(&self.id));
-        self.core.reporter.acknowledge(self.id, u64::MAX);
-        tracing::info!(task = %self.id, "task removed");
+        if self.group.is_none() {
+            self.core.forget(self.id);
+        }
     }
 }
 

@@ -4,6 +4,7 @@
 //! reports the returned [`Record`] and performs the [`Action`]. All node-local lifecycle rules are here: state
 //! transitions, in-place restarts, and rejection versus failure.
 
+pub(crate) mod group;
 mod health;
 mod history;
 mod observed;

@@ -8,18 +8,20 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
+use futures::FutureExt as _;
 use quorate_base::sync::lock;
 use quorate_base::{TaskGroup, TaskKind, Timestamp};
-use quorate_model::{Name, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus};
+use quorate_model::{ContainerSpec, Name, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus, group};
 use quorate_wire::agent::{AssignedTask, Fence};
 use tokio::sync::watch;
 use tracing::Instrument as _;
 
 use crate::config::MAX_TASKS;
 use crate::ledger::{Contents, TaskEntry};
-use crate::runner::{Core, Intent, Runner};
+use crate::runner::{Core, GroupRunner, Intent, Runner};
 use crate::runtime::{Owner, Runtime, Unit, Work};
 use crate::step::Record;
+use crate::step::group::Members;
 pub(crate) use orphans::Orphans;
 
 /// Maximum terminal tasks kept for their logs, in addition to live tasks.
@@ -248,10 +250,15 @@ impl Worker {
         let mut record = Record::accepted(self.core.clock.now());
         // Restarts requested before the task entered this ledger count as done.
         record.restarts_done = new.restarts_asked;
-        let mut entry =
-            TaskEntry { epoch: quorate_model::Epoch(contents.fence.epoch), assigned: new, record };
+        let mut entry = TaskEntry {
+            epoch: quorate_model::Epoch(contents.fence.epoch),
+            assigned: new,
+            record,
+            members: Members::default(),
+        };
         if let Some(unit) = self.unit(&entry, &contents.cluster)
-            && let Some(found) = adopted.iter().find(|found| found.is_same_task(&unit))
+            && let Some(found) =
+                adopted.iter().find(|found| found.is_same_task(&unit.sibling(&found.container)))
         {
             entry.epoch = found.epoch;
         }
@@ -263,6 +270,9 @@ impl Worker {
             status.events = Arc::default();
         } else {
             self.core.reporter.report(entry.assigned.id, status.clone());
+        }
+        if let Some(workload) = &entry.assigned.workload {
+            entry.members = Members::new(&workload.containers, &entry.record);
         }
         contents.tasks.insert(entry.assigned.id, entry);
         true
@@ -317,7 +327,7 @@ impl Worker {
     /// Starts a task's runner, or rejects the task if it cannot run here.
     fn drive(self: &Arc<Self>, entry: &TaskEntry) {
         let id = entry.assigned.id;
-        let (work, runtime) = match self.work(entry) {
+        let (work, runtime) = match self.work(entry, "") {
             Ok(found) => found,
             Err(reason) => return self.cannot_drive(id, &reason),
         };
@@ -330,10 +340,16 @@ impl Worker {
         let (sender, intent) = watch::channel(intent_of(entry));
         let own = intent.clone();
         lock(&self.intents).insert(id, sender);
-        let mut runner = Runner::new(Arc::clone(&self.core), work.unit, workload, trace, runtime, intent);
+        let (core, unit) = (Arc::clone(&self.core), work.unit);
+        let run = if workload.containers.len() > 1 {
+            GroupRunner { core, unit, workload, runtime, intent }.run(trace).boxed()
+        } else {
+            let mut runner = Runner::new(core, unit, workload, trace, runtime, intent);
+            async move { runner.run().await }.boxed()
+        };
         let worker = Arc::clone(self);
         self.tasks.spawn(TaskKind::best_effort("task"), async move {
-            runner.run().instrument(span).await;
+            run.instrument(span).await;
             let mut intents = lock(&worker.intents);
             // An abandoned task's entry is already removed or belongs to another runner.
             if own.has_changed().is_ok() {
@@ -354,18 +370,18 @@ impl Worker {
         }
     }
 
-    /// Looks up a task's container and runtime. `None` if the task is not in the ledger.
-    pub(crate) fn find(&self, id: TaskId) -> Option<Found> {
+    /// Looks up a container, or the main one for an empty name. `None` if the task is not in the ledger.
+    pub(crate) fn find(&self, id: TaskId, container: &str) -> Option<Found> {
         let entry = self.core.ledger.read().tasks.get(&id).cloned()?;
-        Some(self.work(&entry))
+        Some(self.work(&entry, container))
     }
 
-    fn work(&self, entry: &TaskEntry) -> Found {
+    fn work(&self, entry: &TaskEntry, container: &str) -> Found {
         let cluster = Arc::clone(&self.core.ledger.read().cluster);
         let (Some(unit), Some(workload)) = (self.unit(entry, &cluster), &entry.assigned.workload) else {
-            return Err("this agent runs one container per task: upgrade it".to_owned());
+            return Err("the task needs exactly one container without a hook".to_owned());
         };
-        let work = Work::new(unit, workload);
+        let work = Work::new(unit.sibling(group::select(&workload.containers, container)?), workload);
         let runtime = self.core.runtimes.get(work.spec.runtime);
         let Some(runtime) = runtime else {
             return Err(format!("this node offers no {} runtime", work.spec.runtime.as_str()));
@@ -373,11 +389,11 @@ impl Worker {
         Ok((work, Arc::clone(runtime)))
     }
 
-    /// The name of a task's container; `None` unless there is exactly one.
+    /// A task's main container; `None` unless there is exactly one.
     fn unit(&self, entry: &TaskEntry, cluster: &Arc<str>) -> Option<Unit> {
         let assigned = &entry.assigned;
-        let mut containers = assigned.workload.as_ref()?.containers.keys();
-        let (Some(container), None) = (containers.next(), containers.next()) else { return None };
+        let mut mains = containers_of(entry).filter(|(_, spec)| spec.options.hook.is_empty());
+        let (Some((container, _)), None) = (mains.next(), mains.next()) else { return None };
         Some(Unit {
             owner: Owner { cluster: Arc::clone(cluster), node: self.node.clone() },
             epoch: entry.epoch,
@@ -389,6 +405,16 @@ impl Worker {
             slot: assigned.slot,
         })
     }
+}
+
+/// The containers of a task.
+fn containers_of(entry: &TaskEntry) -> impl Iterator<Item = (&Name, &ContainerSpec)> {
+    entry
+        .assigned
+        .workload
+        .iter()
+        .flat_map(|workload| &workload.containers)
+        .map(|(name, spec)| (name, &**spec))
 }
 
 /// Drops `unwanted` tasks of earlier epochs from the ledger. The cluster may have been restored from an old

@@ -4,6 +4,7 @@ use std::{fmt, sync::Arc};
 
 use quorate_base::time::Timestamp;
 
+use crate::group::ContainerStatuses;
 use crate::{ClusterVersion, Explanation, JobId, JobVersion, NodeId, Revision, Slot, TaskId, Tracking};
 
 /// State of a task, as desired by the leader or as observed.
@@ -292,6 +293,8 @@ pub struct TaskStatus {
     pub health: Option<Arc<TaskHealth>>,
     /// Whether the agent cannot reach the runtime. The other fields are then the last known values.
     pub unknown: bool,
+    /// The containers in start order, if there are several.
+    pub containers: ContainerStatuses,
 }
 
 impl TaskStatus {
@@ -310,19 +313,20 @@ impl TaskStatus {
             events: Arc::default(),
             health: None,
             unknown: false,
+            containers: ContainerStatuses::default(),
         }
     }
 
     /// The cluster version needed to store this status.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.health.is_some() || self.unknown { ClusterVersion::V2 } else { ClusterVersion::V1 }
+        if self.health.is_some() || self.unknown || !self.containers.is_empty() { ClusterVersion::V2 } else { ClusterVersion::V1 }
     }
 
     /// This status without what a cluster of `version` cannot store.
     #[must_use]
     pub fn limited_to(self, version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V2 { Self { health: None, unknown: false, ..self } } else { self }
+        if version < ClusterVersion::V2 { Self { health: None, unknown: false, containers: ContainerStatuses::default(), ..self } } else { self }
     }
 
     /// Whether it is known to be running now.

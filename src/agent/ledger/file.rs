@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use prost::Message as _;
 use quorate_base::Timestamp;
-use quorate_model::{Epoch, TaskId, TaskState};
+use quorate_model::{Epoch, Name, TaskId, TaskState};
 use quorate_wire::agent;
 use quorate_wire::agent::{AssignedTask, Report};
 use thiserror::Error;
@@ -15,6 +15,7 @@ use thiserror::Error;
 use super::{Contents, TaskEntry};
 use crate::durable;
 use crate::step::Record;
+use crate::step::group::Members;
 
 const MAGIC: &[u8; 8] = b"QRTLEDG1";
 /// Magic, length (8 bytes) and CRC-32 (4 bytes), little-endian.
@@ -63,6 +64,12 @@ struct Task {
     ends: Vec<u64>,
     #[prost(string, optional, tag = "8")]
     stop_cause: Option<String>,
+    /// The record of each container, if there are several. These use fields 3 to 8.
+    #[prost(btree_map = "string, message", tag = "9")]
+    members: BTreeMap<String, Task>,
+    /// Milliseconds since 1970.
+    #[prost(uint64, optional, tag = "10")]
+    holder_since: Option<u64>,
 }
 
 /// Encodes the whole file.
@@ -84,15 +91,25 @@ pub(super) fn encode(contents: &Contents) -> Vec<u8> {
 }
 
 fn encode_task(id: TaskId, entry: &TaskEntry) -> Task {
+    let Members { records, holder_since } = &entry.members;
     Task {
         assignment: Some((&entry.assigned).into()),
         epoch: entry.epoch.0,
-        status: Some((&Report { task: id, status: entry.record.status.clone() }).into()),
-        retry_at: entry.record.retry_at.map(Timestamp::as_millis),
-        recent: entry.record.recent.iter().map(|at| at.as_millis()).collect(),
-        restarts_done: entry.record.restarts_done,
-        stop_cause: entry.record.stop_cause.clone(),
-        ends: entry.record.ends.iter().map(|at| at.as_millis()).collect(),
+        members: records.iter().map(|(name, record)| (name.to_string(), encode_record(id, record))).collect(),
+        holder_since: holder_since.map(Timestamp::as_millis),
+        ..encode_record(id, &entry.record)
+    }
+}
+
+fn encode_record(id: TaskId, record: &Record) -> Task {
+    Task {
+        status: Some((&Report { task: id, status: record.status.clone() }).into()),
+        retry_at: record.retry_at.map(Timestamp::as_millis),
+        recent: record.recent.iter().map(|at| at.as_millis()).collect(),
+        restarts_done: record.restarts_done,
+        stop_cause: record.stop_cause.clone(),
+        ends: record.ends.iter().map(|at| at.as_millis()).collect(),
+        ..Task::default()
     }
 }
 
@@ -130,9 +147,24 @@ fn decode(bytes: &[u8]) -> Result<Contents, String> {
     })
 }
 
-fn decode_task(task: Task) -> Result<(TaskId, TaskEntry), String> {
-    let assignment = task.assignment.ok_or("a task without an assignment")?;
+fn decode_task(mut task: Task) -> Result<(TaskId, TaskEntry), String> {
+    let assignment = task.assignment.take().ok_or("a task without an assignment")?;
     let assigned = AssignedTask::try_from(assignment).map_err(|error| error.to_string())?;
+    let mut members =
+        Members { holder_since: task.holder_since.map(Timestamp::from_millis), ..Members::default() };
+    for (name, member) in std::mem::take(&mut task.members) {
+        let name = Name::parse("container", &name).map_err(|error| error.to_string())?;
+        members.records.insert(name, decode_record(member)?.1);
+    }
+    let epoch = Epoch(task.epoch);
+    let (id, record) = decode_record(task)?;
+    if assigned.workload.is_none() || id != assigned.id {
+        return Err(format!("task {id} is incomplete"));
+    }
+    Ok((id, TaskEntry { assigned, epoch, record, members }))
+}
+
+fn decode_record(task: Task) -> Result<(TaskId, Record), String> {
     let mut status = task.status.ok_or("a task without a status")?;
     // The agent takes this state over from the managers, but no report may carry it.
     let orphaned = status.state == u32::from(TaskState::Orphaned.number());
@@ -143,9 +175,6 @@ fn decode_task(task: Task) -> Result<(TaskId, TaskEntry), String> {
     if orphaned {
         status.state = TaskState::Orphaned;
     }
-    if assigned.workload.is_none() || id != assigned.id {
-        return Err(format!("task {id} is incomplete"));
-    }
     let record = Record {
         status,
         retry_at: task.retry_at.map(Timestamp::from_millis),
@@ -154,5 +183,5 @@ fn decode_task(task: Task) -> Result<(TaskId, TaskEntry), String> {
         stop_cause: task.stop_cause,
         ends: task.ends.into_iter().map(Timestamp::from_millis).collect(),
     };
-    Ok((id, TaskEntry { assigned, epoch: Epoch(task.epoch), record }))
+    Ok((id, record))
 }

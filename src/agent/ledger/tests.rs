@@ -21,6 +21,7 @@ fn contents() -> Contents {
         options: from_value(json!({"network": {"mode": "host"}})).unwrap(),
         restart: RestartPolicy::default(),
         single_instance: true,
+        network: None,
     };
     let assigned = AssignedTask {
         id: TaskId(7),
@@ -48,7 +49,10 @@ fn contents() -> Contents {
         cluster: "01ARYZ6S41TSV4RRFFQ69G5FAV".into(),
         fence: Fence { epoch: 1, term: 4 },
         managers: vec!["127.0.0.1:7421".to_owned()],
-        tasks: BTreeMap::from([(TaskId(7), TaskEntry { assigned, epoch: Epoch(1), record })]),
+        tasks: BTreeMap::from([(
+            TaskId(7),
+            TaskEntry { assigned, epoch: Epoch(1), record, members: Default::default() },
+        )]),
     }
 }
 

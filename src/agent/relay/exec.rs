@@ -20,7 +20,7 @@ impl Relays {
         inbound: &mut Streaming<RelayResponse>,
         superseded: impl Future<Output = ()>,
     ) -> Result<(), Ended> {
-        let (work, runtime) = self.task(order.task_id)?;
+        let (work, runtime) = self.task(order.task_id, &order.container)?;
         let (sender, input) = mpsc::channel(QUEUE);
         let (output, received) = mpsc::channel(QUEUE);
         let exec = Exec { unit: &work.unit, spec: &work.spec, order, input, output };

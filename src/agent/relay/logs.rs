@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{Clock, Mono, Timestamp};
-use quorate_model::TaskId;
 use quorate_wire::agent::{LogOrder, RelayLine, RelayLines, relay_request};
 use quorate_wire::common::{moment, timestamp};
 use quorate_wire::status::{ApiError, Reason};
@@ -13,7 +12,7 @@ use tokio::sync::mpsc;
 
 use super::{Ended, Gone, Outbound, Relays};
 use crate::runtime::streams::{LogItem, LogLine, LogRead};
-use crate::runtime::{Runtime, Work};
+use crate::runtime::{Runtime, Unit, Work};
 
 /// Lines buffered between the runtime and the relay: at most 4 MiB.
 const AHEAD: usize = 256;
@@ -76,9 +75,9 @@ struct Reading<'a> {
 
 impl Relays {
     pub(super) async fn logs(&self, order: LogOrder, outbound: &Outbound) -> Result<(), Ended> {
-        let (work, runtime) = self.task(order.task_id)?;
+        let (work, runtime) = self.task(order.task_id, &order.container)?;
         let since = order.since.as_ref().map(moment);
-        let run = if order.previous { Some(self.previous(work.unit.task)?) } else { None };
+        let run = if order.previous { Some(self.previous(&work.unit)?) } else { None };
         let (without_stdout, without_stderr) = (order.without_stdout, order.without_stderr);
         let filter = Filter { since, run, without_stdout, without_stderr };
         let from = since.max(run.map(|(after, _)| after));
@@ -111,18 +110,18 @@ impl Relays {
         }
     }
 
-    fn liveness(&self, task: TaskId) -> Liveness {
-        match self.core.ledger.read().tasks.get(&task) {
+    fn liveness(&self, Unit { task, container, .. }: &Unit) -> Liveness {
+        match self.core.ledger.read().tasks.get(task) {
             None => Liveness::Gone,
-            Some(entry) if entry.record.status.state.is_terminal() => Liveness::Over,
+            Some(entry) if entry.record_of(container).status.state.is_terminal() => Liveness::Over,
             Some(_) => Liveness::Alive,
         }
     }
 
     /// The time range of the run before the last in-place restart.
-    fn previous(&self, task: TaskId) -> Result<(Timestamp, Timestamp), ApiError> {
+    fn previous(&self, Unit { task, container, .. }: &Unit) -> Result<(Timestamp, Timestamp), ApiError> {
         let contents = self.core.ledger.read();
-        let run = contents.tasks.get(&task).and_then(|entry| entry.record.previous_run());
+        let run = contents.tasks.get(task).and_then(|entry| entry.record_of(container).previous_run());
         run.ok_or_else(|| {
             ApiError::new(Reason::LogNotFound, format!("task {task} was not restarted in place"))
         })
@@ -131,7 +130,7 @@ impl Relays {
 
 impl Reading<'_> {
     fn is_over(&self) -> bool {
-        !matches!(self.relays.liveness(self.work.unit.task), Liveness::Alive)
+        !matches!(self.relays.liveness(&self.work.unit), Liveness::Alive)
     }
 
     /// Follows the log across in-place restarts until the task has ended and all lines are sent.

@@ -265,15 +265,15 @@ impl Relays {
     }
 
     /// Looks up a local task and its runtime.
-    fn task(&self, id: u64) -> Result<(Work, Arc<dyn Runtime>), ApiError> {
+    fn task(&self, id: u64, container: &str) -> Result<(Work, Arc<dyn Runtime>), ApiError> {
         let unknown =
             || ApiError::new(Reason::TaskNotFound, format!("node {} does not have task t{id}", self.node));
-        let found = self.worker.find(TaskId(id)).ok_or_else(unknown)?;
+        let found = self.worker.find(TaskId(id), container).ok_or_else(unknown)?;
         found.map_err(|text| ApiError::new(Reason::TaskNotRunning, text))
     }
 
     async fn signal(&self, order: &SignalOrder) -> Result<(), ApiError> {
-        let (found, signal) = (self.task(order.task_id), signal(&order.signal)?);
+        let (found, signal) = (self.task(order.task_id, ""), signal(&order.signal)?);
         let (dedup, worker, request) =
             (Arc::clone(&self.dedup), Arc::clone(&self.worker), order.request_id.clone());
         let (sender, received) = oneshot::channel();

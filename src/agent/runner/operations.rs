@@ -27,7 +27,10 @@ impl Runner {
             Action::Create => {
                 // Variables are expanded only here, so changing a node label cannot fail a running task.
                 let expanded = self.work().expand(&self.core.facts).map(Box::new);
-                let Some(work) = self.with_secrets(expanded).await else { return };
+                let Some(work) = self.with_mounts(expanded).await else { return };
+                if !Box::pin(self.create_holder()).await {
+                    return;
+                }
                 let part = self.start.as_ref().map(|start| start.begin("create"));
                 let seen = self.call("creating the container", runtime.create(&work)).await;
                 self.phase(part, "created", &seen);
@@ -38,8 +41,10 @@ impl Runner {
             }
             Action::Start => {
                 let work = self.core.orphans.vacate(&unit).map(|()| self.work());
-                let Some(work) = self.with_secrets(work).await else { return };
-                if self.workload.single_instance && self.core.lease.is_lapsed() {
+                let Some(work) = self.with_mounts(work).await else { return };
+                if !Box::pin(self.connect()).await
+                    || (self.workload.single_instance && self.core.lease.is_lapsed())
+                {
                     return;
                 }
                 let part = self.start.as_ref().map(|start| start.begin("start"));
@@ -51,6 +56,7 @@ impl Runner {
             }
             Action::Stop => {
                 self.checks = None;
+                self.withdraw().await;
                 self.pre_stop().await;
                 let work = self.work();
                 let seen =
@@ -59,6 +65,10 @@ impl Runner {
             }
             Action::Remove => {
                 let removed = self.call("", runtime.remove(&unit)).await;
+                if self.work().sandbox.shares_engine_objects() {
+                    // The periodic scan for orphans tries again.
+                    let _failed = self.call("", runtime.remove_unused(&unit.owner)).await;
+                }
                 self.record_result("remove", removed.map(|()| Observed::Absent));
             }
             // An inspection that succeeds does not show that a failing operation has recovered.
@@ -86,6 +96,15 @@ impl Runner {
             self.view.done = result.is_ok().then_some(TaskEventKind::Pulled);
             self.record_result("pull", result.map(|()| Observed::Absent));
         }
+    }
+
+    /// [`Self::with_secrets`], after the task's cluster volumes are mounted.
+    async fn with_mounts(&mut self, work: Result<Box<Work>, Fault>) -> Option<Box<Work>> {
+        let mounted = match (&work, &self.core.volumes) {
+            (Ok(work), Some(volumes)) => Box::pin(volumes.prepare(work)).await,
+            _ => Ok(()),
+        };
+        self.with_secrets(mounted.and(work)).await
     }
 
     /// Adds the task's secrets. Records a fault, which is not the runtime's, if the task cannot go ahead.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use quorate_base::format_duration;
 use quorate_model::HealthState;
+use quorate_model::group::Role;
 
 use super::Runner;
 use crate::health::Monitor;
@@ -28,6 +30,12 @@ impl Runner {
         let Some(run) = self.view.seen.clone() else { return };
         let checks = self.checks.take();
         let Observed::Running { instance, since } = &run else { return };
+        if matches!(self.role, Role::Prestart | Role::Poststop) {
+            let exceeded = self.time_limit().filter(|(_, left)| left.is_zero());
+            self.view.health = exceeded
+                .map(|(limit, _)| Verdict::fatal(format!("timed out after {}", format_duration(limit))));
+            return;
+        }
         let mut target = self.target(None);
         let described = self.call("", target.runtime.details(&target.work)).await;
         let details = match described {
@@ -38,7 +46,8 @@ impl Runner {
         let current =
             checks.filter(|checks| checks.run == run && checks.monitor.address() == details.address);
         self.checks = current.or_else(|| {
-            let status = self.core.ledger.read().tasks.get(&self.id)?.record.status.clone();
+            let status =
+                self.core.ledger.read().tasks.get(&self.id)?.record_of(&self.unit.container).status.clone();
             let same_run = status.instance == *instance && status.running_since == *since;
             // An older agent reported no health, and its running tasks count as ready.
             let reported =
@@ -56,6 +65,17 @@ impl Runner {
         {
             self.view.health = Some(Verdict::new(HealthState::Unhealthy, Some(why.to_owned())));
         }
+        if details.lost_holder {
+            self.view.health =
+                Some(Verdict::fatal("the container that holds the task's network was stopped".to_owned()));
+        }
+    }
+
+    /// The time limit of the current run, if it has one, and how much of it is left.
+    fn time_limit(&self) -> Option<(Duration, Duration)> {
+        let limit = self.workload.containers.get(&self.unit.container)?.time_limit()?;
+        let Some(Observed::Running { since: Some(since), .. }) = self.view.seen else { return None };
+        Some((limit, limit.saturating_sub(self.core.clock.now().since(since))))
     }
 
     /// Waits as the action says, or until anything changes that a step depends on.
@@ -66,10 +86,12 @@ impl Runner {
         }
         let sleep = |span| core.clock.sleep(span).map(|()| None).boxed();
         let (runtime, unit) = (&self.runtime, &self.unit);
+        let expired = self.time_limit().map_or_else(|| pending().boxed(), |(_, left)| sleep(left));
         let until = match action {
             Action::AwaitExit => async {
                 tokio::select! {
                     seen = runtime.wait(unit) => Some(seen),
+                    nothing = expired => nothing,
                     fault = core.runtimes.down(kind) => Some(Err(fault)),
                 }
             }

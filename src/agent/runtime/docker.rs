@@ -4,20 +4,28 @@
 //! read the exit code. Exits are detected with the engine's wait call, without polling.
 
 mod auth;
+mod bridge;
 mod collect;
 mod create;
 mod details;
 mod events;
 mod exec;
 mod fault;
+mod holder;
 mod image;
 mod inspect;
 mod logs;
+mod mount_options;
 mod oom;
 mod options;
 pub(crate) mod reference;
+mod seed;
 mod stats;
 mod tty;
+mod tuning;
+mod unused;
+mod uploaded;
+mod volumes;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -40,7 +48,7 @@ use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
 
 use super::streams::{Exec, LogItem, LogRead, failed};
-use super::{Counters, Details, Owner, PullProgress, Runtime, Unit, Work};
+use super::{Counters, Details, Holder, Owner, PullProgress, Runtime, Unit, Work};
 use crate::config::{DockerConfig, OUTAGE_GRACE};
 use crate::secrets::RegistrySecret;
 use crate::step::{Fault, Observed};
@@ -69,6 +77,12 @@ pub struct DockerRuntime {
     ooms: oom::Ooms,
     pulled: collect::PulledImages,
     watchers: events::Watchers,
+    /// The source of uploaded images.
+    storage: Option<std::sync::Arc<crate::storage_client::StorageClient>>,
+    /// Held while a network or the holder's image is created, so that concurrent tasks create it once.
+    setup: tokio::sync::Mutex<()>,
+    /// Read-locked until a new network or tmpfs volume has a container, and write-locked to remove unused ones.
+    shared: tokio::sync::RwLock<()>,
 }
 
 /// The parts of `docker info` that the agent uses.
@@ -96,6 +110,9 @@ impl DockerRuntime {
             ooms: oom::Ooms::default(),
             pulled: collect::PulledImages::default(),
             watchers: events::Watchers::default(),
+            storage: None,
+            setup: tokio::sync::Mutex::default(),
+            shared: tokio::sync::RwLock::default(),
         }
     }
 
@@ -201,9 +218,24 @@ impl DockerRuntime {
 
     async fn create_container(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
-        let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string()).build();
+        mount_options::check_engine(&work.spec, &engine.client_version())?;
+        let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
+        let options = options.platform(tuning::platform(&work.spec)).build();
         let mut body = create::body(work, self.config.logs)?;
         create::fit_cpu_limit(body.host_config.get_or_insert_default(), self.host().cpus);
+        let _in_use = match work.sandbox.holder(&work.unit) {
+            Some(main) => {
+                holder::join(&mut body, &main);
+                None
+            }
+            None if work.sandbox.bridges().is_empty() => None,
+            None => {
+                let in_use = self.shared.read().await;
+                self.create_networks(&engine, work).await?;
+                bridge::apply(&mut body, work);
+                Some(in_use)
+            }
+        };
         match engine.create_container(Some(options), body).await {
             Ok(_) => Ok(Observed::Created),
             Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
@@ -213,14 +245,21 @@ impl DockerRuntime {
 
     async fn launch(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
-        if let Some(ContainerInspectResponse { id: Some(id), .. }) =
-            self.inspect_container(&work.unit).await?
-        {
-            self.ooms.forget(&id);
+        let Some(container) = self.inspect_container(&work.unit).await? else { return Ok(Observed::Absent) };
+        self.ooms.forget(container.id.as_deref().unwrap_or_default());
+        // A container whose holder or network was removed can never start again.
+        let discard = async { self.delete(&work.unit).await.map(|()| Observed::Absent) };
+        if let Some(main) = work.sandbox.holder(&work.unit) {
+            if !self.inspect_holder(&main).await?.is_some_and(|found| holder::is_joined(&container, &found)) {
+                return discard.await;
+            }
+        } else if !work.sandbox.bridges().is_empty() {
+            self.connect_networks(&engine, work, &container).await?;
         }
+        Box::pin(seed::copy(&engine, work)).await?;
         match engine.start_container(&work.unit.to_string(), None).await {
             Ok(()) => self.observe(&work.unit).await,
-            Err(error) if is_status(&error, 404) => Ok(Observed::Absent),
+            Err(error) if is_status(&error, 404) => discard.await,
             Err(error) => Err(Operation::Start.fault(&error)),
         }
     }
@@ -284,8 +323,11 @@ impl DockerRuntime {
         let listed =
             engine.list_containers(Some(options)).await.map_err(|error| Operation::List.fault(&error))?;
         let labels = listed.iter().filter_map(|container| container.labels.as_ref());
-        let mut all: Vec<Unit> = labels.filter_map(create::read_labels).collect();
+        let mut all: Vec<Unit> = labels
+            .filter_map(|labels| create::read_labels(labels).or_else(|| holder::read_labels(labels)))
+            .collect();
         all.sort();
+        all.dedup();
         Ok(all)
     }
 }
@@ -379,6 +421,26 @@ impl Runtime for DockerRuntime {
 
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(self.delete(unit))
+    }
+
+    fn create_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(self.make_holder(main))
+    }
+
+    fn start_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<Option<Holder>, Fault>> {
+        Box::pin(self.run_holder(main))
+    }
+
+    fn remove_holder<'a>(&'a self, main: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(self.delete_holder(main))
+    }
+
+    fn remove_unused<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            let engine = self.engine().await?;
+            let _exclusive = self.shared.write().await;
+            unused::remove(&engine, owner).await.map_err(|error| Operation::RemoveUnused.fault(&error))
+        })
     }
 
     fn details<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {

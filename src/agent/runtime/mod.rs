@@ -6,6 +6,7 @@
 pub mod docker;
 pub mod fake;
 pub mod process;
+mod sandbox;
 pub(crate) mod set;
 pub mod shim;
 pub mod streams;
@@ -31,6 +32,7 @@ use tokio::sync::{mpsc, watch};
 use crate::config::OUTAGE_GRACE;
 use crate::secrets::{Delivered, RegistrySecret};
 use crate::step::{Cause, Exit, Fault, Observed};
+pub use sandbox::{Holder, Sandbox};
 use streams::{Exec, LogItem, LogRead};
 
 /// The node and cluster that own a container. Several agents can share one engine.
@@ -40,6 +42,18 @@ pub struct Owner {
     pub cluster: Arc<str>,
     /// The node's name.
     pub node: Name,
+}
+
+impl Owner {
+    /// The start of the names of the cluster's containers and networks.
+    fn prefix(&self) -> String {
+        // Use the random end of the ULID. Its start is a timestamp.
+        let cluster = &self.cluster;
+        format!(
+            "quorate-{}",
+            cluster.get(cluster.len().saturating_sub(8)..).unwrap_or(cluster).to_ascii_lowercase()
+        )
+    }
 }
 
 /// The permanent identity of a task's container, used in its name, labels and directory.
@@ -64,6 +78,12 @@ pub struct Unit {
 }
 
 impl Unit {
+    /// Another container of the same task.
+    #[must_use]
+    pub fn sibling(&self, container: &Name) -> Self {
+        Self { container: container.clone(), ..self.clone() }
+    }
+
     /// Whether both identify the same container, ignoring the epoch.
     #[must_use]
     pub fn is_same_task(&self, other: &Self) -> bool {
@@ -74,15 +94,12 @@ impl Unit {
 impl fmt::Display for Unit {
     /// `quorate-<cluster, short>-<epoch>-t<id>-<container>`: unique on a machine, legal as a container's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Use the random end of the ULID. Its start is a timestamp.
-        let cluster = &self.owner.cluster;
-        let short = cluster.get(cluster.len().saturating_sub(8)..).unwrap_or(cluster).to_ascii_lowercase();
-        write!(f, "quorate-{short}-{}-{}-{}", self.epoch, self.task, self.container)
+        write!(f, "{}-{}-{}-{}", self.owner.prefix(), self.epoch, self.task, self.container)
     }
 }
 
 /// A container to run.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Work {
     /// Its identity.
     pub unit: Unit,
@@ -96,12 +113,15 @@ pub struct Work {
     pub options: TaskOptions,
     /// The values of its secrets and configs.
     pub secrets: Delivered,
+    /// What it shares with the task's other containers.
+    pub sandbox: Sandbox,
 }
 
 impl Work {
     /// Copies the container that `unit` names out of its task's workload.
     pub(crate) fn new(unit: Unit, workload: &Workload) -> Self {
-        let Workload { containers, volumes, ports, options, restart: _, single_instance: _ } = workload;
+        let Workload { containers, volumes, ports, options, restart: _, single_instance: _, network: _ } =
+            workload;
         let spec = containers.get(&unit.container).map(|spec| (**spec).clone()).unwrap_or_default();
         Self {
             unit,
@@ -110,6 +130,7 @@ impl Work {
             ports: ports.clone(),
             options: options.clone(),
             secrets: Delivered::default(),
+            sandbox: Sandbox::of(workload),
         }
     }
 
@@ -157,6 +178,8 @@ pub struct Details {
     pub drift: Option<&'static str>,
     /// The image's health check.
     pub image_check: Option<ImageCheck>,
+    /// Whether its holder has stopped since it started. It must then restart to join the new network namespace.
+    pub lost_holder: bool,
 }
 
 /// An image's `HEALTHCHECK`, which the engine runs.
@@ -222,6 +245,26 @@ pub trait Runtime: Send + Sync + fmt::Debug {
 
     /// Removes the container and its private data.
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>>;
+
+    /// Creates the [`Holder`] of a task, given its main container.
+    fn create_holder<'a>(&'a self, _main: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Starts a task's holder unless it is running. `None` if there is none.
+    fn start_holder<'a>(&'a self, _main: &'a Work) -> BoxFuture<'a, Result<Option<Holder>, Fault>> {
+        Box::pin(async { Ok(None) })
+    }
+
+    /// Removes the holder that is named after this container, if any. [`Runtime::list`] lists a holder as that container.
+    fn remove_holder<'a>(&'a self, _main: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Removes the networks and shared tmpfs volumes that no container refers to.
+    fn remove_unused<'a>(&'a self, _owner: &'a Owner) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Describes a running container. By default it shares the node's network.
     fn details<'a>(&'a self, _work: &'a Work) -> BoxFuture<'a, Result<Details, Fault>> {

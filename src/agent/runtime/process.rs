@@ -77,7 +77,12 @@ impl ProcessRuntime {
         }
         let user = work.spec.user.as_deref().map(user::resolve).transpose()?;
         let argv = work.spec.command.iter().chain(&work.spec.args).cloned().collect();
-        let mut env = user::environment(user, &dir.home());
+        // The processes of a task share the main one's directory.
+        let home = self
+            .dirs
+            .of(&work.unit.sibling(work.sandbox.main.as_ref().unwrap_or(&work.unit.container)))
+            .home();
+        let mut env = user::environment(user, &home);
         env.extend(work.spec.env.clone());
         env.entry("PATH".to_owned()).or_insert_with(|| PATH.to_owned());
         let quorate_model::Limits { cpu_millis, memory_bytes, pids } = work.spec.limit;
@@ -91,7 +96,7 @@ impl ProcessRuntime {
             user,
             log_bytes: self.logs.file_bytes,
             log_files: self.logs.files,
-            home: Some(dir.home()),
+            home: Some(home),
             env_file: work.secrets.env_file.clone(),
             groups: work.spec.user.as_deref().map(user::groups).unwrap_or_default(),
             cgroup: Some((cgroup, Limits { cpu_millis, memory_bytes, pids })),

@@ -99,6 +99,16 @@ impl Runtimes {
         join_all(lists).await.concat()
     }
 
+    /// Removes what an interrupted removal left behind.
+    pub(crate) async fn remove_unused(&self, owner: &Owner) {
+        for runtime in self.all().filter(|runtime| !owner.cluster.is_empty() && !self.is_down(runtime.kind()))
+        {
+            if let Ok(Err(fault)) = tokio::time::timeout(LIST, runtime.remove_unused(owner)).await {
+                tracing::warn!(%fault, "cannot remove unused networks and tmpfs volumes");
+            }
+        }
+    }
+
     /// Probes each runtime once.
     pub(crate) async fn probe_once(&self) {
         let probes = self.all.values().map(|runtime| async move {

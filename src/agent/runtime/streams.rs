@@ -91,7 +91,7 @@ pub struct Exec<'a> {
 
 /// The error for a missing or stopped container.
 pub(crate) fn not_running(unit: &Unit) -> ApiError {
-    let text = format!("task {} is not running on this node", unit.task);
+    let text = format!("container {} of task {} is not running on this node", unit.container, unit.task);
     ApiError::new(Reason::TaskNotRunning, text)
 }
 

@@ -21,6 +21,11 @@ impl Verdict {
     pub(crate) const fn new(state: HealthState, output: Option<String>) -> Self {
         Self { state, output, fatal: false }
     }
+
+    /// A failure that ends the run.
+    pub(crate) const fn fatal(why: String) -> Self {
+        Self { state: HealthState::Unhealthy, output: Some(why), fatal: true }
+    }
 }
 
 impl Transition<'_> {

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use futures::future::join_all;
 use quorate_base::{Clock, Rng};
 use quorate_model::{ContainerSpec, RuntimeKind, TaskId, TaskState};
 use quorate_wire::common::TaskProgress;
 
-use super::Worker;
+use super::{Worker, containers_of};
 use crate::ledger::TaskEntry;
 use crate::machine::TaskInfo;
 use crate::runtime::{Counters, Unit};
@@ -35,26 +34,35 @@ impl Worker {
 
     /// The resource usage of running tasks, skipping unavailable runtimes.
     pub(crate) async fn counters(&self) -> BTreeMap<TaskId, Counters> {
-        let mut running: BTreeMap<RuntimeKind, Vec<Unit>> = BTreeMap::new();
+        // Runtimes report by task, so one query takes at most one container of each.
+        let mut running: BTreeMap<(RuntimeKind, usize), Vec<Unit>> = BTreeMap::new();
         {
             let contents = self.core.ledger.read();
             for entry in contents.tasks.values().filter(|entry| entry.record.status.is_up()) {
-                let (Some(unit), Some(spec)) = (self.unit(entry, &contents.cluster), spec_of(entry)) else {
-                    continue;
-                };
-                running.entry(spec.runtime).or_default().push(unit);
+                let Some(main) = self.unit(entry, &contents.cluster) else { continue };
+                let up = containers_of(entry).filter(|(name, _)| entry.record_of(name).status.is_up());
+                for (index, (name, spec)) in up.enumerate() {
+                    running.entry((spec.runtime, index)).or_default().push(main.sibling(name));
+                }
             }
         }
-        let counted = running.iter().filter_map(|(kind, units)| {
+        let counted = running.iter().filter_map(|((kind, _), units)| {
             let runtime = self.core.runtimes.get(*kind).filter(|_| !self.core.runtimes.is_down(*kind))?;
             Some(async move { runtime.usage(units).await })
         });
-        join_all(counted.collect::<Vec<_>>()).await.into_iter().flatten().collect()
+        let mut sums: BTreeMap<TaskId, Counters> = BTreeMap::new();
+        for (task, used) in join_all(counted.collect::<Vec<_>>()).await.into_iter().flatten() {
+            let sum = sums.entry(task).or_default();
+            sum.cpu = sum.cpu.saturating_add(used.cpu);
+            sum.memory_bytes = sum.memory_bytes.saturating_add(used.memory_bytes);
+            sum.pids = sum.pids.saturating_add(used.pids);
+        }
+        sums
     }
 
     /// Whether a task in the ledger uses this runtime.
     pub(crate) fn uses(&self, runtime: RuntimeKind) -> bool {
-        self.core.ledger.read().tasks.values().filter_map(spec_of).any(|spec| spec.runtime == runtime)
+        self.core.ledger.read().tasks.values().flat_map(specs_of).any(|spec| spec.runtime == runtime)
     }
 
     /// Removes the pulled images that no unfinished task needs.
@@ -62,7 +70,7 @@ impl Worker {
         let needed: Vec<ContainerSpec> = {
             let contents = self.core.ledger.read();
             let live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-            live.filter_map(spec_of).cloned().collect()
+            live.flat_map(specs_of).cloned().collect()
         };
         for runtime in self.core.runtimes.all() {
             if !self.core.runtimes.is_down(runtime.kind()) {
@@ -86,8 +94,8 @@ impl Worker {
         let contents = self.core.ledger.read();
         let preparing = |entry: &&TaskEntry| entry.record.status.state == TaskState::Preparing;
         let pulls = contents.tasks.iter().filter(|(_, entry)| preparing(entry)).filter_map(|(id, entry)| {
-            let spec = spec_of(entry)?;
-            let pull = self.core.runtimes.get(spec.runtime)?.pulling(spec)?;
+            let (spec, pull) = specs_of(entry)
+                .find_map(|spec| Some((spec, self.core.runtimes.get(spec.runtime)?.pulling(spec)?)))?;
             Some(TaskProgress {
                 task_id: id.0,
                 activity: format!("pulling {}", spec.image.as_deref().unwrap_or_default()),
@@ -99,7 +107,6 @@ impl Worker {
     }
 }
 
-/// The spec of the task's only container.
-fn spec_of(entry: &TaskEntry) -> Option<&ContainerSpec> {
-    entry.assigned.workload.as_ref().map(Arc::as_ref)?.containers.values().next().map(AsRef::as_ref)
+fn specs_of(entry: &TaskEntry) -> impl Iterator<Item = &ContainerSpec> {
+    containers_of(entry).map(|(_, spec)| spec)
 }

@@ -17,7 +17,7 @@ use quorate_wire::agent;
 use quorate_wire::common::timestamp;
 use tokio::sync::Notify;
 
-use super::Worker;
+use super::{Worker, containers_of};
 use crate::runtime::{Runtime, Unit};
 use crate::step::{Fault, Observed};
 
@@ -71,7 +71,9 @@ impl Orphans {
     /// Unavailable until they are gone.
     pub(crate) fn vacate(&self, unit: &Unit) -> Result<(), Fault> {
         let slot = (&unit.namespace, &unit.job, unit.slot);
-        match self.expire(|other| other != unit && (&other.namespace, &other.job, other.slot) == slot) {
+        match self.expire(|other| {
+            *other != unit.sibling(&other.container) && (&other.namespace, &other.job, other.slot) == slot
+        }) {
             Some(other) => Err(Fault::unavailable(format!(
                 "waiting for orphaned task {} of this slot to stop",
                 other.task
@@ -148,7 +150,7 @@ impl Worker {
                 changed = synced_epoch.changed() => if changed.is_err() { return },
                 changed = offer.changed() => if changed.is_err() { return },
                 () = self.core.orphans.expired.notified() => {}
-                () = self.core.clock.sleep(SCAN_INTERVAL) => {}
+                () = self.core.clock.sleep(SCAN_INTERVAL) => self.core.runtimes.remove_unused(&self.owner()).await,
                 () = async { match due {
                     Some(due) => self.core.clock.sleep_until(due).await,
                     None => std::future::pending().await,
@@ -180,18 +182,24 @@ impl Worker {
     /// The containers of all tasks in the ledger.
     fn assigned_units(&self) -> BTreeSet<Unit> {
         let contents = self.core.ledger.read();
-        contents.tasks.values().filter_map(|assigned| self.unit(assigned, &contents.cluster)).collect()
+        let mains =
+            contents.tasks.values().filter_map(|entry| Some((entry, self.unit(entry, &contents.cluster)?)));
+        mains
+            .flat_map(|(entry, main)| containers_of(entry).map(move |(name, _)| main.sibling(name)))
+            .collect()
     }
 
     async fn purge(&self, runtime: &dyn Runtime, unit: &Unit) {
         let mut delays = PURGE.delays(self.core.fork("purge"));
         while !self.assigned_units().contains(unit) {
-            let gone = match runtime.stop(unit, None).await {
-                Ok(Observed::Absent) => Ok(()),
-                Ok(_) => runtime.remove(unit).await,
-                Err(fault) => Err(fault),
+            let gone = async {
+                if runtime.stop(unit, None).await? != Observed::Absent {
+                    runtime.remove(unit).await?;
+                }
+                runtime.remove_holder(unit).await?;
+                runtime.remove_unused(&unit.owner).await
             };
-            let Err(fault) = gone else {
+            let Err(fault) = gone.await else {
                 self.core.secrets.release(unit);
                 let mut known = lock(&self.core.orphans.known);
                 known.remove(unit);

@@ -83,21 +83,25 @@ impl Leftovers {
     }
 
     async fn remove_from(&self, runtime: &dyn Runtime) -> Result<(), Fault> {
-        let kill = StopPolicy { signal: "SIGKILL".to_owned(), grace: Duration::ZERO };
-        let units = runtime.list(&self.owner).await?;
-        let removals = units.iter().map(async |unit| {
-            runtime.stop(unit, Some(&kill)).await?;
-            runtime.remove(unit).await
-        });
-        let failed = join_all(removals).await.into_iter().find_map(Result::err);
-        let Some(error) = failed else { return Ok(()) };
         // Docker reports a conflict while a removal that the agent started is still in progress.
         for _ in 0..50 {
-            if runtime.list(&self.owner).await?.is_empty() {
+            if self.try_remove_from(runtime).await.is_ok() {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        Err(error)
+        self.try_remove_from(runtime).await
+    }
+
+    async fn try_remove_from(&self, runtime: &dyn Runtime) -> Result<(), Fault> {
+        let kill = StopPolicy { signal: "SIGKILL".to_owned(), grace: Duration::ZERO };
+        let units = runtime.list(&self.owner).await?;
+        let removals = units.iter().map(async |unit| {
+            runtime.stop(unit, Some(&kill)).await?;
+            runtime.remove(unit).await?;
+            runtime.remove_holder(unit).await
+        });
+        join_all(removals).await.into_iter().collect::<Result<(), _>>()?;
+        runtime.remove_unused(&self.owner).await
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_base::Timestamp;
 use quorate_wire::api::{Task, TaskEvent, TaskEventKind, TaskState};
-use quorate_wire::common::moment;
+use quorate_wire::common::{ContainerStatus, moment};
 
 use super::style::Tint;
 use super::table::{Align, Cell, Column, Keep, Layout, column, draw};
@@ -31,6 +31,19 @@ const STEPS: &[Column<Step>] = &[
     column("detail", "DETAIL", Align::Left, Keep::Shorten(20), |step, _| step.event.detail.as_str().into()),
 ];
 
+const CONTAINERS: &[Column<ContainerStatus>] = &[
+    column("container", "CONTAINER", Align::Left, Keep::Always, |one, _| printable(&one.name).into()),
+    column("hook", "HOOK", Align::Left, Keep::Until(1), |one, _| printable(&or_none(&one.hook)).into()),
+    column("state", "STATE", Align::Left, Keep::Always, |one, _| match (one.state.as_str(), one.exit_code) {
+        ("running", _) if one.ready => Cell::from("running").tint(Tint::Good),
+        ("running", _) => Cell::from("running, not ready").tint(Tint::Warn),
+        (state, Some(code)) => format!("{} (exit {code})", printable(state)).into(),
+        (state, None) => printable(state).into(),
+    }),
+    column("restarts", "RESTARTS", Align::Right, Keep::Until(2), |one, _| Cell::number(one.restarts)),
+    column("reason", "REASON", Align::Left, Keep::Shorten(20), |one, _| printable(&one.reason).into()),
+];
+
 /// Renders a task. Its predecessors are selected from `slot`, which may contain all tasks of the job.
 pub(crate) fn screen(task: &Task, slot: &[Task], layout: &Layout, now: Timestamp) -> Result<String, String> {
     let before: Vec<Task> = slot
@@ -50,6 +63,9 @@ pub(crate) fn screen(task: &Task, slot: &[Task], layout: &Layout, now: Timestamp
         let text = flow(text.split(' '), " ", "            ", layout.width.map(|width| width.max(40) - 12));
         out.push_str(&format!("\n{label:<10}  {text}"));
     }
+    if !task.containers.is_empty() {
+        out.push_str(&format!("\n\n{}", draw(CONTAINERS, &task.containers, layout, now)?));
+    }
     if !task.events.is_empty() {
         out.push_str(&format!("\n\n{}", draw(STEPS, &steps(&task.events), layout, now)?));
     }
@@ -65,6 +81,9 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     let mut facts = vec![("job", format!("{}/{}, version {}", task.namespace, task.job, task.job_version))];
     let down = if task.node_down { ", which is down: the state may be out of date" } else { "" };
     facts.push(("node", format!("{}{down}", or_none(&task.node))));
+    let ports = super::network::task_ports(&task.ports);
+    let network = [("address", task.address.clone()), ("networks", task.networks.join(", ")), ("ports", ports)];
+    facts.extend(network.into_iter().filter(|(_, text)| !text.is_empty()));
     facts.push(("state", since(task, now)));
     let health = [("health", task::health(task)), ("last fail", printable(task.health_output.trim()))];
     facts.extend(health.into_iter().filter(|(_, text)| !text.is_empty()));
@@ -124,6 +143,10 @@ fn since(task: &Task, now: Timestamp) -> String {
 
 /// Result and duration of the last run, from the retained events.
 fn last_run(task: &Task, now: Timestamp) -> Option<String> {
+    if !task.containers.is_empty() {
+        // The events are those of all containers, and the table has each one's result.
+        return None;
+    }
     let ends = |event: &&TaskEvent| {
         matches!(event.kind(), TaskEventKind::Exited | TaskEventKind::Killed | TaskEventKind::OutOfMemory)
     };

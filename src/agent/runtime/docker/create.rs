@@ -75,6 +75,9 @@ fn mounts(work: &Work) -> Vec<Mount> {
             read_only: Some(mount.read_only),
             ..Mount::default()
         };
+        if let Some(shared) = shared_tmpfs(work, &mount.volume) {
+            return Mount { target: base.target, read_only: base.read_only, ..shared };
+        }
         match volume.clone() {
             Volume::Bind { source } => Mount { typ: Some(MountType::BIND), source: Some(source), ..base },
             Volume::Named { source, options } => Mount {
@@ -92,7 +95,9 @@ fn mounts(work: &Work) -> Vec<Mount> {
             }
         }
     });
-    let secrets = work.secrets.mounts.iter().map(|(source, target)| Mount {
+    let secrets =
+        work.secrets.mounts.iter().filter(|(_, target)| !super::seed::is_copied(&work.spec, target));
+    let secrets = secrets.map(|(source, target)| Mount {
         typ: Some(MountType::BIND),
         source: Some(source.to_string_lossy().into_owned()),
         target: Some(target.clone()),
@@ -100,6 +105,20 @@ fn mounts(work: &Work) -> Vec<Mount> {
         ..Mount::default()
     });
     mounts.chain(secrets).collect()
+}
+
+/// The mount, without a target, of a tmpfs volume in a task of several containers. `None` for any other volume.
+pub(super) fn shared_tmpfs(work: &Work, volume: &Name) -> Option<Mount> {
+    let main = work.unit.sibling(work.sandbox.main.as_ref()?);
+    let Volume::Tmpfs { size_bytes } = work.volumes.get(volume)? else { return None };
+    let mut labels = labels(&main);
+    labels.insert(super::unused::TMPFS_LABEL.to_owned(), volume.to_string());
+    Some(Mount {
+        typ: Some(MountType::VOLUME),
+        source: Some(format!("{main}.{volume}")),
+        volume_options: Some(MountVolumeOptions { labels: Some(labels), ..tmpfs(*size_bytes) }),
+        ..Mount::default()
+    })
 }
 
 /// A tmpfs as an anonymous volume, which the engine mounts for each run. Older versions of runc give a plain tmpfs mount
@@ -194,6 +213,7 @@ mod tests {
         Work {
             unit: unit(7),
             secrets: Default::default(),
+            sandbox: Default::default(),
             options: Default::default(),
             spec,
             volumes: volumes.into_iter().map(|(key, volume)| (name(key), volume)).collect(),

@@ -8,7 +8,7 @@ use bollard::models::{
     RestartPolicyNameEnum,
 };
 
-use super::{DockerRuntime, create};
+use super::{DockerRuntime, create, holder};
 use crate::runtime::{Details, ImageCheck, Work};
 use crate::step::Fault;
 
@@ -27,9 +27,25 @@ impl DockerRuntime {
             |host: &HostConfig| [host.nano_cpus, host.memory, host.pids_limit].map(|n| n.unwrap_or(0).max(0));
         // The image's check has no meaningful result once the container has exited.
         let running = container.state.as_ref().is_some_and(|state| state.running == Some(true));
+        let main = work.sandbox.holder(&work.unit);
+        let holder = match &main {
+            Some(main) => self.inspect_holder(main).await?,
+            None => None,
+        };
+        self.watchers.identify_holder(&work.unit, holder.as_ref().and_then(|holder| holder.id.clone()));
+        let held_since = holder.as_ref().and_then(holder::run_of).map(|run| run.since);
+        let connected = holder.as_ref().unwrap_or(&container);
         Ok(Details {
-            address: address(&container).filter(|_| self.is_local()),
-            impaired: impairment(&container),
+            address: work
+                .sandbox
+                .address()
+                .map(IpAddr::V4)
+                .or_else(|| address(connected))
+                .filter(|_| self.is_local()),
+            impaired: impairment(&container, connected),
+            lost_holder: main.is_some()
+                && holder::run_of(&container)
+                    .is_some_and(|run| held_since.is_none_or(|since| since > run.since)),
             drift: (limits(&actual) != limits(&wanted))
                 .then_some("the container's resource limits differ from the job's"),
             image_check: image_check(&container)
@@ -51,7 +67,7 @@ impl DockerRuntime {
     }
 
     /// On this machine, the addresses of a remote engine's containers belong to something else.
-    fn is_local(&self) -> bool {
+    pub(super) fn is_local(&self) -> bool {
         let remote = |host: String| !host.is_empty() && !host.starts_with("unix:");
         self.config.socket.is_some() || !std::env::var("DOCKER_HOST").is_ok_and(remote)
     }
@@ -68,7 +84,11 @@ fn address(container: &ContainerInspectResponse) -> Option<IpAddr> {
         .find_map(|text| text.as_ref()?.parse().ok())
 }
 
-fn impairment(container: &ContainerInspectResponse) -> Option<&'static str> {
+/// `connected` is the container that owns the network namespace.
+fn impairment(
+    container: &ContainerInspectResponse,
+    connected: &ContainerInspectResponse,
+) -> Option<&'static str> {
     let state = container.state.as_ref()?;
     if state.paused == Some(true) {
         return Some("the container is paused");
@@ -76,7 +96,7 @@ fn impairment(container: &ContainerInspectResponse) -> Option<&'static str> {
     if state.restarting == Some(true) {
         return Some("the engine is restarting the container");
     }
-    let networks = container.network_settings.as_ref()?.networks.as_ref()?;
+    let networks = connected.network_settings.as_ref()?.networks.as_ref()?;
     networks.is_empty().then_some("the container is disconnected from its network")
 }
 

@@ -16,9 +16,9 @@ use crate::runtime::Unit;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// A missed ping leads to a probe, which decides whether the engine is down.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The events that change a container without ending it.
-const EVENTS: [&str; 9] =
-    ["oom", "health_status", "start", "pause", "unpause", "rename", "update", "connect", "disconnect"];
+/// The events that change a container without ending it, and the end of a holder.
+const EVENTS: [&str; 10] =
+    ["die", "oom", "health_status", "start", "pause", "unpause", "rename", "update", "connect", "disconnect"];
 
 /// The subscriptions to container changes.
 #[derive(Debug, Default)]
@@ -28,6 +28,8 @@ pub(super) struct Watchers(Mutex<BTreeMap<Unit, Watcher>>);
 struct Watcher {
     /// The container's ID, which is all that a network event carries.
     id: String,
+    /// The ID of its holder.
+    holder: Option<String>,
     changed: watch::Sender<()>,
 }
 
@@ -45,8 +47,14 @@ impl Watchers {
         }
     }
 
-    fn notify(&self, matches: impl Fn(&str) -> bool) {
-        for watcher in lock(&self.0).values().filter(|watcher| matches(&watcher.id)) {
+    pub(super) fn identify_holder(&self, unit: &Unit, id: Option<String>) {
+        if let Some(watcher) = lock(&self.0).get_mut(unit) {
+            watcher.holder = id;
+        }
+    }
+
+    fn notify(&self, matches: impl Fn(&Watcher) -> bool) {
+        for watcher in lock(&self.0).values().filter(|watcher| matches(watcher)) {
             watcher.changed.send_replace(());
         }
     }
@@ -73,7 +81,10 @@ impl DockerRuntime {
                 };
                 match id {
                     Some(id) if event.action.as_deref() == Some("oom") => self.ooms.record(id),
-                    Some(id) => self.watchers.notify(|watched| watched == id),
+                    Some(id) => self.watchers.notify(|watched| {
+                        watched.holder.as_ref() == Some(&id)
+                            || (watched.id == id && event.action.as_deref() != Some("die"))
+                    }),
                     None => {}
                 }
             }

@@ -40,6 +40,12 @@ pub(super) enum Operation<'a> {
     Stop,
     /// Removing a container.
     Remove,
+    /// Importing the holder's image.
+    Holder,
+    /// Creating or joining this network.
+    Network(&'a str),
+    /// Removing unused networks and tmpfs volumes.
+    RemoveUnused,
 }
 
 /// Whether the engine responded with this HTTP status.
@@ -109,6 +115,9 @@ impl Operation<'_> {
             Self::Start => "cannot start".to_owned(),
             Self::Stop => "cannot stop the container".to_owned(),
             Self::Remove => "cannot remove the container".to_owned(),
+            Self::Holder => "cannot import the image that holds task networks".to_owned(),
+            Self::Network(name) => format!("cannot join network {name}"),
+            Self::RemoveUnused => "cannot remove unused networks and tmpfs volumes".to_owned(),
         }
     }
 }

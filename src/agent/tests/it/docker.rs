@@ -6,7 +6,9 @@ mod operator;
 mod options;
 mod recovery;
 mod registry;
+mod sandbox;
 mod streams;
+mod tuning;
 
 use std::time::Duration;
 

@@ -3,6 +3,7 @@
 mod admin;
 mod assignments;
 mod fencing;
+mod group;
 mod health;
 mod silence;
 mod standby;
@@ -39,6 +40,7 @@ fn config(storage: Storage, store: &FakeStore, managers: &[&str]) -> AgentConfig
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,
         secrets_dir: None,
+        network: Default::default(),
     }
 }
 

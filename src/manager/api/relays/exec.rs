@@ -93,6 +93,7 @@ impl Relays {
             let placed = running(&view, &start.task)?;
             // The slot may have a newer task than the one that was authorized.
             view.spec_of(&placed.task).map_or(Ok(()), |spec| access::check_spec(&view, spec))?;
+            super::select::check_container(&view, &placed.task, &start.container)?;
             (placed, Some(self.core.meta(&view)))
         };
         let permit = self.permit()?;
@@ -246,5 +247,6 @@ fn order(task_id: u64, start: pb::ExecStart) -> agent::ExecOrder {
         user: start.user,
         workdir: start.workdir,
         stdin: start.stdin,
+        container: start.container,
     }
 }

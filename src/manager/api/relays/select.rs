@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Invalid, Job, JobId, Name, Task, TaskId, TaskState};
+use quorate_model::{Invalid, Job, JobId, Name, Task, TaskId, TaskState, group};
 use quorate_state::State;
 use quorate_wire::{
     agent::LogOrder,
@@ -34,6 +34,7 @@ pub(super) struct Query {
     resume: BTreeMap<TaskId, String>,
     stream: pb::LogStream,
     include_ended: bool,
+    container: String,
 }
 
 #[derive(Debug, Clone)]
@@ -87,6 +88,7 @@ impl Query {
             resume,
             stream,
             include_ended: request.include_ended,
+            container: request.container.clone(),
         })
     }
 
@@ -103,7 +105,8 @@ impl Query {
         let tasks = match &self.target {
             Target::Task(text) => {
                 let task = find_task(view, text)?;
-                if self.previous && never_restarted(&task) {
+                self.check_container(view, &task)?;
+                if self.previous && never_restarted(&task, &self.container) {
                     return Ok(vec![self.source(predecessor(view, &task)?, false, self.tail)]);
                 }
                 vec![task]
@@ -113,7 +116,13 @@ impl Query {
                     ApiError::new(Reason::JobNotFound, format!("there is no job {namespace}/{name}"))
                         .with("job", format_args!("{namespace}/{name}"))
                 })?;
-                self.tasks_of(view, job)
+                // During an update, only some tasks may have the container.
+                let (tasks, others): (Vec<_>, Vec<_>) =
+                    self.tasks_of(view, job).into_iter().partition(|task| self.check_container(view, task).is_ok());
+                if let (None, Some(other)) = (tasks.first(), others.first()) {
+                    self.check_container(view, other)?;
+                }
+                tasks
             }
         };
         // The tail applies only to the original tasks. Newer ones are read from the start.
@@ -129,7 +138,12 @@ impl Query {
     pub(super) fn later(&self, view: &State, known: impl Fn(TaskId) -> bool) -> Vec<Source> {
         let fresh = self.job(view).into_iter().flat_map(|job| view.tasks_of(job.id));
         let fresh = fresh.filter(|task| task.node.is_some() && !known(task.id));
+        let fresh = fresh.filter(|task| self.check_container(view, task).is_ok());
         fresh.map(|task| self.source(task.clone(), false, None)).collect()
+    }
+
+    fn check_container(&self, view: &State, task: &Task) -> Result<(), ApiError> {
+        check_container(view, task, &self.container)
     }
 
     /// The tasks of a whole job that ended already.
@@ -188,6 +202,7 @@ impl Query {
             cursor: cursor.cloned().unwrap_or_default(),
             without_stdout: self.stream == pb::LogStream::Stderr,
             without_stderr: self.stream == pb::LogStream::Stdout,
+            container: self.container.clone(),
         };
         Source { task, order }
     }
@@ -202,8 +217,16 @@ fn has_live(view: &State, job: JobId) -> bool {
     view.tasks_of(job).any(|t| !t.status.state.is_terminal())
 }
 
-fn never_restarted(task: &Task) -> bool {
-    task.status.restarts == 0 && task.restarts_asked == 0
+/// Checks that the task has the container. An older agent would ignore the name.
+pub(super) fn check_container(view: &State, task: &Task, name: &str) -> Result<(), ApiError> {
+    let Some(spec) = view.spec_of(task) else { return Ok(()) };
+    group::select(&spec.containers, name).map(drop).map_err(|why| invalid(Invalid::new("container", why)))
+}
+
+fn never_restarted(task: &Task, container: &str) -> bool {
+    let mut all = task.status.containers.iter();
+    let own = all.find(|one| if container.is_empty() { one.hook.is_empty() } else { one.name == container });
+    own.map_or(task.status.restarts, |one| one.restarts) == 0 && task.restarts_asked == 0
 }
 
 fn predecessor(view: &State, task: &Task) -> Result<Arc<Task>, ApiError> {

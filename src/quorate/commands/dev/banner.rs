@@ -12,6 +12,7 @@ use crate::cli::print::quoted;
 pub(super) fn ready(cluster: &DevCluster, args: &DevArgs) -> String {
     let (api, admin) = (cluster.manager.addresses().api, cluster.manager.addresses().admin);
     let (quorate, dir) = (program(), cluster.dir.display());
+    let gateway = cluster.manager.node().view().network_settings().http_port;
     let moved = match args.listen {
         None if api != DEFAULT_API => format!(" ({DEFAULT_API} is in use)"),
         _ => String::new(),
@@ -32,6 +33,8 @@ pub(super) fn ready(cluster: &DevCluster, args: &DevArgs) -> String {
 Quorate development cluster is ready.
 
   API       {api}{moved}
+  Web UI    http://{api}/ui/
+  Gateway   http://127.0.0.1:{gateway} (once a job has a route)
   Metrics   http://{admin}/metrics
   Data      {dir} ({lifetime})
   Runtimes  {runtimes}

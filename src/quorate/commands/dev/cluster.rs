@@ -14,17 +14,24 @@ use quorate_agent::runtime::Runtime as _;
 use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::{Agent, AgentConfig};
 use quorate_base::{Clock, TaskGroup, format_duration};
+use quorate_client::{Client, Options};
 use quorate_manager::{Listeners, Manager, ManagerConfig, StartError};
 use quorate_model::{ClusterVersion, Name, NodeStatus, Resources, TaskState, capability};
 use quorate_pki::{ListenError, Security};
 use quorate_storage::OpenError;
 use quorate_telemetry::logging::LogHandle;
+use quorate_wire::api::UpdateNetworkSettingsRequest;
+use quorate_wire::common::NetworkSettings;
 
+use super::DevArgs;
 use crate::daemon::{group, shim_command};
 use crate::failure::Failure;
 
 /// The address that clients use by default.
 pub(super) const DEFAULT_API: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7420);
+/// The gateway's ports need no root, and leave 8080 and 8443 to applications.
+const HTTP_PORT: u32 = 7480;
+const HTTPS_PORT: u32 = 7443;
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// There is no other node to fail over to, so a busy machine should not lose its lease quickly.
@@ -83,7 +90,7 @@ impl DevCluster {
     }
 
     /// Starts the agent and waits until its node can run any job that this build supports.
-    pub(super) async fn start_node(&mut self) -> Result<(), Failure> {
+    pub(super) async fn start_node(&mut self, args: &DevArgs) -> Result<(), Failure> {
         // Capabilities are only stored at a recent cluster version. After a restart, the stored manager
         // addresses are also outdated until the manager has registered its new ports.
         let addresses = self.manager.addresses();
@@ -96,6 +103,7 @@ impl DevCluster {
                 })
         });
         self.startup_step("manager", registered).await?;
+        Box::pin(self.enable_networking(args)).await?;
 
         let started = Agent::start(self.agent_config(), Clock::system(), self.agent_tasks.clone()).await;
         self.agent = Some(started.map_err(cannot_start)?);
@@ -108,6 +116,21 @@ impl DevCluster {
             })
         });
         self.startup_step("node", ready).await
+    }
+
+    /// Turns on bridge mode. A persistent cluster keeps its gateway ports unless the flags change them.
+    async fn enable_networking(&self, args: &DevArgs) -> Result<(), Failure> {
+        let enabled = self.manager.node().view().network_settings().is_enabled();
+        let port = |flag: Option<u16>, default| flag.map_or(if enabled { 0 } else { default }, u32::from);
+        let settings = NetworkSettings {
+            mode: "bridge".to_owned(),
+            http_port: port(args.http_port, HTTP_PORT),
+            https_port: port(args.https_port, HTTPS_PORT),
+            ..NetworkSettings::default()
+        };
+        let client = Client::new(&[self.manager.addresses().api.to_string()], Options::default()).map_err(cannot_start)?;
+        let request = UpdateNetworkSettingsRequest { settings: Some(settings), ..UpdateNetworkSettingsRequest::default() };
+        client.update_network_settings(request).await.map(drop).map_err(cannot_start)
     }
 
     /// Waits until `condition` holds, checking it whenever the replicated state changes.
@@ -175,6 +198,7 @@ impl DevCluster {
             orphan_grace: ORPHAN_GRACE,
             standby_after: STANDBY_AFTER,
             secrets_dir: None,
+            network: quorate_agent::config::NetworkConfig::in_process(true),
             pressure: Some(PRESSURE),
         }
     }

@@ -34,6 +34,12 @@ pub(crate) struct DevArgs {
     /// Loopback address for the API; port 0 picks a free port [default: 127.0.0.1:7420, or a free port if taken]
     #[arg(long, alias = "api-listen", value_name = "IP:PORT", value_parser = loopback_address)]
     listen: Option<SocketAddr>,
+    /// Port of the HTTP gateway on localhost [default: 7480]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    http_port: Option<u16>,
+    /// Port of the HTTPS gateway on localhost [default: 7443]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    https_port: Option<u16>,
     /// Log level or target=level pairs, such as info,openraft=off
     #[arg(long, value_name = "FILTER", default_value = "error,openraft=off")]
     log_level: String,
@@ -67,6 +73,8 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
             .hint("set TMPDIR to a writable directory, or use --data-dir")
     })?;
     let served = runtime.block_on(Box::pin(serve(args, dir.path(), log, signals)));
+    let (volumes, docker) = (dir.path().join("agent/volumes"), quorate_agent::config::DockerConfig::default());
+    runtime.block_on(Box::pin(quorate_agent::volumes::release(&volumes, docker)));
     // Wait for pending file writes before deleting the directory.
     drop(runtime);
     served?;
@@ -93,7 +101,7 @@ fn prepare(dir: &Path) -> Result<PathBuf, Failure> {
 async fn serve(args: &DevArgs, dir: &Path, log: LogHandle, mut signals: Signals) -> Result<(), Failure> {
     let mut cluster = DevCluster::start(dir, args.listen, log).await?;
     let work = async {
-        cluster.start_node().await?;
+        cluster.start_node(args).await?;
         // A closed standard output is no reason to stop the cluster.
         let _ = print(&banner::ready(&cluster, args));
         Err(cluster.failed().await)

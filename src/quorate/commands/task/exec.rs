@@ -40,6 +40,9 @@ pub(crate) struct ExecArgs {
     /// The program and its arguments, after --
     #[arg(required = true, last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
+    /// Container of the task [default: the main one]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) container: Option<String>,
     /// Forward standard input [default: if it is piped or a terminal is allocated]
     #[arg(short, long)]
     pub(crate) interactive: bool,
@@ -83,6 +86,7 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
         env: args.env.into_iter().collect(),
         user: args.user.unwrap_or_default(),
         workdir: args.workdir.unwrap_or_default(),
+        container: args.container.unwrap_or_default(),
         stdin,
     };
     let exec = context.client.exec(start).await?;

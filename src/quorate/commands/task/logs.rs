@@ -26,12 +26,15 @@ Examples:
   # Show recent errors
   quorate logs web --since 10m --only stderr";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct LogsArgs {
     /// Job name, task ID (such as t42) or JOB[SLOT]
     #[arg(value_name = "JOB|TASK", add = ArgValueCandidates::new(complete::jobs_and_tasks))]
     pub(crate) what: String,
+    /// Container of the task [default: the main one]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) container: Option<String>,
     /// Stream new output, including from tasks that start later
     #[arg(short, long)]
     pub(crate) follow: bool,
@@ -67,8 +70,17 @@ pub(crate) enum Stream {
 }
 
 pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure> {
+    read(context, args, None).await
+}
+
+/// Prints a log. One of several has a `label` in place of its job's name, and a color number.
+pub(crate) async fn read(context: &Context, args: LogsArgs, label: Option<(String, u32)>) -> Result<(), Failure> {
     let request = build_request(context, &args)?;
     let mut printer = LogPrinter::new(context, &args, &request);
+    if let Some((label, color)) = label {
+        printer.job = printer.job.and(Some(label));
+        (printer.color, printer.reported) = (Some(color), true);
+    }
     let (mut logs, mut unread) = (context.client.read_logs(request), 0_u32);
     while let Some(event) = logs.next().await? {
         printer.reported = true;
@@ -105,6 +117,7 @@ fn build_request(context: &Context, args: &LogsArgs) -> Result<ReadLogsRequest, 
         tail: args.tail,
         previous: args.previous,
         include_ended: args.all,
+        container: args.container.clone().unwrap_or_default(),
         stream: stream.into(),
         ..ReadLogsRequest::default()
     };
@@ -128,6 +141,8 @@ struct LogPrinter<'a> {
     context: &'a Context,
     /// The job name, if lines are prefixed with their task.
     job: Option<String>,
+    /// The color of all prefixes, instead of one for each slot.
+    color: Option<u32>,
     timestamps: bool,
     style: Style,
     /// Tasks whose last line continues in the next message.
@@ -177,7 +192,7 @@ impl<'a> LogPrinter<'a> {
         let job = Some(request.job.clone()).filter(|job| !job.is_empty() && !args.no_prefix);
         let style = Style::new(context.global.color, io::stdout().is_terminal());
         let (open, pauses) = (BTreeMap::new(), Pauses::default());
-        Self { context, job, timestamps: args.timestamps, style, open, pauses, reported: false }
+        Self { context, job, color: None, timestamps: args.timestamps, style, open, pauses, reported: false }
     }
 
     fn lines(&mut self, lines: &[LogLine]) -> Result<(), Failure> {
@@ -200,7 +215,7 @@ impl<'a> LogPrinter<'a> {
         if !continues {
             if let Some(job) = &self.job {
                 let name = format!("{job}[{}]", line.slot);
-                text.extend(self.style.palette(line.slot, &name).bytes());
+                text.extend(self.style.palette(self.color.unwrap_or(line.slot), &name).bytes());
                 text.extend(b" | ");
             }
             if self.timestamps

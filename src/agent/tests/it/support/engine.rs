@@ -59,6 +59,7 @@ impl Cluster {
             ports: BTreeMap::new(),
             options: Default::default(),
             secrets: Default::default(),
+            sandbox: Default::default(),
         }
     }
 }
@@ -70,6 +71,13 @@ impl Drop for Cluster {
         let ids: Vec<&str> = ids.split_whitespace().collect();
         if !ids.is_empty() {
             docker(&[&["rm", "--force", "--volumes"], ids.as_slice()].concat());
+        }
+        if std::thread::panicking() {
+            for kind in ["network", "volume"] {
+                for id in docker(&[kind, "ls", "--quiet", "--filter", &filter]).split_whitespace() {
+                    docker(&[kind, "rm", "--force", id]);
+                }
+            }
         }
     }
 }

@@ -473,3 +473,14 @@ pub(crate) fn with_options(mut assignment: Assignment, options: serde_json::Valu
 pub(crate) fn is(state: HealthState) -> impl Fn(&TaskStatus) -> bool {
     move |status| status.health.as_ref().is_some_and(|health| health.state == u32::from(state.number()))
 }
+
+/// Adds the main container of `other` under another name, with options in the API's JSON form.
+pub(crate) fn add_container(
+    task: &mut Assignment,
+    name: &str,
+    other: Assignment,
+    options: serde_json::Value,
+) {
+    let container = with_options(other, options).spec.unwrap().containers.remove("main").unwrap();
+    task.spec.as_mut().unwrap().containers.insert(name.to_owned(), container);
+}

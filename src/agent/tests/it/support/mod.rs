@@ -74,6 +74,7 @@ pub(crate) fn shell(task: u64, script: &str) -> Work {
         ports: BTreeMap::new(),
         options: Default::default(),
         secrets: Default::default(),
+        sandbox: Default::default(),
     }
 }
 

@@ -1,0 +1,180 @@
+//! Drives a task of several containers: one [`Runner`] for each, directed by [`Group`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use quorate_model::group::Role;
+use quorate_model::{Name, TaskState, TaskStatus, TraceContext};
+use quorate_wire::agent::Workload;
+use tokio::sync::{Mutex, watch};
+use tracing::Instrument as _;
+
+use super::{Core, FAULT_BACKOFF, Intent, Runner};
+use crate::ledger::TaskEntry;
+use crate::runtime::{Runtime, Unit};
+use crate::step::group::Group;
+use crate::step::{Observed, needs_report};
+
+/// What the runners of a task share.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// Changes after every step of a runner.
+    seen: watch::Sender<Seen>,
+    /// Held while the holder is created or started.
+    pub(super) holder: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Seen {
+    /// For each container that has been inspected, whether it may be running.
+    running: BTreeMap<Name, bool>,
+    /// Whether a container was given up because the runtime is down.
+    given_up: bool,
+}
+
+impl Runner {
+    /// Wakes the task's [`GroupRunner`], if it has one, after a step.
+    pub(super) fn notify_group(&self, given_up: bool) {
+        let Some(shared) = &self.group else { return };
+        shared.seen.send_modify(|seen| {
+            seen.given_up |= given_up;
+            if self.view.seen.is_some() || self.view.fault.is_some() {
+                let running = matches!(self.view.seen, None | Some(Observed::Running { .. }));
+                seen.running.insert(self.unit.container.clone(), running);
+            }
+        });
+    }
+}
+
+/// Drives a task of several containers.
+#[derive(Debug)]
+pub(crate) struct GroupRunner {
+    pub(crate) core: Arc<Core>,
+    /// The main container.
+    pub(crate) unit: Unit,
+    pub(crate) workload: Arc<Workload>,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) intent: watch::Receiver<Intent>,
+}
+
+/// The intent of each container's runner.
+type Intents = BTreeMap<Name, watch::Sender<Intent>>;
+
+impl GroupRunner {
+    /// Runs until the task is removed or the worker drops its sender.
+    pub(crate) async fn run(mut self, trace: Option<TraceContext>) {
+        let (shared, mut intents, mut runs) = (Arc::<Shared>::default(), Intents::new(), Vec::new());
+        for (name, spec) in &self.workload.containers {
+            let waiting =
+                Intent { desired: TaskState::Ready, removed: false, restarts_asked: 0, disowned: None };
+            let (sender, intent) = watch::channel(waiting);
+            intents.insert(name.clone(), sender);
+            let (core, workload) = (Arc::clone(&self.core), Arc::clone(&self.workload));
+            let (unit, trace) = (self.unit.sibling(name), trace.filter(|_| spec.role() == Role::Main));
+            let mut runner = Runner::new(core, unit, workload, trace, Arc::clone(&self.runtime), intent);
+            runner.group = Some(Arc::clone(&shared));
+            runs.push(async move { runner.run().await }.instrument(tracing::error_span!("container", %name)));
+        }
+        tokio::select! {
+            // The intents are brought up to date before any runner proceeds.
+            biased;
+            () = async { self.direct(&shared, intents).await; std::future::pending().await } => {}
+            _ = join_all(runs) => {}
+        }
+        if self.intent.has_changed().is_ok() {
+            self.core.forget(self.unit.task);
+        }
+    }
+
+    /// Returns if the task is abandoned. Dropping `intents` then ends the runners.
+    async fn direct(&mut self, shared: &Shared, intents: Intents) {
+        let (mut seen, mut released) = (shared.seen.subscribe(), false);
+        let mut backoff = FAULT_BACKOFF.delays(self.core.fork("release"));
+        let mut release_tried = false;
+        loop {
+            let lapsed = self.workload.single_instance.then(|| self.core.lease.is_lapsed());
+            let (inspected, stopped, given_up) = {
+                let Seen { running, given_up } = &*seen.borrow_and_update();
+                (running.len() == intents.len(), !running.values().any(|runs| *runs), *given_up)
+            };
+            let situation = Situation {
+                intent: *self.intent.borrow_and_update(),
+                inspected,
+                lease_lapsed: lapsed == Some(true),
+                given_up,
+                release_tried,
+                released,
+            };
+            if self.intent.has_changed().is_err() {
+                return;
+            }
+            let (ended, _) = self.core.ledger.change_if(|contents| {
+                let entry = contents.tasks.get_mut(&self.unit.task);
+                let result = entry.and_then(|entry| self.update(entry, situation, &intents));
+                result.map_or((None, false), |(ended, changed)| (Some(ended), changed))
+            });
+            let Some(ended) = ended else { return };
+            if ended && inspected && stopped && !released {
+                if std::mem::replace(&mut release_tried, true) {
+                    self.core.clock.sleep(backoff.next_delay()).await;
+                }
+                let result = tokio::select! {
+                    fault = self.core.runtimes.down(self.runtime.kind()) => Err(fault),
+                    removed = self.runtime.remove_holder(&self.unit) => removed,
+                };
+                released =
+                    result.inspect_err(|fault| tracing::warn!(%fault, "cannot remove the holder")).is_ok();
+                continue;
+            }
+            tokio::select! {
+                _ = self.intent.changed() => {}
+                _ = seen.changed() => {}
+                () = self.core.lease.changed_from(lapsed) => {}
+            }
+        }
+    }
+
+    /// Reports the task's status and directs the runners. Returns whether all containers have ended, and whether the
+    /// entry changed.
+    fn update(&self, entry: &mut TaskEntry, now: Situation, intents: &Intents) -> Option<(bool, bool)> {
+        let Intent { desired, removed, restarts_asked, disowned } = now.intent;
+        let group = Group::new(&self.workload.containers, &entry.members, desired, restarts_asked)?;
+        let status = &mut entry.record.status;
+        let given_up =
+            now.given_up && group.is_ending() && (group.has_ended() || !self.workload.single_instance);
+        // The task ends after its holder is removed, so that its replacement finds the host ports free.
+        let new =
+            if now.release_tried || given_up { group.final_status(status) } else { group.status(status) };
+        let changed = now.inspected && !status.state.is_terminal() && needs_report(status, &new);
+        if changed {
+            *status = TaskStatus { seq: self.core.next_seq(status.seq), at: self.core.clock.now(), ..new };
+            if !removed {
+                self.core.reporter.report(self.unit.task, status.clone());
+            }
+        }
+        let stop_all = status.state.is_terminal() || (now.lease_lapsed && group.is_ending());
+        for (name, own, restarts_asked) in group.goals() {
+            let desired = match (now.released, stop_all) {
+                (true, _) => desired.max(TaskState::Shutdown),
+                (false, true) => TaskState::Shutdown,
+                (false, false) => own,
+            };
+            let intent = Intent { desired, removed: removed && now.released, restarts_asked, disowned };
+            intents.get(name)?.send_if_modified(|old| std::mem::replace(old, intent) != intent);
+        }
+        Some((group.has_ended(), changed))
+    }
+}
+
+/// The inputs of [`GroupRunner::update`] that are not in the ledger.
+#[derive(Debug, Clone, Copy)]
+struct Situation {
+    intent: Intent,
+    /// Whether every container has been inspected. An earlier report could make an adopted task look unready.
+    inspected: bool,
+    lease_lapsed: bool,
+    given_up: bool,
+    release_tried: bool,
+    released: bool,
+}

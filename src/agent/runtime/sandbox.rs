@@ -1,0 +1,62 @@
+//! What the containers of a task share.
+
+use std::net::Ipv4Addr;
+
+use quorate_base::Timestamp;
+use quorate_model::{Name, group};
+use quorate_wire::agent::{TaskNetwork, Workload};
+use quorate_wire::common::NetworkMembership;
+
+use super::Unit;
+
+/// A task's network, and the container that its other containers belong to. The default is a single container on the
+/// runtime's own network.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub struct Sandbox {
+    /// The main container, if the task has several.
+    pub main: Option<Name>,
+    /// The task's networks, if it joins any.
+    pub network: Option<TaskNetwork>,
+}
+
+/// A running holder: the idle container that owns a task's network namespace, so that it outlives the task's processes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Holder {
+    /// Its process on the engine's machine.
+    pub pid: u32,
+    /// When it started.
+    pub since: Timestamp,
+}
+
+impl Sandbox {
+    pub(crate) fn of(workload: &Workload) -> Self {
+        let main = group::main(&workload.containers).filter(|_| workload.containers.len() > 1);
+        Self { main: main.map(|(name, _)| name.clone()), network: workload.network.clone() }
+    }
+
+    /// The task's address in overlay mode.
+    pub(crate) fn address(&self) -> Option<Ipv4Addr> {
+        self.network.as_ref()?.address.parse().ok()
+    }
+
+    /// The task's networks in bridge mode.
+    pub(crate) fn bridges(&self) -> &[NetworkMembership] {
+        self.network
+            .as_ref()
+            .filter(|network| network.address.is_empty())
+            .map_or(&[], |network| &network.networks)
+    }
+
+    /// If the task of `unit` needs a holder, its main container, after which the holder is named.
+    pub(crate) fn holder(&self, unit: &Unit) -> Option<Unit> {
+        match &self.main {
+            Some(main) => Some(unit.sibling(main)),
+            None => self.address().map(|_| unit.clone()),
+        }
+    }
+
+    /// Whether removing a container may leave a network or a tmpfs volume unused.
+    pub(crate) fn shares_engine_objects(&self) -> bool {
+        self.main.is_some() || !self.bridges().is_empty()
+    }
+}

@@ -3,6 +3,7 @@
 mod deployment;
 pub(crate) mod display;
 mod errors;
+pub(crate) mod group;
 mod pulls;
 mod verdict;
 
@@ -84,7 +85,7 @@ pub(crate) async fn wait(context: &Context, waiting: &Waiting<'_>) -> Result<Opt
     let mut display = Display::new(context);
     let mut follower = Follower::new(waiting);
     let end = tokio::select! {
-        end = Box::pin(watch(context, waiting, &mut display, &mut follower)) => end,
+        end = Box::pin(watch(context, waiting, &mut display, &mut follower, Judge::new(waiting.goal))) => end,
         // Without a signal handler the default one still ends the process.
         Ok(()) = tokio::signal::ctrl_c() => Err(interrupted(waiting)),
     };
@@ -99,9 +100,10 @@ async fn watch(
     waiting: &Waiting<'_>,
     display: &mut Display,
     follower: &mut Follower,
+    mut judge: Judge,
 ) -> Result<Option<Job>, Failure> {
     let mut feed = Feed::new(&context.client, watch_request(waiting));
-    let (mut pause, mut last, mut judge) = (POLL_INTERVAL.0, None, Judge::new(waiting.goal));
+    let (mut pause, mut last) = (POLL_INTERVAL.0, None);
     let mut pulls = Pulls::new(context.clock.monotonic());
     loop {
         // Read first: the goal may already be met.
@@ -114,6 +116,7 @@ async fn watch(
                 return Err(Failure::new(1, format!("job {} was removed while waiting", key(waiting))));
             }
             Seen::Nothing => {}
+            Seen::Observation(observed) if judge.has_exited(&observed) => return Ok(Some(observed.job)),
             Seen::Observation(observed) => {
                 Box::pin(follower.observe(context, &observed, display)).await?;
                 pause = if last.as_ref() == Some(&observed) {

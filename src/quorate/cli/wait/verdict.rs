@@ -49,11 +49,27 @@ pub(crate) struct Judge {
     wanted: Option<bool>,
     /// Whether an unfinished update was observed.
     updating: bool,
+    /// How long the tasks of a service must stay up.
+    stable: Duration,
+    /// Whether a service may end with exit code 0.
+    may_exit: bool,
 }
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, same: None, wanted: None, updating: false }
+        Self { goal, same: None, wanted: None, updating: false, stable: STABLE, may_exit: false }
+    }
+
+    pub(crate) fn with(self, stable: Duration, may_exit: bool) -> Self {
+        Self { stable, may_exit, ..self }
+    }
+
+    /// Whether the service may end, and all its replicas have done so successfully.
+    pub(crate) fn has_exited(&self, observed: &Observation) -> bool {
+        let since = observed.deployment().map_or(0, |deployment| deployment.version);
+        let mut last = crate::render::task::last_of_idle_slots(&observed.tasks);
+        last.retain(|task| task.state() == TaskState::Complete && task.job_version >= since);
+        self.may_exit && last.len() >= observed.job.counts.map_or(0, |counts| counts.desired).max(1) as usize
     }
 
     /// Evaluates an observation made at `now`.
@@ -84,7 +100,7 @@ impl Judge {
                 Verdict::Done
             }
             _ if tolerated => Verdict::Done,
-            JobStatus::Active if completions(job).is_none() && reached => match STABLE.checked_sub(unmoved) {
+            JobStatus::Active if completions(job).is_none() && reached => match self.stable.checked_sub(unmoved) {
                 _ if job.converged && observed.tasks.iter().any(crate::render::task::is_restarting) => {
                     Verdict::Pending
                 }

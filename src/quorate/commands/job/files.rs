@@ -2,17 +2,19 @@
 
 use clap::{Args, ValueEnum as _, ValueHint};
 use quorate_client::ClientError;
-use quorate_jobfile::document::Format;
+use quorate_compose::Project;
+use quorate_jobfile::document::{Format, Source};
 use quorate_jobfile::{JobFiles, LoadOptions, Loaded, Variables};
 use quorate_model::Name;
 
 use super::warn;
 use crate::cli::global::Global;
+use crate::commands::compose::project;
 use crate::failure::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct JobFileArgs {
-    /// Job files, directories of job files, or - for standard input
+    /// Job files, directories of job files, Compose files, or - for standard input
     #[arg(required_unless_present = "more", value_name = "FILE", value_hint = ValueHint::AnyPath)]
     pub(crate) files: Vec<String>,
     /// Same as the FILE argument
@@ -32,17 +34,35 @@ pub(crate) struct JobFileArgs {
     env: bool,
 }
 
+/// What the files contain.
+pub(super) enum Input {
+    Jobs(JobFiles),
+    Stack(Box<Project>),
+}
+
 impl JobFileArgs {
     /// Loads and validates the jobs, and prints any warnings.
-    pub(super) fn load(&self, global: &Global, namespace: Option<Name>) -> Result<JobFiles, Failure> {
+    pub(super) fn load(&self, global: &Global, namespace: Option<Name>) -> Result<Input, Failure> {
         let variables = Variables::from_flags(&self.vars, &self.var_files, self.env)?;
-        let loaded =
-            quorate_jobfile::load(&self.paths(), &LoadOptions { format: self.format, namespace, variables })?;
+        let (paths, mut sources) = (self.paths(), Vec::new());
+        for path in &paths {
+            match Source::read_all(path, self.format) {
+                Ok(found) => sources.extend(found.into_iter().map(Ok)),
+                Err(problems) => sources.push(Err(problems)),
+            }
+        }
+        let readable: Vec<&Source> = sources.iter().flatten().collect();
+        if let Some(stack) = project::recognize(&paths, &readable, &variables, namespace.clone())? {
+            project::report(global, &stack);
+            return Ok(Input::Stack(Box::new(stack)));
+        }
+        let options = LoadOptions { format: self.format, namespace, variables };
+        let loaded = quorate_jobfile::load_sources(sources, &options)?;
         for warning in &loaded.warnings {
             warn(global, &warning.to_string());
         }
         super::order::check(&loaded.jobs)?;
-        Ok(loaded)
+        Ok(Input::Jobs(loaded))
     }
 
     /// The arguments that make another command load the same jobs.

@@ -4,10 +4,11 @@ use clap::Args;
 use quorate_jobfile::Loaded;
 use quorate_wire::api::{PlanJobRequest, PlanJobResponse};
 
-use super::files::{JobFileArgs, refused};
+use super::files::{Input, JobFileArgs, refused};
 use crate::cli::context::Context;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{confirm, print, quoted};
+use crate::commands::compose;
 use crate::failure::Failure;
 use crate::render::plan::{is_empty, text};
 
@@ -35,23 +36,30 @@ const UNPLACED: u8 = 11;
 
 /// Plans the jobs of all files.
 pub(super) async fn run(context: &Context, args: PlanArgs) -> Result<(), Failure> {
-    let jobs = args.input.load(&context.global, context.namespace.clone())?.jobs;
-    let arguments = args.input.to_arguments();
+    let (changes, unplaced) = match args.input.load(&context.global, context.namespace.clone())? {
+        Input::Jobs(files) => preview(context, &files.jobs, &args.input.to_arguments()).await?,
+        Input::Stack(project) => Box::pin(compose::plan::preview(context, *project)).await?,
+    };
+    match (args.exit_code, changes, unplaced) {
+        (true, true, true) => Err(Failure::silent(UNPLACED)),
+        (true, true, false) => Err(Failure::silent(CHANGES)),
+        _ => Ok(()),
+    }
+}
+
+/// Shows the plans. Returns whether anything would change, and whether any task would be unplaced.
+async fn preview(context: &Context, jobs: &[Loaded], arguments: &[String]) -> Result<(bool, bool), Failure> {
     let (mut changes, mut unplaced) = (false, false);
     for (at, job) in jobs.iter().enumerate() {
         let plan = request_plan(context, job).await?;
         if at > 0 && !context.json() && !context.names_only() {
             print("")?;
         }
-        show(context, job, &plan, &command(&arguments, &plan, jobs.len()))?;
+        show(context, job, &plan, &command(arguments, &plan, jobs.len()))?;
         changes |= !is_empty(&plan);
         unplaced |= plan.unplaced > 0;
     }
-    match (args.exit_code, changes, unplaced) {
-        (true, true, true) => Err(Failure::silent(UNPLACED)),
-        (true, true, false) => Err(Failure::silent(CHANGES)),
-        _ => Ok(()),
-    }
+    Ok((changes, unplaced))
 }
 
 /// Shows the plans, asks for confirmation and returns the etags that pin them.

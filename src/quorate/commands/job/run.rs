@@ -4,10 +4,11 @@ use clap::Args;
 use quorate_model::{ImagePull, JobSpec};
 use quorate_wire::api::{ApplyJobRequest, ApplyJobResponse, JobStatus};
 
-use super::files::{JobFileArgs, refused};
+use super::files::{Input, JobFileArgs, refused};
 use super::write::{Accepted, WriteArgs, deployed_version, finish, one_etag};
 use super::{full_name, order, warn};
 use crate::cli::context::{Context, JobKey};
+use crate::commands::compose::up::{self, UpArgs};
 use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
@@ -36,7 +37,17 @@ pub(crate) struct RunArgs {
 
 pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure> {
     let start = context.clock.monotonic();
-    let jobs = args.input.load(&context.global, context.namespace.clone())?.jobs;
+    let jobs = match args.input.load(&context.global, context.namespace.clone())? {
+        Input::Jobs(files) => files.jobs,
+        Input::Stack(_) if args.write.etag.is_some() => {
+            return Err(Failure::new(2, "--etag applies to one job: use --plan-first for a Compose file"));
+        }
+        Input::Stack(project) => {
+            let WriteArgs { dry_run, detach, .. } = args.write;
+            let flags = UpArgs { dry_run, detach, plan_first: args.plan_first, ..UpArgs::default() };
+            return Box::pin(up::deploy(context, *project, &flags)).await;
+        }
+    };
     let request_id = context.request_id(jobs.len())?;
     one_etag(&args.write, jobs.len())?;
     let jobs = order::with_stored(context, jobs).await?;

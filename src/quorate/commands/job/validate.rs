@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
-use super::files::JobFileArgs;
+use super::files::{Input, JobFileArgs};
 use crate::cli::global::Global;
 use crate::cli::print::Printer;
 use crate::failure::Failure;
@@ -26,19 +26,24 @@ pub(crate) struct ValidateArgs {
 }
 
 #[derive(Serialize)]
-struct ValidJob<'a> {
-    file: &'a str,
+struct ValidJob {
+    file: String,
     spec: quorate_wire::api::JobSpec,
 }
 
 pub(super) fn run(global: &Global, args: &ValidateArgs) -> Result<(), Failure> {
     let namespace =
         global.namespace.as_deref().map(|text| crate::cli::context::name("--namespace", text)).transpose()?;
-    let loaded = args.input.load(global, namespace)?;
-    let jobs: Vec<_> =
-        loaded.jobs.iter().map(|job| ValidJob { file: job.file(), spec: (&job.spec).into() }).collect();
-    let name = |job: &ValidJob<'_>| format!("{}/{}", job.spec.namespace, job.spec.name);
-    Printer::new(global).list(&json!({ "jobs": jobs, "warnings": loaded.warnings }), &jobs, name, || {
+    let valid = |file: &str, spec: &quorate_model::JobSpec| ValidJob { file: file.to_owned(), spec: spec.into() };
+    let (jobs, warnings): (Vec<_>, Vec<_>) = match args.input.load(global, namespace)? {
+        Input::Jobs(files) => (files.jobs.iter().map(|job| valid(job.file(), &job.spec)).collect(), files.warnings),
+        Input::Stack(project) => (
+            project.services.iter().map(|one| valid(&one.problem("", "").file, &one.spec)).collect(),
+            project.diagnostics.into_iter().map(|diagnostic| diagnostic.problem).collect(),
+        ),
+    };
+    let name = |job: &ValidJob| format!("{}/{}", job.spec.namespace, job.spec.name);
+    Printer::new(global).list(&json!({ "jobs": jobs, "warnings": warnings }), &jobs, name, || {
         let lines: Vec<_> =
             jobs.iter().map(|job| format!("{}: job {} is valid", job.file, name(job))).collect();
         Ok(lines.join("\n"))

@@ -51,7 +51,7 @@ impl Accepted {
 }
 
 /// The version of the deployment that a written job depends on. A change of metadata has none of its own.
-pub(super) fn deployed_version(job: Option<&Job>) -> Option<u32> {
+pub(crate) fn deployed_version(job: Option<&Job>) -> Option<u32> {
     job.map(|job| job.deployment.as_ref().map_or(job.version, |deployment| deployment.version))
 }
 

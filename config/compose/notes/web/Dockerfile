@@ -1,0 +1,3 @@
+FROM quorate-test/web:1
+ENV VERSION=notes-1
+USER nobody

@@ -1,0 +1,131 @@
+//! Validates a stack's own consistency, and collects the errors of its objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{
+    Invalid, InvalidList, JobSpec, Name, Revision,
+    secret::{DataKind, check_object},
+};
+use quorate_wire::{
+    api::{self as pb, namespace, parse_etag},
+    status::{ApiError, Reason},
+};
+
+use crate::api::{invalid, name};
+
+/// The maximum number of objects in a stack.
+const MAX_OBJECTS: usize = 1000;
+/// The label that names the stack of a network, secret or config.
+pub(super) const STACK_LABEL: &str = "quorate.stack";
+
+/// A stack whose objects are valid on their own.
+pub(super) struct Stack {
+    pub(super) namespace: Name,
+    pub(super) name: Name,
+    pub(super) jobs: Vec<JobSpec>,
+    /// The last edit that the caller has seen of each job.
+    pub(super) seen: BTreeMap<String, Revision>,
+    /// The rest of the request, with the stack's label added.
+    pub(super) rest: pb::StackSpec,
+}
+
+impl Stack {
+    pub(super) fn accept(sent: Option<pb::StackSpec>, etags: &BTreeMap<String, String>) -> Result<Self, ApiError> {
+        let mut rest = sent.unwrap_or_default();
+        let (namespace, name) = (namespace(&rest.namespace)?, name("spec.name", &rest.name)?);
+        let objects = rest.jobs.len() + rest.networks.len() + rest.secrets.len() + rest.configs.len();
+        if objects.max(rest.other_jobs.len()).max(rest.recreate.len()) > MAX_OBJECTS {
+            let reason = format!("a stack has at most {MAX_OBJECTS} objects: split it");
+            return Err(invalid(Invalid::new("spec", reason)));
+        }
+        let data = rest.secrets.iter_mut().chain(&mut rest.configs).map(|data| &mut data.labels);
+        for labels in data.chain(rest.networks.iter_mut().map(|network| &mut network.labels)) {
+            labels.insert(STACK_LABEL.to_owned(), name.to_string());
+        }
+        let mut seen = BTreeMap::new();
+        for (job, etag) in etags {
+            seen.extend(parse_etag(etag)?.map(|etag| (job.clone(), etag.edited)));
+        }
+        let sent_jobs = std::mem::take(&mut rest.jobs);
+        let (mut stack, mut errors) = (Self { namespace, name, jobs: Vec::new(), seen, rest }, Errors::default());
+        errors.duplicates("jobs", sent_jobs.iter().map(|job| &job.name));
+        errors.duplicates("networks", stack.rest.networks.iter().map(|network| &network.name));
+        errors.duplicates("secrets", stack.rest.secrets.iter().map(|data| &data.name));
+        errors.duplicates("configs", stack.rest.configs.iter().map(|data| &data.name));
+        for (index, sent) in sent_jobs.into_iter().enumerate() {
+            match stack.job(sent) {
+                Ok(spec) => stack.jobs.push(spec),
+                Err(error) => errors.add(&format!("jobs[{index}]"), error),
+            }
+        }
+        for (kind, index, data) in stack.data() {
+            if let Err(list) = check_object(kind, &data.name, &data.labels, data.value.len()) {
+                errors.add(&format!("{kind}s[{index}]"), ApiError::invalid(Reason::ArgumentInvalid, "it", list));
+            }
+        }
+        errors.into_result(&stack).map(|()| stack)
+    }
+
+    fn job(&self, mut sent: pb::JobSpec) -> Result<JobSpec, ApiError> {
+        let stack = &mut sent.job_options.get_or_insert_default().stack;
+        let fields = [("namespace", &mut sent.namespace, &self.namespace), ("stack", stack, &self.name)];
+        for (field, value, wanted) in fields {
+            if !value.is_empty() && value.as_str() != wanted.as_str() {
+                return Err(invalid(Invalid::new(field, format!("must be {wanted}, as for the whole stack"))));
+            }
+            *value = wanted.to_string();
+        }
+        pb::accept_spec(Some(sent))
+    }
+
+    /// The secrets and configs, each with its index in the request.
+    pub(super) fn data(&self) -> impl Iterator<Item = (DataKind, usize, &pb::StackData)> {
+        [(DataKind::Secret, &self.rest.secrets), (DataKind::Config, &self.rest.configs)]
+            .into_iter()
+            .flat_map(|(kind, all)| all.iter().enumerate().map(move |(index, data)| (kind, index, data)))
+    }
+
+    /// Fails unless an existing object, whose stack is `owner`, belongs to this one.
+    pub(super) fn check_owner(&self, kind: &str, name: &str, owner: &str) -> Result<(), ApiError> {
+        let what = format!("{kind} {}/{name}", self.namespace);
+        let message = match owner {
+            _ if owner == self.name.as_str() => return Ok(()),
+            "" => format!("{what} exists outside the stack: use another name, or run quorate {kind} rm {name}"),
+            _ => format!("{what} belongs to stack {owner}: use another name or namespace"),
+        };
+        Err(ApiError::new(quorate_state::ErrorKind::AlreadyExists.into(), message))
+    }
+}
+
+/// The errors of several objects. The first decides the reason.
+#[derive(Default)]
+pub(super) struct Errors {
+    first: Option<ApiError>,
+    violations: InvalidList,
+}
+
+impl Errors {
+    /// Adds the error of the object at `path`.
+    pub(super) fn add(&mut self, path: &str, error: ApiError) {
+        for one in &error.violations.0 {
+            self.violations.push(format!("{path}.{}", one.path), one.reason.as_str());
+        }
+        if error.violations.0.is_empty() {
+            self.violations.push(path, error.message.as_str());
+        }
+        self.first.get_or_insert(error);
+    }
+
+    fn duplicates<'a>(&mut self, list: &str, names: impl Iterator<Item = &'a String>) {
+        let mut seen = BTreeSet::new();
+        for (index, _) in names.enumerate().filter(|(_, name)| !seen.insert(*name)) {
+            self.add(&format!("{list}[{index}]"), invalid(Invalid::new("name", "is used twice")));
+        }
+    }
+
+    pub(super) fn into_result(self, stack: &Stack) -> Result<(), ApiError> {
+        let (Some(first), Some(cause)) = (self.first, self.violations.0.first()) else { return Ok(()) };
+        let message = format!("stack {}/{} cannot be deployed: {cause}", stack.namespace, stack.name);
+        Err(ApiError { message, violations: self.violations, ..first })
+    }
+}

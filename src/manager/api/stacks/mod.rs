@@ -1,0 +1,225 @@
+//! `StackService`.
+
+mod draft;
+mod input;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{FutureExt as _, future::join_all};
+use quorate_base::time::Timestamp;
+use quorate_model::{ImagePull, JobSpec, Name};
+use quorate_pki::keyring::DataKey;
+use quorate_state::State;
+use quorate_wire::{
+    api::{self as pb, StackAction, stack_service_client::StackServiceClient, stack_service_server::StackService},
+    status::{ApiError, Reason},
+};
+use tonic::{Request, Response, Status};
+
+use self::{
+    draft::{Draft, Step},
+    input::Stack,
+};
+use crate::{
+    api::{
+        JobApi, MAX_RESPONSE_BYTES, apply_to, plan, principal, request_hash_of, version_gate,
+        written::{self, with_request_id},
+    },
+    secrets::{self, sealing},
+};
+
+/// What a command adds to the size of its object, in bytes.
+const COMMAND_BYTES: usize = 512;
+
+/// A stack that has passed validation, with its images resolved.
+struct Prepared {
+    stack: Stack,
+    /// The state to start from, which knows `key`.
+    view: State,
+    key: Option<DataKey>,
+    /// The warnings of each job.
+    warnings: BTreeMap<String, Vec<String>>,
+}
+
+impl Prepared {
+    fn steps(&self, now: Timestamp) -> Result<Vec<Step>, ApiError> {
+        let mut steps = Draft::new(&self.stack, &self.view, self.key.as_ref(), now)?.steps;
+        for change in steps.iter_mut().map(|step| &mut step.change).filter(|change| change.kind == "job") {
+            change.warnings = self.warnings.get(&change.name).cloned().unwrap_or_default();
+            let job = change.name.parse().ok().and_then(|name| self.view.job_named(&self.stack.namespace, &name));
+            change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
+        }
+        Ok(steps)
+    }
+}
+
+impl JobApi {
+    /// The checks that must pass before a stack is forwarded to the leader.
+    async fn admit_stack(&self, spec: Option<&pb::StackSpec>) -> Result<(), ApiError> {
+        if spec.is_some_and(|spec| !spec.secrets.is_empty()) {
+            secrets::require_private(&self.core, None)?;
+        }
+        version_gate::require(&self.core, "stacks").await?;
+        for job in spec.map(|spec| spec.jobs.as_slice()).unwrap_or_default() {
+            version_gate::check(&self.core, Some(job)).await?;
+        }
+        Ok(())
+    }
+
+    /// Validates a stack, then resolves the images of the jobs whose action is in `resolve`. Unchanged jobs ask no
+    /// registry unless they are to be pulled.
+    async fn prepare(&self, mut stack: Stack, mut view: State, resolve: &[StackAction]) -> Result<Prepared, ApiError> {
+        let (now, mut key) = (self.core.clock.now(), None);
+        if !stack.rest.secrets.is_empty() {
+            let (found, init) = sealing::dry_run_key(&self.core, &view).await?;
+            init.map(|init| apply_to(&mut view, now, init)).transpose()?;
+            key = Some(found);
+        }
+        stack.jobs.iter_mut().for_each(|spec| copy_stored_digests(&view, spec));
+        let Draft { state, steps, .. } = Draft::new(&stack, &view, key.as_ref(), now)?;
+        let changed: BTreeSet<String> = steps
+            .into_iter()
+            .filter(|step| step.spec.is_some() && resolve.contains(&step.change.action()))
+            .map(|step| step.change.name)
+            .collect();
+        let (pull, mut lookups) = (stack.rest.pull, Vec::new());
+        for spec in &mut stack.jobs {
+            let always = spec.containers.values().any(|one| one.pull == ImagePull::Always);
+            if pull || always || changed.contains(spec.name.as_str()) {
+                lookups.push(self.resolve_images(&state, spec, pull).boxed());
+            }
+        }
+        let warnings = join_all(lookups).await.into_iter().collect();
+        Ok(Prepared { stack, view, key, warnings })
+    }
+
+    /// Fills in the digests of a job, and returns its name and warnings. A failed lookup keeps the stored digest.
+    async fn resolve_images(&self, state: &State, spec: &mut JobSpec, pull: bool) -> (String, Vec<String>) {
+        let mut fresh = spec.clone();
+        for container in fresh.containers.values_mut() {
+            if container.pull == ImagePull::Always || (pull && container.pull != ImagePull::Never) {
+                (container.digest, container.pull) = (None, ImagePull::Always);
+            }
+        }
+        let warnings = self.relays.pin(state, &mut fresh).await.warnings(&fresh);
+        for (container, fresh) in spec.containers.values_mut().zip(fresh.containers.values()) {
+            container.digest = fresh.digest.clone().or(container.digest.take());
+        }
+        (spec.name.to_string(), warnings)
+    }
+
+    async fn plan_whole(&self, request: pb::PlanStackRequest) -> Result<pb::PlanStackResponse, ApiError> {
+        let stack = Stack::accept(request.spec, &BTreeMap::new())?;
+        let view = self.core.view(request.read.as_ref()).await?;
+        let (meta, now) = (Some(self.core.meta(&view)), self.core.clock.now());
+        let prepared = self.prepare(stack, view, &[StackAction::Update]).await?;
+        let steps = prepared.steps(now)?;
+        let placed = tokio::task::spawn_blocking(move || with_placement(prepared.view, steps, now)).await;
+        let changes = placed.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))??;
+        Ok(pb::PlanStackResponse { meta, changes })
+    }
+
+    async fn apply_whole(&self, request: pb::ApplyStackRequest) -> Result<pb::ApplyStackResponse, ApiError> {
+        let stack = Stack::accept(request.spec, &request.etags)?;
+        request_hash_of(&request.request_id, || 0)?;
+        let view = self.core.view(None).await?;
+        let mut prepared = self.prepare(stack, view, &[StackAction::Create, StackAction::Update]).await?;
+        if prepared.key.is_some() {
+            prepared.key = Some(secrets::shared_key(&self.core).await?);
+        }
+        // Resolving images can take seconds.
+        prepared.view = self.core.node.view();
+        let mut changes = Vec::new();
+        for step in prepared.steps(self.core.clock.now())? {
+            changes.push(self.commit_step(&prepared.stack.namespace, step, &request.request_id).await?);
+        }
+        let meta = self.core.meta(&self.core.node.view());
+        Ok(pb::ApplyStackResponse { revision: meta.applied_revision, meta: Some(meta), changes })
+    }
+
+    async fn commit_step(&self, namespace: &Name, step: Step, request_id: &str) -> Result<pb::StackChange, ApiError> {
+        let Step { mut change, commands, hash, bytes, audit, .. } = step;
+        let (proposer, bytes) = (&self.core.proposer, bytes + COMMAND_BYTES);
+        for (part, command) in commands {
+            let id = step_id(request_id, &format!("{part} {} {}", change.kind, change.name));
+            let idempotency = request_hash_of(&id, || hash)?;
+            let committed = match audit.clone() {
+                Some(audit) => proposer.submit_audited(principal(), idempotency, command, bytes, audit).await,
+                None => proposer.submit(principal(), idempotency, command, bytes).await,
+            };
+            let committed = committed.map_err(|error| {
+                let error = self.core.write_failed(error);
+                let message = format!(
+                    "{} {}: {}; the stack may be partly applied, so repeat the request",
+                    change.kind, change.name, error.message
+                );
+                ApiError { message, ..error }
+            })?;
+            if let Some(name) = change.name.parse::<Name>().ok().filter(|_| change.kind == "job") {
+                let job = written::job(&self.core.node.view(), (namespace, &name), &committed.receipt).job;
+                change.job = Some(pb::Job { spec: None, ..job });
+            }
+        }
+        Ok(change)
+    }
+}
+
+/// The request ID of one write of a stack.
+fn step_id(request_id: &str, write: &str) -> String {
+    if request_id.is_empty() {
+        return String::new();
+    }
+    let hash = pb::fingerprint(write, &request_id.to_owned());
+    format!("{}~{hash:016x}", request_id.get(..40).unwrap_or(request_id))
+}
+
+fn copy_stored_digests(view: &State, spec: &mut JobSpec) {
+    let Some(job) = view.job_named(&spec.namespace, &spec.name) else { return };
+    super::relays::drop_stale(job, spec, &[]);
+    for (name, container) in spec.containers.iter_mut().filter(|(_, container)| container.digest.is_none()) {
+        let stored = job.spec().and_then(|stored| stored.containers.get(name));
+        container.digest = stored.filter(|old| old.image == container.image).and_then(|old| old.digest.clone());
+    }
+}
+
+/// Simulates the rollouts one after another, so that each job sees the capacity that the earlier ones leave.
+fn with_placement(mut state: State, steps: Vec<Step>, now: Timestamp) -> Result<Vec<pb::StackChange>, ApiError> {
+    let (view, mut planned) = (state.clone(), Vec::new());
+    for Step { mut change, commands, spec, .. } in steps {
+        let spec = spec.filter(|_| !commands.is_empty());
+        for (_, command) in commands {
+            apply_to(&mut state, now, command)?;
+        }
+        if let Some(spec) = spec {
+            let outcome = quorate_orchestrator::dry_run(&state, spec.clone(), now)?;
+            change.plan = Some(plan::response(&view, &spec, &outcome)?);
+            state = outcome.state;
+        }
+        planned.push(change);
+    }
+    Ok(planned)
+}
+
+#[tonic::async_trait]
+impl StackService for JobApi {
+    async fn plan_stack(
+        &self,
+        request: Request<pb::PlanStackRequest>,
+    ) -> Result<Response<pb::PlanStackResponse>, Status> {
+        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        let forward = async |channel, request| {
+            StackServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).plan_stack(request).await
+        };
+        self.router.write(request, |body| self.plan_whole(body).boxed(), forward).await
+    }
+
+    async fn apply_stack(
+        &self,
+        request: Request<pb::ApplyStackRequest>,
+    ) -> Result<Response<pb::ApplyStackResponse>, Status> {
+        self.admit_stack(request.get_ref().spec.as_ref()).await?;
+        let forward = async |channel, request| StackServiceClient::new(channel).apply_stack(request).await;
+        let id = request.get_ref().request_id.clone();
+        self.router.write(request, |body| self.apply_whole(body).boxed(), forward).await.map_err(with_request_id(id))
+    }
+}

@@ -1,0 +1,205 @@
+//! Waits for several jobs at once, with one line of progress for each.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_wire::api::{Job, Task, TaskHealth};
+use tokio::sync::watch::{Receiver, channel};
+
+use super::deployment::Follower;
+use super::display::Display;
+use super::verdict::{Judge, STABLE};
+use super::{FAILED, Goal, INTERRUPTED, Waiting, watch};
+use crate::cli::context::{Context, JobKey};
+use crate::failure::Failure;
+use crate::render::progress::{Observation, ended_badly};
+use crate::render::style::Tint;
+use crate::render::{job, task, words};
+
+/// How often the table is redrawn, and the dependencies are checked.
+const TICK: Duration = Duration::from_millis(200);
+/// A replica that fails this often during the wait ends it.
+const MAX_FAILURES: u32 = 3;
+
+/// One job of the group.
+pub(crate) struct Member {
+    pub(crate) key: JobKey,
+    pub(crate) goal: Goal,
+    /// As in [`Waiting`].
+    pub(crate) version: Option<u32>,
+    /// How long its tasks must stay up.
+    pub(crate) stable: Duration,
+    /// Whether a service may end with exit code 0.
+    pub(crate) may_exit: bool,
+    /// The jobs that it depends on.
+    pub(crate) after: Vec<String>,
+}
+
+impl Member {
+    pub(crate) fn settled(key: JobKey) -> Self {
+        Self { key, goal: Goal::Settled, version: None, stable: STABLE, may_exit: false, after: Vec::new() }
+    }
+
+    pub(crate) fn purged(key: JobKey) -> Self {
+        Self { goal: Goal::Purged, ..Self::settled(key) }
+    }
+}
+
+/// The progress of one member.
+struct Row<'a> {
+    member: &'a Member,
+    observed: Receiver<Observation>,
+    end: RefCell<Option<Result<Option<Job>, Failure>>>,
+}
+
+/// Waits until every member has reached its goal or failed, and returns the jobs that still exist.
+pub(crate) async fn wait(context: &Context, members: &[Member], revision: u64) -> Result<Vec<Job>, Failure> {
+    let start = context.clock.monotonic();
+    let deadline = &Cell::new(start.saturating_add(context.wait_timeout()));
+    let (mut rows, mut displays) = (Vec::new(), Vec::new());
+    for member in members {
+        let (sender, observed) = channel(Observation::default());
+        rows.push(Row { member, observed, end: RefCell::default() });
+        displays.push(Display::row(context, sender));
+    }
+    let all = rows.as_slice();
+    let waits = all.iter().zip(displays).map(|(row, mut display)| async move {
+        let Member { ref key, goal, version, stable, may_exit, .. } = *row.member;
+        let waiting = Waiting { key, revision, goal, start, version, deadline };
+        let (mut follower, judge) = (Follower::new(&waiting), Judge::new(goal).with(stable, may_exit));
+        let end = tokio::select! {
+            end = Box::pin(watch(context, &waiting, &mut display, &mut follower, judge)) => end,
+            failure = hopeless(context, row, all, revision) => Err(failure),
+        };
+        row.end.replace(Some(follower.conclude(end)));
+    });
+    let mut table = Display::new(context);
+    let redraw = async {
+        loop {
+            table.frame(context, frame(context, all));
+            context.clock.sleep(TICK).await;
+        }
+    };
+    tokio::select! {
+        _ = join_all(waits) => {}
+        () = redraw => {}
+        Ok(()) = tokio::signal::ctrl_c() => {
+            let failure = Failure::new(INTERRUPTED, "stopped waiting; the operation continues");
+            return Err(failure.hint("quorate compose ps    check progress"));
+        }
+    }
+    table.frame(context, frame(context, all));
+    let (mut jobs, mut failures) = (Vec::new(), Vec::new());
+    for end in all.iter().filter_map(|row| row.end.take()) {
+        match end {
+            Ok(job) => jobs.extend(job),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    Failure::of_all(failures).map_or(Ok(jobs), Err)
+}
+
+/// Resolves once further waiting is pointless: the job is unhealthy or keeps failing, or it waits for one that has failed.
+async fn hopeless(context: &Context, row: &Row<'_>, all: &[Row<'_>], revision: u64) -> Failure {
+    let name = format!("{}/{}", row.member.key.namespace, row.member.key.name);
+    let blocks = |other: &&Row<'_>| {
+        row.member.after.contains(&other.member.key.name)
+            && matches!(*other.end.borrow(), Some(Err(_)))
+            // A job that was rolled back is healthy again.
+            && !is_serving(&other.observed.borrow().job)
+    };
+    loop {
+        context.clock.sleep(TICK).await;
+        let observed = row.observed.borrow();
+        if let Some(failed) = all.iter().find(blocks).filter(|_| !observed.job.waiting_for.is_empty()) {
+            return Failure::new(FAILED, format!("job {name} is waiting for {}", failed.member.key.name));
+        }
+        if let Some(one) = broken(&observed, revision).filter(|_| row.member.goal == Goal::Settled) {
+            return Failure::new(FAILED, format!("job {name} did not become healthy; the cluster keeps trying"))
+                .detail(format!("{} {}", task::name(one), task::summary(one, context.now())))
+                .hint(format!("quorate logs {}    show its output", one.id));
+        }
+    }
+}
+
+/// The task that shows why a service does not come up. Updates and batches have their own policies for giving up.
+fn broken(observed: &Observation, revision: u64) -> Option<&Task> {
+    if observed.update().is_some() || job::completions(&observed.job).is_some() {
+        return None;
+    }
+    let version = observed.deployment().filter(|one| one.previous_version == 0).map_or(0, |one| one.version);
+    observed.unsettled().into_iter().filter(|live| live.job_version >= version).find_map(|live| {
+        let failed = observed.tasks.iter().filter(|one| {
+            one.slot == live.slot && one.job_version == live.job_version && one.revision > revision && ended_badly(one)
+        });
+        if live.health() == TaskHealth::Unhealthy {
+            return Some(live);
+        }
+        let failures: u32 = failed.clone().map(|one| one.restarts + 1).sum();
+        failed.max_by_key(|one| one.revision).filter(|_| failures >= MAX_FAILURES)
+    })
+}
+
+fn is_serving(job: &Job) -> bool {
+    job.settled && job.counts.is_some_and(|counts| counts.ready > 0 && counts.ready >= counts.desired)
+}
+
+/// One line for each job. If the terminal is too short, finished jobs give way.
+fn frame(context: &Context, all: &[Row<'_>]) -> Vec<String> {
+    let style = context.global.style();
+    let height = terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, height)| usize::from(height.0));
+    let (room, mut rows) = (height.saturating_sub(2), all.iter().collect::<Vec<_>>());
+    if rows.len() > room {
+        rows.sort_by_key(|row| matches!(*row.end.borrow(), Some(Ok(_))));
+    }
+    let width = all.iter().map(|row| row.member.key.name.len()).max().unwrap_or(0);
+    let line = |row: &&Row<'_>| {
+        let observed = row.observed.borrow();
+        let (sign, text) = match &*row.end.borrow() {
+            Some(Ok(None)) => (style.good("✔"), "removed".to_owned()),
+            Some(Ok(Some(done))) => (style.good("✔"), job::tasks(done)),
+            Some(Err(failure)) => (style.tint(Tint::Bad, "✘"), failure.message().to_owned()),
+            None => (style.dim("…"), activity(context, &observed)),
+        };
+        format!("{sign} {:<width$}  {}", row.member.key.name, words::printable(&text))
+    };
+    let more = (rows.len() > room).then(|| format!("  and {} more", rows.len() - room));
+    rows.iter().take(room).map(line).chain(more).collect()
+}
+
+fn activity(context: &Context, observed: &Observation) -> String {
+    if !observed.job.waiting_for.is_empty() {
+        return format!("waiting for {}", observed.job.waiting_for.join(" and "));
+    }
+    let mut parts = vec![job::tasks(&observed.job)];
+    parts.extend(observed.update().map(|one| if one.rollback_of > 0 { "rolling back" } else { "updating" }.to_owned()));
+    parts.extend(observed.unsettled().first().map(|one| task::summary(one, context.now())));
+    parts.join(" · ")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::api::TaskState;
+
+    use super::*;
+
+    #[test]
+    fn only_failures_during_the_wait_make_a_service_broken() {
+        let one = |id: &str, state: TaskState, restarts| Task {
+            id: id.into(),
+            state: state.into(),
+            restarts,
+            revision: 10,
+            ..Task::default()
+        };
+        let culprit = |tasks: &[Task], revision| {
+            broken(&Observation { job: Job::default(), tasks: tasks.to_vec() }, revision).map(|task| task.id.clone())
+        };
+        let crashed = [one("t1", TaskState::Failed, 3), one("t2", TaskState::Pending, 0)];
+        assert_eq!([culprit(&crashed, 9), culprit(&crashed, 10)], [Some("t1".into()), None]);
+        assert_eq!(culprit(&[one("t1", TaskState::Rejected, 0), one("t2", TaskState::Pending, 0)], 9), None);
+        let sick = Task { health: TaskHealth::Unhealthy.into(), ..one("t3", TaskState::Running, 0) };
+        assert_eq!(culprit(&[sick], 9), Some("t3".into()));
+    }
+}

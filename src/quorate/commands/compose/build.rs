@@ -1,0 +1,153 @@
+//! Builds images with the user's `docker` command, which knows their context, builder and registry logins.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::process::Stdio;
+
+use quorate_compose::{Build, Project};
+use quorate_model::ImagePull;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::unix::pipe;
+use tokio::process::Command;
+
+use crate::cli::context::Context;
+use crate::cli::wait::display::Display;
+use crate::failure::Failure;
+use crate::images;
+use crate::render::words::printable;
+
+/// How many of the last lines of a failed build are shown.
+const TAIL_LINES: usize = 30;
+
+/// An image on the user's engine.
+pub(super) struct Built {
+    job: String,
+    id: String,
+}
+
+/// Builds the project's images, or with `reuse` looks them up, and makes the jobs refer to them by content.
+///
+/// Builds run one at a time: two that share steps would otherwise miss each other's cache, and a later run would get
+/// different image IDs.
+pub(super) async fn all(context: &Context, project: &mut Project, reuse: bool) -> Result<Vec<Built>, Failure> {
+    let (mut built, mut references) = (Vec::new(), BTreeMap::new());
+    for build in &project.builds {
+        let id = if reuse { existing(build).await } else { run(context, build).await };
+        let id = id.unwrap_or_else(|error| {
+            Err(failed(build, &format!("cannot run docker: {error}; install it, or use a registry image")))
+        })?;
+        let reference = images::reference(project.namespace.as_str(), build.job.as_str(), &id);
+        // Another service may name the image without building it.
+        references.extend(build.tags.iter().chain([&build.image]).map(|tag| (tagged(tag), reference.clone())));
+        built.push(Built { job: build.job.to_string(), id });
+    }
+    for container in project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut()) {
+        if let Some(reference) = container.image.as_deref().and_then(|image| references.get(&tagged(image))) {
+            (container.image, container.pull) = (Some(reference.clone()), ImagePull::Never);
+        }
+    }
+    Ok(built)
+}
+
+/// Sends the images that the cluster lacks.
+pub(super) async fn push(context: &Context, namespace: &str, built: &[Built]) -> Result<(), Failure> {
+    for Built { job, id } in built {
+        let mut display = Display::new(context);
+        let mut progress = |sent: u64, total: u64| {
+            display.line(context, format!("sending the image of {job}: {}%", sent * 10 / total.max(1) * 10));
+        };
+        images::push(&context.client, namespace, job, id, &mut progress).await?;
+        display.frame(context, Vec::new());
+    }
+    Ok(())
+}
+
+fn tagged(image: &str) -> String {
+    let name = image.rsplit('/').next().unwrap_or(image);
+    if name.contains(':') { image.to_owned() } else { format!("{image}:latest") }
+}
+
+fn failed(build: &Build, why: &str) -> Failure {
+    Failure::new(1, format!("cannot build service {}; nothing was deployed", build.service))
+        .with_problems(vec![build.origin.problem(why)])
+}
+
+async fn existing(build: &Build) -> io::Result<Result<String, Failure>> {
+    let arguments = ["image", "inspect", "--format={{.Id}}", "--", &build.image];
+    let output = Command::new("docker").args(arguments).stdin(Stdio::null()).output().await?;
+    if output.status.success() {
+        return Ok(Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()));
+    }
+    let why = printable(String::from_utf8_lossy(&output.stderr).trim());
+    Ok(Err(failed(build, &why).hint("omit --no-build to build the image")))
+}
+
+/// Returns the ID of the image.
+async fn run(context: &Context, build: &Build) -> io::Result<Result<String, Failure>> {
+    let scratch = tempfile::tempdir()?;
+    let (id_file, inline) = (scratch.path().join("id"), scratch.path().join("Dockerfile"));
+    std::fs::write(&inline, build.dockerfile_inline.as_deref().unwrap_or_default())?;
+    let (reader, writer) = io::pipe()?;
+    let mut child = Command::new("docker")
+        .args(["build", "--force-rm", "--iidfile"])
+        .arg(&id_file)
+        .args(arguments(build))
+        // An attestation has a timestamp, which would give every build a new ID.
+        .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
+        .stdin(std::fs::File::open(&inline)?)
+        .stdout(writer.try_clone()?)
+        .stderr(writer)
+        .kill_on_drop(true)
+        .spawn()?;
+    let mut lines = BufReader::new(pipe::Receiver::from_owned_fd(reader.into())?).split(b'\n');
+    let (mut display, mut tail) = (Display::new(context), Vec::new());
+    display.line(context, format!("building {}", build.service));
+    while let Some(line) = lines.next_segment().await? {
+        let line = printable(String::from_utf8_lossy(&line).trim_end());
+        if !line.is_empty() {
+            display.frame(context, vec![format!("building {}: {line}", build.service)]);
+            tail.push(format!("| {line}"));
+            tail.drain(..tail.len().saturating_sub(TAIL_LINES));
+        }
+    }
+    display.frame(context, Vec::new());
+    let status = child.wait().await?;
+    if !status.success() {
+        return Ok(Err(failed(build, &format!("docker build ended with {status}")).detail(tail.join("\n"))));
+    }
+    Ok(Ok(std::fs::read_to_string(id_file)?.trim().to_owned()))
+}
+
+/// The arguments of `docker build`. Each value is joined to its flag, so that none can be read as another flag.
+fn arguments(build: &Build) -> Vec<String> {
+    let context = Path::new(&build.context);
+    let dockerfile = match (&build.dockerfile_inline, &build.dockerfile) {
+        (Some(_), _) => Some("-".to_owned()),
+        (None, Some(file)) if context.is_absolute() => Some(context.join(file).display().to_string()),
+        (None, file) => file.clone(),
+    };
+    let shm_size = build.shm_size.map(|bytes| bytes.to_string());
+    let lists = [
+        ("file", dockerfile.as_slice()),
+        ("tag", std::slice::from_ref(&build.image)),
+        ("tag", build.tags.as_slice()),
+        ("target", build.target.as_slice()),
+        ("network", build.network.as_slice()),
+        ("platform", build.platform.as_slice()),
+        ("cache-from", build.cache_from.as_slice()),
+        ("add-host", build.extra_hosts.as_slice()),
+        ("shm-size", shm_size.as_slice()),
+    ];
+    let mut arguments = Vec::new();
+    for (flag, values) in lists {
+        arguments.extend(values.iter().map(|value| format!("--{flag}={value}")));
+    }
+    for (flag, pairs) in [("build-arg", &build.args), ("label", &build.labels)] {
+        arguments.extend(pairs.iter().map(|(name, value)| format!("--{flag}={name}={value}")));
+    }
+    arguments.extend(build.no_cache.then(|| "--no-cache".to_owned()));
+    arguments.extend(build.pull.then(|| "--pull".to_owned()));
+    arguments.extend(["--".to_owned(), build.context.clone()]);
+    arguments
+}

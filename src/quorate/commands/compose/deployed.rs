@@ -1,0 +1,80 @@
+//! Finds the objects of a deployed stack.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use quorate_model::Name;
+use quorate_wire::api::{Job, ListJobsRequest, ListServicesRequest, ListVolumesRequest, Volume};
+
+use super::project::ProjectArgs;
+use crate::cli::context::{Context, JobKey};
+use crate::cli::pages;
+use crate::failure::Failure;
+use crate::render::stack::{published, service_name, volume_location};
+
+/// The name of a stack.
+pub(super) struct Stack {
+    pub(super) namespace: String,
+    pub(super) name: String,
+}
+
+impl fmt::Display for Stack {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+impl Stack {
+    /// The stack that the flags or the Compose file name.
+    pub(super) fn select(context: &Context, project: &ProjectArgs) -> Result<Self, Failure> {
+        let name = quorate_compose::stack_name(&project.options(context.namespace.clone())?)?;
+        let namespace = context.namespace.clone().unwrap_or_else(Name::default_namespace);
+        Ok(Self { namespace: namespace.to_string(), name: name.to_string() })
+    }
+
+    pub(super) fn key(&self, job: &str) -> JobKey {
+        JobKey { namespace: self.namespace.clone(), name: job.to_owned() }
+    }
+
+    /// The jobs of the named services, or all of them if none is named.
+    pub(super) async fn jobs(&self, context: &Context, services: &[String]) -> Result<Vec<Job>, Failure> {
+        let (namespace, stack) = (self.namespace.clone(), self.name.clone());
+        let request = ListJobsRequest { namespace, stack, read: context.read(), ..Default::default() };
+        let mut jobs = pages::jobs(context, request).await?.jobs;
+        // An older manager ignores the filter.
+        jobs.retain(|job| crate::render::stack::stack_name(job) == self.name);
+        let is = |job: &Job, name: &String| service_name(job) == name || job.name == *name;
+        if let Some(unknown) = services.iter().find(|name| !jobs.iter().any(|job| is(job, name))) {
+            let failure = Failure::new(6, format!("stack {self} has no service {unknown:?}"));
+            return Err(failure.hint(format!("quorate compose -p {} ps    list its services", self.name)));
+        }
+        jobs.retain(|job| services.is_empty() || services.iter().any(|name| is(job, name)));
+        Ok(jobs)
+    }
+
+    pub(super) async fn volumes(&self, context: &Context) -> Result<Vec<Volume>, Failure> {
+        let (namespace, stack) = (self.namespace.clone(), self.name.clone());
+        let request = ListVolumesRequest { namespace, stack, read: context.read(), ..Default::default() };
+        Ok(pages::volumes(context, request).await?.volumes)
+    }
+
+    /// The published ports and routes of the namespace, by job. Empty if the caller may not read them.
+    pub(super) async fn ports(&self, context: &Context) -> BTreeMap<String, Vec<String>> {
+        let request =
+            ListServicesRequest { namespace: self.namespace.clone(), read: context.read(), ..Default::default() };
+        let services = pages::services(context, request).await.unwrap_or_default().services;
+        services.iter().map(|service| (service.name.clone(), published(service))).collect()
+    }
+
+    /// Where the stack can be reached and where its data is, as far as that can be read.
+    pub(super) async fn locations(&self, context: &Context) -> Vec<String> {
+        let (jobs, ports, volumes) = tokio::join!(self.jobs(context, &[]), self.ports(context), self.volumes(context));
+        let mut lines = Vec::new();
+        for job in jobs.unwrap_or_default() {
+            let ports = ports.get(&job.name).filter(|ports| !ports.is_empty());
+            lines.extend(ports.map(|ports| format!("  service {}: {}", service_name(&job), ports.join(", "))));
+        }
+        lines.extend(volumes.unwrap_or_default().iter().map(|volume| format!("  {}", volume_location(volume))));
+        lines
+    }
+}

@@ -1,0 +1,160 @@
+//! Stacks: their plans, services and addresses.
+
+use std::collections::BTreeMap;
+
+use quorate_wire::api::{Job, PlanJobResponse, Service, StackAction, StackChange, Volume};
+use serde::Serialize;
+
+use super::job;
+use super::style::{Style, Tint};
+use super::table::{Align, Cell, Column, Keep, column};
+use super::words::{job_name, or_none, printable};
+
+/// The stack of a job, or an empty string.
+pub(crate) fn stack_name(job: &Job) -> &str {
+    job.spec.as_ref().and_then(|spec| spec.job_options.as_ref()).map_or("", |options| &options.stack)
+}
+
+/// The name of a job's service in the Compose file.
+pub(crate) fn service_name(job: &Job) -> &str {
+    job.spec.as_ref().and_then(|spec| spec.labels.get(quorate_compose::SERVICE_LABEL)).unwrap_or(&job.name)
+}
+
+/// A row of `compose ps`.
+#[derive(Serialize)]
+pub(crate) struct ServiceRow {
+    service: String,
+    status: String,
+    ports: Vec<String>,
+    pub(crate) job: Job,
+}
+
+impl ServiceRow {
+    pub(crate) fn new(ports: Vec<String>, job: Job) -> Self {
+        Self { service: service_name(&job).to_owned(), status: status(&job), ports, job }
+    }
+}
+
+/// The status of a job, with Compose's words for one that is up or has ended.
+fn status(job: &Job) -> String {
+    let counts = job.counts.unwrap_or_default();
+    match job::status(job).as_str() {
+        "active" => "running",
+        "converging" | "deploy-failed" if counts.given_up >= counts.desired.max(1) => "exited",
+        other => other,
+    }
+    .to_owned()
+}
+
+pub(crate) const SERVICES: &[Column<ServiceRow>] = &[
+    column("service", "SERVICE", Align::Left, Keep::Always, |row, _| row.service.as_str().into()),
+    column("job", "JOB", Align::Left, Keep::Until(2), |row, _| row.job.name.as_str().into()),
+    column("status", "STATUS", Align::Left, Keep::Always, |row, _| {
+        Cell::from(row.status.as_str()).tint(job::tint(&row.job))
+    }),
+    column("tasks", "TASKS", Align::Left, Keep::Shorten(14), |row, _| job::tasks(&row.job).into()),
+    column("version", "VER", Align::Right, Keep::Until(3), |row, _| Cell::number(row.job.version)),
+    column("image", "IMAGE", Align::Left, Keep::Shorten(12), |row, _| job::image(&row.job).into()),
+    column("ports", "PORTS", Align::Left, Keep::Shorten(20), |row, _| or_none(&row.ports.join(", ")).into()),
+];
+
+/// A row of `compose ls`.
+#[derive(Serialize)]
+pub(crate) struct StackRow {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// The number of services with each status.
+    services: BTreeMap<String, u32>,
+}
+
+pub(crate) const STACKS: &[Column<StackRow>] = &[
+    column("name", "STACK", Align::Left, Keep::Always, |row, _| job_name(&row.namespace, &row.name).into()),
+    column("services", "SERVICES", Align::Left, Keep::Always, |row, _| {
+        row.services.iter().map(|(status, count)| format!("{count} {status}")).collect::<Vec<_>>().join(", ").into()
+    }),
+];
+
+/// Groups jobs by stack.
+pub(crate) fn stacks(jobs: &[Job]) -> Vec<StackRow> {
+    let mut all = BTreeMap::<_, BTreeMap<String, u32>>::new();
+    for job in jobs.iter().filter(|job| !stack_name(job).is_empty()) {
+        *all.entry((job.namespace.clone(), stack_name(job).to_owned())).or_default().entry(status(job)).or_default() += 1;
+    }
+    all.into_iter().map(|((namespace, name), services)| StackRow { namespace, name, services }).collect()
+}
+
+/// A service's ingress ports, host ports and routes. `*` stands for every node.
+pub(crate) fn published(service: &Service) -> Vec<String> {
+    let mapping = |host: &str, outer: u32, inner: u32, count: u32, udp: bool| {
+        let range = |first: u32| if count > 1 { format!("{first}-{}", first + count - 1) } else { first.to_string() };
+        format!("{host}:{}->{}/{}", range(outer), range(inner), if udp { "udp" } else { "tcp" })
+    };
+    let or_any = |host: &str| if host.is_empty() { "*".to_owned() } else { host.to_owned() };
+    let mut all = Vec::new();
+    for port in &service.ingress {
+        all.push(mapping(&or_any(&port.host_ip), port.port, port.container, port.count, port.udp));
+    }
+    for endpoint in &service.endpoints {
+        let direct = endpoint.ports.iter().filter(|port| !service.ingress.iter().any(|one| one.name == port.name));
+        for port in direct.filter(|port| port.host != 0) {
+            all.push(mapping(&endpoint.node, port.host, port.container, port.count, port.udp));
+        }
+    }
+    for route in &service.routes {
+        let scheme = if route.acme || !route.tls_secret.is_empty() { "https" } else { "http" };
+        all.push(format!("{scheme}://{}{}", or_any(&route.host), route.path));
+    }
+    all
+}
+
+pub(crate) fn volume_location(volume: &Volume) -> String {
+    let Volume { name, node, path, .. } = volume;
+    printable(&match (node.as_str(), path.as_str()) {
+        ("", _) => format!("volume {name}"),
+        (_, "") => format!("volume {name} on {node}"),
+        _ => format!("volume {name} on {node} at {path}"),
+    })
+}
+
+/// A summary line, then each object that changes.
+pub(crate) fn plan(stack: &str, changes: &[StackChange], style: Style) -> String {
+    use StackAction::{Create, Orphan, Remove, Unchanged, Unspecified, Update};
+    let count = |action| changes.iter().filter(|change| change.action() == action).count();
+    let totals = [(Create, "to create"), (Update, "to update"), (Remove, "to remove"), (Unchanged, "unchanged")];
+    let totals = totals.into_iter().filter(|(action, _)| count(*action) > 0);
+    let totals: Vec<String> = totals.map(|(action, what)| format!("{} {what}", count(action))).collect();
+    let same = if count(Create) + count(Update) + count(Remove) == 0 { "no changes, " } else { "" };
+    let mut lines = vec![format!("stack {stack}: {same}{}", totals.join(", "))];
+    let shown = || changes.iter().filter(|change| change.action() != Unchanged || !change.warnings.is_empty());
+    let width = shown().map(|change| change.name.len()).max().unwrap_or(0);
+    for change in shown() {
+        let (sign, tint) = match change.action() {
+            Create => ("+", Tint::Good),
+            Update => ("~", Tint::Warn),
+            Remove => ("-", Tint::Bad),
+            Orphan => ("?", Tint::Warn),
+            Unchanged | Unspecified => ("=", Tint::None),
+        };
+        let effect = match &change.plan {
+            Some(plan) => effects(plan),
+            None if change.action() == Orphan => "no longer in the file; compose up --remove-orphans removes it".into(),
+            None => String::new(),
+        };
+        let line = format!("{} {:<7}  {:<width$}  {effect}", style.tint(tint, sign), change.kind, change.name);
+        lines.push(line.trim_end().to_owned());
+        let plan = change.plan.clone().unwrap_or_default();
+        if change.action() == Update {
+            lines.extend(super::plan::diff(&plan.diff, style));
+        }
+        let (unplaced, warning) = (style.tint(Tint::Bad, "unplaced:"), style.tint(Tint::Warn, "warning:"));
+        lines.extend(plan.failures.iter().map(|failure| format!("  {unplaced} {}", printable(&failure.summary))));
+        lines.extend(change.warnings.iter().chain(&plan.warnings).map(|text| format!("  {warning} {}", printable(text))));
+    }
+    lines.join("\n")
+}
+
+fn effects(plan: &PlanJobResponse) -> String {
+    let counts = [(plan.creates, "create"), (plan.replaces, "replace"), (plan.stops, "stop"), (plan.keeps, "keep")];
+    let parts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what} {count}"));
+    format!("tasks: {}", or_none(&parts.collect::<Vec<_>>().join(", ")))
+}

@@ -35,6 +35,10 @@ struct Tally {
     port: u32,
     taken: BTreeSet<(u16, bool)>,
     limit: u32,
+    /// The number of nodes for each reason that they cannot connect the task.
+    network: BTreeMap<String, u32>,
+    /// The number of nodes for each obstacle to a cluster volume.
+    volumes: BTreeMap<String, u32>,
 }
 
 /// Counts each node for the first filter that it fails.
@@ -49,6 +53,8 @@ pub(crate) fn explain(ledger: &mut Ledger<'_>, need: &Need) -> Explanation {
         let name = ledger.nodes.iter().find(|n| n.id == node).map_or("a removed node", |n| n.name.as_str());
         let detail = if global {
             format!("the task belongs on {name}")
+        } else if !need.volume_obstacles.is_empty() {
+            format!("the task's volume is on {name}")
         } else {
             format!("the task's volume is on {name} (see placement.allowFreshVolume)")
         };
@@ -81,6 +87,10 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
         tally.broken.insert(first);
     } else if !node.facts.supports(need.class.version) {
         tally.outdated.push(node.name.to_string());
+    } else if let Some(why) = ledger.network_obstacle(&need.class, node) {
+        *tally.network.entry(why).or_default() += 1;
+    } else if let Some(why) = need.volume_obstacles.get(&at) {
+        *tally.volumes.entry(why.clone()).or_default() += 1;
     } else {
         judge_room(ledger, need, at, tally);
     }
@@ -145,6 +155,16 @@ impl Tally {
                     quantity::memory(reserve.memory_bytes),
                     quantity::memory(self.best_memory)
                 ),
+            ),
+            (
+                Filter::Volume,
+                self.volumes.values().sum(),
+                self.volumes.keys().take(3).cloned().collect::<Vec<_>>().join(", or "),
+            ),
+            (
+                Filter::Network,
+                self.network.values().sum(),
+                abbreviate(&Vec::from_iter(self.network.keys().cloned())),
             ),
             (Filter::Tasks, self.full, "at the agent's task limit (max_tasks)".to_owned()),
             (Filter::Port, self.port, self.ports()),

@@ -12,6 +12,8 @@ use quorate_model::{
 };
 use quorate_state::State;
 
+use crate::{ledger::Ledger, volumes};
+
 /// Tasks of one job and version with equal affinity, which have identical requirements.
 pub(crate) struct Group<'a> {
     pub(crate) job: JobId,
@@ -30,6 +32,8 @@ pub(crate) struct Affinity<'a> {
     pub(crate) failed_on: &'a [NodeId],
     /// Whether a deployment freed capacity for the task.
     pub(crate) claims: bool,
+    /// The slot, if the task has cluster volumes.
+    pub(crate) volume_slot: Option<quorate_model::Slot>,
 }
 
 /// The nodes that a task may use.
@@ -64,6 +68,7 @@ impl<'a> Affinity<'a> {
             volume_node: view.volume_node(task),
             failed_on: task.tracking.failed_on(),
             claims: task.tracking.claim().is_some(),
+            volume_slot: view.spec_of(task).and_then(|spec| volumes::slot(spec, task.slot)),
         }
     }
 
@@ -104,6 +109,7 @@ pub(crate) struct Class {
     pub(crate) constraints: Vec<Constraint>,
     /// The spec version that the agent must support.
     pub(crate) version: ClusterVersion,
+    pub(crate) network: quorate_state::network::NetworkNeed,
 }
 
 /// A bound on tasks of one job per node.
@@ -124,10 +130,12 @@ pub(crate) struct Need {
     pub(crate) ports: BTreeSet<(u16, bool)>,
     pub(crate) limit: Option<PerNodeLimit>,
     pub(crate) strategy: Strategy,
+    /// The positions that cluster volumes rule out, each with the reason.
+    pub(crate) volume_obstacles: BTreeMap<u32, String>,
 }
 
 impl Need {
-    pub(crate) fn of(view: &State, group: &Group<'_>) -> Self {
+    pub(crate) fn of(view: &State, ledger: &Ledger<'_>, group: &Group<'_>) -> Self {
         let spec = group.spec;
         let reserve = spec.reserve();
         let per_node = spec.placement.max_per_node;
@@ -137,6 +145,7 @@ impl Need {
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
                 constraints: spec.placement.constraints.clone(),
                 version: spec.agent_version(),
+                network: view.network_need(group.job, spec),
             },
             newest_fields: spec.newest_agent_fields(),
             cpu_millis: reserve.cpu_millis,
@@ -144,6 +153,7 @@ impl Need {
             ports: spec.host_ports().collect(),
             limit: (per_node > 0).then_some(PerNodeLimit { job: group.job, per_node }),
             strategy: spec.placement.strategy.unwrap_or(view.settings().strategy),
+            volume_obstacles: volumes::obstacles(ledger, group),
         }
     }
 

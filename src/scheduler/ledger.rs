@@ -35,6 +35,7 @@ pub(crate) struct Ledger<'a> {
     /// Where a host port is taken; filled when the first group asks for one.
     ports: Option<BTreeMap<(u16, bool), BTreeSet<u32>>>,
     copies: BTreeMap<JobId, BTreeMap<u32, Copies>>,
+    pub(crate) volumes: quorate_state::volume::Trial,
 }
 
 /// Capacity that is set aside on one node.
@@ -61,7 +62,8 @@ impl<'a> Ledger<'a> {
         });
         let free_slots = free_slots.collect();
         let (classes, copies) = (BTreeMap::new(), BTreeMap::new());
-        Self { view, nodes, free, capacity, load, tasks, free_slots, classes, ports: None, copies }
+        let volumes = quorate_state::volume::Trial(view.clone());
+        Self { view, volumes, nodes, free, capacity, load, tasks, free_slots, classes, ports: None, copies }
     }
 
     fn position(&self, node: NodeId) -> Option<u32> {
@@ -79,11 +81,18 @@ impl<'a> Ledger<'a> {
                 && class.runtimes.iter().all(|kind| node.facts.runtimes.contains_key(kind))
                 && class.constraints.iter().all(|c| c.holds(node))
                 && node.facts.supports(class.version)
+                && self.network_obstacle(class, node).is_none()
         };
         let found: Rc<[u32]> =
             (0..).zip(&self.nodes).filter(|(_, node)| passes(node)).map(|(at, _)| at).collect();
         self.classes.insert(class.clone(), found.clone());
         found
+    }
+
+    /// Why a node has no address or dynamic port for a class. Placements of this pass are not counted: the state machine
+    /// refuses the excess, and the next pass places it elsewhere.
+    pub(crate) fn network_obstacle(&self, class: &Class, node: &Node) -> Option<String> {
+        self.view.network_obstacle(class.network, node.id)
     }
 
     /// Tasks of a job by position; nodes without any are absent.

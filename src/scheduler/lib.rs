@@ -16,6 +16,8 @@ mod group;
 mod ledger;
 mod place;
 mod relocation;
+mod spread;
+mod volumes;
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -61,7 +63,7 @@ pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated
     claims.hold(&mut ledger, vacated);
     let (successors, others) = groups.split_at(groups.partition_point(|group| group.affinity.claims));
     for group in successors {
-        let need = Need::of(view, group);
+        let need = Need::of(view, &ledger, group);
         claims.release(&mut ledger, &group.tasks);
         let left = &group.tasks[place::place(&mut ledger, group, &need, &mut placed)..];
         if !left.is_empty() {
@@ -72,7 +74,7 @@ pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated
     // From here on nodes only fill up, so a need that failed once will fail again.
     let mut hopeless: BTreeMap<Need, Vec<TaskId>> = BTreeMap::new();
     for group in others {
-        let need = Need::of(view, group);
+        let need = Need::of(view, &ledger, group);
         if let Some(waiting) = hopeless.get_mut(&need) {
             waiting.extend(&group.tasks);
             continue;

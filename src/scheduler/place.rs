@@ -1,12 +1,13 @@
 //! Placing one group.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::cmp::Reverse;
 
 use quorate_model::{NodeId, Strategy, TaskId};
 
 use crate::{
     group::{Affinity, Group, Need},
     ledger::Ledger,
+    spread::{Member, Queue},
 };
 
 /// Places tasks of the group, oldest first, until no node fits; returns how many.
@@ -23,22 +24,30 @@ pub(crate) fn place(
         (fits(ledger, need, &scores, at) && !taken.contains(&at))
             .then(|| scores.key(ledger, &group.affinity, at))
     };
-    if let [task] = group.tasks[..] {
+    let spread = group.spec.spread();
+    if let ([task], []) = (&group.tasks[..], &spread[..]) {
         let best = candidates.iter().filter_map(|at| open(ledger, *at)).min();
         let Some(best) = best else { return 0 };
-        take(ledger, group, need, &mut scores, position(best), task, placed);
+        take(ledger, group, need, &mut scores, position(best), *task, placed);
         return 1;
     }
-    let mut heap: BinaryHeap<Reverse<u128>> =
-        candidates.iter().filter_map(|at| open(ledger, *at)).map(Reverse).collect();
+    let keys = candidates.iter().filter_map(|at| open(ledger, *at));
+    let mut queue = if spread.is_empty() {
+        Queue::Nodes(keys.map(Reverse).collect())
+    } else {
+        // Tasks on full nodes count too.
+        let mut members: Vec<Member> =
+            scores.wanted.iter().enumerate().map(|(at, tasks)| (at, *tasks, None)).collect();
+        keys.for_each(|key| members[position(key) as usize].2 = Some(key));
+        Queue::new(ledger, &spread, &members)
+    };
     for (done, task) in group.tasks.iter().enumerate() {
-        let Some(Reverse(best)) = heap.pop() else { return done };
+        let Some(best) = queue.best() else { return done };
         let at = position(best);
         take(ledger, group, need, &mut scores, at, *task, placed);
         // The node's host port is now taken, so it cannot run another of these tasks.
-        if need.ports.is_empty() && fits(ledger, need, &scores, at) {
-            heap.push(Reverse(scores.key(ledger, &group.affinity, at)));
-        }
+        let has_room = need.ports.is_empty() && fits(ledger, need, &scores, at);
+        queue.advance(has_room.then(|| scores.key(ledger, &group.affinity, at)));
     }
     group.tasks.len()
 }
@@ -53,6 +62,7 @@ fn take(
     placed: &mut Vec<(TaskId, NodeId)>,
 ) {
     ledger.take(group.job, need, at);
+    crate::volumes::take(ledger, group, at);
     let index = at as usize;
     scores.wanted[index] += 1;
     if let Some(holding) = scores.holding.get_mut(index) {
@@ -66,6 +76,7 @@ fn fits(ledger: &Ledger<'_>, need: &Need, scores: &Scores, at: u32) -> bool {
     let index = at as usize;
     need.reserve().fits(ledger.free[index])
         && ledger.free_slots[index] > 0
+        && !need.volume_obstacles.contains_key(&at)
         && need.limit.is_none_or(|limit| scores.holding[index] < limit.per_node)
 }
 

@@ -29,10 +29,14 @@ impl<'a> Relocation<'a> {
     /// Why no other node fits.
     pub fn reserve(&mut self, task: &Task) -> Result<(), Explanation> {
         let spec = self.view.placement_spec(task).ok_or_else(Explanation::default)?;
-        let affinity = Affinity { scope: task.node.map_or(Scope::Any, Scope::Except), ..Affinity::default() };
+        let affinity = Affinity {
+            scope: task.node.map_or(Scope::Any, Scope::Except),
+            volume_slot: crate::volumes::slot(spec, task.slot),
+            ..Affinity::default()
+        };
         let group = Group { job: task.job, spec, priority: spec.priority, affinity, tasks: vec![task.id] };
-        let (need, ledger) =
-            (Need::of(self.view, &group), self.ledger.get_or_insert_with(|| Ledger::new(self.view)));
+        let ledger = self.ledger.get_or_insert_with(|| Ledger::new(self.view));
+        let need = Need::of(self.view, ledger, &group);
         if place(ledger, &group, &need, &mut Vec::new()) == 0 { Err(explain(ledger, &need)) } else { Ok(()) }
     }
 }

@@ -293,3 +293,21 @@ fn a_task_with_new_fields_waits_for_an_agent_that_supports_them() {
     let new = lab.node_with(2, upgraded).unwrap();
     assert_eq!(plan(&lab).placed, [(task, new)]);
 }
+
+#[test]
+fn tasks_are_spread_over_the_values_of_a_label_while_they_fit() {
+    let mut lab = Lab::new();
+    lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
+    for (number, zone) in (1..).zip(["a", "a", "a", "b", "c"]) {
+        let (labels, hostname) = ([("zone".to_owned(), zone.to_owned())].into(), format!("host-{number}"));
+        lab.node_with(number, NodeFacts { labels, hostname, ..facts(room(400, 1024)) }).unwrap();
+    }
+    let mut spec = constrain(service("web", room(100, 64)), "node.hostname != host-5");
+    spec.job_options.placement.get_or_insert_default().spread = vec!["node.labels.zone".into()];
+    let web = lab.job(spec).unwrap();
+    for (first, count, expected) in [(0, 5, [1, 1, 1, 2]), (5, 1, [1, 1, 1, 3]), (6, 4, [2, 2, 2, 4])] {
+        create(&mut lab, web, first, count, Timestamp::EPOCH);
+        settle(&mut lab);
+        assert_eq!(copies(&lab, web).into_values().collect::<Vec<_>>(), expected);
+    }
+}

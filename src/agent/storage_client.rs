@@ -1,0 +1,85 @@
+//! The agent's client of the leader's `NodeStorageService`.
+
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_base::sync::lock;
+use quorate_pki::{Profile, Security};
+use quorate_wire::agent::node_storage_service_client::NodeStorageServiceClient;
+use tokio::sync::watch;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use crate::config::AgentConfig;
+use crate::session::SessionState;
+
+/// The time limit of a call. It exceeds the leader's wait for new orders.
+const TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Calls the manager that holds the agent's session.
+#[derive(Debug)]
+pub(crate) struct StorageClient {
+    pub(crate) node: String,
+    pub(crate) agent_id: String,
+    security: Security,
+    session: OnceLock<watch::Receiver<SessionState>>,
+    connection: Mutex<Option<(String, Channel)>>,
+}
+
+fn manager(state: &SessionState) -> Option<&String> {
+    if let SessionState::Connected { address, .. } = state { Some(address) } else { None }
+}
+
+impl StorageClient {
+    pub(crate) fn new(config: &AgentConfig, agent_id: &str) -> Self {
+        Self {
+            node: config.node.to_string(),
+            agent_id: agent_id.to_owned(),
+            security: config.security.clone(),
+            session: OnceLock::new(),
+            connection: Mutex::default(),
+        }
+    }
+
+    /// Calls the manager of this session from now on.
+    pub(crate) fn follow(&self, session: watch::Receiver<SessionState>) {
+        let _already = self.session.set(session);
+    }
+
+    /// Waits for a session and makes one call, which fails if the session ends.
+    pub(crate) async fn call<T>(
+        &self,
+        call: impl FnOnce(NodeStorageServiceClient<Channel>) -> BoxFuture<'static, Result<Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        let lost = || Status::unavailable("no manager responded");
+        let mut session = self.session.get().ok_or_else(lost)?.clone();
+        let attempt = async {
+            let address = session
+                .wait_for(|state| manager(state).is_some())
+                .await
+                .ok()
+                .and_then(|state| manager(&state).cloned());
+            let address = address.ok_or_else(lost)?;
+            let client = NodeStorageServiceClient::new(self.channel(&address)?);
+            let moved = async { session.wait_for(|state| manager(state) != Some(&address)).await.is_ok() };
+            tokio::select! {
+                response = call(client) => response.map(Response::into_inner),
+                _ = moved => Err(lost()),
+            }
+        };
+        let result = tokio::time::timeout(TIMEOUT, attempt).await.unwrap_or_else(|_| Err(lost()));
+        result.inspect_err(|_| *lock(&self.connection) = None)
+    }
+
+    fn channel(&self, address: &str) -> Result<Channel, Status> {
+        let mut connection = lock(&self.connection);
+        if let Some((_, channel)) = connection.as_ref().filter(|(known, _)| known == address) {
+            return Ok(channel.clone());
+        }
+        let dialer = self.security.dialer(Profile::Agent, address);
+        let channel = dialer.map_err(|error| Status::unavailable(error.to_string()))?.connect_lazy();
+        *connection = Some((address.to_owned(), channel.clone()));
+        Ok(channel)
+    }
+}

@@ -1,0 +1,225 @@
+//! The cluster volumes of this node.
+//!
+//! A volume is created when the leader orders it, and deleted only when the leader orders that. One that the leader does
+//! not mention is kept and reported.
+
+mod classes;
+mod disk;
+mod inventory;
+mod sync;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use quorate_base::Clock;
+use quorate_base::sync::lock;
+use quorate_model::{RuntimeKind, Volume};
+use quorate_wire::agent::NodeVolume;
+use tokio::sync::{OwnedMutexGuard, watch};
+
+use self::classes::Classes;
+pub use self::classes::StorageClass;
+use self::inventory::Held;
+use crate::config::{AgentConfig, DockerConfig, Storage};
+use crate::runtime::docker::DockerRuntime;
+use crate::runtime::{Unit, Work};
+use crate::step::Fault;
+
+/// How long one attempt to start a task waits for the leader's order.
+const ORDER_WAIT: Duration = Duration::from_secs(10);
+const MISSING: &str =
+    "its data is missing on this node: bring it back, or start afresh with quorate volume rm --force";
+
+/// The exclusive right to work on one volume. Blocking work shares it, and so keeps it if its task is cancelled.
+type Turn = Arc<OwnedMutexGuard<()>>;
+
+/// The volumes of a node, by their names in the engine.
+#[derive(Debug)]
+pub(crate) struct Volumes {
+    root: PathBuf,
+    classes: Classes,
+    engine: DockerRuntime,
+    held: watch::Sender<BTreeMap<String, Held>>,
+    turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+async fn blocking<T: Send + 'static>(
+    turn: &Turn,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Fault> {
+    let turn = Arc::clone(turn);
+    let done = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    done.await
+        .unwrap_or_else(|error| Err(error.into()))
+        .map_err(|error| Fault::transient(crate::durable::text(&error)))
+}
+
+/// Unmounts the volumes in `dir` after their agent and its tasks have stopped, and returns how many there are. Their
+/// data is kept.
+pub async fn release(dir: &Path, docker: DockerConfig) -> usize {
+    let (engine, all) = (DockerRuntime::new(docker, Clock::system()), inventory::load(dir));
+    for held in &all {
+        let (Some(disk), volume) = (held.disk(), held.volume.engine_name()) else { continue };
+        // The engine's volume only points at the directory.
+        let removed = engine.remove_volume(&volume).await.map_err(io::Error::other);
+        if let Err(error) = disk.unmount().and(removed) {
+            tracing::warn!(volume, %error, "cannot unmount the volume");
+        }
+    }
+    all.len()
+}
+
+impl Volumes {
+    /// `None` for an agent without the Docker runtime or without a data directory.
+    pub(crate) fn open(config: &AgentConfig, clock: &Clock) -> Option<Self> {
+        let (docker, Storage::Directory(data_dir)) = (config.runtimes.docker.as_ref()?, &config.storage)
+        else {
+            return None;
+        };
+        let root =
+            std::path::absolute(docker.volumes_dir.clone().unwrap_or_else(|| data_dir.join("volumes")))
+                .ok()?;
+        let held = inventory::load(&root).into_iter().map(|held| (held.volume.engine_name(), held));
+        Some(Self {
+            classes: Classes::new(root.clone(), docker.storage.clone()),
+            engine: DockerRuntime::new(docker.clone(), clock.clone()),
+            held: watch::Sender::new(held.collect()),
+            turns: Mutex::default(),
+            root,
+        })
+    }
+
+    fn get(&self, name: &str) -> Option<Held> {
+        self.held.borrow().get(name).cloned()
+    }
+
+    fn all(&self) -> Vec<Held> {
+        self.held.borrow().values().cloned().collect()
+    }
+
+    async fn turn(&self, name: &str) -> Turn {
+        lock(&self.turns).retain(|_, turn| Arc::strong_count(turn) > 1);
+        let turn = Arc::clone(lock(&self.turns).entry(name.to_owned()).or_default());
+        Arc::new(turn.lock_owned().await)
+    }
+
+    /// Makes a container's cluster volumes mountable. Needs no manager once the node has them.
+    pub(crate) async fn prepare(&self, work: &Work) -> Result<(), Fault> {
+        for mount in &work.spec.mounts {
+            if let Some(Volume::Named { source, options }) = work.volumes.get(&mount.volume)
+                && options.is_managed()
+                && work.spec.runtime == RuntimeKind::Docker
+            {
+                let ready = Box::pin(self.attach(source, &work.unit, options.size, options.per_slot)).await;
+                ready.map_err(|fault| Fault {
+                    message: format!("volume {}: {fault}", mount.volume),
+                    ..fault
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn attach(&self, name: &str, unit: &Unit, size: u64, exclusive: bool) -> Result<(), Fault> {
+        let mut changes = self.held.subscribe();
+        let ordered = async { changes.wait_for(|held| held.contains_key(name)).await.is_ok() };
+        let _checked_below = tokio::time::timeout(ORDER_WAIT, ordered).await;
+        let turn = self.turn(name).await;
+        let held = self.get(name).filter(|held| held.volume.namespace == unit.namespace.as_str());
+        let mut held = held.ok_or_else(|| Fault::unavailable("waiting for it to be created"))?;
+        let size = size.max(held.volume.size_bytes);
+        let outgrown = held.disk().filter(|_| held.created && (1..size).contains(&held.image_bytes));
+        let users =
+            if exclusive || outgrown.is_some() { self.engine.volume_users(name).await? } else { Vec::new() };
+        // The managers may have given up on a task that still runs here, or lost it in a restore.
+        let rival = users
+            .iter()
+            .flatten()
+            .find(|other| exclusive && other.job == unit.job && other.task != unit.task);
+        if let Some(other) = rival {
+            return Err(Fault::unavailable(format!("waiting for task {} to release it", other.task)));
+        }
+        if let Some(disk) = outgrown {
+            if users.is_empty() && blocking(&turn, move || Ok(disk.exists() && disk.grow(size)?)).await? {
+                held.image_bytes = size;
+            } else {
+                tracing::warn!(volume = name, "the volume is in use, and will grow at a later start");
+            }
+        }
+        self.settle(&turn, held).await
+    }
+
+    /// Creates or updates a volume as ordered. A failure becomes its status.
+    async fn accept(&self, volume: &NodeVolume, created: bool) {
+        let turn = self.turn(&volume.engine_name()).await;
+        let held = self.get(&volume.engine_name()).unwrap_or_default();
+        let held = Held { volume: volume.clone(), created: created || held.created, ..held };
+        let _reported = self.settle(&turn, held).await;
+    }
+
+    /// Provides a volume and publishes the outcome.
+    async fn settle(&self, turn: &Turn, mut held: Held) -> Result<(), Fault> {
+        let name = held.volume.engine_name();
+        let result = Box::pin(self.provide(turn, &mut held)).await;
+        held.error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        self.held.send_if_modified(|all| all.insert(name, held.clone()) != Some(held));
+        result
+    }
+
+    async fn provide(&self, turn: &Turn, held: &mut Held) -> Result<(), Fault> {
+        if held.driver.is_empty() {
+            *held =
+                Held { created: held.created, ..self.classes.plan(&held.volume).map_err(Fault::permanent)? };
+        }
+        let (name, created, size) = (held.volume.engine_name(), held.created, held.image_bytes);
+        if let Some(disk) = held.disk() {
+            let provide =
+                move || if created && !disk.exists() { Ok(false) } else { disk.provide(size).map(|()| true) };
+            if !blocking(turn, provide).await? {
+                return Err(Fault::permanent(MISSING));
+            }
+        }
+        let mount_point = match self.engine.find_volume(&name).await? {
+            Some(found) => found,
+            None if created && held.driver == "local" && held.options.is_empty() => {
+                return Err(Fault::permanent(MISSING));
+            }
+            None => {
+                let mut labels = held.volume.labels.clone();
+                labels.insert(
+                    "quorate.volume".to_owned(),
+                    format!("{}/{}", held.volume.namespace, held.volume.name),
+                );
+                self.engine.create_volume(&name, (&held.driver, &held.options), labels).await?
+            }
+        };
+        if held.dir.is_empty() {
+            held.path = mount_point;
+        }
+        (held.created, held.error) = (true, String::new());
+        if self.get(&name).as_ref() != Some(&*held) {
+            let (held, root) = (held.clone(), self.root.clone());
+            blocking(turn, move || held.save(&root)).await?;
+        }
+        Ok(())
+    }
+
+    async fn delete(&self, volume: &NodeVolume) -> Result<(), Fault> {
+        let (name, root) = (volume.engine_name(), self.root.clone());
+        let turn = self.turn(&name).await;
+        self.engine.remove_volume(&name).await?;
+        if let Some(held) = self.get(&name).or_else(|| self.classes.plan(volume).ok()) {
+            blocking(&turn, move || held.erase(&root)).await?;
+        }
+        if self.held.send_if_modified(|all| all.remove(&name).is_some()) {
+            tracing::info!(volume = name, "deleted a volume");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! The storage classes of a node, and where each puts a volume.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use quorate_model::volume::DEFAULT_CLASS;
+use quorate_wire::agent::NodeVolume;
+use quorate_wire::common::StorageOffer;
+
+use super::disk::{self, Disk};
+use super::inventory::Held;
+
+/// The share of a disk that the default capacity leaves free, which keeps the node out of disk pressure.
+const HEADROOM_PERCENT: u64 = 15;
+
+/// A storage class in the agent's configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StorageClass {
+    /// The directory for its volumes. Defaults to the agent's volume directory.
+    pub path: Option<PathBuf>,
+    /// The total size of its volumes. Defaults to most of the free space.
+    pub capacity: Option<u64>,
+    /// A Docker volume driver, instead of a directory.
+    pub driver: Option<String>,
+    /// The driver's options. `{name}`, `{size}` and `{size_gib}` are replaced.
+    pub options: BTreeMap<String, String>,
+    /// Whether every node with this class reaches the same data.
+    pub shared: bool,
+}
+
+/// The declared classes, and the default one.
+#[derive(Debug)]
+pub(super) struct Classes {
+    root: PathBuf,
+    all: BTreeMap<String, StorageClass>,
+}
+
+impl Classes {
+    pub(super) fn new(root: PathBuf, mut all: BTreeMap<String, StorageClass>) -> Self {
+        all.entry(DEFAULT_CLASS.to_owned()).or_default();
+        Self { root, all }
+    }
+
+    /// What the node offers, given the volumes that already take up space.
+    pub(super) fn offers(&self, held: &[Held]) -> BTreeMap<String, StorageOffer> {
+        let offer = |(name, class): (&String, &StorageClass)| {
+            let taken = held
+                .iter()
+                .filter(|held| held.volume.class == *name)
+                .map(|held| held.image_bytes)
+                .sum::<u64>();
+            let capacity =
+                || class.capacity.unwrap_or_else(|| taken + spare(class.path.as_ref().unwrap_or(&self.root)));
+            let offer = StorageOffer {
+                capacity_bytes: if class.shared { 0 } else { capacity() },
+                shared: class.shared,
+                unenforced: unenforced(class).unwrap_or_default(),
+            };
+            (name.clone(), offer)
+        };
+        self.all.iter().map(offer).collect()
+    }
+
+    /// Decides how a new volume is stored.
+    pub(super) fn plan(&self, volume: &NodeVolume) -> Result<Held, String> {
+        let (name, size) = (volume.engine_name(), volume.size_bytes);
+        let held = Held { volume: volume.clone(), driver: "local".to_owned(), ..Held::default() };
+        if !volume.driver.is_empty() {
+            return Ok(Held {
+                driver: volume.driver.clone(),
+                options: volume.driver_options.clone(),
+                ..held
+            });
+        }
+        let class = self
+            .all
+            .get(&volume.class)
+            .ok_or_else(|| format!("the node has no storage class {}", volume.class))?;
+        if let Some(driver) = &class.driver {
+            let fill = |(key, value): (&String, &String)| {
+                let value = value.replace("{name}", &name).replace("{size}", &size.to_string());
+                (key.clone(), value.replace("{size_gib}", &size.div_ceil(1 << 30).to_string()))
+            };
+            let options = class.options.iter().filter(|(_, value)| size > 0 || !value.contains("{size"));
+            return Ok(Held { driver: driver.clone(), options: options.map(fill).collect(), ..held });
+        }
+        let image_bytes = if unenforced(class).is_none() { size } else { 0 };
+        if image_bytes == 0 && class.path.is_none() {
+            return Ok(held);
+        }
+        let disk = Disk(class.path.as_ref().unwrap_or(&self.root).join(name));
+        let path = disk.data().to_string_lossy().into_owned();
+        // As an engine volume, unlike a bind mount, it starts with the content and the owner of the image's directory.
+        let options = [("type", "none"), ("o", "bind"), ("device", path.as_str())];
+        let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        Ok(Held { dir: disk.0.to_string_lossy().into_owned(), path, image_bytes, options, ..held })
+    }
+}
+
+fn unenforced(class: &StorageClass) -> Option<String> {
+    match class.driver {
+        Some(_) if class.options.values().any(|value| value.contains("{size")) => None,
+        Some(_) => Some("the class passes no size to its driver".to_owned()),
+        None if class.shared => Some("the class is a shared directory".to_owned()),
+        None => disk::obstacle(),
+    }
+}
+
+/// The free space above the headroom, in whole GiB or MiB.
+fn spare(path: &Path) -> u64 {
+    let Some(stat) = path.ancestors().find_map(|dir| nix::sys::statvfs::statvfs(dir).ok()) else { return 0 };
+    let usable = stat.blocks().saturating_sub(stat.blocks_free()) + stat.blocks_available();
+    let bytes =
+        stat.blocks_available().saturating_sub(usable * HEADROOM_PERCENT / 100) * stat.fragment_size();
+    bytes - bytes % if bytes >> 30 > 0 { 1 << 30 } else { 1 << 20 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_kind_of_class_has_its_own_backing() {
+        let options =
+            [("size", "{size_gib}"), ("share", "/{name}")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+        let san =
+            StorageClass { driver: Some("san".into()), options, shared: true, ..StorageClass::default() };
+        let nfs = StorageClass { path: Some("/nfs".into()), shared: true, ..StorageClass::default() };
+        let classes = Classes::new("/v".into(), [("san".into(), san), ("nfs".into(), nfs)].into());
+        let plan = |class: &str, size_bytes| {
+            let (namespace, id, class) = ("shop".into(), "db.1".into(), class.into());
+            let held =
+                classes.plan(&NodeVolume { namespace, id, class, size_bytes, ..NodeVolume::default() })?;
+            Ok(format!(
+                "{} {} {}",
+                held.driver,
+                held.image_bytes,
+                Vec::from_iter(held.options.into_values()).join(",")
+            ))
+        };
+        assert_eq!(plan("local", 0), Ok("local 0 ".to_owned()));
+        assert_eq!(plan("san", 3 << 29), Ok("san 0 /shop_db.1,2".to_owned()));
+        assert_eq!(plan("san", 0), Ok("san 0 /shop_db.1".to_owned()));
+        assert_eq!(plan("nfs", 1 << 30), Ok("local 0 /nfs/shop_db.1/mnt/data,bind,none".to_owned()));
+        assert_eq!(plan("ssd", 0), Err("the node has no storage class ssd".to_owned()));
+    }
+}

@@ -1,0 +1,85 @@
+//! The node's own record of its volumes, one file each. It lets tasks restart without a manager, and a restored cluster
+//! find its data.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use prost::Message as _;
+use quorate_wire::agent::{NodeVolume, VolumeStatus};
+
+use super::disk::{Disk, private_dir};
+use crate::durable;
+
+const EXTENSION: &str = "volume";
+
+/// A volume and how it is stored. This is a file format.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Held {
+    #[prost(message, required, tag = "1")]
+    pub(super) volume: NodeVolume,
+    /// Its [`Disk`]. Empty if the engine or a driver keeps the data.
+    #[prost(string, tag = "2")]
+    pub(super) dir: String,
+    /// The size of its file system. 0 if it has none.
+    #[prost(uint64, tag = "3")]
+    pub(super) image_bytes: u64,
+    /// The driver of the engine's volume.
+    #[prost(string, tag = "4")]
+    pub(super) driver: String,
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub(super) options: BTreeMap<String, String>,
+    /// Where the data is.
+    #[prost(string, tag = "6")]
+    pub(super) path: String,
+    #[prost(bool, tag = "7")]
+    pub(super) created: bool,
+    /// The last failure.
+    #[prost(string, tag = "8")]
+    pub(super) error: String,
+}
+
+impl Held {
+    pub(super) fn disk(&self) -> Option<Disk> {
+        (!self.dir.is_empty()).then(|| Disk(PathBuf::from(&self.dir)))
+    }
+
+    pub(super) fn into_status(self) -> VolumeStatus {
+        VolumeStatus { volume: Some(self.volume), created: self.created, path: self.path, error: self.error }
+    }
+
+    fn file(&self, root: &Path) -> PathBuf {
+        root.join(format!("{}.{EXTENSION}", self.volume.engine_name()))
+    }
+
+    pub(super) fn save(&self, root: &Path) -> io::Result<()> {
+        private_dir(root)?;
+        durable::replace(&self.file(root), &self.encode_to_vec())
+    }
+
+    /// Deletes the data, then the record.
+    pub(super) fn erase(&self, root: &Path) -> io::Result<()> {
+        self.disk().map_or(Ok(()), |disk| disk.remove())?;
+        if self.file(root).exists() {
+            fs::remove_file(self.file(root))?;
+            fs::File::open(root)?.sync_all()?;
+        }
+        Ok(())
+    }
+}
+
+/// Reads the records. The managers' orders replace one that is damaged.
+pub(super) fn load(root: &Path) -> Vec<Held> {
+    let files = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
+    let read = |file: PathBuf| {
+        let held = fs::read(&file).ok().and_then(|bytes| Held::decode(bytes.as_slice()).ok());
+        held.filter(|held| held.file(root) == file).or_else(|| {
+            tracing::warn!(file = %file.display(), "ignoring a damaged volume record");
+            None
+        })
+    };
+    files
+        .filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION))
+        .filter_map(read)
+        .collect()
+}

@@ -1,0 +1,232 @@
+//! The blobs of uploaded images, as files named `NAMESPACE/DIGEST`. A file gets that name only once it is verified.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, DirBuilder, File},
+    io::{self, Read as _, Seek as _, Write as _},
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex},
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use quorate_base::{sync::lock, time::Timestamp};
+use quorate_model::{
+    Name,
+    image::{CHUNK_BYTES, is_digest},
+};
+use quorate_pki::Checksum;
+use quorate_state::{ErrorKind, Rejection};
+use quorate_wire::{common::ImageBlob, status::ApiError};
+
+/// Blobs must leave this much space for the Raft log.
+const RESERVE_BYTES: u64 = 1 << 30;
+/// Flushing this often keeps a large blob from delaying the log's flushes.
+const FLUSH_BYTES: u64 = 8 << 20;
+/// Beyond this many unfinished blobs, a new one displaces another, whose upload starts again.
+const MAX_PARTIAL: usize = 64;
+
+/// The blobs of one manager.
+pub(super) struct Blobs {
+    root: PathBuf,
+    partial: Mutex<BTreeMap<PathBuf, Partial>>,
+}
+
+struct Partial {
+    file: File,
+    checksum: Checksum,
+    length: u64,
+}
+
+pub(super) fn digests(blobs: &[ImageBlob]) -> Vec<String> {
+    blobs.iter().map(|blob| blob.digest.clone()).collect()
+}
+
+fn system_time(time: Timestamp) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_millis(time.as_millis())
+}
+
+fn is_older(path: &Path, time: Timestamp) -> bool {
+    fs::metadata(path).and_then(|meta| meta.modified()).map_or(true, |modified| modified < system_time(time))
+}
+
+impl Blobs {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root, partial: Mutex::default() }
+    }
+
+    /// Runs `work` on a blocking thread, with the blob's path.
+    async fn with_file<T: Send + 'static>(
+        &self,
+        (namespace, digest): (&Name, &str),
+        work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        if !is_digest(digest) {
+            return Err(Rejection::new(ErrorKind::Invalid, "the digest is malformed").into());
+        }
+        let path = self.root.join(namespace.as_str()).join(digest);
+        let done =
+            tokio::task::spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
+        done.map_err(|error| {
+            let (kind, why) = match error.kind() {
+                io::ErrorKind::InvalidData => (ErrorKind::Invalid, error.to_string()),
+                io::ErrorKind::NotFound => (
+                    ErrorKind::WrongState,
+                    "the manager has no copy; if that lasts, upload the image again".to_owned(),
+                ),
+                _ => (ErrorKind::WrongState, error.to_string()),
+            };
+            Rejection::new(kind, format!("blob {digest:.12}: {why}")).into()
+        })
+    }
+
+    /// The size of a complete blob.
+    pub(super) async fn size(&self, namespace: &Name, digest: &str) -> Option<u64> {
+        self.with_file((namespace, digest), |path| Ok(fs::metadata(path)?.len())).await.ok()
+    }
+
+    /// Marks blobs as wanted at `now`, and returns whether all exist.
+    pub(super) async fn touch(&self, namespace: &Name, digests: &[String], now: Timestamp) -> bool {
+        for digest in digests {
+            let touch = move |path: &Path| File::open(path)?.set_modified(system_time(now));
+            if self.with_file((namespace, digest), touch).await.is_err() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Whether a blob was written or touched since `time`.
+    pub(super) async fn wanted_since(&self, namespace: &Name, digest: &str, time: Timestamp) -> bool {
+        self.with_file((namespace, digest), move |path| Ok(!is_older(path, time))).await.unwrap_or(false)
+    }
+
+    /// One chunk of a complete blob.
+    pub(super) async fn read(&self, namespace: &Name, digest: &str, offset: u64) -> Result<Bytes, ApiError> {
+        let read = move |path: &Path| {
+            let (mut file, mut data) = (File::open(path)?, Vec::with_capacity(CHUNK_BYTES));
+            file.seek(io::SeekFrom::Start(offset))?;
+            file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
+            Ok(Bytes::from(data))
+        };
+        self.with_file((namespace, digest), read).await
+    }
+
+    /// Adds `data` if it continues the blob, and returns the offset at which to go on.
+    pub(super) async fn append(
+        self: &Arc<Self>,
+        namespace: &Name,
+        blob: &ImageBlob,
+        offset: u64,
+        data: Bytes,
+    ) -> Result<u64, ApiError> {
+        let (this, owned) = (Arc::clone(self), blob.clone());
+        let append = move |path: &Path| {
+            let mut partial = lock(&this.partial);
+            append(&mut partial, path, &owned, offset, &data).inspect_err(|_| discard(&mut partial, path))
+        };
+        self.with_file((namespace, &blob.digest), append).await
+    }
+
+    /// Deletes the files that are older than `before`, except those that `keep` lists as `NAMESPACE/DIGEST`. Blocks.
+    pub(super) fn sweep(&self, keep: &BTreeSet<PathBuf>, before: Timestamp) {
+        let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        for path in list(self.root.clone()).flat_map(list) {
+            if is_older(&path, before) && !path.strip_prefix(&self.root).is_ok_and(|name| keep.contains(name))
+            {
+                discard(&mut lock(&self.partial), &path.with_extension(""));
+                let _retried_later = fs::remove_file(&path);
+            }
+        }
+    }
+}
+
+fn discard(partial: &mut BTreeMap<PathBuf, Partial>, path: &Path) {
+    partial.remove(path);
+    let _swept_later = fs::remove_file(path.with_extension("part"));
+}
+
+fn append(
+    all: &mut BTreeMap<PathBuf, Partial>,
+    path: &Path,
+    blob: &ImageBlob,
+    offset: u64,
+    data: &[u8],
+) -> io::Result<u64> {
+    if let Ok(complete) = fs::metadata(path) {
+        return Ok(complete.len());
+    }
+    let (dir, length) = (path.parent().unwrap_or(path), all.get(path).map_or(0, |partial| partial.length));
+    if data.is_empty() || offset != length {
+        return Ok(length);
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let space = nix::sys::statvfs::statvfs(dir)?;
+    if space.blocks_available() * space.fragment_size()
+        < blob.size_bytes.saturating_sub(length) + RESERVE_BYTES
+    {
+        return Err(io::Error::other(
+            "it would leave the manager less than 1 GiB of disk: free space, or use a registry",
+        ));
+    }
+    let mut partial = match all.remove(path) {
+        Some(partial) => partial,
+        None => Partial {
+            file: File::create(path.with_extension("part"))?,
+            checksum: Checksum::default(),
+            length,
+        },
+    };
+    partial.file.write_all(data)?;
+    partial.checksum.update(data);
+    let end = length + data.len() as u64;
+    if end >= blob.size_bytes || end / FLUSH_BYTES != length / FLUSH_BYTES {
+        partial.file.sync_data()?;
+    }
+    if end < blob.size_bytes {
+        if let Some(other) = all.keys().nth(MAX_PARTIAL - 1).cloned() {
+            discard(all, &other);
+        }
+        all.insert(path.to_owned(), Partial { length: end, ..partial });
+    } else if partial.checksum.hex() == blob.digest {
+        fs::rename(path.with_extension("part"), path)?;
+        File::open(dir)?.sync_all()?;
+    } else {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the content does not match the digest"));
+    }
+    Ok(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+
+    #[tokio::test]
+    async fn a_blob_resumes_is_verified_and_is_swept_once_unwanted() {
+        let dir = tempfile::tempdir().unwrap();
+        let (blobs, shop) = (Arc::new(Blobs::new(dir.path().to_owned())), "shop".parse().unwrap());
+        let blob = ImageBlob { digest: ABC.to_owned(), size_bytes: 3 };
+        let append = async |offset, data: &'static str| blobs.append(&shop, &blob, offset, data.into()).await;
+        assert!(append(0, "abd").await.unwrap_err().message.contains("does not match"));
+        for (offset, data, next) in [(0, "", 0), (0, "ab", 2), (0, "ab", 2), (0, "", 2)] {
+            assert_eq!(append(offset, data).await.unwrap(), next);
+            assert_eq!(blobs.size(&shop, ABC).await, None);
+        }
+        assert_eq!((append(2, "c").await.unwrap(), append(0, "xyz").await.unwrap()), (3, 3));
+        assert_eq!(blobs.read(&shop, ABC, 1).await.unwrap(), "bc");
+        assert_eq!(blobs.size(&"other".parse().unwrap(), ABC).await, None);
+        assert!(blobs.read(&shop, &format!("../shop/{ABC}"), 0).await.is_err());
+
+        assert!(blobs.touch(&shop, &[ABC.to_owned()], Timestamp::from_millis(5_000)).await);
+        let listed = BTreeSet::from([Path::new("shop").join(ABC)]);
+        for (keep, before, left) in
+            [(BTreeSet::new(), 4_000, Some(3)), (listed, 6_000, Some(3)), (BTreeSet::new(), 6_000, None)]
+        {
+            blobs.sweep(&keep, Timestamp::from_millis(before));
+            assert_eq!(blobs.size(&shop, ABC).await, left);
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! `ImageService`. The leader serves every call, so that an upload stays on one manager.
+
+use quorate_model::{
+    Invalid, Name,
+    image::{CHUNK_BYTES, PREFIX, check_blobs, namespace_of},
+};
+use quorate_state::{
+    ErrorKind, Rejection,
+    pb::{ImageRecord, volume_operation::Action},
+};
+use quorate_wire::{
+    api::{
+        self as pb, image_service_client::ImageServiceClient, image_service_server::ImageService, namespace,
+    },
+    status::ApiError,
+};
+use tonic::{Request, Response, Status};
+
+use super::{StorageApi, blobs::digests};
+use crate::api::{LeaderRequest, invalid, request_hash_of, version_gate};
+
+const FEATURE: &str = "uploaded images";
+
+impl LeaderRequest for pb::CheckImageRequest {}
+
+impl LeaderRequest for pb::UploadImageBlobRequest {
+    /// A repeated chunk has the wrong offset and is ignored.
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+}
+
+/// The request's namespace, which the access rules have checked and which must own the reference.
+fn owner(within: &str, reference: &str) -> Result<Name, ApiError> {
+    let within = namespace(within)?;
+    let expected = format!("expected {PREFIX}{within}/NAME:TAG with a hexadecimal tag");
+    namespace_of(reference)
+        .filter(|owner| *owner == within)
+        .ok_or_else(|| invalid(Invalid::new("reference", expected)))
+}
+
+impl StorageApi {
+    async fn check(&self, request: pb::CheckImageRequest) -> Result<pb::CheckImageResponse, ApiError> {
+        let namespace = owner(&request.namespace, &request.reference)?;
+        let view = self.core.view(None).await?;
+        let mut response = pb::CheckImageResponse { meta: Some(self.core.meta(&view)), ..Default::default() };
+        if let Some(image) = view.get::<ImageRecord>(&request.reference) {
+            // The caller is about to use it, so it must not be collected now.
+            response.present =
+                self.blobs.touch(&namespace, &digests(&image.blobs), self.core.clock.now()).await;
+            response.replicated = response.present && self.majority_has(&namespace, &image.blobs).await;
+        }
+        Ok(response)
+    }
+
+    async fn upload(
+        &self,
+        request: pb::UploadImageBlobRequest,
+    ) -> Result<pb::UploadImageBlobResponse, ApiError> {
+        let (namespace, blob) = (namespace(&request.namespace)?, request.blob.unwrap_or_default());
+        check_blobs("blob", std::slice::from_ref(&blob)).map_err(invalid)?;
+        let end = request.offset.saturating_add(request.data.len() as u64);
+        if request.data.len() > CHUNK_BYTES || end > blob.size_bytes {
+            return Err(invalid(Invalid::new("data", "must be at most 512 KiB, and end within the blob")));
+        }
+        let received_bytes = self.blobs.append(&namespace, &blob, request.offset, request.data).await?;
+        Ok(pb::UploadImageBlobResponse { meta: Some(self.core.meta(&self.core.node.view())), received_bytes })
+    }
+
+    async fn register(&self, request: pb::CreateImageRequest) -> Result<pb::CreateImageResponse, ApiError> {
+        let namespace = owner(&request.namespace, &request.reference)?;
+        check_blobs("blobs", &request.blobs).map_err(invalid)?;
+        request_hash_of(&request.request_id, || 0)?;
+        for blob in &request.blobs {
+            if self.blobs.size(&namespace, &blob.digest).await != Some(blob.size_bytes) {
+                let message = format!("the leader does not have blob {}: upload it first", blob.digest);
+                return Err(Rejection::new(ErrorKind::NotFound, message).into());
+            }
+        }
+        let image = ImageRecord { reference: request.reference, blobs: request.blobs, created_ms: 0 };
+        let revision = self.write(&request.request_id, Action::CreateImage(image).into()).await?;
+        Ok(pb::CreateImageResponse { meta: Some(self.core.meta(&self.core.node.view())), revision })
+    }
+}
+
+#[tonic::async_trait]
+impl ImageService for StorageApi {
+    async fn check_image(
+        &self,
+        request: Request<pb::CheckImageRequest>,
+    ) -> Result<Response<pb::CheckImageResponse>, Status> {
+        version_gate::require(&self.core, FEATURE).await?;
+        let forward = async |channel, request| ImageServiceClient::new(channel).check_image(request).await;
+        self.router.write(request, |body| self.check(body), forward).await
+    }
+
+    async fn upload_image_blob(
+        &self,
+        request: Request<pb::UploadImageBlobRequest>,
+    ) -> Result<Response<pb::UploadImageBlobResponse>, Status> {
+        version_gate::require(&self.core, FEATURE).await?;
+        let forward =
+            async |channel, request| ImageServiceClient::new(channel).upload_image_blob(request).await;
+        self.router.write(request, |body| self.upload(body), forward).await
+    }
+
+    async fn create_image(
+        &self,
+        request: Request<pb::CreateImageRequest>,
+    ) -> Result<Response<pb::CreateImageResponse>, Status> {
+        version_gate::require(&self.core, FEATURE).await?;
+        let forward = async |channel, request| ImageServiceClient::new(channel).create_image(request).await;
+        self.router.write(request, |body| self.register(body), forward).await
+    }
+}

@@ -1,0 +1,191 @@
+//! Keeps each manager's blobs in line with the image records: copies what is missing, and collects what is unused.
+
+use std::{collections::BTreeSet, future::ready, path::Path, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use quorate_base::time::Timestamp;
+use quorate_model::{Name, image::namespace_of};
+use quorate_pki::Profile;
+use quorate_state::{
+    Actor, State,
+    pb::{ImageRecord, volume_operation::Action},
+    volume::images::in_use,
+};
+use quorate_wire::{
+    common::ImageBlob,
+    raft::{self as pb, blob_service_client::BlobServiceClient, blob_service_server::BlobService},
+};
+use tokio::time::timeout;
+use tonic::{Request, Response, Status, transport::Channel};
+
+use super::{StorageApi, blobs::digests};
+use crate::api::name;
+
+/// The time limit for asking a peer what it has.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit for reading one chunk from a peer.
+const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// The minimum time between two checks for new records.
+const RECHECK: Duration = Duration::from_millis(100);
+/// The delay before another attempt to copy a blob.
+const RETRY: Duration = Duration::from_secs(2);
+/// How often blobs are collected, and checked for files that went missing.
+const INTERVAL: Duration = Duration::from_secs(600);
+/// How long an image that no job uses is kept after it was last uploaded or asked for.
+const GRACE_MILLIS: u64 = 24 * 3_600_000;
+
+fn images(view: &State) -> Vec<ImageRecord> {
+    view.list::<ImageRecord>("").cloned().collect()
+}
+
+#[tonic::async_trait]
+impl BlobService for StorageApi {
+    async fn has_blobs(
+        &self,
+        request: Request<pb::HasBlobsRequest>,
+    ) -> Result<Response<pb::HasBlobsResponse>, Status> {
+        let (namespace, digests) =
+            (name("namespace", &request.get_ref().namespace)?, &request.get_ref().digests);
+        let present = self.blobs.touch(&namespace, digests, self.core.clock.now()).await;
+        Ok(Response::new(pb::HasBlobsResponse { present }))
+    }
+
+    async fn read_blob(
+        &self,
+        request: Request<pb::ReadBlobRequest>,
+    ) -> Result<Response<pb::ReadBlobResponse>, Status> {
+        let body = request.into_inner();
+        let data = self.blobs.read(&name("namespace", &body.namespace)?, &body.digest, body.offset).await?;
+        Ok(Response::new(pb::ReadBlobResponse { data }))
+    }
+}
+
+impl StorageApi {
+    /// A client of the peer, if it has the blobs.
+    async fn holder(
+        &self,
+        address: String,
+        namespace: &Name,
+        blobs: &[ImageBlob],
+    ) -> Option<BlobServiceClient<Channel>> {
+        let mut client =
+            BlobServiceClient::new(self.core.security.dialer(Profile::Peer, &address).ok()?.connect_lazy());
+        let request = pb::HasBlobsRequest { namespace: namespace.to_string(), digests: digests(blobs) };
+        let response = timeout(ASK_TIMEOUT, client.has_blobs(request)).await.ok()?.ok()?;
+        response.get_ref().present.then_some(client)
+    }
+
+    fn peers(&self, voters_only: bool) -> Vec<String> {
+        let status = self.core.node.status();
+        let others =
+            status.members.iter().filter(|member| member.id != status.id && (member.voter || !voters_only));
+        others.map(|member| member.addr.clone()).collect()
+    }
+
+    /// Whether a majority of the voters has the blobs, given that this one does.
+    pub(super) async fn majority_has(&self, namespace: &Name, blobs: &[ImageBlob]) -> bool {
+        let calls: FuturesUnordered<_> =
+            self.peers(true).into_iter().map(|peer| self.holder(peer, namespace, blobs)).collect();
+        let needed = calls.len().div_ceil(2);
+        calls.filter_map(ready).take(needed).count().await == needed
+    }
+
+    /// Copies missing blobs from peers whenever the records change.
+    pub(super) async fn replicate(&self) {
+        let (mut applied, mut reported) = (self.core.node.applied(), BTreeSet::new());
+        loop {
+            let mut view = self.core.node.view();
+            let mut failures = BTreeSet::new();
+            for image in images(&view) {
+                if let Err(error) = self.complete(&image).await {
+                    if !reported.contains(&image.reference) {
+                        tracing::warn!(
+                            image = image.reference,
+                            error,
+                            "cannot copy an uploaded image; retrying"
+                        );
+                    }
+                    failures.insert(image.reference);
+                }
+            }
+            reported = failures;
+            let changed = async {
+                loop {
+                    self.core.clock.sleep(RECHECK).await;
+                    let _stopping = applied.changed().await;
+                    let before = std::mem::replace(&mut view, self.core.node.view());
+                    if !view.changed_since::<ImageRecord>(&before).is_empty() {
+                        return;
+                    }
+                }
+            };
+            let _due = timeout(if reported.is_empty() { INTERVAL } else { RETRY }, changed).await;
+        }
+    }
+
+    async fn complete(&self, image: &ImageRecord) -> Result<(), String> {
+        let namespace = namespace_of(&image.reference).ok_or("the reference is malformed")?;
+        for blob in &image.blobs {
+            if self.blobs.size(&namespace, &blob.digest).await.is_some() {
+                continue;
+            }
+            let ask = |peer| self.holder(peer, &namespace, std::slice::from_ref(blob));
+            let calls: FuturesUnordered<_> = self.peers(false).into_iter().map(ask).collect();
+            let holder = calls.filter_map(ready).next().await.ok_or("no reachable manager has it")?;
+            self.copy(holder, &namespace, blob).await.map_err(|status| status.message().to_owned())?;
+        }
+        Ok(())
+    }
+
+    async fn copy(
+        &self,
+        mut from: BlobServiceClient<Channel>,
+        namespace: &Name,
+        blob: &ImageBlob,
+    ) -> Result<(), Status> {
+        let mut offset = self.blobs.append(namespace, blob, 0, Bytes::new()).await?;
+        while offset < blob.size_bytes {
+            let request =
+                pb::ReadBlobRequest { namespace: namespace.to_string(), digest: blob.digest.clone(), offset };
+            let read = timeout(READ_TIMEOUT, from.read_blob(request)).await;
+            let data =
+                read.map_err(|_| Status::deadline_exceeded("the peer does not respond"))??.into_inner().data;
+            if data.is_empty() {
+                return Err(Status::data_loss("the peer's copy is truncated"));
+            }
+            offset = self.blobs.append(namespace, blob, offset, data).await?;
+        }
+        Ok(())
+    }
+
+    /// The leader deletes the records of unused images, and every manager the files without a record.
+    pub(super) async fn collect(&self) {
+        loop {
+            self.core.clock.sleep(INTERVAL).await;
+            // A manager that is behind would take new blobs for unused ones.
+            let Ok(view) = self.core.view(None).await else { continue };
+            let before =
+                Timestamp::from_millis(self.core.clock.now().as_millis().saturating_sub(GRACE_MILLIS));
+            let (used, mut keep) = (in_use(&view), BTreeSet::new());
+            let leads = self.core.node.leadership().borrow().me;
+            for image in images(&view) {
+                let (Some(namespace), Some(config)) = (namespace_of(&image.reference), image.blobs.first())
+                else {
+                    continue;
+                };
+                keep.extend(image.blobs.iter().map(|blob| Path::new(namespace.as_str()).join(&blob.digest)));
+                let unused = leads
+                    && !used.contains(image.reference.as_str())
+                    && image.created_ms < before.as_millis();
+                if unused && !self.blobs.wanted_since(&namespace, &config.digest, before).await {
+                    let (actor, delete) =
+                        (Actor::Manager(self.core.name.clone()), Action::DeleteImage(image.reference));
+                    let _retried_later = Box::pin(self.submit(actor, None, delete.into())).await;
+                }
+            }
+            let blobs = Arc::clone(&self.blobs);
+            let _stopping = tokio::task::spawn_blocking(move || blobs.sweep(&keep, before)).await;
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Images that users upload to the cluster instead of a registry.
+
+use quorate_proto::common::ImageBlob;
+
+use crate::{Invalid, Name};
+
+/// The start of every reference to an uploaded image.
+pub const PREFIX: &str = "quorate.internal/";
+/// The maximum amount of blob data in one message.
+pub const CHUNK_BYTES: usize = 512 << 10;
+/// The maximum size of an image.
+pub const MAX_BYTES: u64 = 32 << 30;
+/// A configuration and as many layers as the engine allows.
+pub const MAX_BLOBS: usize = 128;
+
+/// The namespace in `quorate.internal/NAMESPACE/NAME:TAG`. `None` for any other reference.
+#[must_use]
+pub fn namespace_of(reference: &str) -> Option<Name> {
+    let (namespace, rest) = reference.strip_prefix(PREFIX)?.split_once('/')?;
+    let (name, tag) = rest.split_once(':')?;
+    name.parse::<Name>().ok().filter(|_| (1..=64).contains(&tag.len()) && is_hex(tag))?;
+    namespace.parse().ok()
+}
+
+/// Whether `text` is a SHA-256 digest in lower-case hexadecimal.
+#[must_use]
+pub fn is_digest(text: &str) -> bool {
+    text.len() == 64 && is_hex(text)
+}
+
+fn is_hex(text: &str) -> bool {
+    text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+/// Checks the blobs of one image.
+///
+/// # Errors
+/// A digest is malformed, or the image exceeds a limit.
+pub fn check_blobs(path: &str, blobs: &[ImageBlob]) -> Result<(), Invalid> {
+    let reason = if !(1..=MAX_BLOBS).contains(&blobs.len()) {
+        "an image has a configuration and at most 127 layers"
+    } else if !blobs.iter().all(|blob| is_digest(&blob.digest) && blob.size_bytes > 0) {
+        "a blob needs a size and a digest of 64 lower-case hexadecimal digits"
+    } else if blobs.iter().map(|blob| blob.size_bytes).fold(0, u64::saturating_add) > MAX_BYTES {
+        "the image is larger than 32 GiB: push it to a registry"
+    } else {
+        return Ok(());
+    };
+    Err(Invalid::new(path, reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_well_formed_references_have_a_namespace() {
+        assert_eq!(namespace_of("quorate.internal/shop/web:0a1b").unwrap().as_str(), "shop");
+        for rest in ["shop/web", "shop/web:latest", "../web:0a", "shop/a/b:0a", "web:0a", "shop/web:"] {
+            assert_eq!(namespace_of(&format!("{PREFIX}{rest}")), None, "{rest}");
+        }
+        assert_eq!(namespace_of("shop/web:0a"), None);
+    }
+}

@@ -1,0 +1,143 @@
+//! Cluster volumes as job specs request them.
+
+use std::collections::BTreeMap;
+
+use crate::{Invalid, InvalidList, JobSpec, Name, Slot, Volume, VolumeOptions, node::check_labels, quantity};
+
+/// The class of a volume that names neither a class nor a driver. Every node has it.
+pub const DEFAULT_CLASS: &str = "local";
+/// The smallest size that leaves room for data beside an ext4 journal.
+pub const MIN_SIZE: u64 = 8 << 20;
+/// The largest size.
+pub const MAX_SIZE: u64 = 16 << 40;
+/// The maximum length of a name that a user chooses.
+pub const MAX_NAME: usize = 128;
+/// The maximum length of an ID, which becomes a file name together with its namespace.
+pub const MAX_ID: usize = 190;
+/// The maximum total length of a driver and its options.
+const MAX_DRIVER_BYTES: usize = 4096;
+
+/// One cluster volume of a job spec.
+#[derive(Debug, Clone, Copy)]
+pub struct Request<'a> {
+    /// Its key in the spec's `volumes`.
+    pub key: &'a Name,
+    /// The volume's name, or the stem of one name per slot.
+    pub source: &'a str,
+    /// What it asks for.
+    pub options: &'a VolumeOptions,
+}
+
+impl Request<'_> {
+    /// The name of the volume that the task in `slot` of `spec` mounts.
+    #[must_use]
+    pub fn name(&self, spec: &JobSpec, slot: Slot) -> String {
+        if self.options.per_slot {
+            format!("{}.{}.{}", spec.name, self.source, slot.0)
+        } else if spec.kind.is_global() && self.options.is_local() && !self.options.external {
+            format!("{}.{}", self.source, slot.0)
+        } else {
+            self.source.to_owned()
+        }
+    }
+}
+
+impl JobSpec {
+    /// Its cluster volumes.
+    pub fn volume_requests(&self) -> impl Iterator<Item = Request<'_>> {
+        self.volumes.iter().filter_map(|(key, volume)| match volume {
+            Volume::Named { source, options } if options.is_managed() => {
+                Some(Request { key, source, options })
+            }
+            Volume::Named { .. } | Volume::Bind { .. } | Volume::Tmpfs { .. } => None,
+        })
+    }
+
+    /// Whether it has a local volume that only the engine knows, so that the slot's history must locate the data.
+    #[must_use]
+    pub fn has_engine_volume(&self) -> bool {
+        self.mount_options().any(|options| options.holds_data) || self.volumes.values().any(
+            |volume| matches!(volume, Volume::Named { options, .. } if options.is_local() && !options.is_managed()),
+        )
+    }
+
+    /// Whether tasks of one slot on two nodes could write to the same per-slot volume.
+    pub(crate) fn has_roaming_volume(&self) -> bool {
+        self.volume_requests().any(|request| request.options.per_slot && !request.options.is_local())
+    }
+}
+
+/// Checks a volume name of up to `max` characters.
+///
+/// # Errors
+/// The engine would not accept it.
+pub fn check_name(path: &str, name: &str, max: usize) -> Result<(), Invalid> {
+    if name.len() > max {
+        return Err(Invalid::new(
+            path,
+            format!("the volume name is too long: {} bytes, at most {max}", name.len()),
+        ));
+    }
+    let legal = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+    if name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(legal) {
+        return Ok(());
+    }
+    let rule = "use letters, digits, '_', '.' and '-', and start with a letter or digit";
+    Err(Invalid::new(path, format!("invalid volume name {name:?}: {rule}")))
+}
+
+/// Checks the options of a cluster volume. `prefix` precedes the paths of errors.
+pub fn check_options(prefix: &str, options: &VolumeOptions, out: &mut InvalidList) {
+    if options.size != 0 && !(MIN_SIZE..=MAX_SIZE).contains(&options.size) {
+        let size = quantity::memory(options.size);
+        out.push(format!("{prefix}size"), format!("{size} is out of range: use 8MiB to 16TiB, with a unit"));
+    }
+    if options.has_driver() && (options.size > 0 || !options.class.is_empty()) {
+        let reason =
+            "a driver excludes size and class: pass the size as a driver option, or declare a storage class";
+        out.push(format!("{prefix}driver"), reason);
+    }
+    if options.per_slot && options.driver_options.contains_key("device") {
+        let reason =
+            "every slot would mount the same device: declare a storage class whose options contain {name}";
+        out.push(format!("{prefix}perSlot"), reason);
+    }
+    let bytes = options.driver_options.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    if options.driver.len() + bytes > MAX_DRIVER_BYTES {
+        out.push(format!("{prefix}driverOptions"), format!("too long: at most {MAX_DRIVER_BYTES} bytes"));
+    }
+    check_labels(&format!("{prefix}labels"), &options.labels, out);
+}
+
+pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
+    let mut seen = BTreeMap::new();
+    for request in spec.volume_requests() {
+        let Request { key, source, options } = request;
+        let path = format!("volumes.{key}.source");
+        let longest = request.name(spec, Slot(u32::MAX));
+        out.0.extend(check_name(&path, source, MAX_NAME - (longest.len() - source.len())).err());
+        if let Some(other) = seen.insert(longest, request).filter(|other| other.options != options) {
+            out.push(
+                path,
+                format!("volumes.{} requests the same volume differently: mount that one", other.key),
+            );
+        }
+        check_options(&format!("volumes.{key}."), options, out);
+        if let Some(field) = spec.update_policy().overlap_field().filter(|_| options.per_slot) {
+            out.push(
+                field,
+                format!(
+                    "two tasks would write to the per-slot volume {key}: use stop-first without canaries"
+                ),
+            );
+        }
+        if spec.allows_fresh_volume() && options.is_local() {
+            out.push(
+                "placement.allowFreshVolume",
+                format!(
+                    "a task never leaves the cluster volume {key}: to start afresh, use quorate volume rm"
+                ),
+            );
+        }
+    }
+}

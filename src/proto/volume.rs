@@ -1,0 +1,53 @@
+//! Methods of the volume messages.
+
+use std::sync::LazyLock;
+
+use crate::{agent::NodeVolume, common::VolumeOptions, state::VolumeRecord};
+
+impl VolumeOptions {
+    /// Whether they describe a cluster volume, as opposed to one that only the engine knows.
+    #[must_use]
+    pub fn is_managed(&self) -> bool {
+        let Self { managed, size, class, per_slot, external, shared, labels, driver: _, driver_options: _ } =
+            self;
+        *managed || *per_slot || *external || *shared || *size > 0 || !class.is_empty() || !labels.is_empty()
+    }
+
+    /// Whether they choose or configure a driver, which can reach any path on a node.
+    #[must_use]
+    pub fn has_driver(&self) -> bool {
+        !matches!(self.driver.as_str(), "" | "local") || !self.driver_options.is_empty()
+    }
+
+    /// Whether the volume keeps data on one node. Other drivers and network file systems do not.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        let kind = self.driver_options.get("type").map(String::as_str);
+        !self.shared
+            && matches!(self.driver.as_str(), "" | "local")
+            && !matches!(kind, Some("nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "tmpfs"))
+    }
+}
+
+impl NodeVolume {
+    /// Its name in the engine. The access rules assign a name with this prefix to the namespace.
+    #[must_use]
+    pub fn engine_name(&self) -> String {
+        format!("{}_{}", self.namespace, self.id)
+    }
+}
+
+impl VolumeRecord {
+    /// The volume's definition.
+    #[must_use]
+    pub fn spec(&self) -> &NodeVolume {
+        static EMPTY: LazyLock<NodeVolume> = LazyLock::new(NodeVolume::default);
+        self.volume.as_ref().unwrap_or(&EMPTY)
+    }
+
+    /// The node that holds the data. `None` if the volume is shared or unbound.
+    #[must_use]
+    pub fn home(&self) -> Option<&str> {
+        self.nodes.keys().next().filter(|_| !self.spec().shared).map(String::as_str)
+    }
+}

@@ -1,0 +1,224 @@
+//! `volume`
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use quorate_model::quantity::parse_memory;
+use quorate_wire::api::change::Object;
+use quorate_wire::api::{self, ObjectKind, StorageClass, Volume, VolumeState};
+
+use crate::cli::context::Context;
+use crate::cli::global::Global;
+use crate::cli::list::ListArgs;
+use crate::cli::print::confirm;
+use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::{pages, watch, with_client};
+use crate::failure::Failure;
+use crate::render::table::draw;
+use crate::render::volume::{CLASSES, COLUMNS, details, summary};
+
+const CREATE_EXAMPLES: &str = "\
+Examples:
+  # Reserve 10 GiB on the node with the most room
+  quorate volume create pgdata --size 10GiB
+  # Use a storage class of one node
+  quorate volume create pgdata --size 100GiB --class ssd --node n2
+  # Share an NFS export between all nodes
+  quorate volume create media --opt type=nfs --opt o=addr=192.0.2.10 --opt device=:/media";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum VolumeCommand {
+    /// Create a volume
+    #[command(after_help = CREATE_EXAMPLES)]
+    Create(CreateArgs),
+    /// List volumes
+    #[command(
+        alias = "list",
+        after_help = "Examples:\n  # Show where the data is\n  quorate volume ls -o wide"
+    )]
+    Ls(ListArgs),
+    /// Show a volume's location and users
+    #[command(
+        after_help = "Examples:\n  # Show the volume of a job's first replica\n  quorate volume inspect db.data.0"
+    )]
+    Inspect {
+        /// NAME or NAMESPACE/NAME
+        name: String,
+    },
+    /// Delete volumes and their data
+    #[command(
+        alias = "remove",
+        after_help = "Examples:\n  # Delete without a prompt\n  quorate volume rm pgdata --yes"
+    )]
+    Rm(RemoveArgs),
+    /// List the storage classes of the nodes, with their free capacity
+    #[command(after_help = "Examples:\n  # See where a volume fits\n  quorate volume classes")]
+    Classes,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateArgs {
+    /// NAME or NAMESPACE/NAME
+    name: String,
+    /// Size to reserve and enforce, such as 10GiB [default: unlimited]
+    #[arg(long)]
+    size: Option<String>,
+    /// Storage class [default: local]
+    #[arg(long, alias = "type")]
+    class: Option<String>,
+    /// Node for the data [default: the one with the most room, or without a size that of the first task]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Set a label; repeatable
+    #[arg(short, long = "label", value_name = "KEY=VALUE")]
+    labels: Vec<String>,
+    /// Docker volume driver, instead of a class and a size
+    #[arg(long)]
+    driver: Option<String>,
+    /// Set an option of the driver; repeatable
+    #[arg(long = "opt", value_name = "KEY=VALUE")]
+    options: Vec<String>,
+    /// Every node reaches the same data; implied for plugins and network file systems
+    #[arg(long)]
+    shared: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveArgs {
+    /// NAME or NAMESPACE/NAME
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Delete it although a task waits for it, such as after the loss of its node
+    #[arg(long)]
+    force: bool,
+}
+
+pub(super) fn dispatch(global: Global, command: VolumeCommand) -> Result<(), Failure> {
+    with_client(global, command, run)
+}
+
+async fn run(context: &Context, command: VolumeCommand) -> Result<(), Failure> {
+    match command {
+        VolumeCommand::Create(args) => Box::pin(create(context, args)).await,
+        VolumeCommand::Ls(args) => Box::pin(list(context, &args)).await,
+        VolumeCommand::Inspect { name } => Box::pin(inspect(context, &name)).await,
+        VolumeCommand::Rm(args) => Box::pin(remove(context, &args)).await,
+        VolumeCommand::Classes => Box::pin(classes(context)).await,
+    }
+}
+
+/// Splits `NAME` or `NAMESPACE/NAME`.
+fn qualify(context: &Context, text: &str) -> (String, String) {
+    let default = context.namespace.as_ref().map_or("default", |namespace| namespace.as_str());
+    let (namespace, name) =
+        text.split_once('/').filter(|_| !text.starts_with('/')).unwrap_or((default, text));
+    (namespace.to_owned(), name.to_owned())
+}
+
+fn full_name(volume: &Volume) -> String {
+    format!("{}/{}", volume.namespace, volume.name)
+}
+
+fn pairs(texts: &[String]) -> BTreeMap<String, String> {
+    let pairs = texts.iter().map(|text| text.split_once('=').unwrap_or((text, "")));
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
+    let (namespace, name) = qualify(context, &args.name);
+    let size = args.size.map(|text| parse_memory("--size", &text)).transpose();
+    let request = api::CreateVolumeRequest {
+        namespace,
+        name,
+        size_bytes: size.map_err(|invalid| Failure::new(5, invalid.to_string()))?.unwrap_or(0),
+        storage_class: args.class.unwrap_or_default(),
+        node: args.node.unwrap_or_default(),
+        labels: pairs(&args.labels),
+        driver: args.driver.unwrap_or_default(),
+        driver_options: pairs(&args.options),
+        shared: args.shared,
+        request_id: context.request_id(1)?,
+    };
+    let created = context.client.create_volume(request).await?;
+    let volume = created.volume.clone().unwrap_or_default();
+    let full = full_name(&volume);
+    if volume.state() == VolumeState::Failed {
+        return Err(Failure::new(1, format!("volume {full}: {}", summary(&volume)))
+            .hint(format!("the node keeps trying; to give up: quorate volume rm {full}")));
+    }
+    context.written(&created, &full, || match volume.state() {
+        VolumeState::Unbound => format!("volume {full}: created; its first task decides its node"),
+        _ => format!("volume {full}: {}", summary(&volume)),
+    })
+}
+
+async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
+    let (namespace, name) = qualify(context, text);
+    let found =
+        context.client.get_volume(api::GetVolumeRequest { namespace, name, read: context.read() }).await?;
+    let volume = found.volume.clone().unwrap_or_default();
+    let full = full_name(&volume);
+    context.written(&found, &full, || {
+        format!("volume {full}: {}\n{}", summary(&volume), details(&volume, context.now()))
+    })
+}
+
+async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
+    let (request_id, mut failures) = (context.request_id(args.names.len())?, Vec::new());
+    confirm(&context.global, &format!("Delete all data in volume {}?", args.names.join(", ")))?;
+    for text in &args.names {
+        let (namespace, name) = qualify(context, text);
+        let full = format!("{namespace}/{name}");
+        let request =
+            api::DeleteVolumeRequest { namespace, name, force: args.force, request_id: request_id.clone() };
+        match context.client.delete_volume(request).await {
+            Ok(done) => context.written(&done, &full, || match done.waiting_nodes.join(", ").as_str() {
+                "" => format!("volume {full}: deleted"),
+                nodes => format!("volume {full}: deleted; {nodes} will erase the data on return"),
+            })?,
+            Err(error) => failures.push(error.into()),
+        }
+    }
+    Failure::of_all(failures).map_or(Ok(()), Err)
+}
+
+async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
+    if !args.watch {
+        return show(context, args).await;
+    }
+    let namespace = context.listed_namespace();
+    let changes = api::WatchRequest { namespace, ..watch::list_request(context, ObjectKind::Volume, args) };
+    if redraws(context) {
+        let refresh = Refresh { watch: Some(changes), tick: watch::TICK };
+        return redraw(context, refresh, async || show(context, args).await).await;
+    }
+    watch::follow(context, changes, None, |change| match &change.object {
+        Some(Object::Volume(one)) => watch::matches_filters(context, COLUMNS, one.clone(), args),
+        _ => Ok(false),
+    })
+    .await
+}
+
+async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
+    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
+    let request = api::ListVolumesRequest { namespace, selector, read: context.read(), ..Default::default() };
+    let (mut all, printer) = (pages::volumes(context, request).await?, &context.printer);
+    printer.choose(COLUMNS, &mut all.volumes, args)?;
+    if args.watch {
+        clear()?;
+    }
+    printer.list(&all, &all.volumes, full_name, || match all.volumes.as_slice() {
+        [] => Ok("no volumes".to_owned()),
+        rows => draw(COLUMNS, rows, &printer.layout(args), printer.now()),
+    })
+}
+
+async fn classes(context: &Context) -> Result<(), Failure> {
+    let all =
+        context.client.list_storage_classes(api::ListStorageClassesRequest { read: context.read() }).await?;
+    let (printer, name) = (&context.printer, |class: &StorageClass| format!("{}/{}", class.node, class.name));
+    printer.list(&all, &all.classes, name, || match all.classes.as_slice() {
+        [] => Ok("no node with the docker runtime has reported its storage".to_owned()),
+        rows => draw(CLASSES, rows, &printer.layout(&ListArgs::default()), printer.now()),
+    })
+}

@@ -1,0 +1,121 @@
+//! Uploads an image from the user's engine to the managers, from where nodes fetch it.
+
+mod archive;
+
+use std::io;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use quorate_client::Client;
+use quorate_model::image::{PREFIX, check_blobs};
+use quorate_wire::api::{CheckImageRequest, CreateImageRequest, UploadImageBlobRequest};
+
+use self::archive::Archive;
+use crate::failure::Failure;
+
+/// A new leader lacks what the old one received, so an upload may have to start again.
+const ATTEMPTS: usize = 3;
+const POLL: Duration = Duration::from_millis(100);
+/// How long the managers may take to copy an image among themselves.
+const COPY_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The cluster's name for the image with the engine's ID `image_id`.
+pub(crate) fn reference(namespace: &str, name: &str, image_id: &str) -> String {
+    format!("{PREFIX}{namespace}/{name}:{:.16}", image_id.trim_start_matches("sha256:"))
+}
+
+/// Sends the layers that the cluster lacks, and returns when a majority of the managers have the image. `progress` gets
+/// the bytes done and the total.
+pub(crate) async fn push(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+    image_id: &str,
+    progress: &mut (dyn FnMut(u64, u64) + Send),
+) -> Result<(), Failure> {
+    let image = CheckImageRequest {
+        namespace: namespace.to_owned(),
+        reference: reference(namespace, name, image_id),
+    };
+    if Box::pin(is_stored(client, &image)).await? {
+        return Ok(());
+    }
+    let id = image_id.to_owned();
+    let saved =
+        tokio::task::spawn_blocking(move || save(&id)).await.unwrap_or_else(|error| Err(error.into()));
+    let archive = saved.map_err(|error| unreadable(&error))?;
+    let blobs: Vec<_> = archive.blobs.iter().map(|(_, blob)| blob.clone()).collect();
+    check_blobs(name, &blobs).map_err(|invalid| Failure::new(5, invalid.to_string()))?;
+    let (namespace, reference) = (image.namespace.clone(), image.reference.clone());
+    let create = CreateImageRequest { namespace, reference, blobs, request_id: String::new() };
+    let mut failure =
+        Failure::new(9, format!("the leader kept changing during the upload of {name}: try again"));
+    for _ in 0..ATTEMPTS {
+        Box::pin(upload(client, &image.namespace, &archive, progress)).await?;
+        if let Err(error) = client.create_image(create.clone()).await {
+            failure = error.into();
+        } else if Box::pin(is_stored(client, &image)).await? {
+            return Ok(());
+        }
+    }
+    Err(failure)
+}
+
+/// Whether the cluster has the image. Waits while the managers copy it.
+async fn is_stored(client: &Client, image: &CheckImageRequest) -> Result<bool, Failure> {
+    let poll = async {
+        loop {
+            let found = client.check_image(image.clone()).await?;
+            if found.replicated || !found.present {
+                return Ok(found.present);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    tokio::time::timeout(COPY_TIMEOUT, poll).await.map_err(|_| {
+        Failure::new(9, format!("a majority of the managers did not copy {} in time", image.reference))
+            .hint("check their free disk space and their logs, then try again")
+    })?
+}
+
+async fn upload(
+    client: &Client,
+    namespace: &str,
+    archive: &Archive,
+    progress: &mut (dyn FnMut(u64, u64) + Send),
+) -> Result<(), Failure> {
+    let (total, mut done) = (archive.blobs.iter().map(|(_, blob)| blob.size_bytes).sum(), 0);
+    for (start, blob) in &archive.blobs {
+        // The first request has no data, and asks where to continue.
+        let (mut offset, mut data) = (0, Vec::new());
+        while offset < blob.size_bytes {
+            let (namespace, chunk) = (namespace.to_owned(), data.into());
+            let request = UploadImageBlobRequest { namespace, blob: Some(blob.clone()), offset, data: chunk };
+            offset = client.upload_image_blob(request).await?.received_bytes.min(blob.size_bytes);
+            data = archive
+                .chunk(start + offset, blob.size_bytes - offset)
+                .map_err(|error| unreadable(&error))?;
+            progress(done + offset, total);
+        }
+        done += blob.size_bytes;
+    }
+    Ok(())
+}
+
+fn save(image_id: &str) -> io::Result<Archive> {
+    // `/tmp` is often in memory.
+    let dir = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+    let file = tempfile::tempfile_in(dir).or_else(|_| tempfile::tempfile())?;
+    let mut docker = Command::new("docker");
+    let output =
+        docker.args(["save", "--", image_id]).stdin(Stdio::null()).stdout(file.try_clone()?).output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+    }
+    Archive::open(file)
+}
+
+fn unreadable(error: &io::Error) -> Failure {
+    Failure::new(1, format!("cannot export the image with docker save: {error}"))
+        .hint("the export needs room in TMPDIR, which defaults to /var/tmp")
+}

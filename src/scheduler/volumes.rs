@@ -1,0 +1,58 @@
+//! Cluster volumes. Each placement binds volumes and so changes what fits next, so these tasks form one group per slot.
+
+use std::collections::BTreeMap;
+
+use quorate_model::{JobSpec, Node, Slot};
+use quorate_state::{State, volume::Demand};
+
+use crate::{group::Group, ledger::Ledger};
+
+/// The slot of a task, if its spec makes the slot matter.
+pub(crate) fn slot(spec: &JobSpec, slot: Slot) -> Option<Slot> {
+    spec.volume_requests().next().map(|_| slot)
+}
+
+/// The positions of the nodes that cannot have the group's volumes, each with the reason.
+pub(crate) fn obstacles(ledger: &Ledger<'_>, group: &Group<'_>) -> BTreeMap<u32, String> {
+    let Some(slot) = group.affinity.volume_slot else { return BTreeMap::new() };
+    let state = &ledger.volumes.0;
+    let demand = Demand::of(state, group.spec, slot);
+    let mut sharers = sharers(state, group.spec, &demand);
+    let objection = |sharers: &[&JobSpec], node: &Node| {
+        let other = sharers.iter().find(|other| other.placement.violated_by(node).is_some())?;
+        Some(format!("job {} shares a volume with this one and cannot run there", other.name))
+    };
+    // If the jobs can agree on no node, at least this one runs.
+    let suits =
+        |node: &Node| group.spec.placement.violated_by(node).is_none() && objection(&sharers, node).is_none();
+    if !ledger.nodes.iter().any(|node| suits(node)) {
+        sharers.clear();
+    }
+    let obstacle = |node: &Node| demand.room(state, node).err().or_else(|| objection(&sharers, node));
+    (0..).zip(&ledger.nodes).filter_map(|(at, node)| Some((at, obstacle(node)?))).collect()
+}
+
+/// The other jobs that must follow a volume which this placement binds.
+fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<&'a JobSpec> {
+    if demand.unbound().next().is_none() {
+        return Vec::new();
+    }
+    let jobs = state.jobs().filter(|job| job.namespace == spec.namespace && job.name != spec.name);
+    let shares = |other: &&JobSpec| {
+        other
+            .volume_requests()
+            .any(|request| demand.unbound().any(|name| name == request.name(other, Slot(0))))
+    };
+    jobs.filter(|job| job.status.wants_tasks())
+        .filter_map(|job| Some(&**job.spec()?))
+        .filter(shares)
+        .collect()
+}
+
+/// Binds the group's volumes to the node at a position, for the rest of the pass.
+pub(crate) fn take(ledger: &mut Ledger<'_>, group: &Group<'_>, at: u32) {
+    if let Some(slot) = group.affinity.volume_slot {
+        let demand = Demand::of(&ledger.volumes.0, group.spec, slot);
+        ledger.volumes.bind(demand, ledger.nodes[at as usize]);
+    }
+}

@@ -1,0 +1,86 @@
+//! Creates and deletes volumes at a user's request.
+
+use quorate_model::{
+    InvalidList, Name, Node, TaskState,
+    volume::{MAX_NAME, check_name, check_options},
+};
+
+use super::{Demand, not_found, storage_of, submit::is_shared_class, users};
+use crate::{
+    ErrorKind, Rejection, Resource as _,
+    apply::Transaction,
+    pb::{VolumeCreate, VolumeDelete, VolumeRecord},
+};
+
+pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<(), Rejection> {
+    let (VolumeCreate { namespace, name, node, .. }, state) = (create, &*tx.state);
+    let mut options = create.options.clone().unwrap_or_default();
+    options.shared |= is_shared_class(state, &options.class);
+    let mut out = InvalidList::default();
+    out.0.extend(Name::parse("namespace", namespace).err());
+    out.0.extend(check_name("name", name, MAX_NAME).err());
+    check_options("", &options, &mut out);
+    if !node.is_empty() && !options.is_local() {
+        out.push("node", "a shared volume belongs to no node: remove it");
+    }
+    out.into_result().map_err(Rejection::Invalid)?;
+    if state.volume(namespace, name).is_some() {
+        return Err(Rejection::new(
+            ErrorKind::AlreadyExists,
+            format!("volume {namespace}/{name} already exists"),
+        ));
+    }
+    let candidates: Vec<&Node> = if node.is_empty() {
+        state.nodes().map(AsRef::as_ref).filter(|node: &&Node| node.takes_tasks()).collect()
+    } else {
+        let missing = || Rejection::new(ErrorKind::NodeNotFound, format!("there is no node {node}"));
+        vec![super::node(state, node).ok_or_else(missing)?]
+    };
+    let mut demand = Demand::default();
+    demand.add(state, (namespace, name), &options, "");
+    // Without a size there is nothing to reserve, so the first task may choose the node.
+    let binds = options.is_local() && (options.size > 0 || !node.is_empty());
+    let mut chosen = None;
+    if binds || !options.class.is_empty() || (options.shared && !options.has_driver()) {
+        let best = demand.best(state, &candidates).map_err(|why| {
+            let message =
+                format!("volume {namespace}/{name} fits on no node ({why}): see quorate volume classes");
+            Rejection::new(ErrorKind::WrongState, message)
+        })?;
+        chosen = binds.then(|| best.name.to_string());
+    }
+    demand.commit(tx, chosen.as_deref());
+    Ok(())
+}
+
+pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<(), Rejection> {
+    let (VolumeDelete { namespace, name, force }, state) = (delete, &*tx.state);
+    let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?.clone();
+    let mut tasks = users(state, namespace);
+    tasks.retain(|(volume, _)| volume == name);
+    // A stopped task on a node that is down is no obstacle: that node stops it before it deletes the data.
+    let blocking = tasks.iter().map(|(_, task)| (task.node.is_some() && !state.is_lost(task), task));
+    let blocking = blocking.filter(|(mounted, task)| *mounted || (task.is_live() && !force));
+    if let Some((mounted, task)) = blocking.max_by_key(|(mounted, _)| *mounted) {
+        let job = state.job(task.job).map(|job| job.name.to_string()).unwrap_or_default();
+        let advice = match (mounted, task.is_live()) {
+            (true, true) => "stop the job first",
+            (true, false) => "wait until the task has stopped",
+            (false, _) => "stop the job first, or pass --force to let it start without the data",
+        };
+        let message =
+            format!("volume {namespace}/{name} is in use by task {} of job {job}: {advice}", task.id);
+        return Err(Rejection::new(ErrorKind::InUse, message));
+    }
+    // Tasks that wait for their node to return could never mount the volume again.
+    let lost = tasks.iter().filter(|(_, task)| task.is_live() && task.node.is_some());
+    let lost: Vec<_> = lost.map(|(_, task)| task.id).collect();
+    crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
+    for node in record.nodes.keys() {
+        let mut storage = storage_of(tx.state, node);
+        storage.deleting.push(record.spec().clone());
+        tx.put(storage);
+    }
+    tx.delete::<VolumeRecord>(&record.key());
+    Ok(())
+}

@@ -1,0 +1,228 @@
+//! Decides whether volumes fit a node, and binds them to it. The scheduler and `apply` share this code.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use quorate_model::{
+    ClusterVersion, JobSpec, Node, NodeId, Slot, Task, VolumeOptions, explain::abbreviate, quantity::memory,
+    volume::DEFAULT_CLASS,
+};
+use quorate_proto::agent::NodeVolume;
+
+use super::storage_of;
+use crate::{
+    Resource as _, State,
+    apply::{Edit, Transaction},
+    pb::{NodeStorage, VolumeRecord},
+};
+
+/// The label that names a volume's stack.
+const STACK_LABEL: &str = "quorate.stack";
+
+/// Volumes that must be available on one node.
+#[derive(Debug, Default)]
+pub struct Demand {
+    /// By name: the record as it should become, and the bytes that it has yet to reserve.
+    volumes: BTreeMap<String, (VolumeRecord, u64)>,
+    /// Why no node can do.
+    conflict: Option<String>,
+}
+
+impl Demand {
+    /// The volumes of the task in `slot`.
+    #[must_use]
+    pub fn of(state: &State, spec: &JobSpec, slot: Slot) -> Self {
+        let mut demand = Self::default();
+        for request in spec.volume_requests() {
+            let name = request.name(spec, slot);
+            demand.add(state, (spec.namespace.as_str(), &name), request.options, &spec.job_options.stack);
+        }
+        demand
+    }
+
+    pub(super) fn add(&mut self, state: &State, id: (&str, &str), options: &VolumeOptions, stack: &str) {
+        let old = state.volume(id.0, id.1);
+        self.conflict = self.conflict.take().or_else(|| conflict(id.1, old.map(VolumeRecord::spec), options));
+        let mut record = old.cloned().unwrap_or_else(|| new_record(state, id, options, stack));
+        let reserved = if record.home().is_some() { record.spec().size_bytes } else { 0 };
+        let volume = record.volume.get_or_insert_default();
+        volume.size_bytes = volume.size_bytes.max(options.size);
+        let missing = if volume.shared { 0 } else { volume.size_bytes - reserved };
+        self.volumes.insert(id.1.to_owned(), (record, missing));
+    }
+
+    /// The names of the local volumes that have no node yet.
+    pub fn unbound(&self) -> impl Iterator<Item = &str> {
+        let unbound =
+            self.volumes.iter().filter(|(_, (record, _))| !record.spec().shared && record.nodes.is_empty());
+        unbound.map(|(name, _)| name.as_str())
+    }
+
+    /// The bytes that would remain free in the tightest of the node's classes.
+    ///
+    /// # Errors
+    /// Why the volumes cannot be on this node.
+    pub fn room(&self, state: &State, node: &Node) -> Result<u64, String> {
+        self.conflict.clone().map_or(Ok(()), Err)?;
+        let storage = state.get::<NodeStorage>(node.name.as_str());
+        let (mut needed, mut room) = (BTreeMap::<&str, u64>::new(), u64::MAX);
+        for (name, (record, missing)) in &self.volumes {
+            if let Some(home) = record.home().filter(|home| *home != node.name.as_str()) {
+                let removed = if super::node(state, home).is_none() { ", which was removed" } else { "" };
+                return Err(format!("volume {name} is on {home}{removed}"));
+            }
+            let NodeVolume { class, shared, .. } = record.spec();
+            let settled = record.home().is_some() || (class == DEFAULT_CLASS && !shared);
+            if class.is_empty() || (settled && *missing == 0) {
+                continue;
+            }
+            let offer = storage.and_then(|storage| storage.classes.get(class));
+            let Some(offer) = offer.filter(|offer| offer.shared == *shared) else {
+                return Err(format!("has no {}storage class {class}", if *shared { "shared " } else { "" }));
+            };
+            let reserved = storage.and_then(|storage| storage.reserved_bytes.get(class)).unwrap_or(&0);
+            let (free, total) =
+                (offer.capacity_bytes.saturating_sub(*reserved), needed.entry(class).or_default());
+            *total += missing;
+            let short =
+                || format!("needs {} in storage class {class}, has {} free", memory(*total), memory(free));
+            room = room.min(free.checked_sub(*total).ok_or_else(short)?);
+        }
+        Ok(room)
+    }
+
+    /// The candidate with the most room, or each candidate's obstacle.
+    pub(super) fn best<'a>(&self, state: &State, nodes: &[&'a Node]) -> Result<&'a Node, String> {
+        let (mut fitting, mut obstacles) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        for node in nodes {
+            let supported = node.facts.supports(ClusterVersion::V2);
+            match if supported { self.room(state, node) } else { Err("needs a newer agent".to_owned()) } {
+                Ok(room) => fitting.push((Reverse(room), *node)),
+                Err(why) => obstacles.entry(why).or_default().push(node.name.to_string()),
+            }
+        }
+        fitting.into_iter().min_by_key(|(room, _)| *room).map(|(_, node)| node).ok_or_else(|| {
+            let each = obstacles.iter().take(3).map(|(why, nodes)| format!("{}: {why}", abbreviate(nodes)));
+            each.reduce(|all, one| format!("{all}; {one}")).unwrap_or_else(|| "no node is ready".to_owned())
+        })
+    }
+
+    /// Stores the volumes, and reserves their capacity if they get a node.
+    pub(super) fn commit(self, tx: &mut Transaction<'_>, node: Option<&str>) {
+        for (mut record, missing) in self.volumes.into_values() {
+            if let Some(node) = node {
+                record.nodes.entry(node.to_owned()).or_default();
+                if missing > 0 {
+                    let mut storage = storage_of(tx.state, node);
+                    *storage.reserved_bytes.entry(record.spec().class.clone()).or_default() += missing;
+                    tx.put(storage);
+                }
+            }
+            if tx.state.get(&record.key()) != Some(&record) {
+                tx.put(record);
+            }
+        }
+    }
+}
+
+/// Why the stored volume, or its absence, does not satisfy a request.
+pub(super) fn conflict(name: &str, stored: Option<&NodeVolume>, wanted: &VolumeOptions) -> Option<String> {
+    let Some(stored) = stored else {
+        return wanted
+            .external
+            .then(|| format!("volume {name} does not exist: create it with quorate volume create"));
+    };
+    let difference = if !wanted.class.is_empty() && wanted.class != stored.class {
+        "another storage class"
+    } else if wanted.has_driver()
+        && (driver(wanted) != stored.driver || wanted.driver_options != stored.driver_options)
+    {
+        "another driver or other driver options"
+    } else if wanted.is_local() == stored.shared {
+        if stored.shared { "shared storage" } else { "storage that is not shared" }
+    } else if wanted.size > stored.size_bytes && (stored.size_bytes == 0 || stored.shared) {
+        if stored.size_bytes == 0 { "no size" } else { "a smaller size, and shared volumes cannot grow" }
+    } else {
+        return None;
+    };
+    Some(format!(
+        "volume {name} exists with {difference}: use another name, or delete it with quorate volume rm"
+    ))
+}
+
+fn driver(options: &VolumeOptions) -> &str {
+    match options.driver.as_str() {
+        _ if !options.has_driver() => "",
+        "" => "local",
+        driver => driver,
+    }
+}
+
+fn new_record(
+    state: &State,
+    (namespace, name): (&str, &str),
+    options: &VolumeOptions,
+    stack: &str,
+) -> VolumeRecord {
+    let cluster = state.cluster().map(|id| id.to_string()).unwrap_or_default();
+    let cluster = cluster.get(cluster.len().saturating_sub(8)..).unwrap_or_default();
+    let mut labels = options.labels.clone();
+    if !stack.is_empty() {
+        labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+    }
+    let default_class = options.class.is_empty() && !options.has_driver();
+    let volume = NodeVolume {
+        // Never repeated, even after a restore, so that an old deletion cannot hit new data.
+        id: format!("{name}.{cluster}-{}-{}", state.epoch().0, state.applied().index.0),
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        size_bytes: options.size,
+        class: if default_class { DEFAULT_CLASS.to_owned() } else { options.class.clone() },
+        driver: driver(options).to_owned(),
+        driver_options: options.driver_options.clone(),
+        shared: !options.is_local(),
+        stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
+        labels,
+    };
+    VolumeRecord { volume: Some(volume), created_ms: state.now().as_millis(), nodes: BTreeMap::new() }
+}
+
+/// A copy of the state in which volumes are bound tentatively.
+#[derive(Debug)]
+pub struct Trial(pub State);
+
+impl Trial {
+    /// Binds volumes that fit the node.
+    pub fn bind(&mut self, demand: Demand, node: &Node) {
+        commit_on(&mut self.0, demand, node.name.as_str(), &mut Vec::new());
+    }
+}
+
+/// Commits outside a user's command. Volumes record no author.
+fn commit_on(state: &mut State, demand: Demand, node: &str, events: &mut Vec<crate::Event>) {
+    let edit = &Edit { at: state.applied().index, by: "".into(), trace: None };
+    demand.commit(&mut Transaction { state, edit, events }, Some(node));
+}
+
+/// Whether the task's volumes can be on the node.
+pub(crate) fn fits(state: &State, node: &Node, task: &Task, spec: &JobSpec) -> bool {
+    spec.volume_requests().next().is_none() || Demand::of(state, spec, task.slot).room(state, node).is_ok()
+}
+
+/// Creates, binds or grows the volumes of a task that is being assigned to `node`.
+pub(crate) fn bind(state: &mut State, task: &Task, node: NodeId, events: &mut Vec<crate::Event>) {
+    let Some(spec) = state.spec_of(task).filter(|spec| spec.volume_requests().next().is_some()) else {
+        return;
+    };
+    let Some(node) = state.node(node).cloned() else { return };
+    let demand = Demand::of(state, spec, task.slot);
+    commit_on(state, demand, node.name.as_str(), events);
+}
+
+/// The node that holds one of the task's cluster volumes.
+pub(crate) fn home(state: &State, task: &Task) -> Option<NodeId> {
+    let spec = state.spec_of(task)?;
+    spec.volume_requests().find_map(|request| {
+        let record = state.volume(spec.namespace.as_str(), &request.name(spec, task.slot))?;
+        Some(super::node(state, record.home()?)?.id)
+    })
+}

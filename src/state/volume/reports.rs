@@ -1,0 +1,100 @@
+//! The exchange with agents: what a node must do, and what it reports.
+
+use quorate_model::{
+    Name,
+    volume::{MAX_ID, MAX_SIZE, check_name},
+};
+use quorate_proto::agent::{NodeVolume, VolumeOrders, VolumeStatus};
+
+use super::storage_of;
+use crate::{
+    State,
+    apply::Transaction,
+    pb::{NodeStorage, StorageReport, VolumeCopy, VolumeRecord},
+};
+
+/// The volumes that a node must keep and delete.
+#[must_use]
+pub fn orders(state: &State, node: &str) -> VolumeOrders {
+    let keep = state.list::<VolumeRecord>("").filter_map(|record| {
+        record.nodes.get(node)?;
+        // A node that does not see the data of a shared volume must not start an empty copy.
+        let created = record.nodes.values().any(|copy| copy.created);
+        Some(VolumeStatus { volume: record.volume.clone(), created, ..VolumeStatus::default() })
+    });
+    VolumeOrders { keep: keep.collect(), delete: storage_of(state, node).deleting }
+}
+
+/// The part of a report that would change the state, if any.
+#[must_use]
+pub fn changes(state: &State, mut report: StorageReport) -> Option<StorageReport> {
+    let storage = storage_of(state, &report.node);
+    report.volumes.retain(|status| updated(state, &storage, status).is_some());
+    report.deleted.retain(|volume| storage.deleting.iter().any(|one| same(one, volume)));
+    (storage.classes != report.classes || !report.volumes.is_empty() || !report.deleted.is_empty())
+        .then_some(report)
+}
+
+pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
+    let mut storage = storage_of(tx.state, &report.node);
+    storage.classes.clone_from(&report.classes);
+    for status in &report.volumes {
+        if let Some(record) = updated(tx.state, &storage, status) {
+            tx.put(record);
+        }
+    }
+    storage.deleting.retain(|volume| !report.deleted.iter().any(|one| same(one, volume)));
+    storage.reserved_bytes.clear();
+    let here = tx.state.list::<VolumeRecord>("").filter(|record| record.home() == Some(report.node.as_str()));
+    for volume in
+        here.map(VolumeRecord::spec).chain(&storage.deleting).filter(|v| !v.shared && v.size_bytes > 0)
+    {
+        let reserved = storage.reserved_bytes.entry(volume.class.clone()).or_default();
+        *reserved = reserved.saturating_add(volume.size_bytes);
+    }
+    if tx.state.get(&report.node) != Some(&storage) {
+        tx.put(storage);
+    }
+}
+
+fn same(one: &NodeVolume, other: &NodeVolume) -> bool {
+    one.namespace == other.namespace && one.id == other.id
+}
+
+/// The record after a node's report, if that changes it.
+fn updated(state: &State, storage: &NodeStorage, status: &VolumeStatus) -> Option<VolumeRecord> {
+    let volume =
+        status.volume.as_ref().filter(|volume| !storage.deleting.iter().any(|one| same(one, volume)))?;
+    let named = [&volume.name, &volume.id].map(|name| state.volume(&volume.namespace, name));
+    let old = named.into_iter().flatten().find(|record| record.spec().id == volume.id);
+    let mut record = match old {
+        Some(old) if old.nodes.contains_key(&storage.node) => old.clone(),
+        // The state was restored from before the volume was bound or created.
+        Some(old) if old.home().is_none() && status.created => old.clone(),
+        None if status.created => recovered(state, volume)?,
+        _ => return None,
+    };
+    let copy = record.nodes.entry(storage.node.clone()).or_default();
+    let clip = |text: &str| text.chars().filter(|c| !c.is_control()).take(512).collect();
+    *copy = VolumeCopy {
+        created: copy.created || status.created,
+        path: clip(&status.path),
+        error: clip(&status.error),
+    };
+    (old != Some(&record)).then_some(record)
+}
+
+/// A record for a volume that only its node knows. It takes its ID as its name if its own is taken. A node cannot
+/// introduce driver options, which other nodes would then mount.
+fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
+    let names = [&volume.name, &volume.id];
+    let valid = [&volume.namespace, &volume.class].iter().all(|name| name.parse::<Name>().is_ok())
+        && names.iter().all(|name| check_name("name", name, MAX_ID).is_ok())
+        && volume.size_bytes <= MAX_SIZE
+        && volume.driver.is_empty()
+        && volume.driver_options.is_empty();
+    let name =
+        names.into_iter().find(|name| valid && state.volume(&volume.namespace, name).is_none())?.clone();
+    let volume = Some(NodeVolume { name, ..volume.clone() });
+    Some(VolumeRecord { volume, created_ms: state.now().as_millis(), ..VolumeRecord::default() })
+}

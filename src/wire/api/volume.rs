@@ -1,0 +1,41 @@
+//! Volumes as clients see them.
+
+use quorate_base::time::Timestamp;
+use quorate_state::pb::VolumeRecord;
+
+use crate::{
+    common::timestamp,
+    generated::api::{Volume, VolumeState},
+};
+
+/// The API form of a record, without what depends on nodes and tasks. Driver options may hold passwords and stay out.
+#[must_use]
+pub fn volume(record: &VolumeRecord) -> Volume {
+    let spec = record.spec();
+    let home = record.home().and_then(|node| record.nodes.get(node));
+    let error = record.nodes.iter().find(|(_, copy)| !copy.error.is_empty());
+    let state = match home {
+        _ if error.is_some() => VolumeState::Failed,
+        None if !spec.shared => VolumeState::Unbound,
+        Some(copy) if !copy.created => VolumeState::Creating,
+        _ => VolumeState::Ready,
+    };
+    Volume {
+        namespace: spec.namespace.clone(),
+        name: spec.name.clone(),
+        labels: spec.labels.clone(),
+        stack: spec.stack.clone(),
+        size_bytes: spec.size_bytes,
+        storage_class: spec.class.clone(),
+        driver: spec.driver.clone(),
+        shared: spec.shared,
+        state: state.into(),
+        message: error.map(|(node, copy)| format!("{node}: {}", copy.error)).unwrap_or_default(),
+        node: record.home().unwrap_or_default().to_owned(),
+        path: home.map(|copy| copy.path.clone()).unwrap_or_default(),
+        engine_name: spec.engine_name(),
+        jobs: Vec::new(),
+        tasks: Vec::new(),
+        create_time: Some(timestamp(Timestamp::from_millis(record.created_ms))),
+    }
+}

@@ -7,6 +7,7 @@
 pub mod access_token;
 mod authority;
 mod certificate;
+mod checksum;
 mod coalesce;
 mod connect;
 mod connection;
@@ -25,6 +26,7 @@ mod profile;
 mod renew;
 #[cfg(quorate_sim)]
 mod sim;
+pub mod site;
 mod tls;
 mod verify;
 
@@ -36,6 +38,7 @@ use thiserror::Error;
 
 pub use authority::{Authority, DEFAULT_LIFETIME, LIFETIMES, PrivateKey, PublicKey, Subject};
 pub use certificate::{Certificate, Identity, MANAGER_NAME, Role, check_name};
+pub use checksum::Checksum;
 pub use connect::{EndpointError, connect, knock, open};
 pub use connection::{Connection, Connections};
 pub use credentials::{CredentialFiles, Credentials};

@@ -1,0 +1,73 @@
+//! The gateway's settings and routes.
+
+use std::{net::SocketAddr, time::Duration};
+
+use ipnet::IpNet;
+
+/// The settings of one gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Config {
+    /// Where it serves HTTP while any route exists.
+    pub http: Option<SocketAddr>,
+    /// Where it serves HTTPS while a route has TLS.
+    pub https: Option<SocketAddr>,
+    /// The clients whose `X-Forwarded-*` headers are kept.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Timeouts and limits.
+    pub limits: Limits,
+}
+
+/// Timeouts and limits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Limits {
+    /// Open client connections. Further ones wait in the kernel's backlog.
+    pub connections: u32,
+    /// A client connection without a complete request is closed after one to two of these periods.
+    pub idle: Duration,
+    /// The timeout of one attempt to connect to a backend.
+    pub connect: Duration,
+    /// The default of [`Route::timeout`].
+    pub response: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            connections: 16_384,
+            // Longer than the minute for which load balancers usually keep a connection.
+            idle: Duration::from_secs(65),
+            connect: Duration::from_secs(2),
+            response: Duration::from_secs(60),
+        }
+    }
+}
+
+/// Sends the requests for a host and path to some backends.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Route {
+    /// A lower-case name, `*.` and a domain, or empty for the hosts that no other route names.
+    pub host: String,
+    /// A prefix of whole path segments.
+    pub path: String,
+    /// Whether `path` is removed from forwarded requests.
+    pub strip_prefix: bool,
+    /// Whether all requests are forwarded as HTTP/2. gRPC always is.
+    pub h2c: bool,
+    /// Whether it has a certificate.
+    pub tls: bool,
+    /// With `tls`, whether HTTP is served instead of redirected.
+    pub allow_http: bool,
+    /// How long a backend may take to begin its response.
+    pub timeout: Option<Duration>,
+    /// The ready tasks.
+    pub backends: Vec<Backend>,
+}
+
+/// A ready task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Backend {
+    /// Where it listens.
+    pub address: SocketAddr,
+    /// The ID of its node.
+    pub node: u64,
+}

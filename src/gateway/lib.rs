@@ -1,0 +1,146 @@
+//! The HTTP gateway: routes requests by host and path to ready tasks.
+//!
+//! It knows nothing of the control plane. Its owner supplies routes and certificates, and it serves the latest ones.
+
+mod body;
+mod certificates;
+mod client;
+mod config;
+mod pool;
+mod proxy;
+mod rewrite;
+mod server;
+mod socket;
+mod table;
+mod tasks;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
+    time::Duration,
+};
+
+use quorate_base::{Clock, TaskGroup, sync::lock};
+use quorate_proto::agent::GatewayTls;
+use tokio::sync::Semaphore;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+pub use self::config::{Backend, Config, Limits, Route};
+use self::{certificates::Certificates, pool::Pool, table::Table, tasks::Tasks};
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A running gateway. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Gateway(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    config: Config,
+    tasks: Tasks,
+    table: RwLock<Table>,
+    certificates: Arc<Certificates>,
+    connections: Arc<Semaphore>,
+    /// HTTP and HTTPS. Dropping one closes it.
+    listeners: Mutex<[Option<DropGuard>; 2]>,
+    closed: CancellationToken,
+    problems: Mutex<BTreeMap<SocketAddr, String>>,
+}
+
+impl Shared {
+    fn table(&self) -> RwLockReadGuard<'_, Table> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn sweep(self: Arc<Self>) {
+        while self.closed.run_until_cancelled(tokio::time::sleep(SWEEP_INTERVAL)).await.is_some() {
+            let (pools, now) = (self.table().pools(), Clock::system().monotonic());
+            pools.iter().for_each(|pool| pool.sweep(now));
+        }
+    }
+}
+
+impl Gateway {
+    /// Starts a gateway without routes, which ends with `group`. It must be used within a Tokio runtime.
+    pub fn start(config: Config, group: &TaskGroup) -> Self {
+        let shared = Arc::new(Shared {
+            connections: Arc::new(Semaphore::new(config.limits.connections as usize)),
+            config,
+            tasks: Tasks(group.clone()),
+            table: RwLock::default(),
+            certificates: Arc::default(),
+            listeners: Mutex::default(),
+            closed: CancellationToken::new(),
+            problems: Mutex::default(),
+        });
+        shared.tasks.spawn(shared.clone().sweep());
+        Self(shared)
+    }
+
+    /// Replaces the routes, and opens or closes the listeners. Requests to withdrawn backends continue if their node is
+    /// in `live_nodes`, and are otherwise retried or ended at once.
+    pub fn set_routes(&self, routes: Vec<Route>, live_nodes: &BTreeSet<u64>) -> Drained {
+        let shared = &self.0;
+        let http = shared.config.http.filter(|_| !routes.is_empty());
+        let https = shared.config.https.filter(|_| routes.iter().any(|route| route.tls));
+        let mut withdrawn =
+            shared.table.write().unwrap_or_else(PoisonError::into_inner).replace(routes, live_nodes);
+        for (listener, (address, tls)) in
+            lock(&shared.listeners).iter_mut().zip([(http, false), (https, true)])
+        {
+            match address {
+                Some(address) if listener.is_none() => {
+                    let closed = shared.closed.child_token();
+                    server::listen(shared, address, tls, closed.clone());
+                    *listener = Some(closed.drop_guard());
+                }
+                Some(_) => {}
+                None => *listener = None,
+            }
+        }
+        withdrawn.retain(|pool| pool.is_busy());
+        Drained(withdrawn)
+    }
+
+    /// Replaces the certificates and challenges. Open connections are unaffected.
+    pub fn set_tls(&self, tls: &GatewayTls) {
+        self.0.certificates.replace(tls);
+    }
+
+    /// Why a listener is not open. The gateway keeps trying.
+    pub fn problem(&self) -> Option<String> {
+        lock(&self.0.problems).values().next().cloned()
+    }
+
+    /// Closes the listeners, then waits for open requests and WebSockets. The caller bounds the wait.
+    pub async fn shutdown(&self) {
+        self.0.closed.cancel();
+        let _all = self.0.connections.acquire_many(self.0.config.limits.connections).await;
+    }
+}
+
+/// The requests in flight to the backends that one call withdrew.
+#[derive(Debug)]
+pub struct Drained(Vec<Arc<Pool>>);
+
+impl Drained {
+    /// Whether they have ended. Upgraded connections do not count.
+    pub fn is_done(&self) -> bool {
+        !self.0.iter().any(|pool| pool.is_busy())
+    }
+
+    /// Waits for [`Self::is_done`], for at most ten seconds.
+    pub async fn wait(self) {
+        let done = async {
+            while !self.is_done() {
+                tokio::time::sleep(DRAIN_POLL).await;
+            }
+        };
+        let _either = tokio::time::timeout(DRAIN_TIMEOUT, done).await;
+    }
+}

@@ -1,0 +1,181 @@
+//! The connections to one backend, and the count of its requests.
+
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{
+        Arc, Mutex,
+        atomic::{
+            AtomicU8, AtomicUsize,
+            Ordering::{Relaxed, SeqCst},
+        },
+    },
+    time::Duration,
+};
+
+use hyper::{
+    Request, Response, Version,
+    body::Incoming,
+    client::conn::{TrySendError, http1, http2},
+};
+use hyper_util::rt::TokioIo;
+use quorate_base::{Clock, Mono, sync::lock};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::{Backend, Shared, body::Upload, socket::BackendStream};
+
+const MAX_IDLE: usize = 1024;
+const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
+/// Servers close idle connections after as little as two seconds. A request that cannot be resent must not race that.
+const SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
+/// Streams per HTTP/2 connection: the least that servers should allow.
+const MAX_STREAMS: usize = 100;
+/// For how many sweeps a backend is avoided after a failure to connect.
+const PENALTY: u8 = 5;
+
+/// The requests on an HTTP/2 connection each hold a reference.
+type Multiplexed = Arc<http2::SendRequest<Upload>>;
+
+#[derive(Debug)]
+pub(crate) struct Pool {
+    pub(crate) backend: Backend,
+    down: CancellationToken,
+    requests: AtomicUsize,
+    penalty: AtomicU8,
+    /// With the end of their last response, oldest first.
+    idle: Mutex<VecDeque<(http1::SendRequest<Upload>, Mono)>>,
+    multiplexed: Mutex<Vec<Multiplexed>>,
+}
+
+impl Pool {
+    pub(crate) fn new(backend: Backend, down: CancellationToken) -> Self {
+        let (idle, multiplexed) = Default::default();
+        Self { backend, down, requests: 0.into(), penalty: 0.into(), idle, multiplexed }
+    }
+
+    pub(crate) fn is_unreachable(&self) -> bool {
+        self.penalty.load(Relaxed) > 0
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.requests.load(SeqCst) > 0
+    }
+
+    /// Closes surplus connections and counts the penalty down.
+    pub(crate) fn sweep(&self, now: Mono) {
+        self.penalty.store(self.penalty.load(Relaxed).saturating_sub(1), Relaxed);
+        lock(&self.idle).retain(|(sender, since)| !sender.is_closed() && now.since(*since) < MAX_IDLE_TIME);
+        let mut first = true;
+        lock(&self.multiplexed).retain(|sender| {
+            !sender.is_closed() && (std::mem::take(&mut first) || Arc::strong_count(sender) > 1)
+        });
+    }
+
+    fn reuse(&self, version: Version, repeatable: bool) -> Option<Connection> {
+        if version == Version::HTTP_2 {
+            let has_room =
+                |sender: &&Multiplexed| sender.is_ready() && Arc::strong_count(sender) <= MAX_STREAMS;
+            return lock(&self.multiplexed).iter().find(has_room).cloned().map(Connection::Http2);
+        }
+        let mut idle = lock(&self.idle);
+        let newest = idle.iter().rposition(|(sender, _)| sender.is_ready())?;
+        let (sender, since) = idle.remove(newest)?;
+        (repeatable || Clock::system().monotonic().since(since) < SAFE_IDLE_TIME)
+            .then_some(Connection::Http1(sender))
+    }
+
+    async fn connect(&self, shared: &Shared, version: Version) -> io::Result<Connection> {
+        let address = self.backend.address;
+        let stream = BackendStream::connect(address, &self.down, shared.config.limits.connect).await;
+        let stream = TokioIo::new(stream.inspect_err(|error| {
+            if self.penalty.swap(PENALTY, Relaxed) == 0 {
+                warn!(%address, %error, "the gateway cannot connect to a task");
+            }
+        })?);
+        let tasks = shared.tasks.child();
+        if version == Version::HTTP_2 {
+            let (sender, connection) =
+                http2::handshake(tasks.clone(), stream).await.map_err(io::Error::other)?;
+            tasks.spawn(connection);
+            let sender = Arc::new(sender);
+            lock(&self.multiplexed).push(sender.clone());
+            return Ok(Connection::Http2(sender));
+        }
+        let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
+        tasks.spawn(connection.with_upgrades());
+        Ok(Connection::Http1(sender))
+    }
+}
+
+enum Connection {
+    Http1(http1::SendRequest<Upload>),
+    Http2(Multiplexed),
+}
+
+/// An attempt that got no response.
+pub(crate) struct Failure {
+    pub(crate) error: io::Error,
+    /// The request, if none of it was sent.
+    pub(crate) unsent: Option<Box<Request<Upload>>>,
+}
+
+impl From<TrySendError<Request<Upload>>> for Failure {
+    fn from(mut error: TrySendError<Request<Upload>>) -> Self {
+        Self { unsent: error.take_message().map(Box::new), error: io::Error::other(error.into_error()) }
+    }
+}
+
+/// One request's use of a backend, until the end of its response.
+pub(crate) struct Lease {
+    pool: Arc<Pool>,
+    connection: Option<Connection>,
+}
+
+impl Lease {
+    pub(crate) fn new(pool: &Arc<Pool>) -> Self {
+        pool.requests.fetch_add(1, SeqCst);
+        Self { pool: pool.clone(), connection: None }
+    }
+
+    pub(crate) fn backend(&self) -> Backend {
+        self.pool.backend
+    }
+
+    pub(crate) async fn send(
+        &mut self,
+        shared: &Shared,
+        request: Request<Upload>,
+        repeatable: bool,
+    ) -> Result<Response<Incoming>, Failure> {
+        let mut connection = match self.pool.reuse(request.version(), repeatable) {
+            Some(connection) => connection,
+            None => match Box::pin(self.pool.connect(shared, request.version())).await {
+                Ok(connection) => connection,
+                Err(error) => return Err(Failure { error, unsent: Some(Box::new(request)) }),
+            },
+        };
+        let response = match &mut connection {
+            Connection::Http1(sender) => sender.try_send_request(request).await?,
+            Connection::Http2(sender) => (**sender).clone().try_send_request(request).await?,
+        };
+        self.connection = Some(connection);
+        Ok(response)
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        // A connection with an unfinished exchange is not ready, and so is not reused.
+        if let Some(Connection::Http1(sender)) = self.connection.take()
+            && !sender.is_closed()
+        {
+            let mut idle = lock(&self.pool.idle);
+            if idle.len() == MAX_IDLE {
+                idle.pop_front();
+            }
+            idle.push_back((sender, Clock::system().monotonic()));
+        }
+        self.pool.requests.fetch_sub(1, SeqCst);
+    }
+}

@@ -1,0 +1,201 @@
+//! Checks a request's target, and rewrites messages for the next hop.
+
+use std::{borrow::Cow, net::IpAddr};
+
+use hyper::{
+    HeaderMap, Request, Uri, Version,
+    body::Body as _,
+    header::{
+        CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue, TE,
+        TRANSFER_ENCODING, UPGRADE,
+    },
+    http,
+};
+
+use crate::{Route, body::Upload, client::Client};
+
+static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+static FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
+static FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+static REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// The host and port that a request names, unless that is missing or ambiguous.
+pub(crate) fn authority(request: &Request<Upload>) -> Option<HeaderValue> {
+    let mut hosts = request.headers().get_all(HOST).iter();
+    match (request.uri().authority(), hosts.next(), hosts.next()) {
+        (_, _, Some(_)) => None,
+        (Some(authority), ..) => authority.as_str().try_into().ok(),
+        // The health checks of some load balancers.
+        (None, None, _) if request.version() == Version::HTTP_10 => Some(HeaderValue::from_static("unknown")),
+        (None, host, _) => host.cloned(),
+    }
+}
+
+/// The lower-case host of a well-formed authority.
+pub(crate) fn host(authority: &HeaderValue) -> Option<Cow<'_, str>> {
+    let text = authority.to_str().ok()?;
+    let split = text.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
+    let host = split.map_or(text, |(host, _)| host).trim_end_matches('.');
+    let valid = match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']')?.parse::<IpAddr>().is_ok(),
+        None => {
+            !host.is_empty()
+                && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'))
+        }
+    };
+    let has_capitals = host.bytes().any(|byte| byte.is_ascii_uppercase());
+    valid.then(|| if has_capitals { host.to_ascii_lowercase().into() } else { host.into() })
+}
+
+/// Whether a path is absolute and has no `..` segment, with which a backend could leave the route's prefix.
+pub(crate) fn is_routable(path: &str) -> bool {
+    let climbs = || {
+        let decoded = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
+        decoded.split(['/', '\\', ';']).any(|segment| segment == "..")
+    };
+    path.starts_with('/') && !((path.contains("..") || path.contains('%')) && climbs())
+}
+
+/// gRPC-Web is not included: it works over HTTP/1.
+pub(crate) fn is_grpc(request: &Request<Upload>) -> bool {
+    let suffix = || request.headers().get(CONTENT_TYPE)?.as_bytes().strip_prefix(b"application/grpc");
+    request.version() == Version::HTTP_2 && matches!(suffix(), Some([] | [b'+' | b';', ..]))
+}
+
+/// Whether the user's connection is encrypted, here or at a trusted proxy.
+pub(crate) fn is_https(client: &Client, headers: &HeaderMap) -> bool {
+    client.tls || (client.trusted && headers.get(&FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"))
+}
+
+fn tokens<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> + use<'a> {
+    let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim)
+}
+
+fn has_token(headers: &HeaderMap, name: &HeaderName, token: &str) -> bool {
+    tokens(headers, name).any(|one| one.eq_ignore_ascii_case(token))
+}
+
+/// Whether a request asks for WebSocket or another protocol. An upgrade to HTTP/2 would bypass the routes.
+pub(crate) fn is_upgrade(request: &Request<Upload>) -> bool {
+    let headers = request.headers();
+    request.version() == Version::HTTP_11
+        && headers.contains_key(UPGRADE)
+        && has_token(headers, &CONNECTION, "upgrade")
+        && !has_token(headers, &UPGRADE, "h2c")
+}
+
+/// Removes the headers that concern only one connection, and those that `also` selects.
+pub(crate) fn remove_hop_headers(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
+    let is_hop = |name: &str| {
+        matches!(name, "keep-alive" | "proxy-connection" | "te" | "transfer-encoding" | "upgrade")
+    };
+    let listed =
+        tokens(headers, &CONNECTION).filter(|name| !is_hop(name)).filter_map(|name| name.parse().ok());
+    let known = headers.keys().filter(|name| is_hop(name.as_str()) || also(name.as_str())).cloned();
+    for name in listed.chain(known).collect::<Vec<HeaderName>>() {
+        if headers.remove(&name).is_some() && name == TRANSFER_ENCODING {
+            headers.remove(CONTENT_LENGTH);
+        }
+    }
+    headers.remove(CONNECTION);
+}
+
+/// Whether only a proxy may set a header. CGI servers do not distinguish underscores from hyphens.
+fn describes_client(name: &str) -> bool {
+    let name = if name.contains('_') { name.replace('_', "-").into() } else { Cow::from(name) };
+    name.starts_with("x-forwarded-") || name == "x-real-ip" || name == "forwarded"
+}
+
+/// Turns a client's request into the backend's.
+pub(crate) fn request(
+    request: &mut Request<Upload>,
+    client: &Client,
+    route: &Route,
+    authority: &HeaderValue,
+) -> Result<(), http::Error> {
+    let upgrade = is_upgrade(request).then(|| request.headers().get(UPGRADE).cloned()).flatten();
+    let http2 = upgrade.is_none() && (route.h2c || is_grpc(request));
+    let (has_body, from_http2) = (!request.body().is_end_stream(), request.version() == Version::HTTP_2);
+    let prefix = if route.strip_prefix { route.path.as_str() } else { "" };
+    if http2 || !prefix.is_empty() || request.uri().authority().is_some() {
+        *request.uri_mut() = target(request.uri(), prefix, http2.then_some(authority))?;
+    }
+    *request.version_mut() = if http2 { Version::HTTP_2 } else { Version::HTTP_11 };
+    let headers = request.headers_mut();
+    let trailers = http2 && has_token(headers, &TE, "trailers");
+    remove_hop_headers(headers, |name| name == "expect" || (!client.trusted && describes_client(name)));
+    describe_client(headers, client, authority)?;
+    if !prefix.is_empty() {
+        headers.insert(&FORWARDED_PREFIX, prefix.try_into()?);
+    }
+    if trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    if http2 {
+        headers.remove(HOST);
+        return Ok(());
+    }
+    headers.insert(HOST, authority.clone());
+    if from_http2 {
+        join(headers, &COOKIE, b"; ")?;
+    }
+    if has_body && !headers.contains_key(CONTENT_LENGTH) {
+        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
+    if let Some(protocol) = upgrade {
+        headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(UPGRADE, protocol);
+    }
+    Ok(())
+}
+
+/// The path without `prefix`, and the query. HTTP/2 also needs the authority.
+fn target(uri: &Uri, prefix: &str, authority: Option<&HeaderValue>) -> Result<Uri, http::Error> {
+    let rest = uri.path_and_query().and_then(|all| all.as_str().strip_prefix(prefix)).unwrap_or_default();
+    let builder = Uri::builder().path_and_query(["/", rest.strip_prefix('/').unwrap_or(rest)].concat());
+    match authority {
+        Some(authority) => builder.scheme("http").authority(authority.as_bytes()).build(),
+        None => builder.build(),
+    }
+}
+
+fn describe_client(
+    headers: &mut HeaderMap,
+    client: &Client,
+    authority: &HeaderValue,
+) -> Result<(), http::Error> {
+    let mut address = client.address.clone();
+    if headers.append(&FORWARDED_FOR, address.clone()) {
+        // The user is the last hop that is not a trusted proxy. Earlier ones are only that hop's claims.
+        let trusted = &client.shared.config.trusted_proxies;
+        let is_trusted = |hop: &str| {
+            hop.parse::<IpAddr>().is_ok_and(|hop| trusted.iter().any(|range| range.contains(&hop)))
+        };
+        if let Some(user) =
+            tokens(headers, &FORWARDED_FOR).reduce(|user, hop| if is_trusted(hop) { user } else { hop })
+        {
+            address = user.try_into()?;
+        }
+        join(headers, &FORWARDED_FOR, b", ")?;
+    }
+    headers.insert(&REAL_IP, address);
+    headers.entry(&FORWARDED_HOST).or_insert_with(|| authority.clone());
+    headers.entry(&FORWARDED_PROTO).or_insert(HeaderValue::from_static(if client.tls {
+        "https"
+    } else {
+        "http"
+    }));
+    Ok(())
+}
+
+/// Combines the values of a repeated header.
+fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) -> Result<(), http::Error> {
+    let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+    if values.len() > 1 {
+        let joined = values.join(separator).try_into()?;
+        headers.insert(name, joined);
+    }
+    Ok(())
+}

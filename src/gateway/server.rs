@@ -1,0 +1,120 @@
+//! Listeners and client connections.
+
+use std::{convert::Infallible, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use hyper::service::service_fn;
+use hyper_util::{rt::TokioIo, server::conn::auto::Builder};
+use quorate_base::sync::lock;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::{either::Either, sync::CancellationToken};
+use tracing::{info, warn};
+
+use crate::{Shared, client::Client, proxy, socket, tasks::Tasks};
+
+const BACKLOG: u32 = 4096;
+const BIND_RETRY: Duration = Duration::from_millis(200);
+const ACCEPT_RETRY: Duration = Duration::from_millis(20);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_HEADER_BYTES: u32 = 64 << 10;
+
+/// Serves an address until `closed` is cancelled. The first attempt to bind it precedes the return.
+pub(crate) fn listen(shared: &Arc<Shared>, address: SocketAddr, tls: bool, closed: CancellationToken) {
+    let (mut bound, tasks, shared) = (Listener::open(shared, address, tls), &shared.tasks, shared.clone());
+    tasks.spawn(async move {
+        let serve = async {
+            loop {
+                if let Some(listener) = bound {
+                    return listener.accept(&shared, &closed).await;
+                }
+                tokio::time::sleep(BIND_RETRY).await;
+                bound = Listener::open(&shared, address, tls);
+            }
+        };
+        closed.run_until_cancelled(serve).await;
+        lock(&shared.problems).remove(&address);
+    });
+}
+
+struct Listener {
+    socket: TcpListener,
+    tls: Option<TlsAcceptor>,
+}
+
+impl Listener {
+    /// Records a failure as the address's problem.
+    fn open(shared: &Shared, address: SocketAddr, tls: bool) -> Option<Self> {
+        let bound = Self::bind(shared, address, tls);
+        let mut problems = lock(&shared.problems);
+        if let Err(error) = &bound {
+            let problem = format!("the gateway cannot listen on {address}: {error}");
+            if problems.insert(address, problem.clone()).is_none() {
+                warn!("{problem}; retrying");
+            }
+        } else {
+            problems.remove(&address);
+            info!(%address, tls, "the gateway is listening");
+        }
+        bound.ok()
+    }
+
+    fn bind(shared: &Shared, address: SocketAddr, tls: bool) -> io::Result<Self> {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        let config = tls.then(|| quorate_pki::site::server_config(shared.certificates.clone()));
+        let tls = config.transpose().map_err(io::Error::other)?.map(|config| Arc::new(config).into());
+        Ok(Self { socket: socket.listen(BACKLOG)?, tls })
+    }
+
+    async fn accept(self, shared: &Arc<Shared>, closed: &CancellationToken) {
+        loop {
+            let Ok((stream, peer)) = self.socket.accept().await else {
+                // Out of file descriptors, or the client has left.
+                tokio::time::sleep(ACCEPT_RETRY).await;
+                continue;
+            };
+            let Ok(permit) = shared.connections.clone().acquire_owned().await else { return };
+            let client = Arc::new(Client::new(shared.clone(), peer.ip(), self.tls.is_some(), permit));
+            let tasks = shared.tasks.child();
+            tasks.spawn(serve(stream, self.tls.clone(), client, tasks.clone(), closed.child_token()));
+        }
+    }
+}
+
+async fn serve(
+    stream: TcpStream,
+    tls: Option<TlsAcceptor>,
+    client: Arc<Client>,
+    tasks: Tasks,
+    closed: CancellationToken,
+) -> io::Result<()> {
+    socket::tune(&stream)?;
+    let stream = match tls {
+        Some(tls) => Either::Left(Box::new(
+            tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.accept(stream))).await??,
+        )),
+        None => Either::Right(stream),
+    };
+    let mut builder = Builder::new(tasks);
+    builder.http1().max_buf_size(MAX_HEADER_BYTES as usize);
+    builder.http2().max_header_list_size(MAX_HEADER_BYTES);
+    let requester = client.clone();
+    let service = service_fn(move |request| {
+        proxy::respond(requester.begin_request(), request).map(Ok::<_, Infallible>)
+    });
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    tokio::select! {
+        biased;
+        _ = &mut connection => return Ok(()),
+        () = closed.cancelled() => {}
+        () = client.idle() => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        _ = connection => {}
+        () = client.idle() => {}
+    }
+    Ok(())
+}

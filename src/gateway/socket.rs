@@ -1,0 +1,94 @@
+//! TCP connections that notice a dead peer.
+
+use std::{
+    io::{self, IoSlice},
+    net::SocketAddr,
+    pin::Pin,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use socket2::{SockRef, TcpKeepalive};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+
+const KEEPALIVE: Duration = Duration::from_secs(20);
+
+/// Makes the kernel end a connection whose peer has vanished, or has accepted no data for a minute.
+pub(crate) fn tune(stream: &TcpStream) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE))?;
+    #[cfg(target_os = "linux")]
+    socket.set_tcp_user_timeout(Some(KEEPALIVE * 3))?;
+    stream.set_nodelay(true)
+}
+
+fn node_down() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the task's node is down")
+}
+
+/// A connection to a backend. Once the node is down, it fails instead of waiting, whatever protocol it carries.
+pub(crate) struct BackendStream {
+    stream: TcpStream,
+    down: Pin<Box<WaitForCancellationFutureOwned>>,
+}
+
+impl BackendStream {
+    pub(crate) async fn connect(
+        address: SocketAddr,
+        down: &CancellationToken,
+        limit: Duration,
+    ) -> io::Result<Self> {
+        let attempt = tokio::time::timeout(limit, TcpStream::connect(address));
+        let stream = down.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
+        tune(&stream)?;
+        // With a token of its own, it shares no lock with the node's other connections.
+        Ok(Self { stream, down: Box::pin(down.child_token().cancelled_owned()) })
+    }
+
+    fn unless_down<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if polled.is_ready() { polled } else { self.down.as_mut().poll(cx).map(|()| Err(node_down())) }
+    }
+}
+
+impl AsyncRead for BackendStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let polled = Pin::new(&mut self.stream).poll_read(cx, buffer);
+        self.unless_down(cx, polled)
+    }
+}
+
+impl AsyncWrite for BackendStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write(cx, data);
+        self.unless_down(cx, polled)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, data);
+        self.unless_down(cx, polled)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

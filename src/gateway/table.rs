@@ -1,0 +1,95 @@
+//! The routing table: from a host and path to a backend.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    Backend, Route,
+    pool::{Lease, Pool},
+};
+
+/// The value for a host: by its exact name, else by a wildcard, else the default.
+pub(crate) fn by_host<'a, T>(values: &'a BTreeMap<String, T>, host: &str) -> Option<&'a T> {
+    let wildcard = || values.get(&["*.", host.split_once('.')?.1].concat());
+    values.get(host).or_else(wildcard).or_else(|| values.get(""))
+}
+
+/// A route with the pools of its backends.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    /// Its path has no trailing slash.
+    pub(crate) route: Route,
+    pools: Vec<Arc<Pool>>,
+    turn: AtomicUsize,
+}
+
+impl Entry {
+    /// The next backend in turn. It avoids those that `failed` this request, their nodes, and unreachable ones.
+    pub(crate) fn lease(&self, failed: &[Backend]) -> Option<Lease> {
+        let penalty = |pool: &&Arc<Pool>| {
+            let same_node = failed.iter().any(|other| other.node == pool.backend.node);
+            (failed.contains(&pool.backend), pool.is_unreachable(), same_node)
+        };
+        let count = self.pools.len();
+        let mut turns = (0..count).map(|_| &self.pools[self.turn.fetch_add(1, Relaxed) % count]);
+        let unimpaired = turns.find(|pool| penalty(pool) == (false, false, false));
+        unimpaired.or_else(|| self.pools.iter().min_by_key(penalty)).map(Lease::new)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Table {
+    /// Longest path first.
+    hosts: BTreeMap<String, Vec<Arc<Entry>>>,
+    pools: BTreeMap<Backend, Arc<Pool>>,
+    /// Cancelled when the node is down. It outlives the node's pools, whose requests may still be draining.
+    nodes: BTreeMap<u64, CancellationToken>,
+}
+
+impl Table {
+    pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Arc<Entry>> {
+        by_host(&self.hosts, host)?.iter().find(|entry| {
+            path.strip_prefix(&entry.route.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        })
+    }
+
+    pub(crate) fn pools(&self) -> Vec<Arc<Pool>> {
+        self.pools.values().cloned().collect()
+    }
+
+    /// Replaces the routes, breaks the connections to dead nodes and returns the pools of withdrawn backends.
+    pub(crate) fn replace(&mut self, routes: Vec<Route>, live_nodes: &BTreeSet<u64>) -> Vec<Arc<Pool>> {
+        let (old_hosts, mut old_pools) = (std::mem::take(&mut self.hosts), std::mem::take(&mut self.pools));
+        for mut route in routes {
+            route.path.truncate(route.path.trim_end_matches('/').len());
+            let pool = |&backend: &Backend| {
+                let new =
+                    || Arc::new(Pool::new(backend, self.nodes.entry(backend.node).or_default().clone()));
+                self.pools
+                    .entry(backend)
+                    .or_insert_with(|| old_pools.remove(&backend).unwrap_or_else(new))
+                    .clone()
+            };
+            let pools = route.backends.iter().map(pool).collect();
+            let old =
+                old_hosts.get(&route.host).into_iter().flatten().find(|old| old.route.path == route.path);
+            let turn = old.map_or(0, |old| old.turn.load(Relaxed)).into();
+            self.hosts.entry(route.host.clone()).or_default().push(Arc::new(Entry { route, pools, turn }));
+        }
+        for entries in self.hosts.values_mut() {
+            entries.sort_by_key(|entry| Reverse(entry.route.path.len()));
+        }
+        let used: BTreeSet<u64> = self.pools.keys().map(|backend| backend.node).collect();
+        let dead = self.nodes.extract_if(.., |node, _| !live_nodes.contains(node) && !used.contains(node));
+        dead.for_each(|(_, down)| down.cancel());
+        old_pools.into_values().collect()
+    }
+}

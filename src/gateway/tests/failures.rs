@@ -1,0 +1,79 @@
+use futures::FutureExt as _;
+
+use super::*;
+
+async fn two_tasks() -> (Gateway, Task, Task) {
+    let (first, second) = (Task::on(1).await, Task::on(2).await);
+    (start(Config::default(), vec![route(&[&first, &second])]), first, second)
+}
+
+#[tokio::test]
+async fn an_unsent_request_moves_on_with_its_body() {
+    let (gateway, first, second) = two_tasks().await;
+    drop(first);
+    let _client = send(&gateway, POST).await;
+    assert_eq!(read(&mut second.accept().await.0, "x").await, "x");
+    drop(second);
+    assert_eq!(status(&mut send(&gateway, GET).await).await, 502);
+}
+
+#[tokio::test]
+async fn after_a_crash_or_a_dead_node_only_a_read_is_sent_again() {
+    for (request, node_dies) in [(GET, false), (GET, true), (POST, false), (POST, true)] {
+        let (gateway, first, second) = two_tasks().await;
+        let mut client = send(&gateway, request).await;
+        let _silent = node_dies.then_some(first.accept().await);
+        if node_dies {
+            gateway.set_routes(vec![route(&[&second])], &[1, 2].into());
+            gateway.set_routes(vec![route(&[&second])], &[2].into());
+        }
+        if request == GET {
+            write(&mut second.accept().await.0, NO_CONTENT).await;
+        }
+        assert_eq!(status(&mut client).await, if request == GET { 204 } else { 502 });
+    }
+}
+
+#[tokio::test]
+async fn a_withdrawn_task_finishes_its_response_unless_its_node_is_down() {
+    for node_lives in [true, false] {
+        let (gateway, first, second) = two_tasks().await;
+        let mut client = send(&gateway, GET).await;
+        let (mut backend, _) = first.accept().await;
+        write(&mut backend, "HTTP/1.0 200 OK\n\n!").await;
+        read(&mut client, "!\n").await;
+        let drained =
+            gateway.set_routes(vec![route(&[&second])], &node_lives.then_some(1).into_iter().collect());
+        assert!(!drained.is_done());
+        if node_lives {
+            backend.shutdown().await.unwrap();
+        }
+        // A truncated response must not look complete.
+        assert_eq!(head(&mut client).await, if node_lives { "0\n\n" } else { "" });
+        assert!(drained.is_done());
+    }
+}
+
+#[tokio::test]
+async fn a_silent_backend_times_out_and_a_silent_client_frees_its_permit() {
+    let (task, short) = (Task::on(1).await, Duration::from_millis(100));
+    let limits = Limits { connections: 1, idle: short, response: short * 5, ..Limits::default() };
+    let gateway = start(Config { limits, ..Config::default() }, vec![route(&[&task])]);
+    let mut silent = send(&gateway, "GET / HT").await;
+    let mut client = send(&gateway, POST).await;
+    let (mut backend, _) = task.accept().await;
+    assert_eq!(silent.read(&mut [0]).now_or_never().unwrap().unwrap(), 0);
+    assert_eq!(status(&mut client).await, 504);
+    assert_eq!(head(&mut backend).await, "x");
+}
+
+#[tokio::test]
+async fn a_shutdown_waits_for_open_requests() {
+    let (gateway, first, _second) = two_tasks().await;
+    let mut client = send(&gateway, GET).await;
+    let (mut backend, _) = first.accept().await;
+    assert!(gateway.shutdown().now_or_never().is_none());
+    write(&mut backend, NO_CONTENT).await;
+    soon(gateway.shutdown()).await;
+    assert_eq!(status(&mut client).await, 204);
+}

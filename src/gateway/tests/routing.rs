@@ -1,0 +1,113 @@
+use super::*;
+
+#[test]
+fn the_most_specific_host_then_the_longest_path_wins() {
+    let routes = [("a.test", "/"), ("a.test", "/api/"), ("b.test", "/only"), ("*.test", "/"), ("", "/")];
+    let mut table = Table::default();
+    table.replace(
+        routes.map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() }).into(),
+        &BTreeSet::new(),
+    );
+    for (host, path, expected) in [
+        ("a.test", "/api", Some("a.test/api")),
+        ("a.test", "/api/v1", Some("a.test/api")),
+        ("a.test", "/apiary", Some("a.test")),
+        ("b.test", "/other", None),
+        ("c.test", "/", Some("*.test")),
+        ("x.c.test", "/", Some("")),
+    ] {
+        let found = table.find(host, path).map(|entry| format!("{}{}", entry.route.host, entry.route.path));
+        assert_eq!(found.as_deref(), expected, "{host}{path}");
+    }
+}
+
+#[tokio::test]
+async fn requests_are_rewritten_and_share_a_backend_connection() {
+    let task = Task::on(1).await;
+    let gateway =
+        start(Config::default(), vec![Route { path: "/api".into(), strip_prefix: true, ..route(&[&task]) }]);
+    let request = "GET /api?q=1 HTTP/1.1\nhost: A.test:80\nconnection: upgrade, x-hop, x-real-ip\nupgrade: h2c\nx-hop: 1\n\
+                   x-forwarded-for: 192.0.2.1\nx_forwarded_proto: https\nforwarded: for=x\naccept: */*\n\n";
+    let mut client = send(&gateway, request).await;
+    let (mut backend, seen) = task.accept().await;
+    assert_eq!(
+        lines(&seen),
+        [
+            "GET /?q=1 HTTP/1.1",
+            "accept: */*",
+            "host: A.test:80",
+            "x-forwarded-for: 127.0.0.1",
+            "x-forwarded-host: A.test:80",
+            "x-forwarded-prefix: /api",
+            "x-forwarded-proto: http",
+            "x-real-ip: 127.0.0.1",
+        ]
+    );
+    write(&mut backend, "HTTP/1.1 200 OK\ndate: now\nkeep-alive: timeout=5\ncontent-length: 2\n\nhi").await;
+    assert_eq!(lines(&head(&mut client).await), ["HTTP/1.1 200 OK", "content-length: 2", "date: now"]);
+    assert_eq!(read(&mut client, "i").await, "hi");
+    let _second = send(&gateway, "GET http://a.test/api/x HTTP/1.1\nhost: other\n\n").await;
+    assert_eq!(lines(&head(&mut backend).await)[..2], ["GET /x HTTP/1.1", "host: a.test"]);
+}
+
+#[tokio::test]
+async fn a_trusted_proxy_names_the_client_and_the_scheme() {
+    let task = Task::on(1).await;
+    let config = Config { trusted_proxies: vec!["127.0.0.0/8".parse().unwrap()], ..Config::default() };
+    let gateway = start(config, vec![Route { tls: true, ..route(&[&task]) }]);
+    let request =
+        "GET / HTTP/1.1\nhost: a.test\nx-forwarded-for: 192.0.2.1, 192.0.2.2\nx-forwarded-proto: https\n\n";
+    let _client = send(&gateway, request).await;
+    assert_eq!(
+        lines(&task.accept().await.1)[2..],
+        [
+            "x-forwarded-for: 192.0.2.1, 192.0.2.2, 127.0.0.1",
+            "x-forwarded-host: a.test",
+            "x-forwarded-proto: https",
+            "x-real-ip: 192.0.2.2",
+        ]
+    );
+}
+
+#[tokio::test]
+async fn bad_requests_are_refused() {
+    let gateway = start(Config::default(), vec![route(&[])]);
+    let huge = format!("host: a.test\nx: {}", "x".repeat(140_000));
+    for (line, headers, expected) in [
+        ("GET /a..b%2Fc", "host: a.test.", 503),
+        ("GET /", "host: [::1]:80", 404),
+        ("GET /", "accept: */*", 400),
+        ("GET /", "host: a.test\nhost: b.test", 400),
+        ("GET /", "host: a.test:80@b.test", 400),
+        ("GET /a/../b", "host: a.test", 400),
+        ("GET /a/%2E.%2fb", "host: a.test", 400),
+        ("CONNECT a.test:22", "host: a.test", 400),
+        ("POST /", "host: a.test\ncontent-length: 1\ncontent-length: 2", 400),
+        ("GET /", &huge, 431),
+    ] {
+        let mut client = send(&gateway, &format!("{line} HTTP/1.1\n{headers}\n\n")).await;
+        assert_eq!(status(&mut client).await, expected, "{line} {headers:.40}");
+    }
+}
+
+#[tokio::test]
+async fn a_port_is_held_only_while_a_route_needs_it() {
+    let gateway = start(Config::default(), Vec::new());
+    let (http, https) = (gateway.0.config.http.unwrap(), gateway.0.config.https.unwrap());
+    let other = TcpListener::bind(http).await.unwrap();
+    gateway.set_routes(vec![route(&[])], &BTreeSet::new());
+    assert!(gateway.problem().unwrap().contains(&http.to_string()));
+    drop(other);
+    soon(async {
+        while gateway.problem().is_some() {
+            tokio::time::sleep(DRAIN_POLL).await;
+        }
+    })
+    .await;
+    let mut client = send(&gateway, GET).await;
+    assert_eq!(status(&mut client).await, 503);
+    assert!(TcpStream::connect(https).await.is_err());
+    gateway.set_routes(Vec::new(), &BTreeSet::new());
+    assert_eq!(read(&mut client, "never").await, "the service has no ready task\n");
+    assert!(TcpStream::connect(http).await.is_err());
+}

@@ -1,0 +1,103 @@
+//! The exchanges with an ACME directory (RFC 8555), using the HTTP-01 challenge.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use instant_acme::{
+    Account, AccountBuilder, AuthorizationStatus, BodyWrapper, ChallengeType, Identifier, NewAccount,
+    NewOrder, Order, OrderStatus, RetryPolicy,
+};
+use quorate_pki::keyring::DataKey;
+use quorate_state::pb::{AcmeAccount, AcmeChallenge, AcmeIssued, AcmeSettings};
+
+use super::{key_context, sites::certificate_for};
+
+pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// The context with which the account's credentials are sealed.
+const ACCOUNT_CONTEXT: &str = "acme/account";
+const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(60));
+const MAX_CHAIN_BYTES: usize = 64 << 10;
+const MAX_TOKEN_BYTES: usize = 512;
+
+fn client(settings: &AcmeSettings) -> Result<AccountBuilder, Error> {
+    if settings.ca_pem.is_empty() {
+        return Ok(Account::builder()?);
+    }
+    let tls = quorate_pki::site::client_config(&settings.ca_pem)?;
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
+    let client = Client::builder(TokioExecutor::new()).build::<_, BodyWrapper<Bytes>>(connector);
+    Ok(Account::builder_with_http(Box::new(client)))
+}
+
+/// Opens the stored account or registers one. Also returns its current record.
+pub(super) async fn account(
+    settings: &AcmeSettings,
+    stored: Option<&AcmeAccount>,
+    key: &DataKey,
+) -> Result<(Account, AcmeAccount), Error> {
+    let (directory, email) = (settings.directory.clone(), settings.email.clone());
+    let mailto = format!("mailto:{email}");
+    let contact = Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
+    if let Some(stored) = stored.filter(|stored| stored.directory == directory) {
+        let credentials = serde_json::from_slice(&key.open(ACCOUNT_CONTEXT, &stored.sealed_credentials)?)?;
+        let account = client(settings)?.from_credentials(credentials).await?;
+        if stored.email != email {
+            account.update_contacts(&contact).await?;
+        }
+        return Ok((account, AcmeAccount { email, ..stored.clone() }));
+    }
+    let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+    let (account, credentials) = client(settings)?.create(&new, directory.clone(), None).await?;
+    let sealed_credentials = key.seal(ACCOUNT_CONTEXT, &serde_json::to_vec(&credentials)?)?.into();
+    Ok((account, AcmeAccount { directory, email, sealed_credentials, key_id: key.id().to_owned() }))
+}
+
+/// Orders a certificate with a new key. `publish` returns once the gateways serve a challenge.
+pub(super) async fn order<'a>(
+    account: &Account,
+    host: &str,
+    key: &DataKey,
+    publish: impl Fn(AcmeChallenge) -> BoxFuture<'a, Result<(), Error>>,
+) -> Result<AcmeIssued, Error> {
+    let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_owned())])).await?;
+    let mut authorizations = order.authorizations();
+    while let Some(mut authorization) = authorizations.next().await.transpose()? {
+        if authorization.status != AuthorizationStatus::Pending {
+            continue;
+        }
+        let offered =
+            authorization.challenge(ChallengeType::Http01).filter(|one| one.token.len() <= MAX_TOKEN_BYTES);
+        let mut challenge = offered.ok_or("the authority offers no usable HTTP-01 challenge")?;
+        let response = challenge.key_authorization().as_str().to_owned();
+        publish(AcmeChallenge { token: challenge.token.clone(), response }).await?;
+        challenge.set_ready().await?;
+    }
+    if order.poll_ready(&POLLING).await? != OrderStatus::Ready {
+        return Err(rejection(&mut order).await.unwrap_or_else(|| "the authority rejected the order".into()));
+    }
+    let private = order.finalize().await?;
+    let chain_pem = order.poll_certificate(&POLLING).await?;
+    if chain_pem.len() > MAX_CHAIN_BYTES {
+        return Err("the issued chain is larger than 64 KiB".into());
+    }
+    let leaf = certificate_for(host, format!("{chain_pem}{private}").as_bytes())?.leaf;
+    Ok(AcmeIssued {
+        chain_pem,
+        sealed_key: key.seal(&key_context(host), private.as_bytes())?.into(),
+        key_id: key.id().to_owned(),
+        not_before_ms: leaf.not_before.as_millis(),
+        not_after_ms: leaf.not_after.as_millis(),
+    })
+}
+
+/// Why the validation failed.
+async fn rejection(order: &mut Order) -> Option<Error> {
+    let mut authorizations = order.authorizations();
+    let mut authorization = authorizations.next().await?.ok()?;
+    let challenges = &authorization.refresh().await.ok()?.challenges;
+    challenges.iter().find_map(|challenge| Some(challenge.error.as_ref()?.to_string().into()))
+}

@@ -1,0 +1,182 @@
+//! `GatewayService`.
+
+use quorate_base::Timestamp;
+use quorate_model::Invalid;
+use quorate_state::{
+    ErrorKind, Rejection, State,
+    pb::{AcmeCertificate, AcmeSettings, acme_operation::Action},
+};
+use quorate_wire::{
+    api::{
+        self as pb,
+        gateway_service_client::GatewayServiceClient,
+        gateway_service_server::{GatewayService, GatewayServiceServer},
+    },
+    common::timestamp,
+    status::{ApiError, Reason},
+};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip, service::Routes};
+
+use super::sites::{Site, certificate_for, open, sites};
+use crate::{
+    api::{idempotency_key, invalid, principal, version_gate},
+    core::Core,
+    routing::Router,
+    secrets,
+};
+
+const MAX_URL_BYTES: usize = 2048;
+/// Of an email address or a host.
+const MAX_NAME_BYTES: usize = 254;
+const MAX_ROOTS_BYTES: usize = 64 << 10;
+const ACME_OFF: &str = "ACME is off: choose a directory with quorate gateway acme";
+
+struct GatewayApi {
+    core: Core,
+    router: Router,
+}
+
+/// Adds the service to the API port.
+pub(crate) fn api_routes(routes: Routes, core: &Core, router: &Router) -> Routes {
+    let api = GatewayApi { core: core.clone(), router: router.clone() };
+    routes.add_service(GatewayServiceServer::new(api).accept_compressed(Gzip))
+}
+
+fn settings(pb::AcmeDirectory { url, email, ca_pem }: pb::AcmeDirectory) -> Result<AcmeSettings, Invalid> {
+    let https = url.parse::<hyper::Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https"));
+    let off = url.is_empty() && email.is_empty() && ca_pem.is_empty();
+    if !(off || https) || url.len() > MAX_URL_BYTES {
+        return Err(Invalid::new("acme.url", "must be an https:// URL of at most 2048 bytes"));
+    }
+    let word =
+        |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_graphic() && !"@,:?<>".contains(c));
+    let address = email.split_once('@').is_some_and(|(user, domain)| word(user) && word(domain));
+    if !(email.is_empty() || address) || email.len() > MAX_NAME_BYTES {
+        return Err(Invalid::new("acme.email", "must be one address, such as ops@example.com"));
+    }
+    if ca_pem.len() > MAX_ROOTS_BYTES || ca_pem.contains("PRIVATE KEY") {
+        return Err(Invalid::new("acme.ca_pem", "must be at most 64 KiB of certificates, without a key"));
+    }
+    if !ca_pem.is_empty() {
+        quorate_pki::site::client_config(&ca_pem)
+            .map_err(|error| Invalid::new("acme.ca_pem", error.to_string()))?;
+    }
+    Ok(AcmeSettings { directory: url, email, ca_pem })
+}
+
+fn renewal(view: &State, host: &str) -> Result<Action, ApiError> {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    if sites(view).get(host.as_str()).is_none_or(|site| site.secret.is_some()) {
+        let text = format!("no route uses ACME for {host:?}: see quorate gateway certificates");
+        return Err(Rejection::new(ErrorKind::NotFound, text).into());
+    }
+    view.get::<AcmeSettings>("").ok_or_else(|| ApiError::new(Reason::WrongState, ACME_OFF))?;
+    Ok(Action::Renew(host))
+}
+
+impl GatewayApi {
+    fn describe(&self, view: &State, host: &str, site: &Site<'_>) -> pb::HostCertificate {
+        let (now, mut due) = (self.core.clock.now(), None);
+        // The expiry of the certificate, or the state of a host without one.
+        let (expiry, message) = if let Some(id) = site.secret {
+            let pem = secrets::data_key(&self.core).map(|key| open(view, &key, id).unwrap_or_default());
+            match pem.map(|pem| certificate_for(host, &pem)) {
+                Ok(Ok(certificate)) => (Ok(certificate.leaf.not_after), String::new()),
+                Ok(Err(why)) => (Err("failed"), why),
+                Err(locked) => (Err("unknown"), locked.to_string()),
+            }
+        } else {
+            let stored = view.get::<AcmeCertificate>(host).cloned().unwrap_or_default();
+            due = view.get::<AcmeSettings>("").map(|_| Timestamp::from_millis(stored.due_ms).max(now));
+            let expiry = stored.issued.map(|issued| Timestamp::from_millis(issued.not_after_ms));
+            let message = if due.is_some() { stored.error } else { ACME_OFF.to_owned() };
+            (expiry.ok_or(if stored.failures > 0 { "failed" } else { "pending" }), message)
+        };
+        pb::HostCertificate {
+            host: host.to_owned(),
+            namespace: site.service.namespace.clone(),
+            job: site.service.name.clone(),
+            secret: site.secret.map_or("", |id| id.name).to_owned(),
+            state: expiry
+                .map_or_else(|state| state, |at| if at > now { "valid" } else { "expired" })
+                .to_owned(),
+            message,
+            expire_time: expiry.ok().map(timestamp),
+            renew_time: due.map(timestamp),
+        }
+    }
+
+    async fn update(&self, request: pb::UpdateGatewayRequest) -> Result<pb::UpdateGatewayResponse, ApiError> {
+        let action = match (request.acme, request.renew_host.len()) {
+            (Some(directory), 0) => Action::Configure(settings(directory).map_err(invalid)?),
+            (None, 1..=MAX_NAME_BYTES) => renewal(&self.core.view(None).await?, &request.renew_host)?,
+            _ => {
+                return Err(invalid(Invalid::new(
+                    "renew_host",
+                    "must be a host name, or empty if acme is set",
+                )));
+            }
+        };
+        let (bytes, command) = (action.encoded_len(), action.into());
+        let idempotency = idempotency_key(&request.request_id, &command)?;
+        let written = self.core.proposer.submit(principal(), idempotency, command, bytes).await;
+        let revision = written.map_err(|error| self.core.write_failed(error))?.revision.0;
+        Ok(pb::UpdateGatewayResponse { meta: Some(self.core.meta(&self.core.node.view())), revision })
+    }
+}
+
+#[tonic::async_trait]
+impl GatewayService for GatewayApi {
+    async fn get_gateway(
+        &self,
+        request: Request<pb::GetGatewayRequest>,
+    ) -> Result<Response<pb::GetGatewayResponse>, Status> {
+        let pb::GetGatewayRequest { namespace, read } = request.into_inner();
+        pb::namespace(&namespace)?;
+        let view = self.core.view(read.as_ref()).await?;
+        let listed = sites(&view)
+            .into_iter()
+            .filter(|(_, site)| namespace.is_empty() || site.service.namespace == namespace);
+        let certificates = listed.map(|(host, site)| self.describe(&view, host, &site)).collect();
+        let acme = view.get("").cloned().map(|AcmeSettings { directory, email, ca_pem }| pb::AcmeDirectory {
+            url: directory,
+            email,
+            ca_pem,
+        });
+        Ok(Response::new(pb::GetGatewayResponse { meta: Some(self.core.meta(&view)), acme, certificates }))
+    }
+
+    async fn update_gateway(
+        &self,
+        request: Request<pb::UpdateGatewayRequest>,
+    ) -> Result<Response<pb::UpdateGatewayResponse>, Status> {
+        secrets::require_private(&self.core, None)?;
+        version_gate::require(&self.core, "ACME certificates").await?;
+        let local = |body| Box::pin(self.update(body));
+        let forward =
+            async |channel, request| GatewayServiceClient::new(channel).update_gateway(request).await;
+        self.router.write(request, local, forward).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bad_settings_name_their_field() {
+        let url = "https://ca.test/directory";
+        for (url, email, ca_pem, field) in [
+            ("", "", "", ""),
+            (url, "ops+tls@example.com", "", ""),
+            ("http://ca.test", "", "", "acme.url"),
+            ("", "ops@example.com", "", "acme.url"),
+            (url, "a@example.com,b@example.com", "", "acme.email"),
+            (url, "", "ca.pem", "acme.ca_pem"),
+        ] {
+            let checked =
+                settings(pb::AcmeDirectory { url: url.into(), email: email.into(), ca_pem: ca_pem.into() });
+            assert_eq!(checked.err().map(|invalid| invalid.path).unwrap_or_default(), field, "{url} {email}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Computes the certificates and challenges that the leader sends to every node.
+
+use std::{collections::BTreeMap, convert::Infallible, time::Duration};
+
+use quorate_base::{TaskGroup, TaskKind};
+use quorate_pki::keyring::DataKey;
+use quorate_state::{
+    State,
+    pb::{AcmeCertificate, SecretRecord, ServiceRecord},
+};
+use quorate_wire::agent::{GatewayCertificate, GatewayTls};
+use tokio::sync::watch;
+
+use super::{
+    key_context,
+    sites::{open, sites},
+};
+use crate::{core::Core, secrets::data_key};
+
+/// The minimum time between updates.
+const DEBOUNCE: Duration = Duration::from_millis(50);
+/// The maximum time between checks. Unlocking a manager changes no state.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The current value and its changes. Each node's stream has a clone.
+#[derive(Debug, Clone)]
+pub(crate) struct TlsFeed(watch::Receiver<GatewayTls>);
+
+impl TlsFeed {
+    /// Keeps the value current until `group` ends.
+    pub(crate) fn start(core: &Core, group: &TaskGroup) -> Self {
+        let (sender, receiver) = watch::channel(GatewayTls::default());
+        group.spawn(TaskKind::critical("gateway-tls"), follow(core.clone(), sender));
+        Self(receiver)
+    }
+
+    /// The next value, without keys unless the connection is `private`. Safe to cancel.
+    pub(crate) async fn next(&mut self, private: bool) -> GatewayTls {
+        if self.0.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+        let mut tls = self.0.borrow_and_update().clone();
+        if !private {
+            tls.certificates.iter_mut().for_each(|certificate| certificate.pem.clear());
+        }
+        tls
+    }
+}
+
+async fn follow(core: Core, sender: watch::Sender<GatewayTls>) -> Result<(), Infallible> {
+    let mut applied = core.node.applied();
+    let (mut before, mut had_key) = (core.node.view(), data_key(&core).ok());
+    sender.send_replace(compute(&before, had_key.as_ref()));
+    loop {
+        core.clock.sleep(DEBOUNCE).await;
+        let _either = tokio::time::timeout(INTERVAL, applied.changed()).await;
+        let (view, key) = (core.node.view(), data_key(&core).ok());
+        let unchanged = key.is_some() == had_key.is_some()
+            && view.changed_since::<ServiceRecord>(&before).is_empty()
+            && view.changed_since::<SecretRecord>(&before).is_empty()
+            && view.changed_since::<AcmeCertificate>(&before).is_empty();
+        if !unchanged {
+            let tls = compute(&view, key.as_ref());
+            sender.send_if_modified(|sent| std::mem::replace(sent, tls) != *sent);
+        }
+        (before, had_key) = (view, key);
+    }
+}
+
+fn compute(view: &State, key: Option<&DataKey>) -> GatewayTls {
+    let mut by_pem = BTreeMap::<_, Vec<String>>::new();
+    for (host, site) in sites(view) {
+        let pem = key.and_then(|key| match site.secret {
+            Some(id) => open(view, key, id),
+            None => {
+                let issued = view.get::<AcmeCertificate>(host)?.issued.as_ref()?;
+                let private = key.open(&key_context(host), &issued.sealed_key).ok()?;
+                Some([issued.chain_pem.as_bytes(), private.as_slice()].concat().into())
+            }
+        });
+        by_pem.entry(pem.unwrap_or_default()).or_default().push(host.to_owned());
+    }
+    let challenges = view.list::<AcmeCertificate>("").filter_map(|order| {
+        let challenge = order.challenge.as_ref()?;
+        Some((format!("{}/{}", order.host, challenge.token), challenge.response.clone()))
+    });
+    GatewayTls {
+        certificates: by_pem.into_iter().map(|(pem, hosts)| GatewayCertificate { hosts, pem }).collect(),
+        challenges: challenges.collect(),
+    }
+}

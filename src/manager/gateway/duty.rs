@@ -1,0 +1,184 @@
+//! The leader's duty: orders the ACME certificates that are due. A new leader starts an interrupted order again.
+
+use std::{
+    convert::Infallible,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures::{FutureExt as _, future::BoxFuture};
+use instant_acme::Account;
+use quorate_base::{TaskGroup, TaskKind};
+use quorate_model::Term;
+use quorate_pki::keyring::DataKey;
+use quorate_state::{
+    Actor, State,
+    pb::{
+        AcmeAccount, AcmeCertificate, AcmeChallenge, AcmeProgress, AcmeSettings, acme_operation::Action,
+        acme_progress::Step,
+    },
+};
+use tracing::{info, warn};
+
+use super::{
+    acme::{self, Error},
+    sites::sites,
+};
+use crate::{core::Core, secrets};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a result could not be stored, so that no back-off applies.
+const RETRY: Duration = Duration::from_secs(10);
+const MAX_CONCURRENT_ORDERS: usize = 8;
+const TIMEOUT: Duration = Duration::from_secs(150);
+/// The time that a challenge gets to reach every gateway.
+const PROPAGATION: Duration = Duration::from_secs(2);
+const MAX_ERROR_CHARS: usize = 500;
+
+/// Starts the duty in the term's group.
+pub(crate) fn start(core: &Core, term: Term, group: &TaskGroup) {
+    group.spawn(
+        TaskKind::best_effort("acme"),
+        Duty { core: core.clone(), term, account_lost: false.into() }.run(),
+    );
+}
+
+struct Duty {
+    core: Core,
+    term: Term,
+    /// Whether the directory no longer knows the stored account.
+    account_lost: AtomicBool,
+}
+
+/// The hosts to order, and the unrouted ones to forget. A valid certificate is kept in case its route returns.
+fn plan(view: &State, now_ms: u64) -> (Vec<String>, Vec<String>) {
+    let mut wanted = sites(view);
+    wanted.retain(|_, site| site.secret.is_none());
+    let due =
+        wanted.keys().filter(|host| view.get::<AcmeCertificate>(host).is_none_or(|one| one.due_ms <= now_ms));
+    let obsolete = view.list::<AcmeCertificate>("").filter(|one| {
+        !wanted.contains_key(one.host.as_str())
+            && one.issued.as_ref().is_none_or(|issued| issued.not_after_ms < now_ms)
+    });
+    (
+        due.take(MAX_CONCURRENT_ORDERS).map(ToString::to_string).collect(),
+        obsolete.map(|one| one.host.clone()).collect(),
+    )
+}
+
+impl Duty {
+    async fn run(self) -> Result<(), Infallible> {
+        loop {
+            self.core.clock.sleep(INTERVAL).await;
+            let Some(settings) = self.core.node.view().get::<AcmeSettings>("").cloned() else { continue };
+            let reconfigured = async {
+                while self.core.node.view().get("") == Some(&settings) {
+                    self.core.clock.sleep(INTERVAL).await;
+                }
+            };
+            let result = tokio::select! {
+                result = self.pass(&settings).boxed() => result,
+                () = reconfigured => Ok(()),
+            };
+            if let Err(error) = result {
+                warn!(%error, "cannot order certificates; retrying");
+                self.core.clock.sleep(RETRY).await;
+            }
+        }
+    }
+
+    async fn pass(&self, settings: &AcmeSettings) -> Result<(), Error> {
+        let (due, obsolete) = plan(&self.core.node.view(), self.core.clock.now().as_millis());
+        for host in obsolete {
+            self.submit(Action::Forget(host)).await?;
+        }
+        if due.is_empty() {
+            return Ok(());
+        }
+        let key = secrets::shared_key(&self.core).boxed().await?;
+        let account = self.attempt(self.account(settings, &key).boxed()).await;
+        let orders: Vec<_> =
+            due.iter().map(|host| self.order(settings, &account, &key, host).boxed()).collect();
+        futures::future::join_all(orders).await.into_iter().collect()
+    }
+
+    async fn account(&self, settings: &AcmeSettings, key: &DataKey) -> Result<Account, Error> {
+        let stored = self
+            .core
+            .node
+            .view()
+            .get::<AcmeAccount>("")
+            .cloned()
+            .filter(|_| !self.account_lost.load(Relaxed));
+        let (account, record) = acme::account(settings, stored.as_ref(), key).await?;
+        if stored.as_ref() != Some(&record) {
+            self.submit(Action::Register(record)).await?;
+            self.account_lost.store(false, Relaxed);
+        }
+        Ok(account)
+    }
+
+    async fn order(
+        &self,
+        settings: &AcmeSettings,
+        account: &Result<Account, String>,
+        key: &DataKey,
+        host: &str,
+    ) -> Result<(), Error> {
+        let publish = |challenge| self.publish(settings, host, challenge).boxed();
+        let issued = match account {
+            Ok(account) => self.attempt(acme::order(account, host, key, publish).boxed()).await,
+            Err(error) => Err(format!("cannot use the directory: {error}")),
+        };
+        match &issued {
+            Ok(_) => info!(host, "obtained a certificate"),
+            Err(error) => warn!(host, %error, "cannot obtain a certificate"),
+        }
+        self.record(settings, host, issued.map_or_else(Step::Failed, Step::Issued)).await
+    }
+
+    async fn publish(
+        &self,
+        settings: &AcmeSettings,
+        host: &str,
+        challenge: AcmeChallenge,
+    ) -> Result<(), Error> {
+        self.record(settings, host, Step::Challenge(challenge)).await?;
+        self.core.clock.sleep(PROPAGATION).await;
+        Ok(())
+    }
+
+    /// Bounds an exchange with the directory, and describes its failure with all causes.
+    async fn attempt<T>(&self, exchange: BoxFuture<'_, Result<T, Error>>) -> Result<T, String> {
+        let result = tokio::time::timeout(TIMEOUT, exchange)
+            .await
+            .map_err(|_| "the authority did not respond in time")?;
+        result.map_err(|error| {
+            let mut text = error.to_string();
+            for cause in
+                std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string)
+            {
+                if !text.contains(&cause) {
+                    text = format!("{text}: {cause}");
+                }
+            }
+            self.account_lost.fetch_or(text.contains("acme:error:accountDoesNotExist"), Relaxed);
+            text.trim_start_matches("API error: ")
+                .replace(char::is_control, " ")
+                .chars()
+                .take(MAX_ERROR_CHARS)
+                .collect()
+        })
+    }
+
+    async fn record(&self, settings: &AcmeSettings, host: &str, step: Step) -> Result<(), Error> {
+        let (host, directory) = (host.to_owned(), settings.directory.clone());
+        self.submit(Action::Progress(AcmeProgress { host, directory, step: Some(step) })).await
+    }
+
+    async fn submit(&self, action: Action) -> Result<(), Error> {
+        let actor = Actor::Manager(self.core.name.clone());
+        let written = self.core.proposer.submit_fenced(actor, self.term, action.into()).await;
+        written.map(drop).map_err(|error| self.core.write_failed(error).into())
+    }
+}

@@ -1,0 +1,82 @@
+//! The hosts that are routed with TLS, and the checks of their secrets.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_model::{InvalidList, JobSpec, secret::DataKind};
+use quorate_pki::{keyring::DataKey, site::SiteCertificate};
+use quorate_state::{Rejection, State, pb::ServiceRecord, secret::DataId};
+use quorate_wire::status::{ApiError, Reason};
+
+use crate::{core::Core, secrets::data_key};
+
+/// Where a host's certificate comes from.
+pub(super) struct Site<'a> {
+    pub(super) service: &'a ServiceRecord,
+    /// `None` means ACME.
+    pub(super) secret: Option<DataId<'a>>,
+}
+
+/// The sites by host. If several routes of a host name a certificate, the first one counts.
+pub(super) fn sites(view: &State) -> BTreeMap<&str, Site<'_>> {
+    let mut sites = BTreeMap::new();
+    for service in view.list::<ServiceRecord>("") {
+        for route in service.routes.iter().filter(|route| route.acme || !route.tls_secret.is_empty()) {
+            let secret = (!route.acme).then(|| secret(&service.namespace, &route.tls_secret));
+            sites.entry(route.host.as_str()).or_insert(Site { service, secret });
+        }
+    }
+    sites
+}
+
+fn secret<'a>(namespace: &'a str, name: &'a str) -> DataId<'a> {
+    DataId { kind: DataKind::Secret, namespace, name }
+}
+
+/// The latest value of a secret.
+pub(super) fn open(view: &State, key: &DataKey, id: DataId<'_>) -> Option<Bytes> {
+    let sealed = &id.version(view, None).ok()?.content.as_ref()?.data;
+    key.open(&id.key(), sealed).ok().map(Bytes::from_owner)
+}
+
+/// Parses a certificate, or says why it cannot serve `host`.
+pub(super) fn certificate_for(host: &str, pem: &[u8]) -> Result<SiteCertificate, String> {
+    let certificate = SiteCertificate::from_pem(pem).map_err(|error| error.to_string())?;
+    if certificate.covers(host.trim_end_matches('.')) {
+        return Ok(certificate);
+    }
+    Err(format!("the certificate's subject alternative names do not include {host}"))
+}
+
+/// Checks the secrets of a spec's routes, unless this manager is locked. The state machine reports missing ones.
+pub(crate) fn check_spec(core: &Core, view: &State, spec: &JobSpec) -> Result<(), ApiError> {
+    let mut problems = InvalidList::default();
+    for (index, route) in spec.job_options.routes.iter().enumerate() {
+        let Some(tls) = &route.tls else { continue };
+        let id = secret(spec.namespace.as_str(), &tls.secret);
+        let pem = data_key(core).ok().and_then(|key| open(view, &key, id));
+        if let Some(Err(why)) = pem.map(|pem| certificate_for(&route.host, &pem)) {
+            problems.push(
+                format!("routes[{index}].tls.secret"),
+                format!("{id}: {why}; replace its value with quorate secret rotate"),
+            );
+        }
+    }
+    Ok(problems.into_result().map_err(Rejection::JobInvalid)?)
+}
+
+/// Checks that the new value of a secret can serve the hosts that use it.
+pub(crate) fn check_rotation(view: &State, id: DataId<'_>, value: &[u8]) -> Result<(), ApiError> {
+    let key = id.key();
+    for (host, site) in
+        sites(view).iter().filter(|(_, site)| site.secret.is_some_and(|used| used.key() == key))
+    {
+        certificate_for(host, value).map_err(|why| {
+            ApiError::new(
+                Reason::ArgumentInvalid,
+                format!("a route of job {} cannot take the new value: {why}", site.service.name),
+            )
+        })?;
+    }
+    Ok(())
+}

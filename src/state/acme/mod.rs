@@ -1,0 +1,145 @@
+//! The ACME account and the gateway's certificates. Keys arrive sealed; the leader talks to the directory.
+
+#[cfg(test)]
+mod tests;
+
+use crate::{
+    Command, ErrorKind, Receipt, Rejection, Resource, State,
+    apply::Transaction,
+    pb::{
+        AcmeAccount, AcmeCertificate, AcmeOperation, AcmeProgress, AcmeSettings, acme_operation::Action,
+        acme_progress::Step,
+    },
+    resource::Kind,
+};
+
+/// The stored kinds of this module.
+pub(crate) const KINDS: &[Kind] =
+    &[Kind::of::<AcmeSettings>(), Kind::of::<AcmeAccount>(), Kind::of::<AcmeCertificate>()];
+
+/// The delay after a first failed order. It triples, so that a host fails at most five times an hour.
+const FIRST_RETRY_MS: u64 = 60_000;
+const MAX_RETRY_MS: u64 = 6 * 3_600_000;
+/// The minimum time between successful orders, whatever validity the authority grants.
+const MIN_RENEWAL_MS: u64 = 10_000;
+
+impl Resource for AcmeSettings {
+    const KIND: u32 = 60;
+
+    fn key(&self) -> String {
+        String::new()
+    }
+}
+
+impl Resource for AcmeAccount {
+    const KIND: u32 = 61;
+
+    fn key(&self) -> String {
+        String::new()
+    }
+}
+
+impl Resource for AcmeCertificate {
+    const KIND: u32 = 62;
+
+    fn key(&self) -> String {
+        self.host.clone()
+    }
+}
+
+impl From<Action> for Command {
+    fn from(action: Action) -> Self {
+        AcmeOperation { action: Some(action) }.into()
+    }
+}
+
+pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &AcmeOperation) -> Result<Receipt, Rejection> {
+    match &operation.action {
+        Some(Action::Configure(settings)) => configure(tx, settings),
+        Some(Action::Register(account)) => {
+            check_directory(tx.state, &account.directory)?;
+            check_key(tx.state, &account.key_id)?;
+            tx.put(account.clone());
+        }
+        Some(Action::Progress(progress)) => record(tx, progress)?,
+        Some(Action::Forget(host)) => {
+            tx.delete::<AcmeCertificate>(host);
+        }
+        Some(Action::Renew(host)) => {
+            let due = AcmeCertificate { due_ms: 0, ..certificate(tx.state, host) };
+            tx.put(due);
+        }
+        None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
+    }
+    Ok(Receipt::Done)
+}
+
+/// Failed orders are retried with the new settings. Another directory also replaces the issued certificates, which
+/// are served until then.
+fn configure(tx: &mut Transaction<'_>, settings: &AcmeSettings) {
+    if tx.state.get("") == Some(settings) {
+        return;
+    }
+    let off = settings.directory.is_empty();
+    let moved =
+        !off && tx.state.get::<AcmeAccount>("").is_some_and(|old| old.directory != settings.directory);
+    for old in tx.state.list::<AcmeCertificate>("").cloned().collect::<Vec<_>>() {
+        let due_ms = if moved || old.failures > 0 { 0 } else { old.due_ms };
+        tx.put(AcmeCertificate { due_ms, failures: 0, error: String::new(), challenge: None, ..old });
+    }
+    if off {
+        tx.delete::<AcmeSettings>("");
+    } else {
+        tx.put(settings.clone());
+    }
+}
+
+fn record(tx: &mut Transaction<'_>, progress: &AcmeProgress) -> Result<(), Rejection> {
+    check_directory(tx.state, &progress.directory)?;
+    let now = tx.state.now().as_millis();
+    let mut stored = AcmeCertificate { challenge: None, ..certificate(tx.state, &progress.host) };
+    match &progress.step {
+        Some(Step::Challenge(challenge)) => stored.challenge = Some(challenge.clone()),
+        Some(Step::Issued(issued)) => {
+            check_key(tx.state, &issued.key_id)?;
+            let last_third = issued.not_after_ms.saturating_sub(issued.not_before_ms) / 3;
+            stored.due_ms = (issued.not_after_ms - last_third).max(now.saturating_add(MIN_RENEWAL_MS));
+            (stored.issued, stored.failures, stored.error) = (Some(issued.clone()), 0, String::new());
+        }
+        Some(Step::Failed(error)) => {
+            let delay = FIRST_RETRY_MS.saturating_mul(3_u64.saturating_pow(stored.failures));
+            stored.due_ms = now.saturating_add(delay.min(MAX_RETRY_MS));
+            (stored.failures, stored.error) = (stored.failures.saturating_add(1), error.clone());
+        }
+        None => return Err(Rejection::new(ErrorKind::Invalid, "the order has no step")),
+    }
+    tx.put(stored);
+    Ok(())
+}
+
+fn certificate(state: &State, host: &str) -> AcmeCertificate {
+    let new = || AcmeCertificate { host: host.to_owned(), ..AcmeCertificate::default() };
+    state.get(host).cloned().unwrap_or_else(new)
+}
+
+fn check_directory(state: &State, directory: &str) -> Result<(), Rejection> {
+    let current = state.get::<AcmeSettings>("").filter(|settings| settings.directory == directory);
+    current.map(|_| ()).ok_or_else(|| Rejection::new(ErrorKind::Conflict, "the ACME directory has changed"))
+}
+
+fn check_key(state: &State, key_id: &str) -> Result<(), Rejection> {
+    let current = state.keyring().filter(|keyring| keyring.key_id == key_id);
+    current.map(|_| ()).ok_or_else(|| Rejection::new(ErrorKind::Conflict, "the data key has changed"))
+}
+
+/// One line for log listings.
+pub(crate) fn summary(operation: &AcmeOperation) -> String {
+    match &operation.action {
+        Some(Action::Configure(_)) => "configure ACME".to_owned(),
+        Some(Action::Register(_)) => "register an ACME account".to_owned(),
+        Some(Action::Progress(progress)) => format!("update the certificate of {}", progress.host),
+        Some(Action::Forget(host)) => format!("delete the certificate of {host}"),
+        Some(Action::Renew(host)) => format!("renew the certificate of {host}"),
+        None => String::new(),
+    }
+}

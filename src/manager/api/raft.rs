@@ -72,7 +72,7 @@ pub(super) fn notices(core: &Core) -> Vec<pb::ManagerNotice> {
         words: notice.message,
         ago: notice.ago.map(duration),
     });
-    reported.collect()
+    reported.chain(core.backups.notice(core.name.as_str())).collect()
 }
 
 impl RaftApi {
@@ -171,6 +171,22 @@ impl RaftService for RaftApi {
             divergences: divergences(&self.core),
             notices: notices(&self.core),
         }))
+    }
+
+    async fn get_replication(
+        &self,
+        request: Request<pb::GetReplicationRequest>,
+    ) -> Result<Response<pb::GetReplicationResponse>, Status> {
+        let local = |_| {
+            let status = self.core.node.status();
+            std::future::ready(Ok(pb::GetReplicationResponse {
+                meta: Some(self.core.meta(&self.core.node.view())),
+                committed_index: status.committed.map_or(0, |committed| committed.0),
+                members: self.members(&status.members),
+            }))
+        };
+        let forward = async |channel, request| RaftServiceClient::new(channel).get_replication(request).await;
+        self.router.write(request, local, forward).await
     }
 
     async fn list_log_entries(

@@ -3,20 +3,23 @@
 
 mod bridge;
 mod connect;
+mod discovery;
 mod encoding;
 mod error;
 mod logs;
+mod origins;
 mod sse;
 mod stream;
+mod ui;
 
 use std::{convert::Infallible, time::Duration};
 
 use axum::{
     body::Body,
     extract::{Request, State},
-    http::{HeaderMap, StatusCode, Version, header, request::Parts},
+    http::{HeaderMap, Method, StatusCode, Version, header, request::Parts},
     middleware::map_request_with_state,
-    response::{IntoResponse, Response},
+    response::{IntoResponse, Redirect, Response},
     routing::get,
 };
 use bytes::Bytes;
@@ -29,6 +32,7 @@ use tonic_web::{GrpcWebLayer, GrpcWebService};
 use tower::{Layer as _, ServiceExt as _};
 
 use self::error::HttpError;
+pub(crate) use self::origins::Origins;
 
 /// Maximum size of a buffered request body: one message plus framing.
 const MAX_BODY: usize = crate::manager::MAX_API_MESSAGE + (64 << 10);
@@ -46,6 +50,7 @@ struct Services {
     web: GrpcWebService<Routes>,
     /// Whether being local is all that protects the port.
     loopback: bool,
+    origins: Origins,
 }
 
 impl Services {
@@ -79,17 +84,23 @@ impl Protocol {
     }
 }
 
-/// Exposes the `grpc` services over every supported protocol.
-pub(crate) fn routes_for(grpc: Routes, security: &Security) -> Routes {
+/// Exposes the `grpc` services over every supported protocol, and serves the web UI.
+pub(crate) fn routes_for(grpc: Routes, security: &Security, origins: Origins) -> Routes {
     let grpc = grpc.prepare();
     let web = GrpcWebLayer::new().layer(grpc.clone());
-    let services = Services { grpc, web, loopback: matches!(security, Security::PlaintextLoopback) };
+    let services = Services { grpc, web, origins, loopback: matches!(security, Security::PlaintextLoopback) };
     let check_host = async |State(services): State<Services>, request: Request| {
         services.check_host(&request).map(|()| request)
     };
+    let to_ui = get(async || Redirect::temporary(ui::ROOT)).fallback(serve);
     axum::Router::new()
         .route(sse::PATH, get(sse::watch))
         .route(logs::PATH, get(logs::read))
+        .route(discovery::PATH, get(discovery::prometheus))
+        .route("/", to_ui.clone())
+        .route("/ui", to_ui)
+        .route(ui::ROOT, get(ui::file))
+        .route("/ui/{*file}", get(ui::file))
         .route_layer(map_request_with_state(services.clone(), check_host))
         .fallback(serve)
         .with_state(services)
@@ -100,7 +111,9 @@ async fn serve(State(services): State<Services>, request: Request) -> Response {
     if let Err(refused) = services.check_host(&request) {
         return refused.into_response();
     }
+    let origin = services.origins.allowed(&request);
     let served = match (Protocol::of(request.headers()), request.version()) {
+        _ if origin.is_some() && request.method() == Method::OPTIONS => Ok(origins::preflight()),
         // Calling the axum router directly avoids another box around the response body.
         (Protocol::Grpc, Version::HTTP_2) => {
             Ok(into_response(services.grpc.into_axum_router().oneshot(request).await))
@@ -112,7 +125,11 @@ async fn serve(State(services): State<Services>, request: Request) -> Response {
         (Protocol::GrpcWeb, _) => grpc_web(services.web, request).await,
         (Protocol::Connect, _) => connect::serve(services.grpc, request).await,
     };
-    served.unwrap_or_else(IntoResponse::into_response)
+    let mut response = served.unwrap_or_else(IntoResponse::into_response);
+    if let Some(origin) = origin {
+        response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    }
+    response
 }
 
 fn into_response(served: Result<impl IntoResponse, Infallible>) -> Response {

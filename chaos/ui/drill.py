@@ -1,0 +1,32 @@
+"""Uses the web UI in Chromium against a cluster made with `cluster init` and `cluster join`."""
+
+import argparse
+import time
+from pathlib import Path
+
+import failover
+import pages
+from browser import Tab, chromium, trust
+from cluster import temporary
+from workload import start_managers
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--quorate", type=Path, required=True)
+    parser.add_argument("--screenshots", type=Path, metavar="DIR", help="save each page in light, dark and narrow")
+    args = parser.parse_args()
+    with temporary(args.quorate) as cluster:
+        start_managers(cluster)
+        trust(cluster.home, cluster.home / "m1/tls/ca.pem")
+        with chromium(cluster.home) as browser:
+            tab = Tab(browser, args.screenshots)
+            for step in (*pages.STEPS, *failover.STEPS):
+                start = time.monotonic()
+                step(cluster, tab)
+                assert not tab.faults, tab.faults
+                print(f"✓ {step.__name__.replace('_', ' ')} ({time.monotonic() - start:.1f} s)", flush=True)
+
+
+if __name__ == "__main__":
+    main()

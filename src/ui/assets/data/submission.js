@@ -1,0 +1,86 @@
+// Turns a job file into plans, and applies exactly those plans.
+
+import { fullName, shortName } from "../lib/format.js";
+import { call, write } from "./api.js";
+import { ApiError } from "./transport.js";
+
+/** @typedef {{namespace: string, fileName: string, content: string, variables: string[]}} JobFile */
+/** @typedef {{spec: JobSpec, plan: Plan}} Planned */
+/** @typedef {{jobs?: Planned[], errors?: Problem[], warnings?: Problem[]}} Outcome */
+
+/** @param {Blob} file */
+function checkSize(file) {
+  if (file.size > 1 << 20)
+    throw new Error("The file is larger than 1 MiB: split it, or move data into the image or a volume.");
+}
+
+/** Decodes UTF-8 or UTF-16, as the command line does. @param {File} file */
+export async function readFile(file) {
+  checkSize(file);
+  const bytes = new Uint8Array(await file.arrayBuffer());
+  const encoding =
+    bytes[0] === 0xff || bytes[1] === 0 ? "utf-16le" : bytes[0] === 0xfe || bytes[0] === 0 ? "utf-16be" : "utf-8";
+  try {
+    return new TextDecoder(encoding, { fatal: true }).decode(bytes);
+  } catch (cause) {
+    throw new Error(`${file.name} is not valid text: save it as UTF-8.`, { cause });
+  }
+}
+
+/** Puts each job after its dependencies, so that it cannot start against their old versions. @param {JobSpec[]} specs */
+function inDependencyOrder(specs) {
+  const byName = new Map(specs.map((spec) => [fullName(spec), spec]));
+  /** @type {Set<JobSpec>} */
+  const ordered = new Set();
+  /** @type {(spec: JobSpec | undefined, path: JobSpec[]) => void} */
+  const visit = (spec, path) => {
+    if (!spec || ordered.has(spec)) return;
+    if (path.includes(spec))
+      throw new Error(`dependency cycle: ${[...path.slice(path.indexOf(spec)), spec].map(shortName).join(" → ")}`);
+    for (const { job } of spec.jobOptions?.dependsOn ?? [])
+      visit(byName.get(`${spec.namespace}/${job}`), [...path, spec]);
+    ordered.add(spec);
+  };
+  for (const spec of specs) visit(spec, []);
+  return ordered;
+}
+
+/** @param {JobFile} file @returns {Promise<Outcome>} */
+export async function planFile(file) {
+  checkSize(new Blob([file.content]));
+  const { jobs: specs = [], errors, warnings } = await call("JobFileService/ParseJobFile", file);
+  if (errors) return { errors };
+  const jobs = [];
+  for (const spec of inDependencyOrder(specs)) {
+    try {
+      jobs.push({ spec, plan: await call("JobService/PlanJob", { spec }) });
+    } catch (error) {
+      const violations = ApiError.from(error)
+        .violations.slice(0, 100)
+        .map((one) => ({ ...one, job: specs.indexOf(spec) }));
+      if (!violations.length) throw error;
+      return { errors: (await call("JobFileService/ParseJobFile", { ...file, violations })).errors };
+    }
+  }
+  return { jobs, warnings };
+}
+
+/** Checks every job before it writes the first, and returns the warnings. @param {Planned[]} jobs */
+export async function applyPlans(jobs) {
+  const [applied, warnings] = /** @type {string[][]} */ ([[], []]);
+  try {
+    for (const { spec, plan } of jobs.slice(1))
+      await call("JobService/ApplyJob", { spec, etag: plan.etag, validateOnly: true });
+    for (const { spec, plan } of jobs) {
+      warnings.push(...((await write("JobService/ApplyJob", { spec, etag: plan.etag })).warnings ?? []));
+      applied.push(shortName(spec));
+    }
+  } catch (cause) {
+    const error = ApiError.from(cause);
+    const why = ["ETAG_MISMATCH", "JOB_EXISTS"].includes(error.reason ?? "")
+      ? "A job or its image has changed since the plan. Plan again."
+      : error.message;
+    throw new Error(applied.length ? `Only ${applied.join(", ")} was applied. ${why}` : why, { cause });
+  }
+  return warnings;
+}

@@ -1,0 +1,49 @@
+// Values as text.
+
+/** An enum value without its two-word prefix: TASK_STATE_RUNNING is "running". @param {string} value */
+export const word = (value, prefix = 2) => value.split("_").slice(prefix).join(" ").toLowerCase();
+
+/** @param {number} n @param {string} noun */
+export const count = (n, noun) => `${n.toLocaleString("en")} ${noun}${n === 1 ? "" : "s"}`;
+
+/** @param {number} millis */
+export const cpu = (millis) =>
+  millis < 1000 ? `${Math.round(millis)}m` : count(Number((millis / 1000).toFixed(1)), "core");
+
+/** @param {number} size */
+export function bytes(size) {
+  const unit = Math.min(5, Math.floor(Math.log2(Math.max(1, size)) / 10));
+  return `${Number((size / 1024 ** unit).toFixed(1))} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][unit]}`;
+}
+
+/** "1.5 of 4 GiB": a shared unit appears once. @param {string} part @param {string} whole */
+export const share = (part, whole) => `${part.replace(` ${whole.split(" ")[1]}`, "")} of ${whole}`;
+
+/** @param {number} seconds */
+export function duration(seconds) {
+  for (const [unit, size] of Object.entries({ d: 86400, h: 3600, m: 60 })) {
+    if (seconds >= size) return `${Math.floor(seconds / size)}${unit}`;
+  }
+  return `${Math.max(0, Math.floor(seconds))}s`;
+}
+
+/** The local time of day. @param {string | number} time */
+export const clock = (time) => new Date(time).toTimeString().slice(0, 8);
+
+/** @param {Named} object */
+export const fullName = ({ namespace, name }) => `${namespace}/${name}`;
+
+/** @param {Named} object */
+export const shortName = (object) => (object.namespace === "default" ? object.name : fullName(object));
+
+/** @param {{namespace: string, job: string, slot?: number}} task */
+export const taskName = ({ namespace, job, slot = 0 }) => `${shortName({ namespace, name: job })}[${slot}]`;
+
+/** A command line that is safe to paste into a shell. @param {string[]} args */
+export const commandLine = (args) =>
+  ["quorate", ...args]
+    .map((arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", "'\\''")}'`))
+    .join(" ");
+
+/** Orders n2 before n10. */
+export const natural = new Intl.Collator("en", { numeric: true }).compare;

@@ -1,0 +1,137 @@
+// Quorum and capacity, and what is failing and why.
+
+import { ago, badge, card, cli, heading, href, jobLink, meter, muted, nodeLink } from "../components/basics.js";
+import { jobProgress, jobRows, noJobs, submitLink } from "../components/jobs.js";
+import { loaded } from "../components/states.js";
+import { table } from "../components/table.js";
+import { clusterState } from "../data/connection.js";
+import { managers } from "../data/managers.js";
+import { isActive, nodeStatus, severity } from "../data/status.js";
+import { listedNodes, objects } from "../data/store.js";
+import { sum } from "../lib/collections.js";
+import { h } from "../lib/dom.js";
+import { bytes, count, cpu, fullName, share } from "../lib/format.js";
+import { noNodes } from "./nodes.js";
+
+/** @type {(label: string, page: string, value: string, detail: string, bar: Child) => Child} */
+const tile = (label, page, value, detail, bar) =>
+  h("a.card.tile", { href: href(page) }, muted(label), h("strong", {}, value), bar, muted(detail));
+
+function quorumTile() {
+  const voters = managers().filter((manager) => manager.voter);
+  const up = voters.filter((manager) => manager.tone === "good").length;
+  const needed = Math.floor(voters.length / 2) + 1;
+  const requirement = `needs ${needed} of ${count(voters.length, "voter")}`;
+  if (clusterState() !== "live" || voters.some((manager) => manager.tone === "idle")) {
+    const value = { live: "Held", electing: "Electing", "no-quorum": "Lost", offline: "Unknown" }[clusterState()];
+    return tile("Quorum", "topology", value, requirement, meter(1, 1, value === "Lost" ? "bad" : "idle"));
+  }
+  return tile(
+    "Quorum",
+    "topology",
+    `${up} of ${voters.length}`,
+    up > needed ? `tolerates ${count(up - needed, "failure")}` : "tolerates no failure",
+    meter(up, voters.length, up < voters.length ? "warn" : "good"),
+  );
+}
+
+/** @type {<T>(label: string, page: string, items: T[] | undefined, isReady: (item: T) => unknown) => Child} */
+function readyTile(label, page, items, isReady) {
+  if (!items) return tile(label, page, "–", "", meter(0, 1, "idle"));
+  const ready = items.filter(isReady).length;
+  const missing = items.length - ready;
+  return tile(
+    label,
+    page,
+    items.length.toLocaleString("en"),
+    missing ? `${ready} ready, ${missing} not` : ready ? "all ready" : "none yet",
+    meter(ready, items.length, missing ? "warn" : "good"),
+  );
+}
+
+/** @param {string} label @param {keyof Resources} resource @param {(value: number) => string} format */
+function capacityTile(label, resource, format) {
+  const nodes = listedNodes().data?.filter((node) => node.status === "NODE_STATUS_READY" && node.eligible) ?? [];
+  const [used, total] = [
+    sum(nodes, (node) => node.reserved?.[resource]),
+    sum(nodes, (node) => node.allocatable?.[resource]),
+  ];
+  return tile(
+    label,
+    "nodes",
+    total ? `${Math.round((100 * used) / total)}%` : "–",
+    total ? share(format(used), format(total)) : "",
+    meter(used, total, used > 0.9 * total ? "warn" : "busy"),
+  );
+}
+
+/** @param {ReturnType<typeof jobRows>} jobs */
+function attention(jobs) {
+  const nodes = listedNodes().data ?? objects("node").data;
+  const problems = [
+    ...managers()
+      .filter((manager) => manager.tone === "bad")
+      .map((manager) => ({ ...manager, kind: "manager", link: h("a.name", { href: href("topology") }, manager.name) })),
+    ...(nodes ?? []).map((node) => ({ ...nodeStatus(node), kind: "node", name: node.name, link: nodeLink(node.name) })),
+    ...(jobs.data ?? []).map((row) => ({ ...row, kind: "job", name: fullName(row.job), link: jobLink(row.job) })),
+  ]
+    .filter((one) => severity(one) < 2)
+    .sort((a, b) => severity(a) - severity(b));
+  if (problems.length) {
+    return table(
+      "Problems",
+      problems,
+      [
+        ["What", (one) => h("span.nowrap", {}, one.link, " ", muted(one.kind))],
+        ["Status", badge],
+        ["Why", (one) => one.why],
+      ],
+      { key: (one) => `${one.kind} ${one.name}`, pageSize: 8 },
+    );
+  }
+  if (nodes?.length === 0) return noNodes();
+  return loaded(jobs, () =>
+    h(
+      "p.padded.wrap",
+      {},
+      clusterState() === "live"
+        ? [badge({ word: "all clear", tone: "good" }), "No manager, node or job is failing."]
+        : "Failures are not detected without a leader.",
+    ),
+  );
+}
+
+export function overviewPage() {
+  const jobs = jobRows();
+  const recent = loaded(jobs, (rows) =>
+    rows.length
+      ? table(
+          "Recent changes",
+          rows.toSorted((a, b) => Date.parse(b.job.updateTime) - Date.parse(a.job.updateTime)).slice(0, 6),
+          [
+            ["Job", ({ job }) => jobLink(job)],
+            ["Status", badge],
+            ["Tasks", jobProgress],
+            ["Version", ({ job }) => job.version],
+            ["By", ({ job }) => job.editedBy],
+            ["Changed", ({ job }) => ago(job.updateTime)],
+          ],
+          { key: ({ job }) => fullName(job) },
+        )
+      : noJobs(),
+  );
+  return [
+    heading("Overview", { tools: [cli("status"), submitLink()] }),
+    h(
+      "div.tiles",
+      {},
+      quorumTile(),
+      readyTile("Nodes", "nodes", objects("node").data, (node) => node.status === "NODE_STATUS_READY"),
+      readyTile("Tasks", "tasks", objects("task").data?.filter(isActive), (task) => task.ready && !task.nodeDown),
+      capacityTile("CPU reserved", "cpuMillis", cpu),
+      capacityTile("Memory reserved", "memoryBytes", bytes),
+    ),
+    card("Needs attention", attention(jobs)),
+    card("Recent changes", recent, h("a", { href: href("jobs") }, "All jobs")),
+  ];
+}

@@ -1,0 +1,49 @@
+// All tasks, and one task.
+
+import { taskActions } from "../actions/task.js";
+import { ago, card, cli, facts, heading, jobLink, nodeLink, notice } from "../components/basics.js";
+import { logs } from "../components/logs.js";
+import { loaded, notFound } from "../components/states.js";
+import { table } from "../components/table.js";
+import { taskEvents, taskTable } from "../components/tasks.js";
+import { usageCharts } from "../components/usage.js";
+import { isActive, taskReason, taskStatus } from "../data/status.js";
+import { objects } from "../data/store.js";
+import { taskName } from "../lib/format.js";
+
+export const tasksPage = () => [heading("Tasks", { tools: cli("ps") }), taskTable(objects("task"), () => true)];
+
+/** @param {string} namespace @param {string} id */
+export const taskPage = (namespace, id) =>
+  loaded(objects("task"), (tasks) => {
+    const task = tasks.find((one) => one.id === id && one.namespace === namespace);
+    if (!task) return notFound(`Task ${id}`);
+    const status = taskStatus(task);
+    return [
+      heading(taskName(task), { about: `Task ${id}`, status, tools: isActive(task) && taskActions(task) }),
+      taskReason(task) && notice(status.tone, taskReason(task)),
+      facts({
+        Job: jobLink({ namespace, name: task.job }),
+        Version: task.jobVersion,
+        Node: nodeLink(task.node),
+        Address: task.address,
+        Restarts: `${task.restarts ?? 0}`,
+        Created: ago(task.createTime),
+        Started: ago(task.runningSince),
+      }),
+      task.containers &&
+        card(
+          "Containers",
+          table("Containers", task.containers, [
+            ["Name", (one) => one.name],
+            ["Role", (one) => one.hook ?? "main"],
+            ["State", (one) => one.state],
+            ["Restarts", (one) => one.restarts ?? 0],
+            ["Reason", (one) => one.reason],
+          ]),
+        ),
+      task.node && isActive(task) && usageCharts(id, task.node, [task]),
+      task.node && logs({ task: id }, id, task.containers?.map((one) => one.name) ?? []),
+      taskEvents([task]),
+    ];
+  });

@@ -1,0 +1,222 @@
+// The parts of proto/quorate/api/v1 that the UI reads. JSON omits default values, and has 64-bit integers as strings.
+
+type Labels = Record<string, string>;
+interface Named {
+  namespace: string;
+  name: string;
+}
+interface Meta {
+  manager: string;
+  leader?: string;
+  term?: string;
+  appliedRevision?: string;
+}
+interface Resources {
+  cpuMillis?: string;
+  memoryBytes?: string;
+}
+interface JobSpec extends Named {
+  service?: { replicas?: number };
+  batch?: { completions?: number };
+  global?: object;
+  globalBatch?: object;
+  labels?: Labels;
+  containers: Record<string, { image?: string; command?: string[] }>;
+  jobOptions?: { stack?: string; dependsOn?: { job: string }[] };
+}
+interface Deployment {
+  version: number;
+  status: string;
+  updateTime: string;
+  previousVersion?: number;
+  reason?: string;
+  desired?: number;
+  healthy?: number;
+  failedTask?: string;
+  rollbackOf?: number;
+  automatic?: boolean;
+}
+interface Job extends Named {
+  version: number;
+  status: string;
+  spec: JobSpec;
+  etag: string;
+  updateTime: string;
+  editedBy?: string;
+  deployment?: Deployment;
+  settled?: boolean;
+  waitingFor?: string[];
+  counts: Partial<Record<"desired" | "ready" | "pending" | "succeeded" | "givenUp", number>>;
+}
+interface Task {
+  id: string;
+  namespace: string;
+  job: string;
+  jobVersion: number;
+  state: string;
+  desiredState: string;
+  createTime: string;
+  slot?: number;
+  node?: string;
+  reason?: string;
+  restarts?: number;
+  attempt?: number;
+  runningSince?: string;
+  address?: string;
+  nodeDown?: boolean;
+  runtimeDown?: boolean;
+  health?: string;
+  healthOutput?: string;
+  ready?: boolean;
+  placementFailure?: { summary: string };
+  events?: { kind: string; time: string; code?: number; detail?: string }[];
+  containers?: { name: string; hook?: string; state: string; restarts?: number; reason?: string }[];
+}
+interface ClusterNode {
+  name: string;
+  status: string;
+  reason?: string;
+  eligible?: boolean;
+  os: string;
+  arch: string;
+  agentVersion: string;
+  labels?: Labels;
+  runtimes?: Labels;
+  allocatable?: Resources;
+  reserved?: Resources;
+  tasks?: number;
+  conditions?: { message: string }[];
+  warnings?: string[];
+  drain?: { complete?: boolean; message?: string };
+}
+interface Member {
+  name: string;
+  apiAddress: string;
+  role: string;
+  leader?: boolean;
+  binaryVersion?: string;
+  matchedIndex?: string;
+  lastAnswer?: string;
+}
+interface FieldDiff {
+  path: string;
+  old?: string;
+  new?: string;
+  replacesTasks?: boolean;
+}
+interface Plan extends Partial<
+  Record<"creates" | "replaces" | "stops" | "keeps" | "unplaced" | "version" | "newVersion", number>
+> {
+  etag: string;
+  diff?: FieldDiff[];
+  nodes?: { node: string; placed?: number }[];
+  failures?: { summary: string }[];
+  warnings?: string[];
+}
+interface Problem {
+  line?: number;
+  column?: number;
+  rendered: string;
+}
+interface Service extends Named {
+  vip?: string;
+  networks?: { name: string }[];
+  endpoints?: { ready?: boolean }[];
+  ingress?: { port: number; container: number; count?: number; udp?: boolean }[];
+  routes?: { host?: string; path?: string; port: number; tlsSecret?: string; acme?: boolean }[];
+}
+interface Volume extends Named {
+  state: string;
+  sizeBytes?: string;
+  storageClass?: string;
+  driver?: string;
+  shared?: boolean;
+  node?: string;
+  message?: string;
+  jobs?: string[];
+}
+interface DataObject extends Named {
+  version: number;
+  createTime: string;
+  versions?: { jobs?: string[] }[];
+}
+interface AuditEvent {
+  sequence: string;
+  time: string;
+  user: string;
+  action: string;
+  result: string;
+  namespace?: string;
+  target?: string;
+  detail?: string;
+  message?: string;
+  source?: string;
+}
+interface Change {
+  kind: string;
+  job?: Job;
+  task?: Task;
+  node?: ClusterNode;
+}
+interface LogLine {
+  task: string;
+  slot?: number;
+  time: string;
+  stream: string;
+  data?: string;
+  cursor: string;
+}
+
+/** The response of each method, or a message of its stream. */
+interface Responses {
+  "AuditService/ListAuditEvents": { events?: AuditEvent[] };
+  "AuthService/WhoAmI": {
+    name: string;
+    credential: string;
+    rules?: { verbs: string[]; resources: string[]; namespaces?: string[] }[];
+  };
+  "ConfigService/ListConfigs": { configs?: DataObject[] };
+  "DeploymentService/ControlDeployment": object;
+  "JobFileService/ParseJobFile": { jobs?: JobSpec[]; errors?: Problem[]; warnings?: Problem[] };
+  "JobService/ApplyJob": { warnings?: string[] };
+  "JobService/DeleteJob": object;
+  "JobService/DiffJobVersions": { diff?: FieldDiff[] };
+  "JobService/GetJob": { job: Job };
+  "JobService/ListJobVersions": {
+    versions: {
+      version: number;
+      deployment?: Deployment;
+      image?: string;
+      createTime?: string;
+      createdBy?: string;
+      cause?: string;
+    }[];
+  };
+  "JobService/PlanJob": Plan;
+  "JobService/RestartJob": object;
+  "JobService/RevertJob": object;
+  "JobService/ScaleJob": object;
+  "NetworkService/ListServices": { services?: Service[] };
+  "NodeService/CordonNode": object;
+  "NodeService/DrainNode": object;
+  "NodeService/ListNodes": { nodes?: ClusterNode[] };
+  "NodeService/ListUsage": {
+    nodes?: { usage?: Resources & { time: string; tasks?: (Resources & { taskId?: string })[] } }[];
+  };
+  "NodeService/PlanDrain": {
+    tasks?: { namespace: string; job: string; slot?: number; action: string; detail?: string; targetNode?: string }[];
+  };
+  "RaftService/GetRaftStatus": { meta: Meta; members?: Member[]; divergences?: { manager: string }[] };
+  "RaftService/GetReplication": { meta: Meta; committedIndex?: string; members: Member[] };
+  "SecretService/ListSecrets": { secrets?: DataObject[] };
+  "TaskService/ReadLogs": {
+    lines?: LogLine[];
+    notices?: { task?: string; text?: string }[];
+    positions?: { task: string; cursor?: string }[];
+  };
+  "TaskService/RestartTask": object;
+  "TaskService/StopTask": object;
+  "VolumeService/ListVolumes": { volumes?: Volume[] };
+  "WatchService/Watch": { revision?: string; changes?: Change[]; partial?: boolean; bookmark?: boolean };
+}
+type Method = keyof Responses;

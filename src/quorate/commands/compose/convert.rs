@@ -46,7 +46,9 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConvertArgs) -> Res
     match global.output() {
         Output::Table | Output::Wide | Output::Yaml => print(project.to_yaml().trim_end())?,
         Output::Name => project.services.iter().try_for_each(|service| print(service.spec.name.as_str()))?,
-        Output::Json | Output::Jsonl | Output::Template(_) => return Printer::new(global).document(&document(&project)),
+        Output::Json | Output::Jsonl | Output::Template(_) => {
+            return Printer::new(global).document(&document(&project));
+        }
     }
     project::report(global, &project);
     if !global.quiet {

@@ -1,0 +1,252 @@
+//! The keys of a service that describe its container and need more than a copy.
+
+use std::path::Path;
+
+use quorate_model::Name;
+use quorate_model::container::STOP_SIGNALS;
+
+use super::{Context, Draft, copy, deploy, literal, swarm};
+use crate::Build;
+use crate::files::{is_url, join};
+use crate::tree::Node;
+
+pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: Name) {
+    let service = draft.service;
+    if let Some(policy) = service.get("pull_policy").filter(|policy| policy.text() != "build") {
+        let periodic =
+            matches!(policy.text(), "daily" | "weekly" | "refresh") || policy.text().starts_with("every_");
+        draft.job.set("imagePull.policy", if periodic { policy.with("always") } else { literal(policy) });
+    }
+    let Some(build) = service.get("build") else { return };
+    if !cx.files.enabled && service.get("image").is_some() {
+        return cx.report.unsupported(build, "nothing is built here, so the nodes pull the image");
+    }
+    let context = build.at("context");
+    if !is_url(context.text()) || !cx.files.enabled {
+        cx.files.require(Path::new(context.text()), context, cx.report);
+    }
+    let platforms = build.at("platforms");
+    if platforms.items().len() > 1 {
+        cx.report.unsupported(platforms, "the image is built for one platform only");
+    }
+    let platform =
+        service.get("platform").or(platforms.items().first().filter(|_| platforms.items().len() == 1));
+    draft.job.put_default("image", format!("{}-{}", cx.model.name, draft.name.to_ascii_lowercase()));
+    let text = |key: &str| build.get(key).map(|node| node.text().to_owned());
+    let job = cx.job_of(draft.name);
+    cx.project.builds.push(Build {
+        service: draft.name.to_owned(),
+        job,
+        container,
+        image: draft.job.at("image").text().to_owned(),
+        context: context.text().to_owned(),
+        dockerfile: text("dockerfile"),
+        dockerfile_inline: text("dockerfile_inline"),
+        args: build.at("args").pairs(),
+        target: text("target"),
+        labels: build.at("labels").pairs(),
+        network: text("network"),
+        platform: platform.map(|node| node.text().to_owned()),
+        cache_from: build.at("cache_from").strings(),
+        extra_hosts: build
+            .at("extra_hosts")
+            .items()
+            .iter()
+            .map(|host| host.text().replacen('=', ":", 1))
+            .collect(),
+        tags: build.at("tags").strings(),
+        shm_size: build.at("shm_size").int().and_then(|bytes| bytes.try_into().ok()),
+        no_cache: build.at("no_cache").is(true),
+        pull: build.at("pull").is(true),
+        origin: build.origin.clone(),
+    });
+}
+
+pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
+    let service = draft.service;
+    let entrypoint = service.at("entrypoint");
+    if entrypoint.is_list() && entrypoint.items().iter().all(Node::is_empty) {
+        draft.job.set("engine.noEntrypoint", entrypoint.with(true));
+    } else {
+        copy(service, &mut draft.job, &[("entrypoint", "command")]);
+    }
+    for (name, value) in service.at("environment").entries().filter(|(_, value)| !value.is_null()) {
+        let value = swarm::template(cx, draft, value);
+        *draft.job.slot("env").slot(name) = value;
+    }
+    if let Some(hostname) = service.get("hostname").map(|name| swarm::template(cx, draft, name)) {
+        draft.job.set("hostname", hostname);
+    }
+    copy(service, &mut draft.job, &[("labels", "containerLabels")]);
+    for (key, field) in [("pid", "pid"), ("ipc", "ipc"), ("userns_mode", "engine.userns")] {
+        match service.get(key) {
+            Some(mode) if mode.text().contains(':') || (key == "userns_mode" && mode.text() != "host") => {
+                cx.report.unsupported(mode, "the container gets the engine's default namespace");
+            }
+            _ => copy(service, &mut draft.job, &[(key, field)]),
+        }
+    }
+    security(cx, draft);
+    resources(draft);
+    devices(cx, draft);
+    health(cx, draft);
+    stop(cx, draft);
+}
+
+fn security(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
+    for option in draft.service.at("security_opt").items() {
+        let text = match option.text().split_once(['=', ':']) {
+            Some(("seccomp", file))
+                if !matches!(file, "unconfined" | "builtin") && !file.starts_with('{') =>
+            {
+                let Some(bytes) = cx.files.content(&join(&cx.model.directory, file), option, cx.report)
+                else {
+                    continue;
+                };
+                let profile = serde_json::from_slice::<serde_json::Value>(&bytes);
+                let profile =
+                    profile.map_err(|error| cx.report.error(option, format!("{file} is not JSON: {error}")));
+                let Ok(profile) = profile else { continue };
+                format!("seccomp={profile}")
+            }
+            _ => option.text().to_owned(),
+        };
+        draft.job.push("security.options", literal(&option.with(text)));
+    }
+}
+
+fn resources(Draft { service, job, .. }: &mut Draft<'_>) {
+    if let Some(quota) = service.at("cpu_quota").int().filter(|quota| *quota > 0) {
+        let period = service.at("cpu_period").int().filter(|period| *period > 0).unwrap_or(100_000);
+        job.set(
+            "resources.limit.cpu",
+            service.at("cpu_quota").with(format!("{}m", quota.saturating_mul(1000) / period)),
+        );
+    }
+    for (key, field) in [
+        ("cpus", "resources.limit.cpu"),
+        ("mem_limit", "resources.limit.memory"),
+        ("pids_limit", "resources.limit.pids"),
+        ("memswap_limit", "engine.memoryAndSwap"),
+        ("deploy.resources.limits.cpus", "resources.limit.cpu"),
+        ("deploy.resources.limits.memory", "resources.limit.memory"),
+        ("deploy.resources.limits.pids", "resources.limit.pids"),
+        ("deploy.resources.reservations.cpus", "resources.reserve.cpu"),
+        ("deploy.resources.reservations.memory", "resources.reserve.memory"),
+    ] {
+        let Some(node) = service.get(key) else { continue };
+        let value = match (node.int(), node.text().parse::<f64>()) {
+            // No limit.
+            (Some(-1 | 0), _) | (_, Ok(0.0)) => continue,
+            (Some(bytes), _) if key.contains("mem") && bytes % (1 << 20) == 0 => {
+                node.with(format!("{}MiB", bytes >> 20))
+            }
+            (_, Ok(cores)) if cores > 0.0 => node.with(format!("{}m", (cores * 1000.0).round().max(1.0))),
+            _ => literal(node),
+        };
+        job.set(field, value);
+    }
+    if service.at("memswap_limit").int() == Some(-1) {
+        job.put("engine.unlimitedSwap", true);
+    }
+}
+
+fn devices(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
+    for device in service.at("devices").items() {
+        let parts =
+            ["source", "target", "permissions"].into_iter().filter_map(|key| device.get(key)).map(Node::text);
+        if device.at("source").text().contains('=') {
+            let mut request = device.mapping();
+            request.put("driver", "cdi");
+            request.push("capabilities", device.with("cdi"));
+            request.push("ids", literal(device.at("source")));
+            job.push("engine.deviceRequests", request);
+        } else {
+            job.push("devices", literal(&device.with(parts.collect::<Vec<_>>().join(":"))));
+        }
+    }
+    for key in ["gpus", "deploy.resources.reservations.devices"] {
+        for device in service.at(key).items() {
+            let mut request = device.mapping();
+            let fields = [
+                ("capabilities", "capabilities"),
+                ("driver", "driver"),
+                ("device_ids", "ids"),
+                ("options", "options"),
+            ];
+            copy(device, &mut request, &fields);
+            match device.at("count").int() {
+                Some(0) if device.get("device_ids").is_none() => continue,
+                Some(count @ 1..) => request.put("count", count),
+                _ => {}
+            }
+            if key == "gpus" {
+                request.push("capabilities", device.with("gpu"));
+            }
+            if service.get("deploy.placement.constraints").is_none() {
+                cx.report.warn(
+                    device,
+                    "the scheduler does not know which nodes have the device: add a constraint",
+                );
+            }
+            job.push("engine.deviceRequests", request);
+        }
+    }
+}
+
+fn health(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
+    let Some(check) = service.get("healthcheck") else { return };
+    let (test, mut probe) = (check.at("test"), check.mapping());
+    let words = match test.items().split_first().map(|(kind, rest)| (kind.text(), rest)) {
+        _ if check.at("disable").is(true) => return job.put("health.ignoreImage", true),
+        Some(("NONE", _)) => return job.put("health.ignoreImage", true),
+        Some(("CMD", rest @ [_, ..])) => rest.to_vec(),
+        Some(("CMD-SHELL", rest @ [_, ..])) => [&[test.with("/bin/sh"), test.with("-c")][..], rest].concat(),
+        Some(_) => {
+            return cx.report.error(test, "expected [CMD, PROGRAM, …], [CMD-SHELL, COMMAND] or [NONE]");
+        }
+        None if check.entries().all(|(key, _)| key == "disable") => return,
+        None => {
+            return cx
+                .report
+                .unsupported(check, "the image's check keeps its own timings; repeat its test here");
+        }
+    };
+    probe.set("exec", literal(&test.with(words)));
+    copy(
+        check,
+        &mut probe,
+        &[("retries", "failures"), ("start_period", "startPeriod"), ("start_interval", "startInterval")],
+    );
+    for key in ["interval", "timeout"] {
+        // To the engine, zero means the default.
+        probe.set(
+            key,
+            check.get(key).filter(|time| time.text() != "0s").cloned().unwrap_or_else(|| check.with("30s")),
+        );
+    }
+    job.put("health.ignoreImage", true);
+    // Swarm replaces an unhealthy container, and Compose does not.
+    job.set(if deploy::follows_swarm(service) { "health.liveness" } else { "health.readiness" }, probe);
+}
+
+fn stop(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
+    if let Some(signal) = service.get("stop_signal") {
+        let name = format!("SIG{}", signal.text().to_ascii_uppercase().trim_start_matches("SIG"));
+        if STOP_SIGNALS.contains(&name.as_str()) || matches!(signal.text(), "1" | "2" | "3" | "9" | "15") {
+            job.set("stop.signal", signal.clone());
+        } else {
+            cx.report.unsupported(
+                signal,
+                format!("the image's signal is sent; use one of {}", STOP_SIGNALS.join(", ")),
+            );
+        }
+    }
+    if let Some((first, others)) = service.at("pre_stop").items().split_first() {
+        copy(first, job, &[("command", "stop.preStop.exec")]);
+        job.put("stop.preStop.timeout", "5m");
+        others.iter().for_each(|hook| {
+            cx.report.unsupported(hook, "only the first hook runs; combine them with sh -c")
+        });
+    }
+}

@@ -1,0 +1,157 @@
+//! Assembles and validates the job of each service.
+
+use std::collections::BTreeMap;
+
+use quorate_jobfile::document::{Format, Problems, Source};
+use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
+use quorate_model::{Name, RestartCondition};
+
+use super::{Context, Document, Draft, container, copy, data, deploy, mounts, networks, ports, traefik};
+use crate::keys::{KEYS, Support};
+use crate::load::merge;
+use crate::tree::Node;
+use crate::{SERVICE_LABEL, Service, names};
+
+/// The name of the container in a job file's single-container form.
+const MAIN: &str = "app";
+
+pub(super) fn all(cx: &mut Context<'_>) {
+    let model = cx.model;
+    let (mut jobs, mut guests) = (BTreeMap::new(), BTreeMap::<&str, Vec<&str>>::new());
+    for (name, service) in model.root.at("services").entries() {
+        let (host, job) = (cx.host_of(name), cx.job_of(name));
+        if host != name {
+            guests.entry(host).or_default().extend(model.is_selected(name).then_some(name));
+        } else if let Some(other) = jobs.insert(job.clone(), name) {
+            cx.report.error(
+                service,
+                format!("{other} also becomes the job {job}: rename one, or set x-quorate.name"),
+            );
+        } else if !model.is_selected(name) {
+            cx.project.inactive.push(job);
+        }
+    }
+    for name in &model.selected {
+        if cx.host_of(name) != name || cx.report.is_full() {
+            continue;
+        }
+        let mut draft = start(cx, name, names::slug(MAIN));
+        deploy::apply(cx, &mut draft);
+        networks::join(cx, &mut draft);
+        ports::apply(cx, &mut draft);
+        traefik::apply(cx, &mut draft);
+        for guest in guests.remove(name.as_str()).unwrap_or_default() {
+            add_sidecar(cx, &mut draft, guest);
+        }
+        finish(cx, draft);
+    }
+}
+
+/// A draft with everything that belongs to the container.
+fn start<'a>(cx: &mut Context<'a>, name: &'a str, container_name: Name) -> Draft<'a> {
+    let service = cx.model.find("services", name);
+    let mut draft = Draft { name, service, job: service.mapping() };
+    for key in KEYS.iter().filter(|key| key.support == Support::Field) {
+        copy(service, &mut draft.job, &[(key.in_service(), key.text)]);
+    }
+    container::image(cx, &mut draft, container_name);
+    container::apply(cx, &mut draft);
+    data::refer(cx, &mut draft);
+    mounts::apply(cx, &mut draft);
+    draft
+}
+
+fn add_sidecar<'a>(cx: &mut Context<'a>, host: &mut Draft<'a>, name: &'a str) {
+    let key = Some(names::slug(name))
+        .filter(|key| key.as_str() != MAIN && host.job.at("containers").entry(key.as_str()).is_none());
+    let key = key.unwrap_or_else(|| names::of_path(name));
+    let Draft { service, mut job, .. } = start(cx, name, key.clone());
+    let consequence = format!(
+        "the service becomes a sidecar of {0}: it starts before {0} and is restarted whenever it exits; its own deploy \
+         policies, ports and routes do not apply",
+        host.name
+    );
+    cx.report.unsupported(service.at("network_mode"), consequence);
+    deploy::dependencies(cx, host, service);
+    job.remove("service");
+    job.put("hook", "sidecar");
+    if let Some(volumes) = job.remove("volumes") {
+        merge::deep(host.job.slot("volumes"), volumes);
+    }
+    extend(cx, &mut job, service);
+    *host.job.slot("containers").slot(key.as_str()) = job;
+}
+
+/// Applies the `x-quorate` of `owner`. Mappings merge, null removes a field, and other values replace it.
+pub(super) fn extend(cx: &mut Context<'_>, target: &mut Node, owner: &Node) {
+    fn drop_nulls(node: &mut Node) {
+        node.retain(&|_, child| !child.is_null());
+        node.children_mut().into_iter().for_each(drop_nulls);
+    }
+    let Some(fields) = owner.get("x-quorate") else { return };
+    if !fields.is_map() {
+        cx.report.error(fields, "expected a mapping of fields; `quorate help spec` lists them");
+    } else if cx.report.afford(fields, fields.weight()) {
+        merge::deep(target, fields.clone());
+        drop_nulls(target);
+    }
+}
+
+fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>) {
+    let (model, job_name) = (cx.model, cx.job_of(name));
+    job.put("apiVersion", "quorate/v1");
+    job.put("name", job_name.as_str());
+    job.put("stack", cx.project.name.as_str());
+    if cx.project.namespace != Name::default_namespace() {
+        job.put("namespace", cx.project.namespace.as_str());
+    }
+    *job.slot("labels").slot(SERVICE_LABEL) = service.with(name);
+    extend(cx, &mut job, &model.root);
+    // Defaults for all services must not make the one-shot ones invalid.
+    if job.at("type").text().ends_with("batch") {
+        job.retain(&|key, _| !matches!(key, "update" | "migrate"));
+    }
+    extend(cx, &mut job, service);
+    for (key, expected) in [("stack", &cx.project.name), ("name", &job_name)] {
+        if job.at(key).text() != expected.as_str() {
+            return cx
+                .report
+                .error(job.entry(key).unwrap_or(service), format!("the job's {key} cannot be set to this"));
+        }
+    }
+    if job.get("image").is_none() && job.get("runtime").is_none() {
+        return cx.report.error(service, "the service needs an image or a build");
+    }
+    if let Some(mut containers) = job.remove("containers") {
+        let mut main = job.clone();
+        main.retain(&|key, _| is_container_field(key));
+        job.retain(&|key, _| !is_container_field(key));
+        merge::deep(&mut main, containers.remove(MAIN).unwrap_or_else(|| service.mapping()));
+        job.set("containers", containers);
+        *job.slot("containers").slot(MAIN) = main;
+    }
+    if cx.report.afford(service, job.weight()) {
+        validate(cx, name, &Document::new(&job));
+    }
+}
+
+fn validate(cx: &mut Context<'_>, name: &str, document: &Document) {
+    let source = Source { name: name.to_owned(), text: document.text.clone(), format: Format::Yaml };
+    let options = LoadOptions { namespace: Some(cx.project.namespace.clone()), ..LoadOptions::default() };
+    match load_sources([Ok(source)], &options) {
+        Ok(files) => cx.project.services.extend(files.jobs.into_iter().map(|loaded| Service {
+            name: name.to_owned(),
+            spec: loaded.spec.clone(),
+            may_exit: !loaded.spec.kind.is_batch() && loaded.spec.restart.condition != RestartCondition::Any,
+            document: document.clone(),
+            loaded,
+        })),
+        Err(Problems(problems)) => {
+            let moved = problems.iter().map(|problem| {
+                let message = problem.message.trim_start_matches("containers.app.");
+                document.origin(problem.line).problem(format!("in the job, {message}"))
+            });
+            cx.report.extend(Problems(moved.collect()));
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! All file access of this crate.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_jobfile::document::{Format, Source};
+use quorate_model::secret::MAX_VALUE_BYTES;
+
+use crate::report::Report;
+use crate::tree::Node;
+
+/// Limits of a directory that is sent to the nodes.
+const MAX_FILES: usize = 64;
+const MAX_DIRECTORY_BYTES: usize = 1 << 20;
+
+#[derive(Debug)]
+pub(crate) struct Files {
+    /// False for text from the network, which must not reach this machine's files.
+    pub(crate) enabled: bool,
+    pub(crate) allow_missing: bool,
+    pub(crate) working_directory: PathBuf,
+}
+
+/// A file with its metadata.
+pub(crate) struct LocalFile {
+    pub(crate) path: PathBuf,
+    pub(crate) content: Vec<u8>,
+    pub(crate) mode: u32,
+    pub(crate) owner: (u32, u32),
+}
+
+/// What the source of a bind mount holds.
+pub(crate) enum Found {
+    Nothing,
+    File(LocalFile),
+    Directory(Vec<LocalFile>),
+    /// It cannot be sent to the nodes, for this reason.
+    Unsuitable(String),
+}
+
+impl Files {
+    pub(crate) fn exists(&self, path: &Path) -> bool {
+        // Other errors are reported when the file is read.
+        self.enabled && path.try_exists().unwrap_or(true)
+    }
+
+    pub(crate) fn is_file(&self, path: &Path) -> bool {
+        self.enabled && path.is_file()
+    }
+
+    pub(crate) fn is_directory(&self, path: &Path) -> bool {
+        self.enabled && path.is_dir()
+    }
+
+    /// The path as messages show it.
+    pub(crate) fn show(&self, path: &Path) -> String {
+        let short = path.strip_prefix(&self.working_directory).ok().filter(|rest| rest.file_name().is_some());
+        short.unwrap_or(path).display().to_string()
+    }
+
+    /// Whether files can be read at all; an error if not.
+    pub(crate) fn available(&self, at: &Node, report: &mut Report) -> bool {
+        if !self.enabled {
+            report.error(at, "local files are not available here: deploy with `quorate compose up`");
+        }
+        self.enabled
+    }
+
+    /// Whether a path that deploying needs exists; an error or warning if not.
+    pub(crate) fn require(&self, path: &Path, at: &Node, report: &mut Report) -> bool {
+        if !self.available(at, report) || self.exists(path) {
+            return self.enabled;
+        }
+        let message = format!("{} does not exist: create it, or correct the path", self.show(path));
+        if self.allow_missing {
+            report.warn(at, message);
+        } else {
+            report.error(at, message);
+        }
+        false
+    }
+
+    /// Reads and decodes a text file that `at` refers to.
+    pub(crate) fn source(&self, path: &Path, at: &Node, report: &mut Report) -> Option<Arc<Source>> {
+        // The fixed cost bounds the number of files.
+        if !self.available(at, report) || !report.afford(at, 8 << 10) {
+            return None;
+        }
+        let name = self.show(path);
+        match Source::read(&path.to_string_lossy(), Some(Format::Yaml)) {
+            Ok(source) => {
+                return report.afford(at, source.text.len()).then(|| Arc::new(Source { name, ..source }));
+            }
+            Err(mut problems) if at.origin.at.is_none() => {
+                problems.0.iter_mut().for_each(|problem| problem.file.clone_from(&name));
+                report.extend(problems);
+            }
+            Err(problems) => {
+                problems.0.iter().for_each(|one| report.error(at, format!("{name}: {}", one.message)))
+            }
+        }
+        None
+    }
+
+    /// Reads the value of a secret or config.
+    pub(crate) fn content(&self, path: &Path, at: &Node, report: &mut Report) -> Option<Vec<u8>> {
+        if !self.require(path, at, report) {
+            return None;
+        }
+        let file =
+            read(path).map_err(|why| report.error(at, format!("cannot read {}: {why}", self.show(path))));
+        file.ok().map(|file| file.content).filter(|content| report.afford(at, content.len()))
+    }
+
+    pub(crate) fn inspect(&self, path: &Path) -> Found {
+        if !self.exists(path) {
+            return Found::Nothing;
+        }
+        let found =
+            if path.is_dir() { walk(path).map(Found::Directory) } else { read(path).map(Found::File) };
+        found.unwrap_or_else(|why| Found::Unsuitable(why.to_string()))
+    }
+}
+
+fn read(path: &Path) -> io::Result<LocalFile> {
+    let (metadata, mut content) = (fs::metadata(path)?, Vec::new());
+    // Opening a pipe could block.
+    if !metadata.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    File::open(path)?.take(MAX_VALUE_BYTES as u64 + 1).read_to_end(&mut content)?;
+    if content.len() > MAX_VALUE_BYTES {
+        return Err(io::Error::other(format!("a file may have at most {} KiB", MAX_VALUE_BYTES >> 10)));
+    }
+    Ok(LocalFile {
+        path: path.to_owned(),
+        content,
+        mode: metadata.mode() & 0o777,
+        owner: (metadata.uid(), metadata.gid()),
+    })
+}
+
+fn walk(root: &Path) -> io::Result<Vec<LocalFile>> {
+    let (mut files, mut pending, mut entries, mut bytes) = (Vec::new(), vec![root.to_owned()], 0, 0);
+    let real_root = root.canonicalize()?;
+    while let Some(directory) = pending.pop() {
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            // A bind mount would not expose what such a link points to.
+            if path.is_symlink() && !path.canonicalize().is_ok_and(|real| real.starts_with(&real_root)) {
+                return Err(io::Error::other("a symbolic link leaves the directory"));
+            }
+            if path.is_dir() {
+                pending.push(path);
+            } else {
+                let file = read(&path)?;
+                bytes += file.content.len();
+                files.push(file);
+            }
+            entries += 1;
+            if files.len() > MAX_FILES || entries > 4 * MAX_FILES || bytes > MAX_DIRECTORY_BYTES {
+                return Err(io::Error::other(format!(
+                    "a directory may have at most {MAX_FILES} files and 1 MiB"
+                )));
+            }
+        }
+    }
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(files)
+}
+
+/// Joins two paths and removes `.` and `..`, without file access.
+pub(crate) fn join(base: &Path, path: impl AsRef<Path>) -> PathBuf {
+    let mut out = PathBuf::new();
+    for part in base.join(path).components() {
+        match part {
+            Component::ParentDir => _ = out.pop(),
+            Component::CurDir => {}
+            other => out.push(other),
+        }
+    }
+    out
+}
+
+pub(crate) fn is_url(text: &str) -> bool {
+    text.contains("://") || text.starts_with("git@") || text.starts_with("github.com/")
+}

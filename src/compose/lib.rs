@@ -1,0 +1,140 @@
+//! Loads Compose and Swarm stack files, and converts them to jobs. See this crate's README.
+
+mod convert;
+mod files;
+mod keys;
+mod load;
+mod names;
+mod project;
+mod report;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use files::Files;
+use load::discover;
+pub use names::job_name;
+pub use project::{Build, Data, Network, Project, Service, Volume};
+use quorate_jobfile::document::{Format, Problem, Problems, Source};
+use quorate_model::Name;
+use report::Report;
+pub use report::{Diagnostic, Level};
+pub use tree::Origin;
+
+/// The job label that holds the service's name as written.
+pub const SERVICE_LABEL: &str = "quorate.service";
+const MAX_TEXT_BYTES: usize = 1 << 20;
+
+/// What the command line contributes to a project.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Files or directories in merge order; `-` is standard input. If empty, the files are found as Compose does.
+    pub files: Vec<String>,
+    /// Overrides the project's name.
+    pub project_name: Option<String>,
+    /// The base of relative paths. The default is the directory of the first file.
+    pub project_directory: Option<PathBuf>,
+    /// Files to read instead of `.env`.
+    pub env_files: Vec<String>,
+    /// The enabled profiles.
+    pub profiles: Vec<String>,
+    /// Selects only these services and their dependencies, unless it is empty.
+    pub services: Vec<String>,
+    /// The variables. This crate never reads the process's own.
+    pub environment: BTreeMap<String, String>,
+    /// The absolute base of the paths in these options.
+    pub working_directory: PathBuf,
+    /// The namespace of the stack.
+    pub namespace: Option<Name>,
+    /// Makes it a warning if a file is missing that only deploying needs.
+    pub allow_missing_files: bool,
+    /// Makes every unsupported key an error.
+    pub strict: bool,
+}
+
+impl Options {
+    fn access(&self, enabled: bool) -> Files {
+        let working_directory = if enabled { self.working_directory.clone() } else { "/".into() };
+        Files { enabled, allow_missing: self.allow_missing_files, working_directory }
+    }
+}
+
+/// Whether `text` is meant as a Compose file, and not as a job file.
+#[must_use]
+pub fn is_compose(text: &str) -> bool {
+    if !text.contains("services") && !text.contains("include") {
+        return false;
+    }
+    let Ok(source) = source("", text) else { return false };
+    let documents = load::yaml::parse(&source.into(), &mut Report::default());
+    let has = |key: &str| {
+        documents.iter().any(|root| root.entry(key).is_some())
+            || (documents.is_empty() && text.lines().any(|line| line.split(':').next() == Some(key)))
+    };
+    (has("services") || has("include")) && !has("apiVersion")
+}
+
+/// Loads and converts the project that `options` select.
+///
+/// # Errors
+/// What is wrong, with file and line.
+pub fn load(options: &Options) -> Result<Project, Problems> {
+    run(options, None, &options.access(true))
+}
+
+/// Like [`load()`], for a file that has been read already. Its paths start at the project or working directory.
+///
+/// # Errors
+/// As [`load()`].
+pub fn load_text(file_name: &str, text: &str, options: &Options) -> Result<Project, Problems> {
+    run(options, Some(source(file_name, text)?), &options.access(true))
+}
+
+/// Converts untrusted text without any file access.
+///
+/// # Errors
+/// As [`load()`], and every reference to a local file.
+pub fn load_isolated(file_name: &str, text: &str, options: &Options) -> Result<Project, Problems> {
+    run(options, Some(source(file_name, text)?), &options.access(false))
+}
+
+/// The project after interpolation and merging, in Compose's long syntax.
+///
+/// # Errors
+/// As [`load()`], without the errors of conversion.
+pub fn resolve(options: &Options) -> Result<serde_json::Value, Problems> {
+    Ok(load::model(options, None, &options.access(true), &mut Report::default())?.visible().to_json())
+}
+
+/// The name of the stack. It reads no file if the name is given, and interprets nothing but `name` otherwise.
+///
+/// # Errors
+/// There is no readable Compose file.
+pub fn stack_name(options: &Options) -> Result<Name, Problems> {
+    let given = options.project_name.as_ref().or(options.environment.get(discover::PROJECT_NAME));
+    Ok(names::slug(&match given.map(|name| names::project(name)).filter(|name| !name.is_empty()) {
+        Some(name) => name,
+        None => discover::input(options, None, &options.access(true), &mut Report::default())?.name,
+    }))
+}
+
+fn source(name: &str, text: &str) -> Result<Source, Problem> {
+    if text.len() > MAX_TEXT_BYTES {
+        return Err(Problem::of_file(name, "the file is larger than 1 MiB: split it"));
+    }
+    Ok(Source {
+        name: name.to_owned(),
+        text: text.trim_start_matches('\u{feff}').to_owned(),
+        format: Format::Yaml,
+    })
+}
+
+fn run(options: &Options, given: Option<Source>, files: &Files) -> Result<Project, Problems> {
+    let mut report = Report::default();
+    let model = load::model(options, given, files, &mut report)?;
+    let project = convert::project(&model, options, files, &mut report);
+    Ok(Project { diagnostics: report.finish(options.strict)?, ..project })
+}

@@ -1,0 +1,182 @@
+//! Finds a project's files, variables and name.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_jobfile::document::{Format, Problem, Problems, Source};
+
+use super::interpolate::{self, Environment};
+use super::{dotenv, scalar, yaml};
+use crate::files::{Files, join};
+use crate::report::Report;
+use crate::tree::{NULL, Node};
+use crate::{Options, names};
+
+const FILES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const OVERRIDES: [&str; 4] = [
+    "compose.override.yml",
+    "compose.override.yaml",
+    "docker-compose.override.yml",
+    "docker-compose.override.yaml",
+];
+pub(crate) const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
+
+/// A project's files, parsed but not interpreted.
+pub(crate) struct Input {
+    pub(crate) name: String,
+    pub(super) directory: PathBuf,
+    pub(super) environment: Environment,
+    pub(super) documents: Vec<Node>,
+}
+
+/// Reads the files that `options` select, or else the `given` text.
+pub(crate) fn input(
+    options: &Options,
+    given: Option<Source>,
+    files: &Files,
+    report: &mut Report,
+) -> Result<Input, Problems> {
+    let here = &files.working_directory;
+    let mut named = options.env_files.clone();
+    if named.is_empty() {
+        named = list(&options.environment, "COMPOSE_ENV_FILES", ",");
+    }
+    let env_files: Vec<Node> =
+        named.iter().map(|path| NULL.with(join(here, path).display().to_string())).collect();
+    let chosen = options.project_directory.as_ref().map(|path| join(here, path));
+    let (start, mut variables) = (chosen.as_ref().unwrap_or(here), options.environment.clone());
+    if files.enabled {
+        variables.entry("PWD".to_owned()).or_insert_with(|| here.display().to_string());
+    }
+    let mut paths = Vec::new();
+    if given.is_none() {
+        if options.files.is_empty() {
+            // This `.env` can set COMPOSE_FILE.
+            variables = environment(files, &variables, &env_files, start, report);
+        }
+        paths = select(options, &variables, start, files, report)?;
+    }
+    let first = paths.iter().flatten().next().and_then(|path| path.parent());
+    let directory = chosen.as_deref().or(first).unwrap_or(here).to_owned();
+    let mut variables = environment(files, &variables, &env_files, &directory, report);
+    let mut sources: Vec<Arc<Source>> = given.into_iter().map(Arc::new).collect();
+    for path in &paths {
+        match path {
+            Some(path) => sources.extend(files.source(path, &NULL, report)),
+            None => sources.extend(Source::read_all("-", Some(Format::Yaml))?.into_iter().map(Arc::new)),
+        }
+    }
+    let documents: Vec<Node> = sources.iter().flat_map(|source| yaml::parse(source, report)).collect();
+    let set = options
+        .project_name
+        .as_ref()
+        .or(variables.get(PROJECT_NAME))
+        .filter(|name| !name.is_empty())
+        .cloned();
+    let name = set.or_else(|| written_name(&documents, &variables, report));
+    let name = names::project(
+        &name.unwrap_or_else(|| directory.file_name().unwrap_or_default().display().to_string()),
+    );
+    report.check()?;
+    let file = sources.first().map_or("compose", |source| &source.name);
+    if documents.is_empty() {
+        return Err(Problem::of_file(file, "the file is empty: add services").into());
+    }
+    if name.is_empty() {
+        return Err(Problem::of_file(
+            file,
+            "the project needs a name with ASCII letters or digits: set a top-level `name: NAME`, or pass -p",
+        )
+        .into());
+    }
+    variables.insert(PROJECT_NAME.to_owned(), name.clone());
+    Ok(Input { name, directory, environment: variables, documents })
+}
+
+fn written_name(documents: &[Node], variables: &Environment, report: &mut Report) -> Option<String> {
+    let node = documents.iter().rev().find_map(|document| document.get("name"))?;
+    let name =
+        interpolate::text(&node.with(node.scalar().ok()?), &|name| variables.get(name).cloned(), report);
+    Some(name).filter(|name| !name.is_empty())
+}
+
+/// The items of a variable that holds a list.
+pub(super) fn list(variables: &Environment, name: &str, separator: &str) -> Vec<String> {
+    let items = variables.get(name).into_iter().flat_map(|value| value.split(separator));
+    items.map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+}
+
+/// The files in merge order. `None` is standard input.
+fn select(
+    options: &Options,
+    variables: &Environment,
+    start: &Path,
+    files: &Files,
+    report: &mut Report,
+) -> Result<Vec<Option<PathBuf>>, Problem> {
+    let none = |directory: &Path, scope: &str| {
+        let message = format!("no compose.yaml or docker-compose.yml in {scope}: name the file with -f");
+        Problem::of_file(&directory.display().to_string(), message)
+    };
+    let separator =
+        variables.get("COMPOSE_PATH_SEPARATOR").filter(|text| !text.is_empty()).map_or(":", String::as_str);
+    let named = if options.files.is_empty() {
+        list(variables, "COMPOSE_FILE", separator)
+    } else {
+        options.files.clone()
+    };
+    if named.is_empty() {
+        let found = start.ancestors().find_map(|directory| standard(directory, files, report));
+        return found.ok_or_else(|| none(start, "this directory or above it"));
+    }
+    let mut paths = Vec::new();
+    for name in named {
+        let path = join(&files.working_directory, &name);
+        if files.is_directory(&path) {
+            paths.extend(standard(&path, files, report).ok_or_else(|| none(&path, "this directory"))?);
+        } else {
+            paths.push((name != "-").then_some(path));
+        }
+    }
+    Ok(paths)
+}
+
+/// The Compose file of a directory, and its override file.
+fn standard(directory: &Path, files: &Files, report: &mut Report) -> Option<Vec<Option<PathBuf>>> {
+    let mut first = |names: [&str; 4]| {
+        let mut found = names.into_iter().map(|name| directory.join(name)).filter(|path| files.is_file(path));
+        let path = found.next()?;
+        for other in found {
+            report.warn(
+                &NULL,
+                format!("{} is ignored, because {} exists", files.show(&other), files.show(&path)),
+            );
+        }
+        Some(path)
+    };
+    Some([first(FILES)?].into_iter().chain(first(OVERRIDES)).map(Some).collect())
+}
+
+/// `outer`, with defaults from the `named` files or else from the `.env` of `directory`.
+pub(super) fn environment(
+    files: &Files,
+    outer: &Environment,
+    named: &[Node],
+    directory: &Path,
+    report: &mut Report,
+) -> Environment {
+    let disabled = outer
+        .get("COMPOSE_DISABLE_ENV_FILE")
+        .is_some_and(|text| text == "1" || scalar::flag(text) == Ok(true));
+    let standard =
+        Some(directory.join(".env")).filter(|path| named.is_empty() && !disabled && files.is_file(path));
+    let standard = standard.map(|path| NULL.with(path.display().to_string()));
+    let mut values = BTreeMap::new();
+    for path in named.iter().chain(&standard) {
+        if let Some(source) = files.source(Path::new(path.text()), path, report) {
+            dotenv::parse(&source, false, &|name| outer.get(name).cloned(), &mut values, report);
+        }
+    }
+    values.into_iter().map(|(name, node)| (name, node.text().to_owned())).chain(outer.clone()).collect()
+}

@@ -1,0 +1,108 @@
+//! Compose's variables. Unlike in job files, `$NAME` needs no braces and an unset variable is empty.
+
+use std::collections::BTreeMap;
+
+use crate::report::Report;
+use crate::tree::{Node, Value};
+
+const MAX_DEPTH: usize = 16;
+
+pub(crate) type Environment = BTreeMap<String, String>;
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Substitutes the variables in every value, but not in keys.
+pub(super) fn tree(node: &mut Node, environment: &Environment, report: &mut Report) {
+    if node.text().contains('$') {
+        node.relative = ["$PWD", "${PWD"].iter().any(|start| node.text().starts_with(start));
+        node.value = Value::Text(text(node, &|name| environment.get(name).cloned(), report));
+    }
+    for child in node.children_mut() {
+        tree(child, environment, report);
+    }
+}
+
+/// The text of `node` with its variables substituted.
+pub(super) fn text(node: &Node, lookup: Lookup<'_>, report: &mut Report) -> String {
+    let result = Expander { at: node, lookup, report }.expand(node.text(), 0);
+    result.map_err(|message| report.error(node, message)).unwrap_or_default()
+}
+
+struct Expander<'a> {
+    at: &'a Node,
+    lookup: Lookup<'a>,
+    report: &'a mut Report,
+}
+
+impl Expander<'_> {
+    fn expand(&mut self, mut rest: &str, depth: usize) -> Result<String, String> {
+        if depth > MAX_DEPTH {
+            return Err(format!("variables are nested more than {MAX_DEPTH} deep"));
+        }
+        let mut out = String::new();
+        while let Some((literal, after)) = rest.split_once('$').filter(|_| !self.report.is_full()) {
+            out += literal;
+            let (name, tail) = split_name(after);
+            if let Some(inner) = after.strip_prefix('{') {
+                let end = closing_brace(inner).ok_or("missing } after ${: write $${ for a literal ${")?;
+                out += &self.reference(&inner[..end], depth)?;
+                rest = &inner[end + 1..];
+            } else if name.is_empty() {
+                out.push('$');
+                rest = after.strip_prefix('$').unwrap_or(after);
+            } else {
+                out += &self.reference(name, depth)?;
+                rest = tail;
+            }
+        }
+        Ok(out + rest)
+    }
+
+    /// Expands `${body}`.
+    fn reference(&mut self, body: &str, depth: usize) -> Result<String, String> {
+        let (name, tail) = split_name(body);
+        let modifier = tail.strip_prefix(':').unwrap_or(tail);
+        if name.is_empty() || !(tail.is_empty() || modifier.starts_with(['-', '?', '+'])) {
+            return Err(format!(
+                "invalid variable ${{{body}}}: use ${{NAME}} or ${{NAME:-default}}, or $$ for a literal $"
+            ));
+        }
+        // With a colon, an empty value counts as unset.
+        let value = (self.lookup)(name).filter(|value| !(value.is_empty() && tail.starts_with(':')));
+        if !self.report.afford(self.at, value.as_ref().map_or(0, String::len)) {
+            return Ok(String::new());
+        }
+        match (modifier.split_at_checked(1), value) {
+            (Some(("-", word)), None) | (Some(("+", word)), Some(_)) => self.expand(word, depth + 1),
+            (Some(("?", "")), None) => {
+                Err(format!("variable {name} is required: set it in the environment or in .env"))
+            }
+            (Some(("?", why)), None) => {
+                Err(format!("variable {name} is required: {}", self.expand(why, depth + 1)?))
+            }
+            (None, None) => {
+                self.report.warn_once(self.at, format!("variable {name} is not set, so it is empty"));
+                Ok(String::new())
+            }
+            (_, value) => Ok(value.unwrap_or_default()),
+        }
+    }
+}
+
+fn split_name(text: &str) -> (&str, &str) {
+    let end = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
+    text.split_at(if text.starts_with(|c: char| c.is_ascii_digit()) { 0 } else { end })
+}
+
+/// Compose does not count the character after an opening brace, and takes the last `}` if none matches.
+fn closing_brace(text: &str) -> Option<usize> {
+    let (mut open, mut bytes) = (1, text.bytes().enumerate());
+    while let Some((at, byte)) = bytes.next() {
+        match byte {
+            b'}' if open == 1 => return Some(at),
+            b'}' => open -= 1,
+            b'{' => open += usize::from(bytes.next().is_some()),
+            _ => {}
+        }
+    }
+    text.rfind('}')
+}

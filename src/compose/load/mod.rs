@@ -1,0 +1,92 @@
+//! Loads a project as Compose does. The result corresponds to the output of `docker compose config`.
+
+mod assemble;
+mod canonical;
+mod defaults;
+pub(crate) mod discover;
+mod dotenv;
+mod interpolate;
+pub(crate) mod merge;
+pub(crate) mod scalar;
+mod select;
+mod short;
+pub(crate) mod yaml;
+
+use std::path::PathBuf;
+
+use quorate_jobfile::document::{Problems, Source};
+
+use crate::Options;
+use crate::files::Files;
+use crate::report::Report;
+use crate::tree::{NULL, Node};
+
+const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "configs"];
+const MAX_SERVICES: usize = 500;
+
+/// A loaded project.
+#[derive(Clone)]
+pub(crate) struct Model {
+    pub(crate) name: String,
+    pub(crate) directory: PathBuf,
+    /// All services, so that a job does not depend on the selection, and the resources of the selected ones.
+    pub(crate) root: Node,
+    /// Dependencies first.
+    pub(crate) selected: Vec<String>,
+}
+
+impl Model {
+    /// A service or resource, or null.
+    pub(crate) fn find(&self, kind: &str, name: &str) -> &Node {
+        self.root.at(kind).entry(name).unwrap_or(&NULL)
+    }
+
+    pub(crate) fn is_selected(&self, service: &str) -> bool {
+        self.selected.iter().any(|name| name == service)
+    }
+
+    /// The tree with only the selected services, and without the values of secrets.
+    pub(crate) fn visible(&self) -> Node {
+        let mut root = self.root.clone();
+        root.slot("services").retain(&|name, _| self.is_selected(name));
+        for secret in root.each_mut("secrets") {
+            secret.remove("content");
+        }
+        root.retain(&|key, value| key != "version" && !value.is_empty());
+        root
+    }
+}
+
+pub(crate) fn model(
+    options: &Options,
+    given: Option<Source>,
+    files: &Files,
+    report: &mut Report,
+) -> Result<Model, Problems> {
+    let discover::Input { name, directory, environment, documents } =
+        discover::input(options, given, files, report)?;
+    let mut root = assemble::Assembler::new(files, &environment, report).project(documents, &directory);
+    report.check()?;
+    match root.at("services").entries().count() {
+        0 => report.error(&root, "the project has no services"),
+        1..=MAX_SERVICES => defaults::complete(&mut root, &name),
+        count => {
+            report.error(root.at("services"), format!("too many services: {count}, at most {MAX_SERVICES}"))
+        }
+    }
+    report.check()?;
+    let mut profiles = options.profiles.clone();
+    if profiles.is_empty() {
+        profiles = discover::list(&environment, "COMPOSE_PROFILES", ",");
+    }
+    let selected = select::services(root.at("services"), &options.services, profiles, report);
+    if selected.is_empty() && options.services.is_empty() {
+        report.error(root.at("services"), "every service has a profile: enable one with --profile");
+    }
+    select::resources(&mut root, &selected, report);
+    for name in &selected {
+        defaults::read_files(root.slot("services").slot(name), &environment, files, report);
+    }
+    report.check()?;
+    Ok(Model { name, directory, root, selected })
+}

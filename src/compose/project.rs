@@ -1,0 +1,181 @@
+//! A converted project.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use quorate_jobfile::Loaded;
+use quorate_jobfile::document::Problem;
+use quorate_model::secret::DataKind;
+use quorate_model::{JobSpec, Name};
+
+use crate::convert::Document;
+use crate::{Diagnostic, Level, Origin};
+
+/// The jobs of a Compose project and the resources that they use.
+#[derive(Clone, Debug)]
+pub struct Project {
+    /// The stack's name.
+    pub name: Name,
+    /// The namespace of everything in it.
+    pub namespace: Name,
+    /// The selected services, dependencies first.
+    pub services: Vec<Service>,
+    /// The jobs of services that are in the files but not selected. They are not orphans.
+    pub inactive: Vec<Name>,
+    /// The networks in use.
+    pub networks: Vec<Network>,
+    /// The volumes in use. The jobs declare them too.
+    pub volumes: Vec<Volume>,
+    /// The secrets and configs in use, including the files of relative bind mounts.
+    pub data: Vec<Data>,
+    /// The images to build.
+    pub builds: Vec<Build>,
+    /// What the user should know, in source order.
+    pub diagnostics: Vec<Diagnostic>,
+}
+
+impl Project {
+    /// The jobs as a job file, after a comment that lists what they need.
+    #[must_use]
+    pub fn to_yaml(&self) -> String {
+        let networks = self.networks.iter().map(|network| format!("network {}", network.name));
+        let data = self.data.iter().map(|data| format!("{} {}", data.kind, data.name));
+        let images = self.builds.iter().map(|build| format!("image {}", build.image.escape_debug()));
+        let needs: Vec<String> =
+            networks.chain(data).chain(images).map(|need| format!("# Needs {need}\n")).collect();
+        let jobs: Vec<&str> = self.services.iter().map(|service| service.document.text.as_str()).collect();
+        needs.concat() + &jobs.join("---\n")
+    }
+
+    /// One line with the counts of services and diagnostics.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let count = |level| self.diagnostics.iter().filter(|one| one.level == level).count();
+        let parts = [
+            (self.services.len(), "service"),
+            (count(Level::Warning), "warning"),
+            (count(Level::Unsupported), "unsupported key"),
+        ];
+        parts
+            .map(|(number, noun)| format!("{number} {noun}{}", if number == 1 { "" } else { "s" }))
+            .join(", ")
+    }
+}
+
+/// A service and its job.
+#[derive(Clone, Debug)]
+pub struct Service {
+    /// The name as written.
+    pub name: String,
+    /// The valid, normalized job.
+    pub spec: JobSpec,
+    /// Whether it is not a batch, yet may exit with 0 and stay stopped.
+    pub may_exit: bool,
+    pub(crate) document: Document,
+    pub(crate) loaded: Loaded,
+}
+
+impl Service {
+    /// Positions an error about the job's field `path` at the Compose key that set it.
+    #[must_use]
+    pub fn problem(&self, path: &str, message: &str) -> Problem {
+        self.document.origin(self.loaded.problem(path, "").line).problem(message)
+    }
+}
+
+/// A network that a service joins.
+#[derive(Clone, Debug)]
+pub struct Network {
+    /// Its name in the namespace.
+    pub name: Name,
+    /// Whether it must exist already.
+    pub external: bool,
+    /// Whether it has no route out of the cluster.
+    pub internal: bool,
+    /// Whether its traffic between nodes must be encrypted.
+    pub encrypted: bool,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Where it is declared.
+    pub origin: Origin,
+}
+
+/// A volume that a service mounts.
+#[derive(Clone, Debug)]
+pub struct Volume {
+    /// The `source` in the jobs.
+    pub name: String,
+    /// Whether it must exist already.
+    pub external: bool,
+    /// Whether it is a cluster volume, and not a volume of each node's engine.
+    pub managed: bool,
+    /// Where it is declared.
+    pub origin: Origin,
+}
+
+/// A secret or config. Its name does not depend on its content.
+#[derive(Clone)]
+pub struct Data {
+    /// Secret or config.
+    pub kind: DataKind,
+    /// Its name in the namespace.
+    pub name: String,
+    /// `None` if it is external, or if its file is missing and that is allowed.
+    pub content: Option<Vec<u8>>,
+    /// Whether it must exist already.
+    pub external: bool,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Where it is declared.
+    pub origin: Origin,
+}
+
+impl fmt::Debug for Data {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, name, external, labels, .. } = self;
+        write!(f, "{kind} {name} (external: {external}, labels: {labels:?})")
+    }
+}
+
+/// An image to build.
+#[derive(Clone, Debug)]
+pub struct Build {
+    /// The service's name as written.
+    pub service: String,
+    /// The job that runs the image.
+    pub job: Name,
+    /// The container of that job.
+    pub container: Name,
+    /// The tag, which is also the image in the job.
+    pub image: String,
+    /// An absolute path or a URL.
+    pub context: String,
+    /// Relative to the context, or absolute.
+    pub dockerfile: Option<String>,
+    /// The text of the Dockerfile.
+    pub dockerfile_inline: Option<String>,
+    /// Build arguments.
+    pub args: BTreeMap<String, String>,
+    /// The stage to build.
+    pub target: Option<String>,
+    /// Labels of the image.
+    pub labels: BTreeMap<String, String>,
+    /// The network of `RUN` instructions.
+    pub network: Option<String>,
+    /// The platform to build for.
+    pub platform: Option<String>,
+    /// Cache sources.
+    pub cache_from: Vec<String>,
+    /// Entries of `/etc/hosts`, as `HOST:ADDRESS`.
+    pub extra_hosts: Vec<String>,
+    /// Further tags.
+    pub tags: Vec<String>,
+    /// The size of `/dev/shm` in bytes.
+    pub shm_size: Option<u64>,
+    /// Whether to ignore the cache.
+    pub no_cache: bool,
+    /// Whether to pull base images that are present.
+    pub pull: bool,
+    /// Where it is declared.
+    pub origin: Origin,
+}

@@ -1,0 +1,2 @@
+services:
+  cache: {image: cache, volumes: ["./cache:/data"]}

@@ -86,6 +86,7 @@ impl Monitor {
                 timeout: check.timeout,
                 failures: u32::MAX,
                 start_period: Duration::ZERO,
+                start_interval: None,
             };
             (Role::Image, timing, probe)
         });

@@ -21,6 +21,8 @@ pub enum Attribute {
     Arch,
     /// `node.role`: `manager` or `agent`
     Role,
+    /// `node.hostname`
+    Hostname,
     /// `node.labels.KEY`
     Label(String),
 }
@@ -88,14 +90,7 @@ impl Constraint {
     /// Whether `node` meets the condition.
     #[must_use]
     pub fn holds(&self, node: &Node) -> bool {
-        let facts = &node.facts;
-        let actual = match &self.attribute {
-            Attribute::Name => Some(node.name.as_str()),
-            Attribute::Os => Some(facts.os.as_str()),
-            Attribute::Arch => Some(facts.arch.as_str()),
-            Attribute::Role => Some(if node.manager { "manager" } else { "agent" }),
-            Attribute::Label(key) => node.label(key),
-        };
+        let actual = self.attribute.of(node);
         match self.operator {
             Operator::Equal => actual == Some(self.value.as_str()),
             Operator::NotEqual => actual != Some(self.value.as_str()),
@@ -104,17 +99,31 @@ impl Constraint {
 }
 
 impl Attribute {
-    fn parse(text: &str) -> Result<Self, String> {
+    /// Its value on `node`; `None` for a label that the node lacks.
+    #[must_use]
+    pub fn of<'a>(&self, node: &'a Node) -> Option<&'a str> {
+        match self {
+            Self::Name => Some(node.name.as_str()),
+            Self::Os => Some(&node.facts.os),
+            Self::Arch => Some(&node.facts.arch),
+            Self::Role => Some(if node.manager { "manager" } else { "agent" }),
+            Self::Hostname => Some(&node.facts.hostname),
+            Self::Label(key) => node.label(key),
+        }
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         match text {
             "node.name" => return Ok(Self::Name),
             "node.os" => return Ok(Self::Os),
             "node.arch" => return Ok(Self::Arch),
             "node.role" => return Ok(Self::Role),
+            "node.hostname" => return Ok(Self::Hostname),
             _ => {}
         }
         let Some(key) = text.strip_prefix("node.labels.") else {
             return Err(format!(
-                "unknown attribute {text:?}: expected node.name, node.role, node.os, node.arch or node.labels.KEY"
+                "unknown attribute {text:?}: expected node.name, node.hostname, node.role, node.os, node.arch or node.labels.KEY"
             ));
         };
         let legal = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
@@ -145,6 +154,7 @@ impl fmt::Display for Attribute {
             Self::Os => f.write_str("node.os"),
             Self::Arch => f.write_str("node.arch"),
             Self::Role => f.write_str("node.role"),
+            Self::Hostname => f.write_str("node.hostname"),
             Self::Label(key) => write!(f, "node.labels.{key}"),
         }
     }

@@ -43,6 +43,8 @@ pub struct Timing {
     pub failures: u32,
     /// How long after the start failures do not count.
     pub start_period: Duration,
+    /// The time between attempts during the start period, if the job sets it.
+    pub start_interval: Option<Duration>,
 }
 
 impl From<&Probe> for Timing {
@@ -52,6 +54,7 @@ impl From<&Probe> for Timing {
             timeout: format::duration(&probe.timeout).unwrap_or(Duration::from_secs(2)),
             failures: if probe.failures == 0 { 3 } else { probe.failures },
             start_period: format::duration(&probe.start_period).unwrap_or_default(),
+            start_interval: format::duration(&probe.start_interval),
         }
     }
 }

@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use crate::{ContainerSpec, InvalidList, JobVersion, Name, NodeFacts, Port, Slot, TaskId, options};
 
 /// The runtime variables, for messages and documentation.
-pub const VARIABLES: [&str; 11] = [
+pub const VARIABLES: [&str; 12] = [
     "job.name",
     "job.namespace",
     "job.version",
     "task.id",
     "task.slot",
+    "task.number",
     "node.name",
     "node.hostname",
     "node.os",
@@ -56,6 +57,7 @@ impl Context<'_> {
             "job.version" => self.version.0.to_string(),
             "task.id" => self.task.to_string(),
             "task.slot" => self.slot.0.to_string(),
+            "task.number" => (u64::from(self.slot.0) + 1).to_string(),
             "node.name" => self.node.to_string(),
             "node.hostname" => self.facts.hostname.clone(),
             "node.os" => self.facts.os.clone(),
@@ -65,14 +67,14 @@ impl Context<'_> {
     }
 }
 
-/// `port.NAME` is the published port, or else the container port. Any other name is an error.
+/// `port.NAME` is the port published on the task's own node, or else the container port. Any other name is an error.
 fn port_value(ports: &BTreeMap<Name, Port>, variable: &str) -> Result<String, String> {
     let Some(name) = variable.strip_prefix("port.") else {
         return Err(format!("unknown runtime variable ${{{variable}}}: use one of {}", VARIABLES.join(", ")));
     };
     let port = name.parse::<Name>().ok().and_then(|name| ports.get(&name));
     let port = port.ok_or_else(|| format!("the job has no port {name:?}: add it under ports"))?;
-    Ok(port.host.unwrap_or(port.container).to_string())
+    Ok(port.host.filter(|_| !port.is_ingress()).unwrap_or(port.container).to_string())
 }
 
 fn is_name_char(c: char) -> bool {
@@ -155,6 +157,16 @@ pub fn expand(container: &ContainerSpec, context: &Context<'_>) -> Result<Contai
     expand_with(container, |variable| context.value(variable))
 }
 
+/// The host name that the container gets, if it sets one and its variables have values.
+#[must_use]
+pub fn hostname(container: &ContainerSpec, context: &Context<'_>) -> Option<String> {
+    let name = Some(&container.options.hostname).filter(|name| !name.is_empty())?;
+    if container.options.expand_variables {
+        return substitute(name, |variable| context.value(variable)).ok();
+    }
+    Some(name.clone())
+}
+
 /// Checks that the container uses only variables that exist.
 pub(crate) fn check(container: &ContainerSpec, ports: &BTreeMap<Name, Port>) -> Result<(), InvalidList> {
     let placeholder = |variable: &str| {
@@ -202,7 +214,7 @@ mod tests {
     #[test]
     fn every_documented_variable_has_a_value() {
         let all = VARIABLES.map(|name| format!("${{{name}}}")).join(" ").replace("NAME", "http");
-        assert_eq!(expanded(&all, true).unwrap(), "web shop 3 t7 2 n1 box linux arm ${task.id} 8080");
+        assert_eq!(expanded(&all, true).unwrap(), "web shop 3 t7 2 3 n1 box linux arm ${task.id} 8080");
     }
 
     #[test]

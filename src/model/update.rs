@@ -117,6 +117,35 @@ impl JobSpec {
         }
     }
 
+    /// The `update` section with the overrides of `update.rollback`.
+    #[must_use]
+    pub fn rollback_policy(&self) -> UpdatePolicy {
+        let update = self.update_policy();
+        let Some(rollback) = self.job_options.update.as_ref().and_then(|update| update.rollback.as_ref())
+        else {
+            return update;
+        };
+        let min_healthy = read(&rollback.min_healthy, duration);
+        UpdatePolicy {
+            parallelism: read(&rollback.parallelism, amount).unwrap_or(update.parallelism),
+            start_first: if rollback.order.is_empty() {
+                update.start_first
+            } else {
+                rollback.order == "start-first"
+            },
+            delay: read(&rollback.delay, duration).unwrap_or(update.delay),
+            min_healthy: min_healthy.or(update.min_healthy),
+            progress_deadline: update.progress_deadline + min_healthy.unwrap_or_default(),
+            max_failure_ratio: read(&rollback.max_failure_ratio, ratio).unwrap_or(update.max_failure_ratio),
+            on_failure: match rollback.on_failure.as_str() {
+                "pause" => OnFailure::Pause,
+                "continue" => OnFailure::Continue,
+                _ => update.on_failure,
+            },
+            ..update
+        }
+    }
+
     /// The `migrate` section.
     #[must_use]
     pub fn migrate_policy(&self) -> MigratePolicy {
@@ -150,12 +179,12 @@ impl JobSpec {
     /// Whether a named volume keeps data on the node. Other drivers and network file systems do not.
     #[must_use]
     pub fn has_local_volume(&self) -> bool {
-        self.volumes.values().any(|volume| {
-            let Volume::Named { options, .. } = volume else { return false };
-            let kind = options.driver_options.get("type").map(String::as_str);
-            matches!(options.driver.as_str(), "" | "local")
-                && !matches!(kind, Some("nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "tmpfs"))
-        })
+        if self.mount_options().any(|options| options.holds_data) {
+            return true;
+        }
+        self.volumes
+            .values()
+            .any(|volume| matches!(volume, Volume::Named { options, .. } if options.is_local()))
     }
 
     /// Whether a task may start away from its volume's data.
@@ -217,7 +246,17 @@ fn check_update(spec: &JobSpec, out: &mut InvalidList) {
     if policy.progress_deadline <= policy.min_healthy.unwrap_or(MIN_HEALTHY) {
         out.push("update.progressDeadline", "must be longer than update.minHealthy, which defaults to 10s");
     }
-    let Some(path) = policy.overlap_field() else { return };
+    let rollback = spec.rollback_policy();
+    if rollback.parallelism == Amount::Count(0) && policy.parallelism != Amount::Count(0) {
+        out.push(
+            "update.rollback.parallelism",
+            "must be at least 1: use all to roll back every replica at once",
+        );
+    }
+    let Some(path) = policy.overlap_field().or(rollback.start_first.then_some("update.rollback.order"))
+    else {
+        return;
+    };
     let obstacle = if spec.single_instance() {
         "onNodeLoss.singleInstance forbids that".to_owned()
     } else if let Some((port, _)) = spec.host_ports().next().filter(|_| spec.stays_on_node()) {

@@ -75,7 +75,11 @@ impl Tracker {
         let pause = match self.counted_at {
             None => Duration::ZERO,
             Some(_) if self.has_passed => self.timing.interval,
-            Some(at) => (age / 10).min((at + self.timing.interval).saturating_sub(age)).max(MIN_PAUSE),
+            Some(at) => {
+                let adaptive = (age / 10).min((at + self.timing.interval).saturating_sub(age));
+                let fixed = self.timing.start_interval.filter(|_| age < self.timing.start_period);
+                fixed.unwrap_or(adaptive).max(MIN_PAUSE)
+            }
         };
         (!self.finished).then_some(pause)
     }
@@ -159,6 +163,17 @@ mod tests {
             out.extend((after != before).then_some((age.as_secs(), after.state, after.fatal)));
         }
         out
+    }
+
+    #[test]
+    fn the_start_interval_applies_during_the_start_period() {
+        let probe = Probe { start_period: "5s".into(), start_interval: "2s".into(), ..Probe::default() };
+        let mut tracker = Tracker::new(Role::Readiness, Timing::from(&probe), None);
+        tracker.record(None, Duration::ZERO);
+        assert_eq!(
+            [4, 6].map(|age| tracker.pause(Duration::from_secs(age)).unwrap().as_millis()),
+            [2000, 600]
+        );
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(view: &'a State, tick: &Tick<'_>, job: &'a Job, spec: &'a JobSpec) -> Self {
-        let (now, update, takeover) = (tick.moment(view), spec.update_policy(), tick.takeover);
+        let (now, update, takeover) = (tick.moment(view), view.update_policy(job, spec), tick.takeover);
         let deployment = view.deployment(job).filter(|deployment| deployment.is_open());
         let default = if deployment.is_some_and(|d| d.initial) { Duration::ZERO } else { MIN_HEALTHY };
         let reconnected = takeover.at.saturating_add(view.settings().node_lease);

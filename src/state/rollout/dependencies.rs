@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_model::{Invalid, Job, JobSpec, JobStatus, Name, TaskState, options::Dependency};
+use quorate_model::{Invalid, Job, JobSpec, JobStatus, Name, Task, TaskState, options::Dependency};
 
 use crate::{Rejection, State};
 
@@ -58,8 +58,15 @@ impl State {
     /// Whether a job has replicas, and all of them are available at its newest version.
     fn is_up(&self, job: &Job, checks: bool) -> bool {
         let desired = self.desired_count(job).max(1) as usize;
-        self.count_slots(job, desired, |t| job.is_current(t.version) && self.is_available(t, checks))
-            == desired
+        // A service that is not restarted after a clean exit has run, however briefly.
+        let ran = |t: &Task| {
+            !checks
+                && t.status.state == TaskState::Complete
+                && job.spec().is_some_and(|spec| !spec.kind.is_batch() && !spec.restart.covers(false))
+        };
+        self.count_slots(job, desired, |t| {
+            job.is_current(t.version) && (self.is_available(t, checks) || ran(t))
+        }) == desired
     }
 
     /// Refuses dependencies that can never be met. A job that does not exist yet is allowed.

@@ -45,6 +45,16 @@ impl State {
     pub fn deployment(&self, job: &Job) -> Option<&Deployment> {
         records(self, job).next_back()?.downcast()
     }
+
+    /// The policy for replacing the job's tasks with those of `spec`, which differs during a rollback.
+    #[must_use]
+    pub fn update_policy(&self, job: &Job, spec: &JobSpec) -> quorate_model::update::UpdatePolicy {
+        let differs = spec.job_options.update.as_ref().is_some_and(|update| update.rollback.is_some());
+        if differs && self.deployment(job).is_some_and(|latest| latest.rollback_of != 0) {
+            return spec.rollback_policy();
+        }
+        spec.update_policy()
+    }
 }
 
 fn records<'a>(state: &'a State, job: &Job) -> impl DoubleEndedIterator<Item = &'a Stored> + use<'a> {
@@ -217,6 +227,10 @@ fn rollback_spec(state: &State, job: &Job, deployment: &Deployment) -> Result<Ar
             deployment.from_version
         ),
     })?;
+    crate::network::service::check(state, target).map_err(|rejection| match rejection {
+        Rejection::JobInvalid(problems) => problems.0.first().map(ToString::to_string).unwrap_or_default(),
+        other => other.to_string(),
+    })?;
     // Scaling during or after the deployment was not part of it.
     let scaled = job.specs.get(&JobVersion(deployment.version)).is_none_or(|spec| spec.kind != newest.kind);
     Ok(if scaled {
@@ -235,7 +249,7 @@ fn roll_back(tx: &mut Transaction<'_>, job: &Job, deployment: Deployment, spec: 
 /// Records the leader's assessment, and promotes or rolls back if the job asks for that.
 pub(super) fn assess(tx: &mut Transaction<'_>, assessment: &RolloutAssessment) -> Result<Receipt, Rejection> {
     let job = job_as_seen(tx.state, assessment.job, assessment.seen)?;
-    let policy = job.spec().ok_or_else(stale_plan)?.update_policy();
+    let policy = tx.state.update_policy(&job, job.spec().ok_or_else(stale_plan)?);
     let mut deployment = tx.state.deployment(&job).filter(|d| d.is_open()).cloned().ok_or_else(stale_plan)?;
     let (now, progress) = (tx.state.now().as_millis(), assessment.progress.clone().unwrap_or_default());
     let (desired, failed) = (progress.desired, progress.failed);
@@ -280,5 +294,8 @@ pub(super) fn assess(tx: &mut Transaction<'_>, assessment: &RolloutAssessment) -
         _ => return Err(stale_plan()),
     }
     write(tx, deployment, status);
+    if status == Status::Successful {
+        crate::network::service::sync(tx, &job);
+    }
     Ok(Receipt::Done)
 }

@@ -47,6 +47,9 @@ impl State {
             && now.since(node.status_since) >= COLLECT_AFTER
             && self.active_task_count(node.id) == 0
             && !self.tasks_on(node.id).any(has_volume)
+            && self
+                .list::<crate::pb::VolumeRecord>("")
+                .all(|volume| volume.home() != Some(node.name.as_str()))
     }
 }
 
@@ -181,6 +184,7 @@ fn delete(tx: &mut Transaction<'_>, node: Arc<Node>) -> Receipt {
         );
     }
     tx.state.drop_node(&node);
+    crate::network::forget_node(tx, node.id);
     let key = node.name.to_string();
     tx.events.push(event(tx.edit.at, Change::Deleted, Object::Node(node)));
     Receipt::Resource { key, version: 0, unchanged: false }

@@ -109,14 +109,16 @@ impl State {
         if spec.kind.is_global() {
             return Some(NodeId(task.slot.0));
         }
-        self.volume_node(task).filter(|_| !spec.allows_fresh_volume())
+        self.volume_node(task)
+            .filter(|_| !spec.allows_fresh_volume())
+            .or_else(|| crate::volume::home(self, task))
     }
 
     /// The node with the data that a task mounts, unless it was removed.
     #[must_use]
     pub fn volume_node(&self, task: &Task) -> Option<NodeId> {
         let node = self.node(task.tracking.volume_node()?)?;
-        self.spec_of(task)?.has_local_volume().then_some(node.id)
+        self.spec_of(task)?.has_engine_volume().then_some(node.id)
     }
 
     /// The task that must stop before an unplaced one may be placed.

@@ -18,7 +18,7 @@ use crate::{
 pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Receipt, Rejection> {
     let job = deployment::job_as_seen(tx.state, step.job, step.seen)?;
     let spec = job.spec().ok_or_else(stale_plan)?;
-    let (policy, desired) = (spec.update_policy(), tx.state.desired_count(&job));
+    let (policy, desired) = (tx.state.update_policy(&job, spec), tx.state.desired_count(&job));
     let mut budget = Budget { job: &job, spec, policy, desired, changes: step.changes.len(), ready: None };
     let (mut changed, mut refused) = (0, Vec::new());
     for change in &step.changes {

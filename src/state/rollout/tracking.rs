@@ -47,7 +47,7 @@ pub(crate) fn inherit(
     let previous = heads.surge.filter(|_| role == SlotRole::Surge).unwrap_or(primary);
     let job = state.job(primary.job);
     let mounted = primary.status.state != TaskState::Rejected
-        && state.spec_of(primary).is_some_and(|spec| spec.has_local_volume());
+        && state.spec_of(primary).is_some_and(|spec| spec.has_engine_volume());
     let updating = job.and_then(|job| state.deployment(job)).is_some_and(|d| d.is_open() && !d.initial);
     let claims = updating && role == SlotRole::Primary && primary.desired < TaskState::Remove;
     let mut failed_on = if attempt == 0 { Vec::new() } else { previous.tracking.failed_on().to_vec() };

@@ -91,6 +91,7 @@ pub(crate) fn submit(
     crate::secret::check_pins(tx.state, spec)?;
     if !matches!(cause, Cause::Scale) {
         tx.state.check_dependencies(spec)?;
+        crate::network::service::check(tx.state, spec)?;
     }
     let all = matches!(cause, Cause::Redeploy(_));
     if all || old.spec().is_none_or(|stored| !satisfies(stored, spec)) {
@@ -145,6 +146,7 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     if let Some(start) = start {
         deployment::start(tx, &job, start);
     }
+    crate::network::service::sync(tx, &job);
     job::receipt(&job, false, false)
 }
 

@@ -240,3 +240,18 @@ fn a_late_digest_is_stored_without_replacing_tasks() {
     assert_eq!(**s.cluster.lab.job_record(s.job).unwrap().spec().unwrap(), spec);
     assert_eq!(s.ids()[0], first);
 }
+
+#[test]
+fn a_rollback_follows_its_own_settings() {
+    let version = |image| {
+        release(service(4), image, |u| {
+            let rollback = u.rollback.get_or_insert_default();
+            (rollback.parallelism, rollback.min_healthy) = ("all".into(), "1s".into());
+        })
+    };
+    let mut s = Scenario::new(2, version("app:1"));
+    s.run(apply(version("app:2")), 35);
+    assert_eq!((s.status(2), s.serving("app:2"), s.fewest), ("running", 4, 3));
+    s.run(control(Rollback), 1);
+    assert_eq!((s.status(3), s.serving("app:1"), s.fewest), ("successful", 4, 0));
+}

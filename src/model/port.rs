@@ -12,7 +12,7 @@ const MAX_PORTS: usize = 4096;
 pub struct Port {
     /// The first port inside the container, 1–65535.
     pub container: u16,
-    /// The first port on the node, 1–65535; `None` if it is not published.
+    /// The first port on the node, or on every node for ingress; `None` if it is not published or is dynamic.
     pub host: Option<u16>,
     /// Whether it is UDP instead of TCP.
     pub udp: bool,
@@ -30,6 +30,31 @@ impl Port {
     /// The published ports, in the order of [`Self::container_ports`]; none if it is not published.
     pub fn host_ports(&self) -> impl Iterator<Item = u16> + use<> {
         self.host.map(|first| self.range(first)).into_iter().flatten()
+    }
+
+    /// Whether it is published on every node.
+    #[must_use]
+    pub fn is_ingress(&self) -> bool {
+        self.mode() == "ingress"
+    }
+
+    /// Whether it is published on a port that the cluster chooses.
+    #[must_use]
+    pub fn is_dynamic(&self) -> bool {
+        self.host.is_none() && !self.mode().is_empty()
+    }
+
+    fn mode(&self) -> &str {
+        self.options.publish.as_ref().map_or("", |publish| &publish.mode)
+    }
+
+    /// Drops `mode: host` where a port number implies it, which keeps the released encoding.
+    pub(crate) fn normalize_mode(&mut self) {
+        if let Some(publish) = self.options.publish.as_mut().filter(|publish| publish.mode == "host")
+            && self.host.is_some()
+        {
+            publish.mode.clear();
+        }
     }
 
     /// The node address that it is published on; `None` for all addresses.
@@ -50,6 +75,10 @@ impl Port {
         if self.udp != other.udp || !ours.contains(&first) || !theirs.contains(&first) {
             return None;
         }
+        if self.is_ingress() != other.is_ingress() || (self.is_ingress() && self.container != other.container)
+        {
+            return Some(first);
+        }
         let address = |port: &Self| port.host_ip()?.parse::<IpAddr>().ok();
         let (Some(a), Some(b)) = (address(self), address(other)) else { return Some(first) };
         (a == b || (a.is_ipv4() == b.is_ipv4() && (a.is_unspecified() || b.is_unspecified())))
@@ -64,9 +93,16 @@ impl JobSpec {
     pub fn host_ports(&self) -> impl Iterator<Item = (u16, bool)> + '_ {
         let host_network = self.network_mode() == "host";
         self.ports.values().flat_map(move |port| {
-            let first = if host_network { Some(port.container) } else { port.host };
+            let listens = host_network || (port.is_ingress() && self.has_runtime(RuntimeKind::Process));
+            let first = if listens { Some(port.container) } else { port.host.filter(|_| !port.is_ingress()) };
             first.into_iter().flat_map(|first| port.range(first)).map(|number| (number, port.udp))
         })
+    }
+
+    /// The numbered ports that the job occupies on every node, each with whether it is UDP.
+    pub fn ingress_ports(&self) -> impl Iterator<Item = (u16, bool)> + '_ {
+        let ingress = self.ports.values().filter(|port| port.is_ingress());
+        ingress.flat_map(|port| port.host_ports().map(|number| (number, port.udp)))
     }
 
     pub(crate) fn check_ports(&self, out: &mut InvalidList) {
@@ -98,8 +134,16 @@ impl JobSpec {
                 refuse(field, "the range ends above 65535");
             }
         }
-        let remapped = port.host.is_some_and(|host| host != port.container);
         let mode = self.network_mode();
+        let published = port.host.is_some() || port.is_dynamic();
+        let remapped = !port.is_ingress()
+            && port.host.map_or(published && mode == "host", |host| host != port.container);
+        if port.is_ingress() && self.shares_node_network() && port.host == Some(port.container) {
+            refuse(
+                "publish.port",
+                "the task itself listens on this port of its node: choose another, or use mode host",
+            );
+        }
         if remapped && self.containers.values().any(|container| container.runtime == RuntimeKind::Process) {
             refuse(
                 "publish.port",
@@ -107,13 +151,13 @@ impl JobSpec {
             );
         } else if remapped && mode == "host" {
             refuse("publish.port", "network mode host cannot map ports: remove publish, or use mode bridge");
-        } else if port.host.is_some() && mode == "none" {
+        } else if published && mode == "none" {
             refuse(
                 "publish.port",
                 "network mode none cannot publish ports: remove publish, or use mode bridge",
             );
         }
-        if port.host_ip().is_some() && (port.host.is_none() || mode == "host") {
+        if port.host_ip().is_some() && (!published || (mode == "host" && !port.is_ingress())) {
             refuse("publish.hostIp", "needs publish.port and network mode bridge");
         }
     }

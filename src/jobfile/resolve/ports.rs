@@ -20,7 +20,7 @@ impl Resolver<'_> {
     pub(super) fn ports(&mut self, node: &mut Node, path: &str, key: &Key) -> Outcome {
         if node.is_mapping() {
             return self.named(node, path, |this, port, path| match port.is_mapping() {
-                true => this.mapping(port, path, &PORT),
+                true => this.long_port(port, path),
                 false => this.short_port(port, path, key),
             });
         }
@@ -29,21 +29,36 @@ impl Resolver<'_> {
         Ok(())
     }
 
+    fn long_port(&mut self, port: &mut Node, path: &str) -> Outcome {
+        if let Some(Entry { node, .. }) = port.get_mut("publish")
+            && matches!(node.as_str(), Some("host" | "ingress"))
+        {
+            *node = Node::mapping(vec![Entry::new("mode", node.clone())], node.at);
+        }
+        self.mapping(port, path, &PORT)?;
+        let publish = port.field("publish");
+        if publish.is_mapping() && publish.get("port").or(publish.get("mode")).is_none() {
+            let advice = "add it, as in `port: 80`, or set `mode` for a dynamic port";
+            self.errors.push(publish.at, format!("{path}.publish.port is missing: {advice}"));
+        }
+        Ok(())
+    }
+
     fn listed_port(&mut self, port: &mut Node, path: &str, key: &Key) -> Outcome {
         if port.is_mapping() {
             self.mapping(port, path, &COMPOSE_PORT)?;
-            let [target, protocol, published, ip] =
-                ["target", "protocol", "published", "host_ip"].map(|key| port.field(key).as_str());
+            let [target, protocol, published, ip, mode] =
+                ["target", "protocol", "published", "host_ip", "mode"].map(|key| port.field(key).as_str());
             // A missing or invalid target has been reported.
             let Some(target) = target else { return Ok(()) };
-            let mut long = long_form(target, protocol.unwrap_or("tcp"), published, ip, port.at)?;
+            let mut long = long_form(target, protocol.unwrap_or("tcp"), published, ip, mode, port.at)?;
             long.set_default("name", port.field("name").clone());
             *port = long;
         } else {
             self.short_port(port, path, key)?;
         }
         if port.get("publish").is_none() {
-            let message = "not published, because quorate does not choose host ports: write HOST:CONTAINER";
+            let message = "not published: write HOST:CONTAINER, or 0:CONTAINER for a dynamic port";
             self.warnings.push(port.at, format!("{path}: {message}"));
         }
         Ok(())
@@ -62,7 +77,7 @@ impl Resolver<'_> {
         // Split from the right, because an IPv6 address contains colons.
         let mut parts = address.rsplitn(3, ':');
         let container = parts.next().unwrap_or_default();
-        *port = long_form(container, protocol, parts.next(), parts.next(), port.at)?;
+        *port = long_form(container, protocol, parts.next(), parts.next(), None, port.at)?;
         Ok(())
     }
 }
@@ -72,24 +87,23 @@ fn long_form(
     protocol: &str,
     host: Option<&str>,
     ip: Option<&str>,
+    mode: Option<&str>,
     at: Span,
 ) -> Result<Node, String> {
     let entry = |key: &str, text: &str| Entry::new(key, Node::string(text, at));
     let (_, count) = parse_range(container)?;
     let mut port = Node::mapping(vec![entry("container", container), entry("protocol", protocol)], at);
-    match (host, ip) {
-        (None, None) => {}
-        (None | Some("" | "0"), _) => {
-            return Err("the host port is missing, and quorate does not choose one".to_owned());
-        }
-        (Some(host), ip) => {
-            if parse_range(host)?.1 != count {
-                return Err(format!("{host} and {container} must have the same number of ports"));
-            }
-            let publish = vec![entry("port", host), entry("hostIp", ip.unwrap_or_default())];
-            port.set_default("publish", Node::mapping(publish, at));
-        }
+    if host.or(ip).is_none() && mode != Some("ingress") {
+        return Ok(port);
     }
+    let mut publish = vec![entry("mode", mode.unwrap_or("host")), entry("hostIp", ip.unwrap_or_default())];
+    if let Some(host) = host.filter(|host| !matches!(*host, "" | "0")) {
+        if parse_range(host)?.1 != count {
+            return Err(format!("{host} and {container} must have the same number of ports"));
+        }
+        publish.push(entry("port", host));
+    }
+    port.set_default("publish", Node::mapping(publish, at));
     Ok(port)
 }
 

@@ -7,14 +7,16 @@ use quorate_client::{Client, Options};
 use quorate_pki::{Mode, Role};
 use quorate_wire::api::{
     CertificateRole, CreateJoinTokenRequest, GetCaRequest, GetUnlockKeyRequest, ListCertificatesRequest,
-    RevokeCertificateRequest,
+    RevokeCertificateRequest, UpdateNetworkSettingsRequest,
 };
+use quorate_wire::common::NetworkSettings;
 
 use super::token::join_command;
 use crate::cli::connection;
 use crate::cli::contexts_file::{Contexts, Saved};
 use crate::cli::global::{Global, duration_arg};
 use crate::commands::auth::create_admin_token;
+use crate::commands::network::settings::InitNetworkArgs;
 use crate::failure::Failure;
 use crate::node::setup::{Setup, SetupArgs};
 
@@ -36,6 +38,8 @@ pub(crate) struct InitArgs {
     /// Lifetime of node certificates, which renew automatically [default: 90d]
     #[arg(long, value_name = "TIME", value_parser = duration_arg)]
     cert_lifetime: Option<Duration>,
+    #[command(flatten)]
+    network: InitNetworkArgs,
 }
 
 pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
@@ -61,11 +65,29 @@ pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
                 .map_err(|error| Failure::new(5, error.to_string()))?;
         }
     }
-    setup.start(Box::pin(finish(global, &setup, context, is_new)))
+    let network = if is_new {
+        let manager = setup.config()?.manager;
+        let agents = &manager.config.agents;
+        Some(args.network.initial(&agents.advertised(agents.listen), !manager.dedicated)?)
+    } else {
+        args.network.change()
+    };
+    setup.start(Box::pin(finish(global, &setup, context, is_new, network)))
 }
 
-async fn finish(global: &Global, setup: &Setup<'_>, context: &str, is_new: bool) -> Result<(), Failure> {
+async fn finish(
+    global: &Global,
+    setup: &Setup<'_>,
+    context: &str,
+    is_new: bool,
+    network: Option<NetworkSettings>,
+) -> Result<(), Failure> {
     let client = setup.dir.client(Options { deadline: setup.timeout, ..Options::default() })?;
+    if network.is_some() {
+        client
+            .update_network_settings(UpdateNetworkSettingsRequest { settings: network, ..Default::default() })
+            .await?;
+    }
     let token = async |role: CertificateRole| {
         let request = CreateJoinTokenRequest { role: role.into(), ..CreateJoinTokenRequest::default() };
         client.create_join_token(request).await

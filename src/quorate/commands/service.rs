@@ -1,0 +1,91 @@
+//! `service`
+
+use clap::Subcommand;
+use clap_complete::ArgValueCandidates;
+use quorate_wire::api::{self, ObjectKind, change::Object};
+
+use crate::cli::context::{Context, JobKey};
+use crate::cli::list::ListArgs;
+use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
+use crate::cli::{complete, pages, watch};
+use crate::failure::Failure;
+use crate::render::network::{SERVICES, service_details};
+use crate::render::table::draw;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServiceCommand {
+    /// List services with their addresses, ingress ports and routes
+    #[command(
+        alias = "list",
+        after_help = "Examples:\n  # List the services in all namespaces\n  quorate service ls"
+    )]
+    Ls(ListArgs),
+    /// Show a service and its endpoints
+    #[command(
+        alias = "get",
+        after_help = "Examples:\n  # See which tasks get traffic\n  quorate service inspect web"
+    )]
+    Inspect {
+        /// The job, as NAME or NAMESPACE/NAME
+        #[arg(add = ArgValueCandidates::new(complete::jobs))]
+        name: String,
+    },
+}
+
+pub(super) async fn run(context: &Context, command: ServiceCommand) -> Result<(), Failure> {
+    match command {
+        ServiceCommand::Ls(args) => Box::pin(list(context, &args)).await,
+        ServiceCommand::Inspect { name } => inspect(context, &name).await,
+    }
+}
+
+fn full_name(service: &api::Service) -> String {
+    format!("{}/{}", service.namespace, service.name)
+}
+
+async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
+    let JobKey { namespace, name } = context.job(text)?;
+    let found =
+        context.client.get_service(api::GetServiceRequest { namespace, name, read: context.read() }).await?;
+    let (service, layout) =
+        (found.service.clone().unwrap_or_default(), context.printer.layout(&ListArgs::default()));
+    let details = service_details(&service, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
+    context.written(&found, &full_name(&service), || details)
+}
+
+async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
+    if !args.watch {
+        return show(context, args).await;
+    }
+    let mut changes = api::WatchRequest {
+        namespace: context.listed_namespace(),
+        ..watch::list_request(context, ObjectKind::Service, args)
+    };
+    if redraws(context) {
+        changes.kinds.push(ObjectKind::Job.into());
+        return redraw(context, Refresh { watch: Some(changes), tick: watch::TICK }, async || {
+            show(context, args).await
+        })
+        .await;
+    }
+    watch::follow(context, changes, None, |change| match &change.object {
+        Some(Object::Service(one)) => watch::matches_filters(context, SERVICES, one.clone(), args),
+        _ => Ok(false),
+    })
+    .await
+}
+
+async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
+    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
+    let request =
+        api::ListServicesRequest { namespace, selector, read: context.read(), ..Default::default() };
+    let (mut all, printer) = (pages::services(context, request).await?, &context.printer);
+    printer.choose(SERVICES, &mut all.services, args)?;
+    if args.watch {
+        clear()?;
+    }
+    printer.list(&all, &all.services, full_name, || match all.services.as_slice() {
+        [] => Ok("no services".to_owned()),
+        rows => draw(SERVICES, rows, &printer.layout(args), printer.now()),
+    })
+}

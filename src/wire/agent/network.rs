@@ -1,0 +1,166 @@
+//! The network map, and the network part of an assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{JobId, NodeId, NodeStatus, SlotRole, Task, TaskId, options::if_set, template};
+use quorate_state::{
+    State,
+    network::{address_text, declared_ports},
+    pb::{NetworkPeer, ServiceRecord},
+};
+
+use crate::{common::PublishOptions, generated::agent as pb};
+
+/// Adds a task's networks to its spec, and replaces its ports by what the runtime must publish.
+pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb::TaskSpec {
+    let (Some(attachment), Some(source)) = (state.attachment(task), state.spec_of(task)) else { return spec };
+    let shared = source.shares_node_network();
+    for held in &attachment.ports {
+        let Some(port) = spec.ports.get_mut(&held.name) else { continue };
+        let mut options = port.options.take().unwrap_or_default();
+        let unpublished = shared && port.host == 0 && options.publish.is_none();
+        // A host port that only the proxy uses is marked, so that `${port.NAME}` is the same in every network mode.
+        let declared = source.ports.get(held.name.as_str());
+        let asked =
+            declared.is_some_and(|port| !port.is_ingress() && (port.host.is_some() || port.is_dynamic()));
+        let mode = if asked || shared || held.host == 0 { "" } else { "ingress" };
+        options.publish = if_set(&PublishOptions { host_ip: held.host_ip.clone(), mode: mode.to_owned() });
+        port.host = if unpublished { 0 } else { held.host };
+        (port.container, port.options) = (held.container, if_set(&options));
+    }
+    let connected = attachment.address != 0 || (state.network_settings().is_bridge() && !shared);
+    if connected && !attachment.networks.is_empty() {
+        let peer = state.network_peer(NodeId(attachment.node)).filter(|peer| peer.subnet != 0);
+        spec.network = Some(pb::TaskNetwork {
+            address: address_text(attachment.address),
+            gateway: address_text(peer.map_or(0, |peer| peer.subnet + 1)),
+            networks: attachment.networks.clone(),
+        });
+    }
+    spec
+}
+
+fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
+    let (node, peer) = (state.node(NodeId(id))?, state.network_peer(NodeId(id))?);
+    state.network_settings().is_enabled().then(|| pb::MapPeer {
+        name: node.name.to_string(),
+        address: peer.address.clone(),
+        subnet: state.subnet_text(peer),
+        wireguard_key: peer.wireguard_key.clone(),
+        down: node.status == NodeStatus::Down,
+    })
+}
+
+fn service(state: &State, id: u32) -> Option<pb::MapService> {
+    let service = state.service(state.job(JobId(id))?)?;
+    Some(pb::MapService {
+        namespace: service.namespace.clone(),
+        name: service.name.clone(),
+        vip: address_text(service.vip),
+        networks: service.networks.clone(),
+        ingress: service.ingress.clone(),
+        routes: service.routes.clone(),
+    })
+}
+
+/// A task as an endpoint; `None` unless it is assigned, has not ended and belongs to a service.
+#[must_use]
+pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
+    let task = state.task(TaskId(id)).filter(|task| task.holds_resources())?;
+    let (service, node) = (state.service(state.job(task.job)?)?, state.node(task.node?)?);
+    let attachment = state.attachment(task);
+    let networks = attachment.map_or(&[][..], |attachment| &attachment.networks);
+    let (spec, address) = (state.spec_of(task)?, attachment.map_or(0, |attachment| attachment.address));
+    // A container from before its job joined a network cannot be reached at its node's address.
+    let reachable = !networks.is_empty() || spec.shares_node_network();
+    let context = template::Context {
+        namespace: &spec.namespace,
+        job: &spec.name,
+        version: task.version,
+        task: task.id,
+        slot: task.slot,
+        node: &node.name,
+        facts: &node.facts,
+        ports: &spec.ports,
+    };
+    let hostname = spec.main_container().and_then(|main| template::hostname(main, &context));
+    Some(pb::MapEndpoint {
+        hostname: hostname.unwrap_or_default().to_ascii_lowercase(),
+        service: service.job,
+        slot: task.slot.0,
+        node: node.id.0,
+        address: address_text(address),
+        networks: networks.iter().map(|network| network.id).collect(),
+        internal: !networks.is_empty() && networks.iter().all(|network| network.internal),
+        ready: reachable && task.is_live() && node.status == NodeStatus::Ready && task.status.is_ready(),
+        ports: attachment.map_or_else(|| declared_ports(spec), |attachment| attachment.ports.clone()),
+        primary: reachable && task.is_live() && task.tracking.role == SlotRole::Primary,
+    })
+}
+
+/// The complete network map of a state.
+#[must_use]
+pub fn network_map(state: &State) -> pb::NetworkMap {
+    let jobs = || state.list::<ServiceRecord>("").map(|service| service.job);
+    let tasks = jobs().flat_map(|job| state.tasks_of(JobId(job)));
+    pb::NetworkMap {
+        epoch: state.epoch().0,
+        revision: state.applied().index.0,
+        settings: Some(state.network_settings().clone()),
+        peers: state
+            .list::<NetworkPeer>("")
+            .filter_map(|one| Some((one.node, peer(state, one.node)?)))
+            .collect(),
+        services: jobs().filter_map(|id| Some((id, service(state, id)?))).collect(),
+        endpoints: tasks.filter_map(|task| Some((task.id.0, endpoint(state, task.id.0)?))).collect(),
+        cluster_id: state.cluster().map(|id| id.to_string()).unwrap_or_default(),
+    }
+}
+
+/// How the map changed between two states with equal network settings; `None` if it did not. The cost is proportional
+/// to the change.
+#[must_use]
+pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdate> {
+    if !now.network_settings().is_enabled() {
+        return None;
+    }
+    let mut tasks: BTreeSet<u64> = now.tasks_changed_since(before).map(|id| id.0).collect();
+    let mut nodes: BTreeSet<u32> =
+        now.changed_since::<NetworkPeer>(before).iter().map(|peer| peer.node).collect();
+    for node in now.nodes_changed_since(before) {
+        nodes.insert(node.0);
+        tasks.extend(now.tasks_on(node).map(|task| task.id.0));
+    }
+    // Both directions, because a name may have passed to another job.
+    let records = [now.changed_since::<ServiceRecord>(before), before.changed_since(now)];
+    let jobs: BTreeSet<u32> = records.iter().flatten().map(|service| service.job).collect();
+    for job in jobs.iter().filter(|job| service(before, **job).is_none() || service(now, **job).is_none()) {
+        tasks.extend(now.tasks_of(JobId(*job)).map(|task| task.id.0));
+    }
+    let mut update = pb::NetworkMapUpdate::default();
+    (update.peers, update.removed_peers) = compare(before, now, nodes, peer);
+    (update.services, update.removed_services) = compare(before, now, jobs, service);
+    (update.endpoints, update.removed_endpoints) = compare(before, now, tasks, endpoint);
+    (update != pb::NetworkMapUpdate::default())
+        .then(|| pb::NetworkMapUpdate { revision: now.applied().index.0, ..update })
+}
+
+/// The entries among `ids` that changed, and those that were removed.
+fn compare<K: Ord + Copy, V: PartialEq>(
+    before: &State,
+    now: &State,
+    ids: BTreeSet<K>,
+    entry: fn(&State, K) -> Option<V>,
+) -> (BTreeMap<K, V>, Vec<K>) {
+    let (mut changed, mut removed) = (BTreeMap::new(), Vec::new());
+    for id in ids {
+        match (entry(before, id), entry(now, id)) {
+            (Some(_), None) => removed.push(id),
+            (old, Some(new)) if old.as_ref() != Some(&new) => {
+                changed.insert(id, new);
+            }
+            _ => {}
+        }
+    }
+    (changed, removed)
+}

@@ -1,0 +1,81 @@
+//! Networks and services as clients see them.
+
+use quorate_base::time::Timestamp;
+use quorate_model::{JobId, Node, NodeStatus};
+use quorate_state::{
+    State,
+    network::address_text,
+    pb::{NetworkRecord, ServiceRecord},
+};
+
+use crate::{agent::endpoint, common::timestamp, generated::api as pb};
+
+/// A network without its jobs.
+#[must_use]
+pub fn network(record: &NetworkRecord) -> pb::Network {
+    pb::Network {
+        namespace: record.namespace.clone(),
+        name: record.name.clone(),
+        internal: record.internal,
+        labels: record.labels.clone(),
+        create_time: (record.created_ms > 0).then(|| timestamp(Timestamp::from_millis(record.created_ms))),
+        jobs: Vec::new(),
+    }
+}
+
+/// A service without its endpoints and labels.
+#[must_use]
+pub fn bare_service(record: &ServiceRecord) -> pb::Service {
+    pb::Service {
+        namespace: record.namespace.clone(),
+        name: record.name.clone(),
+        vip: address_text(record.vip),
+        networks: record.networks.clone(),
+        ingress: record.ingress.clone(),
+        routes: record.routes.clone(),
+        ..pb::Service::default()
+    }
+}
+
+/// A service with its endpoints.
+#[must_use]
+pub fn service(state: &State, record: &ServiceRecord) -> pb::Service {
+    let endpoints = state.tasks_of(JobId(record.job)).filter_map(|task| {
+        let (endpoint, node) = (endpoint(state, task.id.0)?, state.node(task.node?)?);
+        Some(pb::ServiceEndpoint {
+            task: task.id.to_string(),
+            slot: endpoint.slot,
+            node: node.name.to_string(),
+            node_address: node_address(state, node),
+            address: endpoint.address,
+            ready: endpoint.ready,
+            ports: endpoint.ports,
+        })
+    });
+    let labels = state.job(JobId(record.job)).and_then(|job| job.spec()).map(|spec| spec.labels.clone());
+    pb::Service { endpoints: endpoints.collect(), labels: labels.unwrap_or_default(), ..bare_service(record) }
+}
+
+fn node_address(state: &State, node: &Node) -> String {
+    if state.network_settings().is_bridge() {
+        return "127.0.0.1".to_owned();
+    }
+    state.network_peer(node.id).map(|peer| peer.address.clone()).unwrap_or_default()
+}
+
+/// A node's part in the data plane.
+#[must_use]
+pub fn network_node(state: &State, node: &Node) -> pb::NetworkNode {
+    let addresses = state.attachments_on(node.id).filter(|attachment| attachment.address != 0).count();
+    pb::NetworkNode {
+        name: node.name.to_string(),
+        address: node_address(state, node),
+        subnet: state.network_peer(node.id).map(|peer| state.subnet_text(peer)).unwrap_or_default(),
+        problem: state
+            .overlay_problem(node.id)
+            .filter(|_| state.network_settings().is_overlay())
+            .unwrap_or_default(),
+        down: node.status == NodeStatus::Down,
+        addresses: u32::try_from(addresses).unwrap_or(u32::MAX),
+    }
+}

@@ -35,8 +35,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The input or the directory cannot be used.
 pub fn main(dir: &Path) -> io::Result<()> {
     let _already_leader = nix::unistd::setsid();
-    let _best_effort =
-        getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    let _best_effort = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let input = protocol::decode(&input)?;
@@ -109,7 +109,9 @@ async fn accept(
 ) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => spawn(&control, "client", serve(stream, desired.clone(), status.subscribe(), control.clone())),
+            Ok((stream, _)) => {
+                spawn(&control, "client", serve(stream, desired.clone(), status.subscribe(), control.clone()))
+            }
             Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }

@@ -76,7 +76,8 @@ impl Resolver {
                 Some(Answer::Respond(response)) => drop(socket.send_to(&response, client).await),
                 Some(Answer::Forward(failure)) => {
                     let Some(permit) = self.permit(client.ip()) else { continue };
-                    let (resolver, socket, query) = (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
+                    let (resolver, socket, query) =
+                        (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
                     spawn(&tasks, "dns-forward", async move {
                         let response = resolver.forward(client.ip(), &query, false).await.unwrap_or(failure);
                         (socket.send_to(&response, client).await, permit)
@@ -91,7 +92,11 @@ impl Resolver {
         loop {
             let (stream, client) = socket::accept(&listener).await;
             let (resolver, Some(permit)) = (Arc::clone(&self), self.permit(client.ip())) else { continue };
-            spawn(&tasks, "dns-connection", async move { (resolver.converse(stream, client.ip()).await, permit) });
+            spawn(
+                &tasks,
+                "dns-connection",
+                async move { (resolver.converse(stream, client.ip()).await, permit) },
+            );
         }
     }
 
@@ -116,7 +121,8 @@ impl Resolver {
         let zone = current.1.get_or_init(|| Zone::new(&current.0));
         let task = zone.task(client)?;
         let allowed = servers.into_iter().filter(|server| zone.can_reach(task, *server));
-        Some(allowed.map(|server| SocketAddr::new(server, 53)).collect::<Vec<_>>()).filter(|all| !all.is_empty())
+        Some(allowed.map(|server| SocketAddr::new(server, 53)).collect::<Vec<_>>())
+            .filter(|all| !all.is_empty())
     }
 
     /// Relays the query unchanged to each upstream server in turn.
@@ -167,7 +173,8 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
 
 /// The name servers in the text of a `resolv.conf`.
 pub(crate) fn name_servers(text: &str) -> Vec<SocketAddr> {
-    let server = |line: &str| match line.split(['#', ';']).next()?.split_whitespace().collect::<Vec<_>>()[..] {
+    let server = |line: &str| match line.split(['#', ';']).next()?.split_whitespace().collect::<Vec<_>>()[..]
+    {
         ["nameserver", address, ..] => Some(SocketAddr::new(address.parse().ok()?, 53)),
         _ => None,
     };

@@ -61,15 +61,19 @@ pub async fn prerequisites(settings: &NetworkSettings) -> Vec<Check> {
     if programs.is_err() {
         return checks;
     }
-    let conntrack = locate("conntrack").map_err(|error| format!("{error}, or UDP flows stay with stopped tasks"));
+    let conntrack =
+        locate("conntrack").map_err(|error| format!("{error}, or UDP flows stay with stopped tasks"));
     checks.push(Check::new("conntrack", conntrack.map(|_| "installed".to_owned())).optional());
     checks.push(Check::new("kernel", Box::pin(kernel(settings)).await));
     let free = format!("{} and {} overlap no route", settings.task_range, settings.service_range);
     checks.push(Check::new("address ranges", host::check_ranges(settings).await.map(|()| free)));
     if Path::new("/run/firewalld").exists() && run("firewall-cmd --state", "").await.is_ok() {
-        let zone = run(&format!("firewall-cmd --zone=trusted --query-source={}", settings.task_range), "").await;
+        let zone =
+            run(&format!("firewall-cmd --zone=trusted --query-source={}", settings.task_range), "").await;
         let remedy = |_| format!("add the source {} to its trusted zone", settings.task_range);
-        checks.push(Check::new("firewalld", zone.map(|_| "trusts tasks".to_owned()).map_err(remedy)).optional());
+        checks.push(
+            Check::new("firewalld", zone.map(|_| "trusts tasks".to_owned()).map_err(remedy)).optional(),
+        );
     }
     checks
 }
@@ -77,7 +81,8 @@ pub async fn prerequisites(settings: &NetworkSettings) -> Vec<Check> {
 /// Runs a command in a new, empty network namespace.
 async fn try_isolated(line: String, input: String) -> Result<(), String> {
     host::on_new_thread(async move {
-        unshare(CloneFlags::CLONE_NEWNET).map_err(|error| format!("cannot create a network namespace: {error}"))?;
+        unshare(CloneFlags::CLONE_NEWNET)
+            .map_err(|error| format!("cannot create a network namespace: {error}"))?;
         run(&line, &input).await.map(drop)
     })
     .await
@@ -87,7 +92,9 @@ async fn try_isolated(line: String, input: String) -> Result<(), String> {
 pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String> {
     let device = async |kind: &str, options: &str| {
         let created = try_isolated(format!("ip link add probe type {kind} {options}"), String::new()).await;
-        created.map_err(|error| format!("cannot create a {kind} device ({error}): load the kernel module {kind}"))
+        created.map_err(|error| {
+            format!("cannot create a {kind} device ({error}): load the kernel module {kind}")
+        })
     };
     device("veth", "").await?;
     device("bridge", "").await?;
@@ -103,7 +110,17 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
     let local = task_range.addr().into();
     let uplink = Uplink { name: String::new(), exclusive: None, local, announced: local, mtu: 0 };
     let (subnet, peers) = (task_range, Vec::new());
-    let topology = Topology { node: 0, subnet, task_range, service_range, wireguard: false, port: 1, mtu: 0, uplink, peers };
+    let topology = Topology {
+        node: 0,
+        subnet,
+        task_range,
+        service_range,
+        wireguard: false,
+        port: 1,
+        mtu: 0,
+        uplink,
+        peers,
+    };
     let target = plan::ports::Target { backends: vec![SocketAddr::new(local, 1)], owner: None };
     let ports = [(plan::ports::Port { ip: None, number: 1, udp: false }, target)].into();
     let rules = plan::rules::plan(&topology, &Desired::default().map, &ports).replacement();
@@ -128,7 +145,9 @@ pub async fn running(dir: &Path, desired: &Desired) -> Vec<Check> {
         (None, Some(gateway)) => Ok(format!("running at {gateway}, task MTU {}", status.mtu)),
     };
     checks.push(Check::new("network daemon", summary));
-    checks.extend(status.warnings.into_iter().map(|warning| Check::new("network daemon", Err(warning)).optional()));
+    checks.extend(
+        status.warnings.into_iter().map(|warning| Check::new("network daemon", Err(warning)).optional()),
+    );
     if status.gateway.is_some() {
         let port = desired.settings().tunnel_port;
         let peers = desired.map.peers.values().filter(|peer| peer.name != desired.node.name);
@@ -145,9 +164,13 @@ async fn tunnel(peer: &MapPeer, port: u32, mtu: u32) -> Check {
     };
     let found = match probe::path_mtu((plan::gateway_of(subnet), ECHO_PORT).into(), mtu).await {
         Some(size) if size == mtu => Ok(format!("{address}, {mtu}-byte packets pass")),
-        Some(size) => Err(format!("packets over {size} bytes are lost: quorate network configure --mtu {size}")),
+        Some(size) => {
+            Err(format!("packets over {size} bytes are lost: quorate network configure --mtu {size}"))
+        }
         None if peer.down => return Check::new(&name, Err("the node is down".to_owned())).optional(),
-        None => Err(format!("no response from {address}: allow UDP port {port} in both directions")),
+        None => {
+            Err(format!("no response from {address}: check that node, and open UDP port {port} both ways"))
+        }
     };
     Check::new(&name, found)
 }

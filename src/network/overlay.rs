@@ -65,7 +65,8 @@ impl Overlay {
         audit: bool,
         status: &mut Status,
     ) -> Result<(), String> {
-        let own = plan::find_node(&desired.map, &desired.node.name).and_then(|(_, own)| own.subnet.parse().ok());
+        let own =
+            plan::find_node(&desired.map, &desired.node.name).and_then(|(_, own)| own.subnet.parse().ok());
         self.resolver.update(desired);
         if let Some(subnet) = own {
             // A restarted daemon answers at once. On a new host this fails until the address exists.
@@ -85,7 +86,9 @@ impl Overlay {
         }
         let gateway = topology.gateway();
         let listening = self.listen(gateway).await;
-        listening.map_err(|error| format!("cannot listen on {gateway}, ports {DNS_PORT} and {ECHO_PORT}: {error}"))?;
+        listening.map_err(|error| {
+            format!("cannot listen on {gateway}, ports {DNS_PORT} and {ECHO_PORT}: {error}")
+        })?;
         for (address, _) in plan::members(&desired.map).filter(|(_, task)| task.node == topology.node) {
             status.tasks.entry(address).or_default();
         }
@@ -133,7 +136,8 @@ impl Overlay {
             let verb = if was_linked { "repaired" } else { "configured" };
             tracing::info!(subnet = %topology.subnet, peers = topology.peers.len(), "{verb} devices and routes");
         }
-        self.warnings = firewall::open().await.err().into_iter().chain(command::locate("conntrack").err()).collect();
+        self.warnings =
+            firewall::open().await.err().into_iter().chain(command::locate("conntrack").err()).collect();
         self.linked = Some(topology.clone());
         Ok(())
     }
@@ -143,7 +147,8 @@ impl Overlay {
             return Ok(());
         }
         self.close().await;
-        let (udp, tcp) = (UdpSocket::bind((address, DNS_PORT)).await?, TcpListener::bind((address, DNS_PORT)).await?);
+        let (udp, tcp) =
+            (UdpSocket::bind((address, DNS_PORT)).await?, TcpListener::bind((address, DNS_PORT)).await?);
         let (echo, group) = (UdpSocket::bind((address, ECHO_PORT)).await?, self.tasks.child("servers"));
         self.resolver.serve(udp, tcp, &group);
         spawn(&group, "echo", probe::respond(echo));

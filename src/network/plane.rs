@@ -69,10 +69,12 @@ impl DataPlane {
 
     async fn apply(&mut self, desired: &Desired, audit: bool) {
         self.route(desired);
-        let mut next = Status { applied: Some((desired.map.epoch, desired.map.revision)), ..Status::default() };
+        let mut next =
+            Status { applied: Some((desired.map.epoch, desired.map.revision)), ..Status::default() };
         let mut ports = ports::plan(desired);
         for (port, error) in self.proxy.update(&ports).await {
-            next.tasks.extend(ports.remove(&port).and_then(|target| Some((target.owner?, Some(error.clone())))));
+            next.tasks
+                .extend(ports.remove(&port).and_then(|target| Some((target.owner?, Some(error.clone())))));
             next.warnings.push(error);
         }
         if let Some(overlay) = self.overlay.as_mut().filter(|_| desired.settings().is_overlay()) {
@@ -101,7 +103,8 @@ impl DataPlane {
 
     /// Closes all listeners, calls `closed`, and waits for the open connections to end.
     pub(crate) async fn drain(&mut self, closed: impl FnOnce()) {
-        let gateway = futures::future::OptionFuture::from(self.routes.gateway().map(|gateway| gateway.shutdown()));
+        let gateway =
+            futures::future::OptionFuture::from(self.routes.gateway().map(|gateway| gateway.shutdown()));
         let others = async {
             self.proxy.update(&Ports::new()).await;
             if let Some(overlay) = &mut self.overlay {

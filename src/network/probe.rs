@@ -27,10 +27,11 @@ pub(crate) async fn respond(socket: UdpSocket) {
 
 /// The largest packet up to `mtu` that makes the round trip, if any does.
 pub(crate) async fn path_mtu(peer: SocketAddr, mtu: u32) -> Option<u32> {
-    if passes(peer, mtu, 6).await {
+    // WireGuard repeats a lost handshake after five seconds.
+    let (mut good, mut bad) = (passes(peer, SMALLEST, 20).await.then_some(SMALLEST)?, mtu);
+    if passes(peer, mtu, 5).await {
         return Some(mtu);
     }
-    let (mut good, mut bad) = (passes(peer, SMALLEST, 4).await.then_some(SMALLEST)?, mtu);
     while good + 1 < bad {
         let size = good.midpoint(bad);
         if passes(peer, size, 2).await { good = size } else { bad = size }

@@ -51,7 +51,10 @@ impl Proxy {
                     backends.send_replace(target.backends.clone());
                 }
             } else if let Err(error) = self.listen(*port, target.backends.clone()).await {
-                errors.insert(*port, format!("cannot publish {port}: {}; free it or choose another", error.kind()));
+                errors.insert(
+                    *port,
+                    format!("cannot publish {port}: {}; free it or choose another", error.kind()),
+                );
             }
         }
         errors
@@ -68,7 +71,11 @@ impl Proxy {
         let address = SocketAddr::new(port.ip.unwrap_or_else(socket::wildcard), port.number);
         let (group, (sender, backends)) = (self.tasks.child("port"), watch::channel(backends));
         if port.udp {
-            spawn(&group, "udp", serve_udp(Arc::new(UdpSocket::bind(address).await?), backends, group.clone()));
+            spawn(
+                &group,
+                "udp",
+                serve_udp(Arc::new(UdpSocket::bind(address).await?), backends, group.clone()),
+            );
         } else {
             spawn(&group, "tcp", serve_tcp(TcpListener::bind(address).await?, backends, self.tasks.clone()));
         }
@@ -112,7 +119,10 @@ async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup)
     loop {
         buffer.clear();
         let Ok((_, client)) = socket.recv_buf_from(&mut buffer).await else { continue };
-        if sessions.get(&client).is_none_or(|(to, queue)| queue.is_closed() || !backends.borrow().contains(to)) {
+        if sessions
+            .get(&client)
+            .is_none_or(|(to, queue)| queue.is_closed() || !backends.borrow().contains(to))
+        {
             sessions.remove(&client);
             if sessions.len() >= MAX_CLIENTS {
                 sessions.retain(|_, (_, queue)| !queue.is_closed());

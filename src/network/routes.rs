@@ -28,38 +28,49 @@ impl Routes {
     /// Returns the tasks that this update withdraws, and their requests.
     pub(crate) fn update(&mut self, desired: &Desired, tasks: &TaskGroup) -> (Vec<u64>, Drained) {
         let (map, cluster) = (&*desired.map, desired.settings());
-        let wanted =
-            (desired.listen(), [cluster.http_port, cluster.https_port], desired.node.config.trusted_proxies.clone());
+        let wanted = (
+            desired.listen(),
+            [cluster.http_port, cluster.https_port],
+            desired.node.config.trusted_proxies.clone(),
+        );
         if let Some((_, old)) = self.running.take_if(|(settings, _)| *settings != wanted) {
             socket::spawn(tasks, "gateway-shutdown", async move { old.shutdown().await });
             self.tls = None;
         }
-        let (_, gateway) = self.running.get_or_insert_with(|| (wanted.clone(), Gateway::start(config(&wanted), tasks)));
+        let (_, gateway) =
+            self.running.get_or_insert_with(|| (wanted.clone(), Gateway::start(config(&wanted), tasks)));
         if let Some(tls) = desired.tls.as_ref().filter(|_| desired.tls != self.tls) {
             gateway.set_tls(tls);
             self.tls.clone_from(&desired.tls);
         }
-        let has_routes = |task: &MapEndpoint| map.services.get(&task.service).is_some_and(|it| !it.routes.is_empty());
-        let routed = map.endpoints.iter().filter(|(_, task)| task.ready && has_routes(task)).map(|(id, _)| *id);
+        let has_routes =
+            |task: &MapEndpoint| map.services.get(&task.service).is_some_and(|it| !it.routes.is_empty());
+        let routed =
+            map.endpoints.iter().filter(|(_, task)| task.ready && has_routes(task)).map(|(id, _)| *id);
         let before = std::mem::replace(&mut self.routed, routed.collect());
         let nodes = map.endpoints.values().map(|task| &task.node).chain(map.peers.keys());
-        let live = nodes.filter(|id| map.peers.get(*id).is_none_or(|peer| !peer.down)).map(|id| u64::from(*id));
+        let live =
+            nodes.filter(|id| map.peers.get(*id).is_none_or(|peer| !peer.down)).map(|id| u64::from(*id));
         (before.difference(&self.routed).copied().collect(), gateway.set_routes(routes(map), &live.collect()))
     }
 }
 
 fn config((listen, ports, trusted): &Settings) -> Config {
     let ip = listen.unwrap_or_else(socket::wildcard);
-    let [http, https] = ports.map(|port| Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port != 0)?)));
+    let [http, https] =
+        ports.map(|port| Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port != 0)?)));
     let trusted_proxies = trusted.iter().filter_map(|range| crate::parse_range(range).ok()).collect();
     Config { http, https, trusted_proxies, ..Config::default() }
 }
 
 fn routes(map: &NetworkMap) -> Vec<Route> {
     let ready = plan::ready(map);
-    let all = map.services.iter().flat_map(|(id, service)| service.routes.iter().map(move |route| (id, route)));
+    let all =
+        map.services.iter().flat_map(|(id, service)| service.routes.iter().map(move |route| (id, route)));
     all.map(|(id, route)| {
-        let backend = |task: &&MapEndpoint| Some(Backend { address: map.route_target(task, route)?, node: task.node.into() });
+        let backend = |task: &&MapEndpoint| {
+            Some(Backend { address: map.route_target(task, route)?, node: task.node.into() })
+        };
         Route {
             host: route.host.clone(),
             path: route.path.clone(),
@@ -68,7 +79,8 @@ fn routes(map: &NetworkMap) -> Vec<Route> {
             tls: route.has_tls(),
             allow_http: !route.redirect,
             backends: ready.get(id).into_iter().flatten().filter_map(backend).collect(),
-            timeout: (route.timeout_ms != 0).then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
+            timeout: (route.timeout_ms != 0)
+                .then(|| std::time::Duration::from_millis(route.timeout_ms.into())),
         }
     })
     .collect()

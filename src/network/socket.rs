@@ -22,7 +22,10 @@ pub(crate) fn spawn(tasks: &TaskGroup, name: &'static str, work: impl Future + S
 
 /// The wildcard address of the same family.
 pub(crate) fn any_like(address: IpAddr) -> SocketAddr {
-    SocketAddr::new(if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() }, 0)
+    SocketAddr::new(
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() },
+        0,
+    )
 }
 
 /// The address that covers both families, or IPv4 on a host without IPv6.

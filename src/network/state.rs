@@ -63,7 +63,8 @@ impl Desired {
     /// Replaces the certificates. One that a locked manager sent without its key keeps the known key.
     pub fn set_tls(&mut self, mut tls: GatewayTls) {
         for certificate in tls.certificates.iter_mut().filter(|certificate| certificate.pem.is_empty()) {
-            let known = self.tls.iter().flat_map(|old| &old.certificates).find(|old| old.hosts == certificate.hosts);
+            let known =
+                self.tls.iter().flat_map(|old| &old.certificates).find(|old| old.hosts == certificate.hosts);
             certificate.pem = known.map(|old| old.pem.clone()).unwrap_or_default();
         }
         self.tls = Some(Arc::new(tls));

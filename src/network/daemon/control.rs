@@ -60,7 +60,10 @@ impl Supervisor {
                     let problem = format!("cannot start the network daemon: {error}; see {}", log.display());
                     let address = status.borrow().address;
                     let wireguard_key = status.borrow().wireguard_key.clone();
-                    publish(status, Status { problem: Some(problem), address, wireguard_key, ..Status::default() });
+                    publish(
+                        status,
+                        Status { problem: Some(problem), address, wireguard_key, ..Status::default() },
+                    );
                 }
             }
         }
@@ -83,7 +86,9 @@ impl Supervisor {
             stdin.write_all(input).await?;
         }
         let pid = child.id().map(u32::cast_signed);
-        while connect(&self.dir).await.and_then(|stream| stream.peer_cred()).ok().and_then(|peer| peer.pid()) != pid {
+        while connect(&self.dir).await.and_then(|stream| stream.peer_cred()).ok().and_then(|peer| peer.pid())
+            != pid
+        {
             if let Some(exit) = child.try_wait()? {
                 return Err(io::Error::other(exit.to_string()));
             }
@@ -101,7 +106,11 @@ fn publish(status: &watch::Sender<Status>, next: Status) {
 }
 
 /// Returns `Ok` when the daemon is to be replaced.
-async fn relay(stream: UnixStream, desired: watch::Receiver<Desired>, status: &watch::Sender<Status>) -> io::Result<()> {
+async fn relay(
+    stream: UnixStream,
+    desired: watch::Receiver<Desired>,
+    status: &watch::Sender<Status>,
+) -> io::Result<()> {
     let ((mut reader, mut writer), mut changes) = (stream.into_split(), desired.clone());
     let send = async {
         loop {
@@ -113,7 +122,8 @@ async fn relay(stream: UnixStream, desired: watch::Receiver<Desired>, status: &w
     };
     let receive = async {
         loop {
-            let next: Status = serde_json::from_slice(&timeout(SILENCE, protocol::read(&mut reader)).await??)?;
+            let next: Status =
+                serde_json::from_slice(&timeout(SILENCE, protocol::read(&mut reader)).await??)?;
             let outdated = is_replaceable(&desired.borrow(), &next);
             if next.applied.is_some() {
                 publish(status, next);

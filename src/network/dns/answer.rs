@@ -24,7 +24,8 @@ pub(crate) enum Answer {
 
 /// Returns `None` for anything that is not a query.
 pub(crate) fn answer(zone: &Zone, source: IpAddr, bytes: &[u8], tcp: bool) -> Option<Answer> {
-    let request = Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
+    let request =
+        Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
     let mut response = Message::response(request.metadata.id, request.metadata.op_code);
     response.metadata.recursion_desired = request.metadata.recursion_desired;
     response.metadata.recursion_available = true;
@@ -71,7 +72,8 @@ fn lookup(zone: &Zone, client: &MapEndpoint, query: &Query) -> Result<Option<Vec
         return if client.internal { Err(ResponseCode::NXDomain) } else { Ok(None) };
     };
     // Other types get an empty response. musl would take NXDOMAIN for AAAA as the answer for A too.
-    let wanted = data.into_iter().filter(|data| [data.record_type(), RecordType::ANY].contains(&query.query_type));
+    let wanted =
+        data.into_iter().filter(|data| [data.record_type(), RecordType::ANY].contains(&query.query_type));
     Ok(Some(wanted.map(|data| Record::from_rdata(query.name.clone(), TTL, data)).collect()))
 }
 

@@ -43,7 +43,10 @@ impl Zone {
         for (id, endpoint) in &map.endpoints {
             zone.by_service.entry(endpoint.service).or_default().push(*id);
             if endpoint.primary && !endpoint.hostname.is_empty() {
-                zone.by_hostname.entry(endpoint.hostname.clone()).or_default().extend(endpoint.address.parse::<Ipv4Addr>());
+                zone.by_hostname
+                    .entry(endpoint.hostname.clone())
+                    .or_default()
+                    .extend(endpoint.address.parse::<Ipv4Addr>());
             }
             zone.by_address.extend(endpoint.address.parse::<Ipv4Addr>().map(|address| (address, *id)));
         }
@@ -64,7 +67,8 @@ impl Zone {
             name.rsplit_once('-').and_then(|(name, number)| Some((name, slot(number)?))),
         ];
         let mut found = readings.into_iter().flatten().map(|(name, selector)| {
-            let visible = self.names.get(name)?.iter().filter(|(network, _)| client.networks.contains(network));
+            let visible =
+                self.names.get(name)?.iter().filter(|(network, _)| client.networks.contains(network));
             let mut visible = visible.peekable();
             visible.peek()?;
             Some(visible.flat_map(|(_, service)| self.select(client, *service, selector)).collect())
@@ -75,8 +79,10 @@ impl Zone {
 
     /// The tasks in the client's networks that have this host name.
     fn hosts(&self, client: &MapEndpoint, name: &str) -> Option<BTreeSet<Ipv4Addr>> {
-        let reachable = |address: &Ipv4Addr| self.task(*address).is_some_and(|task| share_network(client, task));
-        let found: BTreeSet<Ipv4Addr> = self.by_hostname.get(name)?.iter().copied().filter(reachable).collect();
+        let reachable =
+            |address: &Ipv4Addr| self.task(*address).is_some_and(|task| share_network(client, task));
+        let found: BTreeSet<Ipv4Addr> =
+            self.by_hostname.get(name)?.iter().copied().filter(reachable).collect();
         (!found.is_empty()).then_some(found)
     }
 
@@ -85,7 +91,8 @@ impl Zone {
         if let (Selector::Service, Some(vip)) = (selector, vip) {
             return vec![vip];
         }
-        let tasks = self.by_service.get(&service).into_iter().flatten().filter_map(|id| self.map.endpoints.get(id));
+        let tasks =
+            self.by_service.get(&service).into_iter().flatten().filter_map(|id| self.map.endpoints.get(id));
         let selected = tasks.filter(|task| match selector {
             Selector::Service | Selector::Tasks => task.ready,
             Selector::Slot(slot) => task.primary && task.slot == slot,
@@ -104,9 +111,12 @@ impl Zone {
     pub(crate) fn can_reach(&self, client: &MapEndpoint, address: IpAddr) -> bool {
         match address.to_canonical() {
             IpAddr::V4(address) if self.covers(address) => {
-                let services = self.map.services.values().filter(|service| service.vip.parse() == Ok(address));
+                let services =
+                    self.map.services.values().filter(|service| service.vip.parse() == Ok(address));
                 self.task(address).is_some_and(|task| share_network(client, task))
-                    || services.flat_map(|service| &service.networks).any(|it| client.networks.contains(&it.id))
+                    || services
+                        .flat_map(|service| &service.networks)
+                        .any(|it| client.networks.contains(&it.id))
             }
             other => !other.is_loopback() && !other.is_unspecified(),
         }
@@ -130,8 +140,10 @@ mod tests {
     #[test]
     fn a_host_name_resolves_before_its_task_is_ready_but_only_in_its_networks() {
         let client = |network| MapEndpoint { networks: vec![network], ..MapEndpoint::default() };
-        let task = MapEndpoint { hostname: "db1".into(), address: "10.0.0.2".into(), primary: true, ..client(1) };
-        let zone = Zone::new(&Arc::new(NetworkMap { endpoints: [(1, task)].into(), ..NetworkMap::default() }));
+        let task =
+            MapEndpoint { hostname: "db1".into(), address: "10.0.0.2".into(), primary: true, ..client(1) };
+        let zone =
+            Zone::new(&Arc::new(NetworkMap { endpoints: [(1, task)].into(), ..NetworkMap::default() }));
         assert_eq!(zone.resolve(&client(1), "db1"), Some([Ipv4Addr::new(10, 0, 0, 2)].into()));
         assert_eq!(zone.resolve(&client(2), "db1"), None);
     }

@@ -42,14 +42,17 @@ pub(crate) async fn run(line: &str, input: &str) -> Result<String, String> {
     let stdin = child.stdin.take();
     let write = async move { stdin?.write_all(input.as_bytes()).await.ok() };
     let both = Box::pin(futures::future::join(write, child.wait_with_output()));
-    let (_, output) = tokio::time::timeout(TIMEOUT, both).await.map_err(|_| format!("{program} timed out"))?;
+    let (_, output) =
+        tokio::time::timeout(TIMEOUT, both).await.map_err(|_| format!("{program} timed out"))?;
     let output = output.map_err(failed)?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     let error = String::from_utf8_lossy(&output.stderr);
     // In batch mode, iproute2 names the failed command by its line number.
-    let command = |line: &str| input.lines().nth(line.strip_prefix("Command failed -:")?.parse::<usize>().ok()?.checked_sub(1)?);
+    let command = |line: &str| {
+        input.lines().nth(line.strip_prefix("Command failed -:")?.parse::<usize>().ok()?.checked_sub(1)?)
+    };
     let lines: Vec<_> = error.lines().take(2).map(|line| command(line).unwrap_or(line)).collect();
     Err(format!("{program} failed: {:.300}", lines.join(": ")))
 }
@@ -57,7 +60,9 @@ pub(crate) async fn run(line: &str, input: &str) -> Result<String, String> {
 pub(crate) async fn json<T: DeserializeOwned + Default>(line: &str) -> Result<T, String> {
     match run(line, "").await?.trim() {
         "" => Ok(T::default()),
-        output => serde_json::from_str(output).map_err(|error| format!("unexpected output of {line}: {error}")),
+        output => {
+            serde_json::from_str(output).map_err(|error| format!("unexpected output of {line}: {error}"))
+        }
     }
 }
 

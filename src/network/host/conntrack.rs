@@ -20,7 +20,8 @@ pub(crate) type Loaded = Option<Arc<(Topology, Arc<NetworkMap>, Ports)>>;
 pub(crate) async fn sweep(mut loaded: watch::Receiver<Loaded>) {
     while loaded.changed().await.is_ok() {
         let listing = run("conntrack -L -f ipv4 -p udp", "").await;
-        let listing = listing.inspect_err(|error| tracing::debug!(error, "cannot list flows")).unwrap_or_default();
+        let listing =
+            listing.inspect_err(|error| tracing::debug!(error, "cannot list flows")).unwrap_or_default();
         let current = loaded.borrow().clone().filter(|_| !listing.is_empty());
         if let Some((topology, map, ports)) = current.as_deref() {
             for filter in flows::stale(topology, map, ports, &listing) {

@@ -18,7 +18,8 @@ pub(crate) async fn open() -> Result<(), String> {
 
 /// Removes the rules.
 pub(crate) async fn close() -> Result<(), String> {
-    let (listing, ours) = (list().await?.unwrap_or_default(), [rules("DOCKER-USER"), rules("FORWARD")].concat());
+    let (listing, ours) =
+        (list().await?.unwrap_or_default(), [rules("DOCKER-USER"), rules("FORWARD")].concat());
     for rule in listing.lines().filter_map(|line| line.strip_prefix("-A ")) {
         if ours.iter().any(|own| own == rule) {
             run(&format!("iptables -w 5 -D {rule}"), "").await?;

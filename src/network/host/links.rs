@@ -42,7 +42,8 @@ pub(crate) async fn reconcile(topology: &Topology, key: Option<&Key>) -> Result<
 pub(crate) async fn remove() -> Result<(), String> {
     let remaining = async || {
         let ours = |name: &String| {
-            [GATEWAY_DEVICE, VXLAN_DEVICE, WIREGUARD_DEVICE].contains(&name.as_str()) || task_of_device(name).is_some()
+            [GATEWAY_DEVICE, VXLAN_DEVICE, WIREGUARD_DEVICE].contains(&name.as_str())
+                || task_of_device(name).is_some()
         };
         let own_routes = routes().await?.into_iter().filter(|route| route.protocol == PROTOCOL);
         let mut commands: Vec<_> =

@@ -52,7 +52,8 @@ impl Table {
 fn generation() -> Option<u32> {
     const GET_GENERATION: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_GETGEN) as u16;
     const NEW_GENERATION: u16 = (libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_NEWGEN) as u16;
-    let mut socket = Socket::new(libc::AF_NETLINK.into(), Type::RAW, Some(libc::NETLINK_NETFILTER.into())).ok()?;
+    let mut socket =
+        Socket::new(libc::AF_NETLINK.into(), Type::RAW, Some(libc::NETLINK_NETFILTER.into())).ok()?;
     socket.set_nonblocking(true).ok()?;
     // An nlmsghdr and an empty nfgenmsg. The response has both, then the generation as its first attribute.
     let flags = libc::NLM_F_REQUEST as u16;

@@ -37,7 +37,8 @@ pub(crate) async fn create() -> Result<(), String> {
 
 /// Returns whether anything changed.
 pub(crate) async fn configure(topology: &Topology, key: &Key) -> Result<bool, String> {
-    let changes = changes(topology, &key.public, &run(&format!("wg show {WIREGUARD_DEVICE} dump"), "").await?);
+    let changes =
+        changes(topology, &key.public, &run(&format!("wg show {WIREGUARD_DEVICE} dump"), "").await?);
     for chunk in changes.chunks(500) {
         run(&format!("wg set {WIREGUARD_DEVICE} {}", chunk.join(" ")), &key.private).await?;
     }

@@ -24,7 +24,8 @@ fn parse(line: &str) -> Option<(Ipv4Addr, SocketAddrV4, SocketAddrV4)> {
 pub(crate) fn stale(topology: &Topology, map: &NetworkMap, ports: &Ports, listing: &str) -> BTreeSet<String> {
     let vips = super::vips(map);
     let mut known: BTreeSet<_> = super::members(map).map(|(address, _)| address).collect();
-    known.extend(topology.peers.iter().map(|peer| super::gateway_of(peer.subnet)).chain([topology.gateway()]));
+    known
+        .extend(topology.peers.iter().map(|peer| super::gateway_of(peer.subnet)).chain([topology.gateway()]));
     // The address may be reused in another network.
     let is_gone = |ip: &Ipv4Addr| topology.task_range.contains(ip) && !known.contains(ip);
     let leads_to = |ip: Option<IpAddr>, number, backend| {
@@ -50,7 +51,9 @@ pub(crate) fn stale(topology: &Topology, map: &NetworkMap, ports: &Ports, listin
             !published || leads_to(None, port, actual) || leads_to(Some(ip.into()), port, actual)
         };
         let to = actual.port();
-        (!valid).then(|| format!("--orig-dst {ip} --orig-port-dst {port} --reply-src {backend} --reply-port-src {to}"))
+        (!valid).then(|| {
+            format!("--orig-dst {ip} --orig-port-dst {port} --reply-src {backend} --reply-port-src {to}")
+        })
     };
     listing.lines().filter_map(parse).filter_map(filter).collect()
 }

@@ -142,7 +142,9 @@ pub(crate) fn devices(topology: &Topology, links: &[Link]) -> Vec<String> {
         None => commands.push(format!(
             "link add {tunnel} address {own_mac} type vxlan id {VNI} dstport {port} local {local} nolearning"
         )),
-        Some(link) if link.address != own_mac => commands.push(format!("link set {tunnel} address {own_mac}")),
+        Some(link) if link.address != own_mac => {
+            commands.push(format!("link set {tunnel} address {own_mac}"))
+        }
         Some(_) => {}
     }
     for name in [GATEWAY_DEVICE, tunnel] {
@@ -166,7 +168,8 @@ pub(crate) fn routes(topology: &Topology, links: &[Link], observed: &[Route]) ->
         ..Route::new(&peer.subnet, topology.tunnel(), source)
     }));
     let tasks = links.iter().filter_map(|link| task_of_device(&link.ifname));
-    wanted.extend(tasks.filter(|task| topology.subnet.contains(task)).map(|task| Route::to_task(task, source)));
+    wanted
+        .extend(tasks.filter(|task| topology.subnet.contains(task)).map(|task| Route::to_task(task, source)));
 
     let ours: BTreeSet<_> = observed.iter().filter(|route| route.protocol == PROTOCOL).collect();
     let kept: BTreeSet<_> = wanted.iter().map(|route| &route.dst).collect();
@@ -181,7 +184,8 @@ pub(crate) fn routes(topology: &Topology, links: &[Link], observed: &[Route]) ->
 pub(crate) fn neighbours(topology: &Topology, observed: &BTreeSet<Neighbour>) -> Vec<String> {
     let hops = topology.peers.iter().map(|peer| peer.subnet.network());
     let wanted = hops.map(|hop| Neighbour { dst: hop.to_string(), mac: mac(hop) }).collect();
-    let deleted = observed.difference(&wanted).map(|old| format!("neighbour delete {} dev {VXLAN_DEVICE}", old.dst));
+    let deleted =
+        observed.difference(&wanted).map(|old| format!("neighbour delete {} dev {VXLAN_DEVICE}", old.dst));
     let add = |Neighbour { dst, mac }: &Neighbour| {
         format!("neighbour replace {dst} lladdr {mac} dev {VXLAN_DEVICE} nud permanent")
     };
@@ -190,9 +194,12 @@ pub(crate) fn neighbours(topology: &Topology, observed: &BTreeSet<Neighbour>) ->
 
 /// For `bridge`: the data address behind each of those MAC addresses.
 pub(crate) fn forwarding(topology: &Topology, observed: &BTreeSet<Neighbour>) -> Vec<String> {
-    let entry = |peer: &super::Peer| Neighbour { dst: peer.address.to_string(), mac: mac(peer.subnet.network()) };
+    let entry =
+        |peer: &super::Peer| Neighbour { dst: peer.address.to_string(), mac: mac(peer.subnet.network()) };
     let wanted = topology.peers.iter().map(entry).collect();
-    let line = |verb, Neighbour { dst, mac }: &Neighbour| format!("fdb {verb} {mac} dev {VXLAN_DEVICE} dst {dst}");
-    let deleted = observed.difference(&wanted).filter(|old| !old.dst.is_empty()).map(|old| line("delete", old));
+    let line =
+        |verb, Neighbour { dst, mac }: &Neighbour| format!("fdb {verb} {mac} dev {VXLAN_DEVICE} dst {dst}");
+    let deleted =
+        observed.difference(&wanted).filter(|old| !old.dst.is_empty()).map(|old| line("delete", old));
     deleted.chain(wanted.difference(observed).map(|new| line("replace", new))).collect()
 }

@@ -12,7 +12,8 @@ use super::{DNS_PORT, ECHO_PORT, Topology, gateway_of, members, task_device};
 pub(crate) fn plan(topology: &Topology, map: &NetworkMap, ports: &Ports) -> Ruleset {
     let mut table = Ruleset::default();
     let vips = super::vips(map).into_iter();
-    let vips = vips.map(|(vip, backends)| (vip.to_string(), backends.iter().map(ToString::to_string).collect()));
+    let vips =
+        vips.map(|(vip, backends)| (vip.to_string(), backends.iter().map(ToString::to_string).collect()));
     balancer(&mut table, "vip", ("ip daddr", "ipv4_addr"), "ip daddr", vips.collect());
     published(&mut table, topology, ports);
     membership(&mut table, topology, map);
@@ -35,7 +36,9 @@ fn balancer(
     for (frontend, backends) in frontends {
         verdicts.insert(frontend.clone(), format!("goto {name}{}", backends.len()));
         let targets = by_count.entry(backends.len()).or_default();
-        targets.extend(backends.into_iter().enumerate().map(|(index, to)| (format!("{frontend} . {index}"), to)));
+        targets.extend(
+            backends.into_iter().enumerate().map(|(index, to)| (format!("{frontend} . {index}"), to)),
+        );
     }
     table.map(&format!("{name}s"), &format!("type {key_type} : verdict"), verdicts);
     let guard = if value.contains("dport") { "meta l4proto { tcp, udp }" } else { "" };
@@ -55,7 +58,9 @@ fn published(table: &mut Ruleset, topology: &Topology, ports: &Ports) {
         _ => None,
     };
     for (port, target) in ports {
-        let Some(backends) = target.backends.iter().map(element).collect::<Option<Vec<_>>>() else { continue };
+        let Some(backends) = target.backends.iter().map(element).collect::<Option<Vec<_>>>() else {
+            continue;
+        };
         let key = format!("{} . {}", port.protocol(), port.number);
         match (port.ip, backends.is_empty()) {
             (None, true) => closed.push(key),
@@ -64,9 +69,16 @@ fn published(table: &mut Ruleset, topology: &Topology, ports: &Ports) {
             (Some(_), _) => {}
         }
     }
-    let (key, key_type, value) = ("meta l4proto . th dport", "inet_proto . inet_service", "ip daddr . th dport");
+    let (key, key_type, value) =
+        ("meta l4proto . th dport", "inet_proto . inet_service", "ip daddr . th dport");
     balancer(table, "port", (key, key_type), value, any);
-    balancer(table, "bound_port", (&format!("ip daddr . {key}"), &format!("ipv4_addr . {key_type}")), value, bound);
+    balancer(
+        table,
+        "bound_port",
+        (&format!("ip daddr . {key}"), &format!("ipv4_addr . {key_type}")),
+        value,
+        bound,
+    );
     table.set("closed_ports", key_type, closed.iter());
 }
 
@@ -91,7 +103,11 @@ fn membership(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
         verdicts.insert(address.to_string(), format!("jump {name}"));
     }
     table.map("tasks", "type ipv4_addr : verdict", verdicts);
-    table.set("sources", "ifname . ipv4_addr", local.keys().map(|ip| format!("\"{}\" . {ip}", task_device(*ip))));
+    table.set(
+        "sources",
+        "ifname . ipv4_addr",
+        local.keys().map(|ip| format!("\"{}\" . {ip}", task_device(*ip))),
+    );
     table.set("hairpin", "ipv4_addr . ipv4_addr", local.keys().map(|ip| format!("{ip} . {ip}")));
     table.set("internal", "ipv4_addr", local.iter().filter(|(_, task)| task.internal).map(|(ip, _)| ip));
     table.set("nodes", "ipv4_addr", topology.peers.iter().map(|peer| gateway_of(peer.subnet)));
@@ -192,7 +208,8 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
 /// The rules inside a task, which make Docker's resolver address work for configurations that name it.
 pub(crate) fn inside_task(address: Ipv4Addr, gateway: Ipv4Addr) -> String {
     let mut table = Ruleset::default();
-    let redirect = format!("ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}");
+    let redirect =
+        format!("ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}");
     table.chain("nat_output", "nat hook output priority -100", redirect);
     let source = format!("ip saddr 127.0.0.0/8 ip daddr {gateway} snat ip to {address}");
     table.chain("nat_postrouting", "nat hook postrouting priority 100", source);

@@ -86,7 +86,8 @@ impl Ruleset {
                 .without(before)
                 .map(|(key, value)| if value.is_empty() { key.clone() } else { format!("{key} : {value}") });
             for (verb, elements) in [("delete", gone), ("add", new.collect())] {
-                let line = |chunk: &[String]| format!("{verb} element {TABLE} {name} {{ {} }}", chunk.join(", "));
+                let line =
+                    |chunk: &[String]| format!("{verb} element {TABLE} {name} {{ {} }}", chunk.join(", "));
                 lines.extend(elements.chunks(500).map(line));
             }
         }

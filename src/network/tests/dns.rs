@@ -76,7 +76,9 @@ fn a_damaged_query_gets_a_valid_response_or_none() {
         let mut bytes = query("tasks.web", RecordType::A);
         let index = round % bytes.len();
         [bytes[index]] = rng.bytes();
-        if let Some(Answer::Respond(response) | Answer::Forward(response)) = answer(&zone, WEB.into(), &bytes, false) {
+        if let Some(Answer::Respond(response) | Answer::Forward(response)) =
+            answer(&zone, WEB.into(), &bytes, false)
+        {
             assert_eq!(Message::from_vec(&response).unwrap().metadata.id.to_be_bytes(), bytes[..2]);
             assert!(answer(&zone, WEB.into(), &response, false).is_none(), "a response gets no response");
         }
@@ -103,8 +105,13 @@ async fn other_names_go_to_the_first_upstream_that_works() {
         };
         let refusing = start(0, Vec::new()).await;
         let server = start(2, vec![refusing, start(4, vec![refusing]).await]).await;
-        for (name, expected) in [("web", "NoError 10.211.0.1"), ("db", "NoError 10.211.0.2"), ("none", "ServFail")] {
-            assert_eq!(describe(&exchange(server, &query(name, RecordType::A), tcp).await.unwrap()), expected);
+        for (name, expected) in
+            [("web", "NoError 10.211.0.1"), ("db", "NoError 10.211.0.2"), ("none", "ServFail")]
+        {
+            assert_eq!(
+                describe(&exchange(server, &query(name, RecordType::A), tcp).await.unwrap()),
+                expected
+            );
         }
     }
 }

@@ -20,7 +20,10 @@ fn only_missing_and_stale_routes_are_changed() {
     let devices = [Link { ifname: "qr-t0ad20102".into(), ..Link::default() }];
     assert_eq!(
         links::routes(&topology(&sample(|_| {})), &devices, &observed),
-        ["route delete 10.210.7.0/24 proto 81", "route replace 10.210.1.2 dev qr-t0ad20102 src 10.210.1.1 proto 81"]
+        [
+            "route delete 10.210.7.0/24 proto 81",
+            "route replace 10.210.1.2 dev qr-t0ad20102 src 10.210.1.1 proto 81"
+        ]
     );
 }
 
@@ -35,7 +38,11 @@ fn a_range_must_not_hide_a_network_of_the_host() {
         ("10.210.0.7", "", false),
     ] {
         let routes = [Route { dst: dst.into(), protocol: protocol.into(), ..Route::default() }];
-        assert_eq!(links::check_overlap(ranges(&sample(|_| {}).settings()).unwrap(), &routes).is_ok(), allowed, "{dst}");
+        assert_eq!(
+            links::check_overlap(ranges(&sample(|_| {}).settings()).unwrap(), &routes).is_ok(),
+            allowed,
+            "{dst}"
+        );
     }
 }
 
@@ -54,9 +61,14 @@ fn the_data_interface_follows_the_configuration() {
         (Some("lo"), "", "no usable address"),
         (None, "", "cannot use the loopback address"),
     ] {
-        let config = Config { interface: interface.map(Into::into), address: address.parse().ok(), ..Config::default() };
+        let config = Config {
+            interface: interface.map(Into::into),
+            address: address.parse().ok(),
+            ..Config::default()
+        };
         let node = Node { config, manager: Some([127, 0, 0, 1].into()), ..Node::default() };
-        let found = uplink::select(&node, &devices).map_or_else(|error| error, |it| format!("{} as {}", it.local, it.announced));
+        let found = uplink::select(&node, &devices)
+            .map_or_else(|error| error, |it| format!("{} as {}", it.local, it.announced));
         assert!(found.contains(expected), "{found}");
     }
 }
@@ -64,9 +76,14 @@ fn the_data_interface_follows_the_configuration() {
 #[test]
 fn wireguard_keeps_correct_peers_and_skips_malformed_keys() {
     let key = format!("{}=", "A".repeat(43));
-    let with_key = |key: &str| topology(&sample(|map| map.peers.get_mut(&2).unwrap().wireguard_key = key.into()));
-    let dump = format!("private\tpublic\t4790\toff\n{key}\t(none)\t10.0.0.2:4790\t10.210.2.0/24\t0\t0\t0\t25\n");
+    let with_key =
+        |key: &str| topology(&sample(|map| map.peers.get_mut(&2).unwrap().wireguard_key = key.into()));
+    let dump =
+        format!("private\tpublic\t4790\toff\n{key}\t(none)\t10.0.0.2:4790\t10.210.2.0/24\t0\t0\t0\t25\n");
     assert!(wireguard::changes(&with_key(&key), "public", &dump).is_empty());
-    assert_eq!(wireguard::changes(&with_key("x allowed-ips ::/0"), "public", &dump), [format!("peer {key} remove")]);
+    assert_eq!(
+        wireguard::changes(&with_key("x allowed-ips ::/0"), "public", &dump),
+        [format!("peer {key} remove")]
+    );
     assert_eq!(wireguard::changes(&with_key(&key), "public", "").len(), 3);
 }

@@ -61,7 +61,11 @@ fn sample(change: impl FnOnce(&mut NetworkMap)) -> Desired {
 
 fn topology(desired: &Desired) -> Topology {
     let local = [10, 0, 0, 1].into();
-    Topology::new(desired, Uplink { name: "eth0".into(), exclusive: None, local, announced: local, mtu: 1500 }).unwrap()
+    Topology::new(
+        desired,
+        Uplink { name: "eth0".into(), exclusive: None, local, announced: local, mtu: 1500 },
+    )
+    .unwrap()
 }
 
 fn group() -> TaskGroup {

@@ -54,7 +54,8 @@ fn execute(kernel: &mut Kernel, script: &str) {
             (verb, "element") => {
                 let set = kernel.get_mut(&name).unwrap();
                 for element in words[5].trim_matches(['{', '}', ' ']).split(", ") {
-                    let found = set.iter().position(|old| old.split(" : ").next() == element.split(" : ").next());
+                    let found =
+                        set.iter().position(|old| old.split(" : ").next() == element.split(" : ").next());
                     assert_eq!(found.is_some(), verb == "delete", "{line}");
                     match found {
                         Some(index) => drop(set.remove(index)),
@@ -82,7 +83,8 @@ fn increments_are_valid_and_equal_a_full_load() {
     let (mut rng, mut kernel, mut old) = (Rng::seeded(1), Kernel::new(), Ruleset::default());
     for _ in 0..25 {
         let new = table(&sample(|map| {
-            map.settings.as_mut().unwrap().tunnel = if rng.chance(0.2) { "wireguard" } else { "vxlan" }.into();
+            map.settings.as_mut().unwrap().tunnel =
+                if rng.chance(0.2) { "wireguard" } else { "vxlan" }.into();
             let mut either = || 1 + u32::from(rng.chance(0.5));
             map.endpoints = (2..8).map(|id| endpoint(id, either(), either())).collect();
             map.endpoints.values_mut().for_each(|task| task.ready = rng.chance(0.6));

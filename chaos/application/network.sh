@@ -1,0 +1,21 @@
+#!/usr/bin/env bash
+# Runs the data plane's drill or benchmark in the test bed: network.sh network|network-bench [OPTION…]
+set -euo pipefail
+# shellcheck source=chaos/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+
+if [[ ${1-} == network-bench ]]; then
+    tools=(iperf3) hosts=(--init-arg=--node-prefix=22) script=network_benchmark.py
+    export QUORATE_AGENT_RUNTIMES=docker,fake
+else
+    tools=(dig:bind9-dnsutils dnsmasq:dnsmasq-base musl-gcc:musl-tools wg:wireguard-tools wireguard-go)
+    hosts=(--empty) script=network.py
+    export QUORATE_MANAGER_NODES__LEASE=60s QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100 QUORATE_AGENT_PRESSURE__DISK_FREE=0B
+fi
+trap stop_engine EXIT
+need_bed
+for tool in /usr/bin/python3:python3 "${tools[@]}"; do
+    have "${tool%:*}" || apt_install "${tool#*:}" || fail "${tool#*:} could not be installed"
+done
+need_programs
+run_chaos bed --managers 1 --agents 2 "${hosts[@]}" -- python3 -B "$ROOT/chaos/application/$script" "${@:2}"

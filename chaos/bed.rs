@@ -4,7 +4,9 @@
 //! routes, firewall and engine are untouched.
 
 pub mod engine;
+pub mod form;
 pub mod host;
+pub mod script;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -26,6 +28,8 @@ pub struct Bed {
     pub engines: Vec<Engine>,
     /// The hosts, at 10.0.0.1 and up, as in the manual.
     pub hosts: Vec<Host>,
+    /// The images that each engine gets.
+    images: Vec<String>,
     directory: PathBuf,
 }
 
@@ -45,7 +49,8 @@ impl Bed {
             let address = Ipv4Addr::new(10, 0, 0, number);
             hosts.push(Host::create(name, address, directory.join("hosts").join(name)).await?);
         }
-        Ok(Self { engines: Vec::new(), hosts, directory: directory.to_owned() })
+        let images = vec![crate::workload::IMAGE.to_owned()];
+        Ok(Self { engines: Vec::new(), hosts, images, directory: directory.to_owned() })
     }
 
     /// The host of this name.
@@ -65,14 +70,15 @@ impl Bed {
         engine.with_context(|| format!("host {host} has no engine"))
     }
 
-    /// Starts a Docker engine on a host and loads the test image.
+    /// Starts a Docker engine on a host and loads the test images.
     ///
     /// # Errors
     /// The engine does not start, or the machine's engine lacks the image.
     pub async fn add_engine(&mut self, host: &str, live_restore: bool) -> Result<()> {
         let archive = self.directory.join("image.tar");
         if !archive.exists() {
-            run(&["docker", "save", "--output", &archive.to_string_lossy(), crate::workload::IMAGE])?;
+            let images: Vec<&str> = self.images.iter().map(String::as_str).collect();
+            run(&[&["docker", "save", "--output", &archive.to_string_lossy()], images.as_slice()].concat())?;
         }
         let cgroup = self.directory.file_name().context("the run's directory has no name")?;
         let mut engine = Engine::configure(self.host(host)?, &cgroup.to_string_lossy(), live_restore)?;

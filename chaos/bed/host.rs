@@ -127,6 +127,16 @@ impl Host {
         run(&enter.iter().map(String::as_str).chain(words.iter().copied()).collect::<Vec<_>>())
     }
 
+    /// Unplugs the host, then kills its processes, so that its peers hear nothing more.
+    ///
+    /// # Errors
+    /// Its link cannot be changed.
+    pub fn power_off(&self) -> Result<()> {
+        run(&["ip", "link", "set", &format!("to-{}", self.name), "down"])?;
+        crate::cluster::sweep::end_processes(&self.directory);
+        Ok(())
+    }
+
     /// Where the harness sees a file of the host's `/etc`, `/var/lib` or `/root`.
     pub fn path(&self, on_host: &str) -> PathBuf {
         self.directory.join(on_host.trim_start_matches('/'))

@@ -1,0 +1,67 @@
+"""Requests per second through the gateway and through nginx, on one host and to the same task, in alternating rounds."""
+
+import argparse
+import re
+from statistics import median
+
+from testbed import BED, address, document, expect, quorate, run, spawn, until
+
+JOB = """
+apiVersion: quorate/v1
+name: web
+image: quorate-test/nginx:1
+imagePull: never
+ports: {http: {container: 8080}}
+routes: [{path: /}]
+health: {readiness: {tcp: {port: 8080}, interval: 1s}}
+update: {minHealthy: 1s}
+"""
+# The same work as the gateway's: all cores, pooled connections, forwarding headers and no access log.
+NGINX = """
+daemon off; worker_processes auto; pid /run/nginx.pid; error_log stderr notice;
+events { worker_connections 4096; }
+http {
+  access_log off; keepalive_requests 100000000;
+  upstream web { server TASK:8080; keepalive 1024; keepalive_requests 100000000; }
+  server {
+    listen 81 reuseport;
+    location / {
+      proxy_pass http://web; proxy_http_version 1.1;
+      proxy_set_header Connection ""; proxy_set_header Host $http_host;
+      proxy_set_header X-Forwarded-For $remote_addr; proxy_set_header X-Real-IP $remote_addr;
+      proxy_set_header X-Forwarded-Host $http_host; proxy_set_header X-Forwarded-Proto $scheme;
+    }
+  }
+}
+"""
+
+
+def rate(port: int, connections: int, seconds: int) -> float:
+    printed = run("wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"http://{address('m1')}:{port}/")
+    expect("Non-2xx" not in printed and "Socket errors" not in printed, f"requests failed:\n{printed}")
+    return float(re.findall(r"Requests/sec:\s+(\S+)", printed)[0])
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--seconds", type=int, default=2)
+    options = parser.parse_args()
+    quorate("run", "-", stdin=JOB)
+    (BED / "nginx.conf").write_text(NGINX.replace("TASK", document("ps", "web")["tasks"][0]["address"]))
+    run("on", "m1", "mkdir", "/var/lib/nginx")
+    spawn("m1", "nginx", "nginx", "-c", BED / "nginx.conf")
+    until("nginx to start", lambda: "start worker process" in (BED / "nginx.log").read_text())
+    for connections in [16, 64, 256]:
+        rounds = [[rate(port, connections, options.seconds) for port in (80, 81)] for _ in range(options.rounds)]
+        gateway, nginx = (median(rates) for rates in zip(*rounds, strict=True))
+        ratios = [ours / theirs for ours, theirs in rounds]
+        print(
+            f"{connections} connections: gateway {gateway:.0f} requests/s, nginx {nginx:.0f}, "
+            f"ratio {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})",
+            flush=True,
+        )
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,73 @@
+"""Steady HTTP load through gateways. No request is retried."""
+
+import json
+import threading
+import time
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException
+from typing import Any
+
+from testbed import address
+
+TIMEOUT = 15
+PAUSE = 0.05
+
+
+@dataclass(frozen=True)
+class Result:
+    gateway: str
+    # The row that a POST inserts; None for a GET.
+    row: str | None
+    began: float
+    ended: float
+    error: str
+    content: Any
+
+
+def request(gateway: str, path: str, row: str | None = None, reused: HTTPConnection | None = None) -> Result:
+    connection = reused or HTTPConnection(address(gateway), timeout=TIMEOUT)
+    began, error, content = time.monotonic(), "", None
+    try:
+        connection.request("POST" if row else "GET", path, row, {"host": "shop.test"})
+        response = connection.getresponse()
+        body = response.read()
+        if response.status == 200:
+            content = json.loads(body)
+        else:
+            error = f"{response.status} {body!r}"
+    except (OSError, HTTPException, ValueError) as failure:
+        error = repr(failure)
+    if error or not reused:
+        connection.close()
+    return Result(gateway, row, began, time.monotonic(), error, content)
+
+
+class Load:
+    """Per gateway: a reader that connects for each request, and a reader and a writer that keep their connections.
+
+    The gateway cannot resend a write, so the writers reveal failures that its retries would hide.
+    """
+
+    def __init__(self, gateways: list[str]) -> None:
+        self.results: list[Result] = []
+        self.stopping = threading.Event()
+        self.clients = [
+            threading.Thread(target=self.client, args=(gateway, writes, reuses), daemon=True)
+            for gateway in gateways
+            for writes, reuses in [(False, False), (False, True), (True, True)]
+        ]
+        for client in self.clients:
+            client.start()
+
+    def client(self, gateway: str, writes: bool, reuses: bool) -> None:
+        connection = HTTPConnection(address(gateway), timeout=TIMEOUT) if reuses else None
+        while not self.stopping.wait(PAUSE):
+            path, row = ("/rows", f"{gateway}-{time.monotonic_ns()}") if writes else ("/", None)
+            self.results.append(request(gateway, path, row, connection))
+
+    def stop(self) -> list[Result]:
+        """Waits for the requests in flight."""
+        self.stopping.set()
+        for client in self.clients:
+            client.join()
+        return self.results

@@ -80,7 +80,7 @@ add_nginx() {
     copy /usr/sbin/nginx
     mkdir -p "$rootfs"/{run,var/lib/nginx,var/log/nginx}
     echo 'daemon off; events {} http { access_log off; keepalive_requests 100000000;
-        server { listen 8080; return 200 "quorate\n"; } }' >"$rootfs/etc/nginx.conf"
+        server { listen 8080; return 200 quorate; } }' >"$rootfs/etc/nginx.conf"
     settings=('ENV PATH=/usr/sbin:/bin' 'CMD ["nginx", "-c", "/etc/nginx.conf"]')
 }
 

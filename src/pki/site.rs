@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::server::ResolvesServerCert;
@@ -11,6 +10,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use zeroize::Zeroizing;
 
 use crate::certificate::{parse_pem, tidy_pem};
+use crate::verify::PROVIDER;
 use crate::{Certificate, PkiError};
 
 /// A site's certificate chain with the matching key.
@@ -36,7 +36,7 @@ impl SiteCertificate {
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
             PkiError::invalid("expected an unencrypted PEM private key beside the certificate")
         })?;
-        let key = default_provider().key_provider.load_private_key(key).map_err(|_| {
+        let key = PROVIDER.key_provider.load_private_key(key).map_err(|_| {
             PkiError::invalid(
                 "the private key must be unencrypted RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519",
             )
@@ -64,8 +64,7 @@ impl SiteCertificate {
 /// # Errors
 /// The TLS library rejects them.
 pub fn server_config(certificates: Arc<dyn ResolvesServerCert>) -> Result<ServerConfig, PkiError> {
-    let builder =
-        ServerConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
+    let builder = ServerConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();
     let mut config = builder.map_err(rejected)?.with_no_client_auth().with_cert_resolver(certificates);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
@@ -78,8 +77,7 @@ pub fn server_config(certificates: Arc<dyn ResolvesServerCert>) -> Result<Server
 pub fn client_config(pem: &str) -> Result<ClientConfig, PkiError> {
     let mut roots = RootCertStore::empty();
     parse_pem(pem)?.into_iter().try_for_each(|root| roots.add(root)).map_err(rejected)?;
-    let builder =
-        ClientConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
+    let builder = ClientConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();
     Ok(builder.map_err(rejected)?.with_root_certificates(roots).with_no_client_auth())
 }
 

@@ -9,13 +9,16 @@ BENCH_ARGS ?=
 STAGES ?= fast
 ROUNDS ?= 20
 
-.PHONY: help demo test test-full check fix bench chaos fuzz mutants
+.PHONY: help demo dist test test-full check fix bench chaos fuzz mutants
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-demo: ## start a local cluster, run a job and kill the leader; runs until Ctrl-C unless DEMO_ARGS=--exit
+demo: ## start a local cluster, deploy an application and kill the leader; runs until Ctrl-C unless DEMO_ARGS=--exit
 	@exec chaos/demo.sh $(DEMO_ARGS)
+
+dist: ## build a Debian package and a tarball, with checksums, in target/dist
+	@exec config/package/build.sh
 
 test: ## the gate for every change: lints, all tests and a short drill (STAGES="clippy tests" selects stages)
 	@exec chaos/test.sh $(STAGES)

@@ -41,8 +41,17 @@ pub(crate) enum Command {
     Deploy(DeployArgs),
     /// Kill, freeze and restart a host's Docker engine, with and without live-restore.
     Engine(BedArgs),
+    /// Run the example stack under Docker Compose, `quorate dev` and three hosts of the test bed.
+    Compose(BedArgs),
     /// Form an mTLS cluster of five hosts with the manual's commands, run a drill on it and search it for a secret.
     Secure(SecureArgs),
+    /// Run a command against the hosts of a test bed, empty or joined into a cluster.
+    Bed {
+        #[command(flatten)]
+        script: quorate_chaos::bed::script::Script,
+        #[command(flatten)]
+        bed: BedArgs,
+    },
     /// Test the API with grpcio, connect-python and curl, across a leader kill.
     Foreign(ForeignArgs),
     /// Restart managers one by one behind the shipped HAProxy and nginx configurations.
@@ -83,8 +92,15 @@ impl Command {
 
     /// Whether it needs private network and mount namespaces.
     pub(crate) fn needs_namespaces(&self) -> bool {
-        matches!(self, Self::Control(_) | Self::Deploy(_) | Self::Engine(_) | Self::Secure(_))
-            || self.faults().is_some_and(Kind::needs_namespaces)
+        matches!(
+            self,
+            Self::Control(_)
+                | Self::Bed { .. }
+                | Self::Deploy(_)
+                | Self::Compose(_)
+                | Self::Engine(_)
+                | Self::Secure(_)
+        ) || self.faults().is_some_and(Kind::needs_namespaces)
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod agent;
 pub mod catch_up;
 pub mod comparison;
+pub mod compose;
 pub mod elections;
 pub mod failover;
 pub mod fleet;
@@ -112,6 +113,8 @@ pub enum Part {
     Tls,
     /// The memory of an idle agent.
     Agent,
+    /// A first and an unchanged `compose up`, compared with Docker Compose.
+    Compose,
 }
 
 /// Runs the selected benchmarks and prints the results.
@@ -146,6 +149,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Tls) {
         Box::pin(tls::print(plan, term)).await?;
+    }
+    if asked(Part::Compose) {
+        Box::pin(compose::print(plan, term)).await?;
     }
     if asked(Part::Agent) {
         Box::pin(agent::print(plan, term)).await?;

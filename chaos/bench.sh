@@ -7,6 +7,9 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need_toolchain
 need_etcd
 need_strace
+trap stop_engine EXIT
+need_docker
+need_compose
 build_release
 cd "$ROOT"
 cargo run --quiet --release --locked -p quorate-testkit --example compactness

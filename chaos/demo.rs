@@ -1,7 +1,8 @@
-//! The demo: a job on three managers and three agents survives the loss of the leader.
+//! The demo: a job and a Compose application on three managers and three agents survive the loss of the leader.
 //!
 //! Everything it prints is measured in the run, and a failed check ends it with an error.
 
+mod application;
 pub mod cli;
 pub mod runtime;
 
@@ -39,17 +40,25 @@ pub struct Plan {
     pub writes: WritePlan,
 }
 
-/// Runs the demo until the killed manager has rejoined.
+/// Runs the demo until the killed manager has rejoined. Returns the address of the application, if it was deployed.
 ///
 /// # Errors
 /// A step or check fails.
-pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Run> {
+pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Option<String>> {
     let run = Run::begin(cluster)?;
     term.say(&format!("Runtime: {} ({})", plan.chosen.on.name(), plan.chosen.why));
     term.say(&format!("Logs, configuration and data: {}", cluster.directory().display()));
 
     term.heading("Start three managers and three agents");
     let leader = start(cluster, term).await?;
+
+    term.heading("Deploy a Compose application");
+    let address = if plan.chosen.on == TaskRuntime::Docker {
+        Some(Box::pin(application::deploy(cluster, &plan.root, term)).await?)
+    } else {
+        term.say("Skipped: a Compose file needs the Docker runtime.");
+        None
+    };
 
     term.heading("Run a job");
     let api = api_of(cluster, &leader)?;
@@ -68,7 +77,8 @@ pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Run
     cli::quorate(cluster, &plan.root, &["cluster", "status"], term).await?;
 
     term.heading("Kill the leader");
-    let fallen = lose_the_leader(cluster, plan, &run, term).await?;
+    let failover = Box::pin(lose_the_leader(cluster, plan, &run, term));
+    let fallen = application::serving(address.as_deref(), term, failover).await?;
     clear_away(cluster, &run, term).await?;
 
     term.heading("Check the tasks");
@@ -79,11 +89,11 @@ pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Run
     term.heading("Restart the killed manager");
     bring_back(cluster, &fallen, term).await?;
     cli::quorate(cluster, &plan.root, &["cluster", "status"], term).await?;
-    Ok(run)
+    Ok(address)
 }
 
 /// What to try next, on the cluster that is left running.
-pub fn suggest(cluster: &Cluster, plan: &Plan, term: &Term) {
+pub fn suggest(cluster: &Cluster, plan: &Plan, application: Option<&str>, term: &Term) {
     let quorate = cluster.plan.quorate.display();
     let second = cluster.managers.get(1).and_then(|manager| manager.process.pid()).unwrap_or_default();
     let admin = cluster.managers.first().map_or("", |manager| manager.files.admin.as_str());
@@ -91,6 +101,7 @@ pub fn suggest(cluster: &Cluster, plan: &Plan, term: &Term) {
     let lines = [
         format!("export QUORATE_MANAGERS={}", cluster.addresses()),
         format!("alias quorate={quorate}"),
+        process_ids(cluster),
         format!("quorate ps {}", JOB.1),
         format!("quorate scale {}=9", JOB.1),
         "quorate node ls".to_owned(),
@@ -100,7 +111,27 @@ pub fn suggest(cluster: &Cluster, plan: &Plan, term: &Term) {
         format!("quorate stop {}", JOB.1),
     ];
     lines.iter().for_each(|line| term.command(line));
+    if let Some(address) = application {
+        term.command(&format!("curl {address}"));
+        term.command("quorate compose -p hello ps --tasks");
+    }
+    term.say(&format!("\n{}", web_ui(cluster)));
     term.say("\nPress Ctrl-C to stop the cluster.");
+}
+
+/// Shell assignments such as `m1=4242`, which docs/walkthrough.md uses.
+fn process_ids(cluster: &Cluster) -> String {
+    let managers = cluster.managers.iter().map(|one| (&one.files.name, one.process.pid()));
+    let agents = cluster.agents.iter().map(|one| (&one.files.name, one.process.pid()));
+    let assignments = managers.chain(agents).filter_map(|(name, pid)| Some(format!("{name}={}", pid?)));
+    assignments.collect::<Vec<_>>().join(" ")
+}
+
+fn web_ui(cluster: &Cluster) -> String {
+    format!(
+        "Web UI: http://{}/ui/",
+        cluster.managers.first().map_or("", |manager| manager.files.api.as_str())
+    )
 }
 
 async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
@@ -129,6 +160,7 @@ async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
         rows.push(vec![format!("agent {}", agent.files.name), format!("pid {pid}")]);
     }
     columns(&rows).iter().for_each(|line| term.detail(line));
+    term.detail(&web_ui(cluster));
     Ok(leader)
 }
 

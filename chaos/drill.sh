@@ -9,8 +9,26 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 trap stop_engine EXIT
 case $1 in
     foreign | upgrade) exec "$ROOT/chaos/$1.sh" "${@:2}" ;;
+    install) exec "$ROOT/chaos/install/run.sh" "${@:2}" ;;
+    application | gateway | gateway-bench) exec "$ROOT/chaos/application/run.sh" "$@" ;;
+    ui) exec "$ROOT/chaos/ui.sh" drill "${@:2}" ;;
+    network | network-bench) exec "$ROOT/chaos/application/network.sh" "$@" ;;
     balance) need_balancers ;;
-    deploy | engine) need_bed ;;
+    bed | deploy | engine) need_bed ;;
+    compose)
+        need_bed
+        need_compose
+        have curl || apt_install curl
+        "$ROOT/chaos/images.sh" web redis postgres nginx
+        ;;
+    volumes)
+        need_bed
+        have mkfs.ext4 || apt_install e2fsprogs
+        "$ROOT/chaos/images.sh" postgres
+        # For the nodes that the script restarts.
+        export QUORATE_MANAGER_NODES__LEASE=5s QUORATE_AGENT_PRESSURE__DISK_USED_PERCENT=100 QUORATE_AGENT_PRESSURE__DISK_FREE=0B
+        set -- bed --lease 5 --image quorate-test/postgres:1 "${@:2}" -- "$ROOT/chaos/drills/volumes.sh"
+        ;;
     secure)
         need_bed
         if [[ " $* " == *" clients "* ]]; then

@@ -2,6 +2,7 @@
 
 pub mod agent_faults;
 pub mod balance;
+pub mod compose;
 pub mod control;
 pub mod deploy;
 pub mod engine;

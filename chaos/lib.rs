@@ -12,6 +12,7 @@ mod cli;
 pub mod cluster;
 pub mod credentials;
 pub mod demo;
+mod dev;
 pub mod drills;
 pub mod etcd;
 pub mod history;

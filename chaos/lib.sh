@@ -174,11 +174,26 @@ need_grpcurl() {
     install -D "$TOOLS/grpcurl/bin/grpcurl" "$TOOLS/bin/grpcurl"
 }
 
+# Docker Compose, as the reference for Compose files. Debian 12 has only version 1.
+need_compose() {
+    local program
+    PATH=$TOOLS/compose/bin:$PATH
+    for program in /usr/{libexec,lib}/docker/cli-plugins/docker-compose; do
+        [[ ! -x $program ]] || PATH=${program%/*}:$PATH
+    done
+    have docker-compose && [[ $(docker-compose version --short) != 1.* ]] && return 0
+    have micromamba || fail "Docker Compose 2 or later is missing: install it, or install micromamba so that it can be fetched"
+    say "installing docker-compose (conda-forge) …"
+    micromamba create --quiet --yes --no-deps --prefix "$TOOLS/compose" --channel conda-forge docker-compose >&2 ||
+        fail "docker-compose could not be installed"
+}
+
 # The test bed starts its own engines, and copies the test image from the machine's. The caller runs stop_engine on exit.
 need_bed() {
     need_fault_tools
     need_docker
     { have dockerd && have containerd; } || apt_install docker.io || fail "the test bed needs dockerd and containerd"
+    { have nft && have conntrack; } || apt_install nftables conntrack || fail "the test bed needs nftables and conntrack"
 }
 
 # Optimised builds of quorate and chaos, for drills and benchmarks.

@@ -74,8 +74,7 @@ async fn run(cli: Cli) -> Result<Verdict> {
         | Command::Weather(args)
         | Command::Disk(args)
         | Command::Clock(args) => {
-            let kind = faults.context("not a fault drill")?;
-            Box::pin(run_faults(quorate, kind, args, &term)).await
+            Box::pin(run_faults(quorate, faults.context("not a fault drill")?, args, &term)).await
         }
         Command::All(args) => {
             let seed = seed(args.seed);
@@ -101,6 +100,11 @@ async fn run(cli: Cli) -> Result<Verdict> {
         Command::Upgrade(args) => Box::pin(run_upgrade(quorate, args, &term)).await,
         Command::Deploy(args) => Box::pin(run_deploy(quorate, args, &term)).await,
         Command::Engine(args) => Box::pin(run_in_bed(quorate, (1, 2), args, &term, engine::drill)).await,
+        Command::Bed { script, bed } => {
+            let drill = async |cluster: &mut Cluster, term: &Term| Box::pin(script.run(cluster, term)).await;
+            Box::pin(run_in_bed(quorate, (script.managers, script.agents), bed, &term, drill)).await
+        }
+        Command::Compose(args) => Box::pin(run_compose(quorate, root, args, &term)).await,
         Command::Secure(args) => Box::pin(run_secure(quorate, root, args, &term)).await,
         Command::Foreign(args) => Box::pin(run_foreign(quorate, root, args, &term)).await,
         Command::Balance(args) => Box::pin(run_balance(quorate, root, args, &term)).await,
@@ -133,11 +137,11 @@ async fn run_demo(quorate: PathBuf, root: PathBuf, args: DemoArgs, term: &Term) 
     let mut cluster = Cluster::configure(three_by_three(quorate, chosen.on, true))?;
     let plan = demo::Plan { root, chosen, writes };
     let shown = guarded(Box::pin(async {
-        demo::show(&mut cluster, &plan, term).await?;
+        let application = Box::pin(demo::show(&mut cluster, &plan, term)).await?;
         if args.exit {
             return Ok(Verdict::Passed);
         }
-        demo::suggest(&cluster, &plan, term);
+        demo::suggest(&cluster, &plan, application.as_deref(), term);
         interrupted().await.map(|()| Verdict::Passed)
     }))
     .await;
@@ -178,9 +182,10 @@ async fn run_kill_agents(quorate: PathBuf, args: KillAgentsArgs, term: &Term) ->
     let mut cluster =
         Cluster::configure(ClusterPlan { proxied: true, ..three_by_three(quorate, chosen.on, false) })?;
     term.say(&format!("Logs, history and data: {}", cluster.directory().display()));
-    let drilled =
-        guarded(Box::pin(async { Ok(verdict(&kill_agents::drill(&mut cluster, &plan, term).await?, term)) }))
-            .await;
+    let drilled = guarded(Box::pin(async {
+        Ok(verdict(&Box::pin(kill_agents::drill(&mut cluster, &plan, term)).await?, term))
+    }))
+    .await;
     finish(cluster, drilled, args.keep, term).await
 }
 
@@ -242,6 +247,13 @@ async fn run_secure(quorate: PathBuf, root: PathBuf, args: SecureArgs, term: &Te
     term.say(&format!("seed {}", plan.seed));
     run_in_bed(quorate, (3, 2), args.bed, term, async |cluster, term| {
         Box::pin(secure::drill(cluster, &plan, term)).await
+    })
+    .await
+}
+
+async fn run_compose(quorate: PathBuf, root: PathBuf, args: BedArgs, term: &Term) -> Result<Verdict> {
+    run_in_bed(quorate, (3, 0), args, term, async |cluster, term| {
+        Box::pin(drills::compose::drill(cluster, &root, term)).await
     })
     .await
 }

@@ -68,6 +68,7 @@ case ${1:-} in
         find chaos config raft-tests src -name '*.sh' -exec "$VENV/bin/shellcheck" .ci/run {} +
         ;;
     python) lint_python ;;
+    javascript) within 10m chaos/ui.sh lint ;;
     proto) within 5m chaos/proto.sh ;;
     alerts)
         unpack_tool prometheus promtool
@@ -98,6 +99,12 @@ case ${1:-} in
         drill demo --exit --runtime docker
         drill demo --exit --runtime process
         ;;
+    walkthrough)
+        use_release
+        { have curl && have python3; } || apt_install curl python3
+        within 10m python3 chaos/walkthrough.py --quorate "$QUORATE" --chaos "$CHAOS"
+        ;;
+    ui) drill_with_tools ui ;;
     kill-leader) drill kill-leader --rounds "${ROUNDS:-5}" --runtime docker ;;
     kill-agents) drill kill-agents --rounds 2 --faults 4 --runtime docker ;;
     watch) drill watch --rounds 4 --watchers 4 ;;
@@ -107,8 +114,15 @@ case ${1:-} in
         released=$(within 40m chaos/released.sh)
         drill upgrade --from "$released"
         ;;
-    foreign | balance | deploy | engine) drill_with_tools "$1" ;;
+    foreign | balance | network | application | gateway | deploy | engine) drill_with_tools "$1" ;;
+    compose) drill_with_tools compose ;;
+    compose-samples)
+        use_release
+        within 5m chaos/compose-samples.sh
+        ;;
+    volumes) drill_with_tools volumes ;;
     secure-kill-leader | secure-recover | secure-clients) drill_with_tools secure "${1#secure-}" ;;
+    install) drill_with_tools install ;;
     # One round for each kind of fault.
     partition | disk) drill_with_tools "$1" --rounds 9 ;;
     clock) drill_with_tools clock --rounds 7 ;;

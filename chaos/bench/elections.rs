@@ -37,7 +37,7 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             let (etcd, ours) = pair.leaders(&note).await?;
             let before = [term_of(&etcd).await?, term_of(&ours).await?];
             (0..cores).try_for_each(|_| keep_busy(&busy))?;
-            let observed = tokio::join!(write(&etcd, plan.busy), write(&ours, plan.busy));
+            let observed = tokio::join!(Box::pin(write(&etcd, plan.busy)), Box::pin(write(&ours, plan.busy)));
             busy.shutdown(TRY).await;
             let after = [term_of(&etcd).await?, term_of(&ours).await?];
             let terms = |side: usize| after[side].saturating_sub(before[side]);

@@ -142,7 +142,7 @@ pub(crate) async fn form_on_loopback(cluster: &mut Cluster, note: &Note) -> Resu
     let first = hosts.addresses.first().context("the cluster has no manager")?.to_string();
     let managers = (1_u8..).zip(hosts.addresses).map(|(number, address)| (format!("m{number}"), address));
     let agents = (1_u8..).zip(agents).map(|(number, address)| (format!("n{number}"), address));
-    let cli = Cli::local(&cluster.plan.quorate, cluster.directory()).await?;
+    let cli = Cli::local(&cluster.plan.quorate, cluster.directory()).await?.with("QUORATE_NETWORK", "off");
     let mut tokens: Vec<String> = Vec::new();
     for (name, address) in managers.chain(agents) {
         let manager = name.starts_with('m');

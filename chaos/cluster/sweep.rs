@@ -49,7 +49,7 @@ fn remove_cgroup(path: &Path) {
     }
 }
 
-/// Removes every container of a cluster from the Docker engine, running or not. Does nothing without an engine.
+/// Removes every container and network of a cluster from the Docker engine, running or not. Does nothing without an engine.
 pub fn remove_containers(cluster_id: &str) {
     let prefix = container_prefix(cluster_id);
     let filter = format!("name=^/{prefix}");
@@ -57,6 +57,10 @@ pub fn remove_containers(cluster_id: &str) {
     let ids: Vec<&str> = listed.split_whitespace().collect();
     if !ids.is_empty() {
         docker(&[&["rm", "--force", "--volumes"], ids.as_slice()].concat());
+    }
+    let label = format!("label=quorate.cluster={cluster_id}");
+    for network in docker(&["network", "ls", "--quiet", "--filter", &label]).split_whitespace() {
+        docker(&["network", "rm", network]);
     }
 }
 

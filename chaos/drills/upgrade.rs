@@ -146,7 +146,9 @@ impl Upgrade<'_> {
                 new_field::check_refused(&self.new, new, old, &self.run).await?;
                 jobs::check_unchanged(&self.new).await?;
                 let digests = self.verify_digests(&note).await?;
+                let next = self.next_step().await?;
                 Ok(if self.cluster.ready(LIMIT, &note).await?.index == leader {
+                    ensure!(next == old[0].name, "upgrade-plan names {next} instead of {}", old[0].name);
                     Poll::Done(((), format!("a new field is refused, {digests}")))
                 } else {
                     Poll::NotYet("it lost the leadership".to_owned())
@@ -159,6 +161,8 @@ impl Upgrade<'_> {
 
     async fn check_upgraded(&mut self) -> Result<()> {
         let term = self.term;
+        let next = self.next_step().await?;
+        ensure!(next == "n3", "upgrade-plan names {next} instead of the last old agent");
         term.step("Running a job with a new field", async |_| {
             new_field::check_runs_on(&self.new, &self.api, ["n1", "n2"]).await?;
             Ok(((), "it runs on n1 and n2 only, and docker inspect shows the field".to_owned()))
@@ -181,6 +185,17 @@ impl Upgrade<'_> {
         })
         .await?;
         term.step("Comparing the managers", async |note| Ok(((), self.verify_digests(&note).await?))).await
+    }
+
+    /// The member that `cluster upgrade-plan` names, once a step is safe.
+    async fn next_step(&self) -> Result<String> {
+        until("a safe upgrade step", LIMIT, async || {
+            Ok(match self.new.json(&["cluster", "upgrade-plan"]).await {
+                Ok(plan) => Poll::Done(plan["member"]["name"].as_str().unwrap_or_default().to_owned()),
+                Err(error) => Poll::NotYet(error.to_string()),
+            })
+        })
+        .await
     }
 
     async fn verify_digests(&mut self, note: &Note) -> Result<String> {

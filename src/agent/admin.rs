@@ -93,6 +93,7 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
         standby_after: _,
         pressure,
         secrets_dir,
+        network,
     } = config;
     let data_dir = match storage {
         Storage::Directory(path) => Some(path),
@@ -102,6 +103,9 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
         |amount: &Resources| json!({ "cpu_millis": amount.cpu_millis, "memory": amount.memory_bytes });
     let logs = runtimes.docker.as_ref().map(|docker| docker.logs);
     let logs = logs.or(runtimes.process.as_ref().map(|process| process.logs)).unwrap_or_default();
+    let mut network_settings = json!(network.node);
+    network_settings["enabled"] = network.enabled.into();
+    network_settings["proxy"] = network.proxy.into();
     let docker = runtimes.docker.as_ref();
     json!({
         "node": {
@@ -120,6 +124,7 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
             "outage_grace": format_duration(docker.outage_grace.unwrap_or(OUTAGE_GRACE)),
         })),
         "secrets_dir": secrets_dir,
+        "network": network_settings,
         "logs": { "max_size": logs.file_bytes, "max_files": logs.files },
         "orphan_grace": format_duration(*orphan_grace),
         "pressure": pressure.map(|pressure| json!({

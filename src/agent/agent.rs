@@ -26,6 +26,8 @@ use crate::runtime::process::ProcessRuntime;
 use crate::runtime::set::{Offer, Runtimes};
 use crate::secrets::Secrets;
 use crate::session::{Session, SessionState};
+use crate::storage_client::StorageClient;
+use crate::volumes::Volumes;
 use crate::worker::{Orphans, Worker};
 
 /// Shutdown timeout for the agent's own loops. Tasks keep running.
@@ -102,15 +104,20 @@ impl Agent {
         let facts = facts::gather(&config, Offer::new(), machine.shape().borrow().clone());
         config.validate(&facts)?;
         let (data_dir, identity, ledger) = open_storage(&config, &clock, &mut rng)?;
-        let runtimes =
-            Runtimes::new(build_runtimes(&config, data_dir.as_ref(), &clock, &tasks), clock.clone());
+        let storage = Arc::new(StorageClient::new(&config, &identity.agent_id));
+        let runtimes = Runtimes::new(
+            build_runtimes(&config, &storage, data_dir.as_ref(), &clock, &tasks),
+            clock.clone(),
+        );
         let core = Arc::new(Core {
             ledger,
             reporter: Reporter::default(),
             runtimes,
             lease: Lease::open(data_dir.as_ref().map(DataDir::lease), clock.clone()),
             orphans: Orphans::new(config.orphan_grace),
+            volumes: Volumes::open(&config, &clock),
             secrets: Secrets::new(&config, &identity.agent_id),
+            network: crate::network::Network::default(),
             clock,
             facts,
             rng: Mutex::new(rng),
@@ -130,10 +137,18 @@ impl Agent {
             tasks.child("relays"),
         ));
         let (session_worker, identified) = (Arc::clone(&worker), identity.clone());
-        let session =
-            Session::new(Arc::clone(&core), session_worker, Arc::clone(&machine), relays, config, identified);
+        let session = Session::new(
+            Arc::clone(&core),
+            session_worker,
+            Arc::clone(&machine),
+            relays,
+            config.clone(),
+            identified,
+        );
         let state = session.state();
         core.secrets.follow(session.state());
+        core.network.start(&config, &identity.agent_id, session.state(), &tasks);
+        spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
         spawn_loops(&tasks, &core, worker, machine, session);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
@@ -219,13 +234,14 @@ fn open_storage(
 
 fn build_runtimes(
     config: &AgentConfig,
+    storage: &Arc<StorageClient>,
     data_dir: Option<&DataDir>,
     clock: &Clock,
     tasks: &TaskGroup,
 ) -> Vec<Arc<dyn Runtime>> {
     let mut all: Vec<Arc<dyn Runtime>> = Vec::new();
     if let Some(docker) = &config.runtimes.docker {
-        let runtime = DockerRuntime::new(docker.clone(), clock.clone());
+        let runtime = DockerRuntime::new(docker.clone(), clock.clone()).with_storage(Arc::clone(storage));
         all.push(Arc::new(match data_dir {
             Some(data_dir) => runtime.with_image_list(data_dir.images()),
             None => runtime,
@@ -240,6 +256,19 @@ fn build_runtimes(
         all.push(Arc::new(FakeRuntime::new(store.clone(), clock.clone())));
     }
     all
+}
+
+fn spawn_volumes(tasks: &TaskGroup, core: &Arc<Core>, storage: Arc<StorageClient>, session: &Session) {
+    storage.follow(session.state());
+    let core = Arc::clone(core);
+    if core.volumes.is_some() {
+        tasks.spawn(TaskKind::critical("volumes"), async move {
+            if let Some(volumes) = &core.volumes {
+                Box::pin(volumes.sync(&storage, &core.clock, core.fork("volumes"))).await;
+            }
+            Ok::<_, Infallible>(())
+        });
+    }
 }
 
 fn spawn_loops(

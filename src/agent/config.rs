@@ -8,6 +8,7 @@ use quorate_model::{InvalidList, Name, NodeFacts, Resources, RuntimeKind};
 use quorate_pki::{EndpointError, Profile, Security};
 use thiserror::Error;
 
+pub use crate::network::NetworkConfig;
 use crate::runtime::fake::FakeStore;
 
 /// The hard limit on tasks per agent, which bounds its memory. Further tasks are rejected.
@@ -82,6 +83,10 @@ pub struct DockerConfig {
     pub outage_grace: Option<Duration>,
     /// Parses image references outside the agent's process, to save memory.
     pub shim: Option<ShimCommand>,
+    /// The directory for cluster volumes and their records. Defaults to `volumes` in the data directory.
+    pub volumes_dir: Option<PathBuf>,
+    /// The storage classes by name. The default class exists in any case.
+    pub storage: BTreeMap<String, crate::volumes::StorageClass>,
 }
 
 /// The runtimes that the agent offers.
@@ -137,6 +142,8 @@ pub struct AgentConfig {
     pub pressure: Option<Pressure>,
     /// A directory on tmpfs for the secrets of tasks. `None` selects the default.
     pub secrets_dir: Option<PathBuf>,
+    /// Cluster networking.
+    pub network: NetworkConfig,
 }
 
 /// How long a runtime may be unavailable by default. This outlasts an engine restart.
@@ -246,6 +253,7 @@ mod tests {
             standby_after: STANDBY_AFTER,
             pressure: None,
             secrets_dir: None,
+            network: Default::default(),
         }
     }
 

@@ -251,8 +251,8 @@ fn foreign(path: &Path) -> io::Result<Option<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
-        // Ignore `lost+found`, certificates and the leftovers of an interrupted first start.
-        if !matches!(name.as_str(), "lock" | "lost+found" | "tls" | "identity.tmp" | IDENTITY) {
+        // Ignore `lost+found`, certificates, volumes and the leftovers of an interrupted first start.
+        if !matches!(name.as_str(), "lock" | "lost+found" | "tls" | "volumes" | "identity.tmp" | IDENTITY) {
             names.push(name);
         }
     }

@@ -116,5 +116,6 @@ fn member(config: &FleetConfig, node: Name, store: &FakeStore) -> AgentConfig {
         standby_after: STANDBY_AFTER,
         pressure: None,
         secrets_dir: None,
+        network: Default::default(),
     }
 }

@@ -87,10 +87,15 @@ impl Network {
         let mut desired = supervisor.as_ref().and_then(|own| daemon::load(&own.dir)).unwrap_or_default();
         (desired.node.name, desired.node.config) = (config.node.to_string(), node);
         if let Ok(executable) = std::fs::metadata("/proc/self/exe") {
-            desired.node.build = format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
+            desired.node.build =
+                format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
         }
         self.desired.send_replace(desired);
-        let feed = feed::Feed { network: self.clone(), security: config.security.clone(), agent_id: agent_id.to_owned() };
+        let feed = feed::Feed {
+            network: self.clone(),
+            security: config.security.clone(),
+            agent_id: agent_id.to_owned(),
+        };
         let modes = mode::Modes { network: self.clone(), supervisor, proxy, tasks: tasks.clone() };
         tasks.spawn(TaskKind::critical("network"), async move {
             tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()));
@@ -103,18 +108,25 @@ impl Network {
     pub(crate) async fn attach(&self, address: Ipv4Addr, pid: u32, dns: Vec<IpAddr>) -> Result<(), String> {
         self.desired.send_if_modified(|desired| {
             let all = &mut desired.node.task_dns;
-            if dns.is_empty() { all.remove(&address).is_some() } else { all.insert(address, dns.clone()) != Some(dns) }
+            if dns.is_empty() {
+                all.remove(&address).is_some()
+            } else {
+                all.insert(address, dns.clone()) != Some(dns)
+            }
         });
         if host::is_attached(pid) {
             return Ok(());
         }
         let mut changes = self.status.subscribe();
-        let _in_time = timeout(ATTACH_TIMEOUT, changes.wait_for(|now| now.tasks.contains_key(&address))).await.is_ok();
+        let _in_time =
+            timeout(ATTACH_TIMEOUT, changes.wait_for(|now| now.tasks.contains_key(&address))).await.is_ok();
         let mut status = changes.borrow().clone();
         match (status.tasks.remove(&address), status.gateway) {
             (Some(None), Some(gateway)) => Box::pin(host::attach(pid, address, gateway, status.mtu)).await,
             (Some(Some(error)), _) => Err(error),
-            _ => Err(status.problem.unwrap_or_else(|| format!("the node's network map does not list {address} yet"))),
+            _ => Err(status
+                .problem
+                .unwrap_or_else(|| format!("the node's network map does not list {address} yet"))),
         }
     }
 
@@ -130,7 +142,8 @@ impl Network {
                 let _lost = following.wait_for(|now| !*now).await.is_ok();
             }
         };
-        let confirmed = async { timeout(limit, pending.wait_for(|tasks| !tasks.contains(&task.0))).await.is_ok() };
+        let confirmed =
+            async { timeout(limit, pending.wait_for(|tasks| !tasks.contains(&task.0))).await.is_ok() };
         tokio::select! {
             _ = confirmed => {}
             () = leaderless => {}

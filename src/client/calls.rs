@@ -8,12 +8,18 @@ use quorate_wire::api::ca_service_client::CaServiceClient;
 use quorate_wire::api::cluster_service_client::ClusterServiceClient;
 use quorate_wire::api::config_service_client::ConfigServiceClient;
 use quorate_wire::api::deployment_service_client::DeploymentServiceClient;
+use quorate_wire::api::gateway_service_client::GatewayServiceClient;
+use quorate_wire::api::image_service_client::ImageServiceClient;
+use quorate_wire::api::job_file_service_client::JobFileServiceClient;
 use quorate_wire::api::job_service_client::JobServiceClient;
 use quorate_wire::api::keyring_service_client::KeyringServiceClient;
+use quorate_wire::api::network_service_client::NetworkServiceClient;
 use quorate_wire::api::node_service_client::NodeServiceClient;
 use quorate_wire::api::raft_service_client::RaftServiceClient;
 use quorate_wire::api::secret_service_client::SecretServiceClient;
+use quorate_wire::api::stack_service_client::StackServiceClient;
 use quorate_wire::api::task_service_client::TaskServiceClient;
+use quorate_wire::api::volume_service_client::VolumeServiceClient;
 
 use crate::client::Kind;
 use crate::{Client, ClientError};
@@ -85,6 +91,24 @@ macro_rules! calls {
             }
         }
     };
+    (@request Read PlanStackRequest) => {
+        impl ApiRequest for api::PlanStackRequest {
+            fn asks_registry(&self) -> bool {
+                true
+            }
+        }
+    };
+    (@request Write ApplyStackRequest) => {
+        impl ApiRequest for api::ApplyStackRequest {
+            fn request_id(&self) -> Option<&str> {
+                Some(&self.request_id)
+            }
+
+            fn asks_registry(&self) -> bool {
+                true
+            }
+        }
+    };
     (@request Write $request:ident) => {
         impl ApiRequest for api::$request {
             fn request_id(&self) -> Option<&str> {
@@ -133,6 +157,14 @@ calls! {
     Write delete_job(DeleteJobRequest) -> DeleteJobResponse, JobServiceClient;
     /// Previews the effect of applying a spec.
     Read plan_job(PlanJobRequest) -> PlanJobResponse, JobServiceClient;
+    /// Converts the text of a job file into specs.
+    Ask parse_job_file(ParseJobFileRequest) -> ParseJobFileResponse, JobFileServiceClient;
+    /// Returns the leader's view of the managers' progress.
+    Ask get_replication(GetReplicationRequest) -> GetReplicationResponse, RaftServiceClient;
+    /// Previews the effect of applying a stack.
+    Read plan_stack(PlanStackRequest) -> PlanStackResponse, StackServiceClient;
+    /// Validates a stack and writes the objects that differ. An empty `request_id` is filled in.
+    Write apply_stack(ApplyStackRequest) -> ApplyStackResponse, StackServiceClient;
     /// Returns one task.
     Read get_task(GetTaskRequest) -> GetTaskResponse, TaskServiceClient;
     /// Returns a page of tasks.
@@ -205,6 +237,22 @@ calls! {
     Write revoke_join_token(RevokeJoinTokenRequest) -> RevokeJoinTokenResponse, CaServiceClient;
     /// Promotes an agent or demotes a manager.
     Write set_node_role(SetNodeRoleRequest) -> SetNodeRoleResponse, CaServiceClient;
+    /// Creates a network.
+    Write create_network(CreateNetworkRequest) -> CreateNetworkResponse, NetworkServiceClient;
+    /// Returns a network and the jobs that use it.
+    Read get_network(GetNetworkRequest) -> GetNetworkResponse, NetworkServiceClient;
+    /// Lists networks by namespace and name.
+    Read list_networks(ListNetworksRequest) -> ListNetworksResponse, NetworkServiceClient;
+    /// Deletes a network that no job uses.
+    Write delete_network(DeleteNetworkRequest) -> DeleteNetworkResponse, NetworkServiceClient;
+    /// Returns a job's addresses, ports, routes and endpoints.
+    Read get_service(GetServiceRequest) -> GetServiceResponse, NetworkServiceClient;
+    /// Lists services by namespace and name.
+    Read list_services(ListServicesRequest) -> ListServicesResponse, NetworkServiceClient;
+    /// Returns the cluster's network settings and the nodes of the data plane.
+    Read get_network_settings(GetNetworkSettingsRequest) -> GetNetworkSettingsResponse, NetworkServiceClient;
+    /// Enables networking or changes its settings.
+    Write update_network_settings(UpdateNetworkSettingsRequest) -> UpdateNetworkSettingsResponse, NetworkServiceClient;
     /// Returns one deployment.
     Read get_deployment(GetDeploymentRequest) -> GetDeploymentResponse, DeploymentServiceClient;
     /// Lists the retained deployments, grouped by job and ordered by version.
@@ -219,6 +267,10 @@ calls! {
     Write revert_job(RevertJobRequest) -> RevertJobResponse, JobServiceClient;
     /// Replaces all tasks of a job through a deployment, or runs a batch again.
     Write restart_job(RestartJobRequest) -> RestartJobResponse, JobServiceClient;
+    /// Returns the ACME settings and the certificates of routed hosts.
+    Read get_gateway(GetGatewayRequest) -> GetGatewayResponse, GatewayServiceClient;
+    /// Changes the ACME settings, or renews a certificate.
+    Write update_gateway(UpdateGatewayRequest) -> UpdateGatewayResponse, GatewayServiceClient;
     /// Returns the state of the keyring on the responding manager.
     Read get_keyring(GetKeyringRequest) -> GetKeyringResponse, KeyringServiceClient;
     /// Returns the key that unlocks managers and restores backups.
@@ -237,6 +289,22 @@ calls! {
     Write label_node(LabelNodeRequest) -> LabelNodeResponse, NodeServiceClient;
     /// Deletes a node that is down.
     Write remove_node(RemoveNodeRequest) -> RemoveNodeResponse, NodeServiceClient;
+    /// Creates a volume.
+    Write create_volume(CreateVolumeRequest) -> CreateVolumeResponse, VolumeServiceClient;
+    /// Returns a volume.
+    Read get_volume(GetVolumeRequest) -> GetVolumeResponse, VolumeServiceClient;
+    /// Lists volumes by namespace and name.
+    Read list_volumes(ListVolumesRequest) -> ListVolumesResponse, VolumeServiceClient;
+    /// Deletes a volume and its data.
+    Write delete_volume(DeleteVolumeRequest) -> DeleteVolumeResponse, VolumeServiceClient;
+    /// Lists the storage classes of every node.
+    Read list_storage_classes(ListStorageClassesRequest) -> ListStorageClassesResponse, VolumeServiceClient;
+    /// Reports whether the cluster has an uploaded image.
+    Ask check_image(CheckImageRequest) -> CheckImageResponse, ImageServiceClient;
+    /// Appends to a blob of an image. Safe to repeat.
+    Ask upload_image_blob(UploadImageBlobRequest) -> UploadImageBlobResponse, ImageServiceClient;
+    /// Registers an image whose blobs were uploaded.
+    Write create_image(CreateImageRequest) -> CreateImageResponse, ImageServiceClient;
     /// Creates a secret at version 1.
     Write create_secret(CreateSecretRequest) -> CreateSecretResponse, SecretServiceClient;
     /// Adds a version and updates the running services that follow the secret.

@@ -16,5 +16,11 @@ mod variables;
 pub use generate::reference::{help, reference};
 pub use generate::schema::schema;
 pub use generate::template::{TemplateKind, TemplateRuntime, template};
-pub use load::{JobFiles, LoadOptions, Loaded, load};
+pub use load::{JobFiles, LoadOptions, Loaded, load, load_sources, load_text};
 pub use variables::Variables;
+
+/// Whether `key` is a field of a container, which a job with one container may have at its top level.
+#[must_use]
+pub fn is_container_field(key: &str) -> bool {
+    grammar::CONTAINER.key(key).is_some()
+}

@@ -63,8 +63,27 @@ pub fn load(paths: &[String], options: &LoadOptions) -> Result<JobFiles, Problem
     load_sources(sources, options)
 }
 
+/// Loads the jobs in `text`. Managers call this on text from users, so it must never read a file or the environment.
+///
+/// # Errors
+/// As [`load()`]. A Compose file gets a single error that says what to do instead.
+pub fn load_text(name: &str, text: &str, options: &LoadOptions) -> Result<JobFiles, Problems> {
+    let source = Source::of_text(name, text, options.format)?;
+    load_sources([Ok(source.clone())], options).map_err(|problems| {
+        let documents = document::parse(&source, &mut Report::default()).unwrap_or_default();
+        let compose = documents.first().filter(|root| root.get("apiVersion").is_none());
+        let Some(services) = compose.and_then(|root| root.get("services")) else { return problems };
+        let message = "this is a Compose file, which may need files, variables and builds on your machine: deploy it \
+                       with `quorate compose up`, or submit the output of `quorate compose convert`";
+        Problem::at(&source, services.key_at, message).into()
+    })
+}
+
 /// The part of [`load()`] that does no IO.
-pub(crate) fn load_sources(
+///
+/// # Errors
+/// The errors of all sources.
+pub fn load_sources(
     sources: impl IntoIterator<Item = Result<Source, Problems>>,
     options: &LoadOptions,
 ) -> Result<JobFiles, Problems> {

@@ -101,6 +101,8 @@ pub struct ManagerConfig {
     pub compare: Duration,
     /// Resource limits for watches.
     pub watches: WatchLimits,
+    /// Scheduled backups, if enabled.
+    pub backup: Option<crate::backups::Schedule>,
     /// Version of this binary.
     pub version: String,
     /// Exposes the log filter and recent lines on the admin port, if set.
@@ -129,6 +131,7 @@ impl ManagerConfig {
             resync: RESYNC,
             compare: COMPARE,
             watches: WatchLimits::DEFAULT,
+            backup: None,
             version: "test".to_owned(),
             log: None,
         }

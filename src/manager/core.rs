@@ -40,6 +40,8 @@ pub struct Core {
     pub security: Security,
     /// This manager's copy of the data key.
     pub keys: crate::secrets::Keys,
+    /// The outcome of its scheduled backups.
+    pub backups: crate::backups::Status,
     /// The clock.
     pub clock: Clock,
     /// Cancelled when this manager starts draining.
@@ -309,4 +311,8 @@ pub struct Leading {
     pub group: quorate_base::tasks::TaskGroup,
     /// Agent heartbeat tracking.
     pub liveness: Arc<crate::duties::liveness::Liveness>,
+    /// The network map.
+    pub(crate) network: Arc<crate::network::Feed>,
+    /// The gateway's certificates.
+    pub(crate) tls: crate::gateway::TlsFeed,
 }

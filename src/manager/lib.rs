@@ -11,16 +11,19 @@
 mod access;
 pub mod admin;
 pub mod api;
+pub mod backups;
 pub mod ca;
 pub mod config;
 pub mod core;
 mod deadline;
 pub mod dispatcher;
 pub mod duties;
+mod gateway;
 pub mod health;
 mod http;
 mod hub;
 pub mod manager;
+mod network;
 mod observer;
 pub mod proposer;
 pub mod routing;
@@ -28,6 +31,7 @@ mod rpc;
 pub mod secrets;
 #[cfg(quorate_sim)]
 pub mod sim;
+mod storage;
 
 pub use config::{Address, COMPARE, DRAIN, ManagerConfig, RESYNC, WatchLimits};
 pub use manager::{Addresses, Listeners, Manager, StartError};

@@ -22,7 +22,7 @@ use quorate_wire::{
         cluster_service_server::ClusterServiceServer, deployment_service_server::DeploymentServiceServer,
         job_service_server::JobServiceServer, node_service_server::NodeServiceServer,
         raft_service_server::RaftServiceServer, snapshot_service_server::SnapshotServiceServer,
-        task_service_server::TaskServiceServer,
+        stack_service_server::StackServiceServer, task_service_server::TaskServiceServer,
     },
 };
 use tokio::{runtime::Handle, sync::watch};
@@ -224,6 +224,7 @@ impl Manager {
             proposer,
             security: config.security.clone(),
             keys: secrets::Keys::open(&config.data_dir),
+            backups: crate::backups::Status::default(),
             clock,
             leaving: CancellationToken::new(),
         };
@@ -378,30 +379,38 @@ async fn serve(
     let cluster =
         ClusterApi::new(core.clone(), router.clone(), config.admin.advertised(listeners.admin.local_addr()));
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
-    let jobs = JobServiceServer::new(JobApi::new(core.clone(), router.clone(), relays));
+    let jobs = JobApi::new(core.clone(), router.clone(), relays);
+    let (stacks, jobs) = (StackServiceServer::new(jobs.clone()), JobServiceServer::new(jobs));
     let nodes = NodeApi::new(core.clone(), router.clone(), dispatcher.clone());
     let deployments = DeploymentApi::new(core.clone(), router.clone());
     let snapshots = SnapshotApi::new(core.clone(), calls.clone());
     // Some clients compress requests by default. tonic applies the size limit to the decompressed message too.
     let api = Routes::new(jobs.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
+        .add_service(stacks.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
         .add_service(TaskServiceServer::new(tasks).accept_compressed(Gzip))
         .add_service(NodeServiceServer::new(nodes).accept_compressed(Gzip))
         .add_service(DeploymentServiceServer::new(deployments).accept_compressed(Gzip))
         .add_service(ClusterServiceServer::new(cluster).accept_compressed(Gzip))
         .add_service(SnapshotServiceServer::new(snapshots).accept_compressed(Gzip))
         .add_service(RaftServiceServer::new(raft).accept_compressed(Gzip))
+        .add_service(crate::api::JobFileApi::server(core))
+        .add_service(crate::api::NetworkApi::server(core, &router))
         .add_service(health_service.accept_compressed(Gzip))
         .add_service(describe().build_v1()?.accept_compressed(Gzip))
         .add_service(describe().build_v1alpha()?.accept_compressed(Gzip))
         .add_service(WatchServer::new(WatchApi::new(core.clone(), hub, config.watches, calls.clone())));
     let api = ca::api_routes(secrets::api_routes(api, core, &router), core, &router);
+    let api = crate::gateway::api_routes(api, core, &router);
+    let storage = crate::storage::StorageApi::start(core, &router, &config.data_dir, group);
+    let api = storage.api_routes(api);
     let admin = admin::routes(core.clone(), sources, group.clone());
     let api = access::serve(api, core, &router, dispatcher, admin.clone(), group);
-    let (agents, peers) = node_routes(core, dispatcher, &listeners, group);
+    let (agents, peers) = node_routes(core, dispatcher, &storage, &listeners, group);
     secrets::start(core, group);
+    crate::backups::start(core, config.backup.as_ref(), group);
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
     observer::start(core.node.clone(), group);
-    let api = http::routes_for(measured(api), &core.security);
+    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core));
     spawn_api(config, api, listeners.api, calls);
     spawn_grpc(config, Profile::Agent, "agent server", measured(agents), listeners.agents, group);
     // Serve peers on the consensus runtime, so that Raft traffic never queues behind clients and agents.
@@ -422,12 +431,16 @@ async fn serve(
 fn node_routes(
     core: &Core,
     dispatcher: &Dispatcher,
+    storage: &crate::storage::StorageApi,
     listeners: &Listeners,
     group: &TaskGroup,
 ) -> (Routes, Routes) {
     let sessions = AgentServiceServer::new(dispatcher.clone()).max_decoding_message_size(MAX_AGENT_MESSAGE);
-    let agents = Routes::new(sessions).add_service(dispatcher.secret_service());
+    let agents = Routes::new(sessions)
+        .add_service(dispatcher.secret_service())
+        .add_service(crate::network::MapService::server(core, dispatcher));
     let peers = secrets::peer_routes(Routes::new(core.node.service()), core);
+    let (agents, peers) = storage.node_routes(agents, peers);
     let ports = [
         (Profile::Api, &listeners.api),
         (Profile::Agent, &listeners.agents),

@@ -33,13 +33,14 @@ use self::failures::Failures;
 use crate::deadline;
 
 /// Methods outside the public API: agent, peer, health and reflection.
-const OTHERS: [&str; 25] = [
+const OTHERS: [&str; 26] = [
     "/grpc.health.v1.Health/Check",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
     "/quorate.agent.v1.AgentService/Relay",
     "/quorate.agent.v1.AgentService/Session",
+    "/quorate.agent.v1.NetworkMapService/SyncNetwork",
     "/quorate.agent.v1.SecretDeliveryService/FetchSecrets",
     "/quorate.ca.v1.EnrollmentService/GetRoot",
     "/quorate.ca.v1.EnrollmentService/Join",
@@ -258,6 +259,10 @@ mod tests {
     #[test]
     fn every_call_of_agents_and_managers_is_known() {
         let protos = [
+            (
+                "quorate.agent.v1.NetworkMapService",
+                include_str!("../../proto/quorate/agent/v1/network.proto"),
+            ),
             (
                 "quorate.agent.v1.SecretDeliveryService",
                 include_str!("../../proto/quorate/agent/v1/secret.proto"),

@@ -53,6 +53,7 @@ impl Replica {
             proposer,
             security,
             keys: crate::secrets::Keys::default(),
+            backups: crate::backups::Status::default(),
             clock,
             leaving: CancellationToken::new(),
         };

@@ -25,6 +25,10 @@ pub enum Filter {
     MaxPerNode,
     /// The node is short of disk or memory.
     Pressure,
+    /// A cluster volume is elsewhere or does not fit.
+    Volume,
+    /// The node cannot provide an address or a dynamic port.
+    Network,
 }
 
 /// The nodes that one filter excluded.

@@ -46,7 +46,8 @@ impl ContainerSpec {
     /// How long one run may take, if that is limited.
     #[must_use]
     pub fn time_limit(&self) -> Option<Duration> {
-        format::duration(&self.options.hook_timeout).or((self.role() == Role::Poststop).then_some(POSTSTOP_TIMEOUT))
+        format::duration(&self.options.hook_timeout)
+            .or((self.role() == Role::Poststop).then_some(POSTSTOP_TIMEOUT))
     }
 }
 
@@ -112,7 +113,11 @@ pub(crate) fn check(containers: &Containers, out: &mut InvalidList) {
         };
         let (options, runs_once) = (&spec.options, matches!(spec.role(), Role::Prestart | Role::Poststop));
         let timed = !options.hook_timeout.is_empty();
-        refuse(timed && !runs_once, "hookTimeout", "applies only to prestart and poststop containers: remove it");
+        refuse(
+            timed && !runs_once,
+            "hookTimeout",
+            "applies only to prestart and poststop containers: remove it",
+        );
         if name == main_name {
             refuse(options.order > 0, "order", "applies only to containers with a hook: remove it");
             continue;
@@ -121,7 +126,11 @@ pub(crate) fn check(containers: &Containers, out: &mut InvalidList) {
         let same = format!("must be {}, like the main container's", main.runtime.as_str());
         refuse(spec.runtime != main.runtime, "runtime", &same);
         let probed = spec.probes().next().is_some();
-        refuse(runs_once && probed, "health", "prestart and poststop containers have no probes: use hookTimeout");
+        refuse(
+            runs_once && probed,
+            "health",
+            "prestart and poststop containers have no probes: use hookTimeout",
+        );
         let shared = format!("is shared by the task's containers: set it on {main_name}");
         refuse(!options.hostname.is_empty(), "hostname", &shared);
         refuse(options.dns.is_some(), "dns", &shared);

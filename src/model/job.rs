@@ -105,8 +105,13 @@ impl Placement {
     /// The cluster version needed to store it.
     #[must_use]
     pub fn since(&self) -> crate::ClusterVersion {
-        let role = self.constraints.iter().any(|c| c.attribute == crate::Attribute::Role);
-        if role { crate::ClusterVersion::V2 } else { crate::ClusterVersion::V1 }
+        if self.newest_attribute().is_some() { crate::ClusterVersion::V2 } else { crate::ClusterVersion::V1 }
+    }
+
+    /// A tested attribute that cluster version 1 does not have.
+    pub(crate) fn newest_attribute(&self) -> Option<&crate::Attribute> {
+        let mut attributes = self.constraints.iter().map(|constraint| &constraint.attribute);
+        attributes.find(|attribute| matches!(attribute, crate::Attribute::Role | crate::Attribute::Hostname))
     }
 
     /// The first constraint that `node` does not satisfy.
@@ -172,14 +177,8 @@ impl JobSpec {
         policy::check(&self.restart, &self.reschedule, &mut out);
         self.check_ports(&mut out);
         self.check_volumes(&mut out);
-        match self.containers.len() {
-            0 => out.push("containers", "a job needs a container: set image or containers"),
-            1 => {}
-            n => out.push(
-                "containers",
-                format!("{n} containers: this version runs one per task; use separate jobs"),
-            ),
-        }
+        crate::volume::check(self, &mut out);
+        crate::group::check(&self.containers, &mut out);
         for (name, container) in &self.containers {
             container.check(&format!("containers.{name}"), &self.volumes, &mut out);
         }

@@ -320,13 +320,21 @@ impl TaskStatus {
     /// The cluster version needed to store this status.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.health.is_some() || self.unknown || !self.containers.is_empty() { ClusterVersion::V2 } else { ClusterVersion::V1 }
+        if self.health.is_some() || self.unknown || !self.containers.is_empty() {
+            ClusterVersion::V2
+        } else {
+            ClusterVersion::V1
+        }
     }
 
     /// This status without what a cluster of `version` cannot store.
     #[must_use]
     pub fn limited_to(self, version: ClusterVersion) -> Self {
-        if version < ClusterVersion::V2 { Self { health: None, unknown: false, containers: ContainerStatuses::default(), ..self } } else { self }
+        if version < ClusterVersion::V2 {
+            Self { health: None, unknown: false, containers: ContainerStatuses::default(), ..self }
+        } else {
+            self
+        }
     }
 
     /// Whether it is known to be running now.

@@ -42,7 +42,7 @@ fn expired(job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
     let is_head = |id| heads.primary.id == id || heads.surge.is_some_and(|surge| surge.id == id);
     // The last placed task records where the slot's volume is, even after scaling down.
     let stateful =
-        !global && job.status != JobStatus::Purging && job.spec().is_some_and(|s| s.has_local_volume());
+        !global && job.status != JobStatus::Purging && job.spec().is_some_and(|s| s.has_engine_volume());
     let locator = slot.tasks.iter().rfind(|task| stateful && task.node.is_some()).map(|task| task.id);
     let mut kept = 0;
     let mut dead = Vec::new();

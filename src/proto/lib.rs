@@ -22,6 +22,8 @@ mod deployment;
 pub mod fields;
 mod impls;
 pub mod mask;
+mod network;
+mod volume;
 
 pub use generated::*;
 

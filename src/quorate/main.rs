@@ -11,6 +11,7 @@ mod config;
 mod daemon;
 mod failure;
 mod files;
+mod images;
 mod node;
 mod render;
 

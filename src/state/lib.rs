@@ -14,12 +14,14 @@
 //!   the view that reconcilers, readers and the snapshot writer use.
 
 pub mod access;
+pub mod acme;
 pub mod apply;
 pub mod ca;
 pub mod command;
 pub mod event;
 #[cfg(feature = "lab")]
 pub mod lab;
+pub mod network;
 mod operation;
 pub mod outcome;
 pub mod record;
@@ -33,6 +35,7 @@ pub mod secret;
 mod summary;
 pub mod tables;
 mod touched;
+pub mod volume;
 
 pub use apply::{Applied, apply};
 pub use command::{Actor, Command, CommandKind, Envelope, NewTasks, Report, Request, SeenTask, TaskOrder};

@@ -80,4 +80,7 @@ areas! {
     ca: Ca(CaOperation),
     access: Access(AccessOperation),
     secret: Secret(SecretOperation),
+    network: Network(NetworkOperation),
+    volume: Volume(VolumeOperation),
+    acme: Acme(AcmeOperation),
 }

@@ -33,6 +33,7 @@ impl State {
         meta.next_task = TASKS.beyond(meta.next_task, age);
         meta.next_job = small(meta.next_job);
         meta.next_node = small(meta.next_node);
+        self.skip_network_cursors();
         self
     }
 }

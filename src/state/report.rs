@@ -25,6 +25,7 @@ impl From<&Report> for pb::TaskStatus {
                 lapses: health.lapses,
             }),
             unknown: status.unknown,
+            containers: status.containers.to_vec(),
         }
     }
 }

@@ -173,6 +173,18 @@ impl State {
         changes.collect()
     }
 
+    /// Creates or replaces a resource of a kind without events, at the revision that is being applied.
+    pub(crate) fn put_unwatched<T: Resource>(&mut self, value: T) {
+        self.put_stored(Stored { changed: self.applied().index, value: Arc::new(value) });
+    }
+
+    /// Deletes a resource of a kind without events.
+    pub(crate) fn delete_unwatched<T: Resource>(&mut self, key: &str) {
+        if let Some(table) = self.resources.get_mut(&T::KIND) {
+            table.remove(key);
+        }
+    }
+
     /// Returns the resource that it replaces.
     pub(crate) fn put_stored(&mut self, stored: Stored) -> Option<Stored> {
         self.resources.entry(stored.kind()).or_default().insert(stored.key().into(), stored)

@@ -209,7 +209,8 @@ impl State {
     /// The host ports that a node's tasks hold, each with whether it is UDP.
     pub fn host_ports_on(&self, node: NodeId) -> impl Iterator<Item = (u16, bool)> + '_ {
         let tasks = self.publishing.range((node, TaskId(0))..=(node, TaskId(u64::MAX)));
-        tasks.filter_map(|(_, id)| self.spec_of(self.task(*id)?)).flat_map(|spec| spec.host_ports())
+        let specs = tasks.filter_map(|(_, id)| self.spec_of(self.task(*id)?));
+        specs.flat_map(|spec| spec.host_ports()).chain(self.dynamic_ports_on(node))
     }
 
     /// How many tasks wait for a node.
@@ -300,6 +301,9 @@ impl State {
     pub(crate) fn put_task(&mut self, task: Task) -> Arc<Task> {
         if let Some(old) = self.tasks.get(&task.id).cloned() {
             self.charge(&old, false);
+            if old.holds_resources() && !task.holds_resources() {
+                self.detach_network(&old);
+            }
             if old.node != task.node
                 && let Some(node) = old.node
             {

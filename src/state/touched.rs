@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use imbl::ordmap::DiffItem;
-use quorate_model::{JobId, SlotRole, Task};
+use quorate_model::{JobId, NodeId, SlotRole, Task, TaskId};
 
 use crate::{State, pb::Deployment};
 
@@ -12,7 +12,7 @@ use crate::{State, pb::Deployment};
 pub struct Touched {
     /// The jobs that changed, or whose deployment, tasks or tasks' nodes did.
     pub jobs: BTreeSet<JobId>,
-    /// Whether a node changed.
+    /// Whether a node or its storage changed.
     pub nodes: bool,
     /// Whether a task released its resources, other than to its successor.
     pub released: bool,
@@ -40,7 +40,20 @@ impl State {
                 task.status.state.is_terminal() && before.task(id).is_some_and(|t| t.holds_resources());
             touched.released = touched.released || (ended && !self.was_succeeded(task));
         }
+        touched.nodes |= self.storage_changed_since(before);
+        touched.nodes |= self.network_settings() != before.network_settings()
+            || !self.changed_since::<crate::pb::NetworkPeer>(before).is_empty();
         Some(touched)
+    }
+
+    /// The tasks that were created, updated or deleted since `before`.
+    pub fn tasks_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = TaskId> {
+        before.tasks.diff(&self.tasks).map(|change| latest(change).0)
+    }
+
+    /// The nodes that were created, updated or deleted since `before`.
+    pub fn nodes_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
+        before.nodes.diff(&self.nodes).map(|change| latest(change).0)
     }
 
     fn was_succeeded(&self, task: &Task) -> bool {

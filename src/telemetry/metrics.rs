@@ -239,6 +239,12 @@ metrics! {
         store_fsync_duration(db,; took: Duration);
     /// Size on disk, by kind (log, snapshot).
     STORE_SIZE = "quorate_store_size_bytes" gauge in Bytes: store_size(kind,; bytes: u64);
+    /// Age of this manager's newest scheduled backup, or its uptime if it has none.
+    BACKUP_AGE = "quorate_backup_age_seconds" gauge in Seconds: backup_age(; age: Duration);
+    /// Configured interval between scheduled backups.
+    BACKUP_INTERVAL = "quorate_backup_interval_seconds" gauge in Seconds: backup_interval(; every: Duration);
+    /// 1 if the latest scheduled backup failed, else 0.
+    BACKUP_FAILING = "quorate_backup_failing" gauge in Count: backup_failing(; failing: bool);
     /// Reads served, by requested consistency and result.
     READS = "quorate_reads_total" counter in Count: reads(consistency, result,; count: u64);
     /// Duration of a scheduler pass.
@@ -379,7 +385,9 @@ pub fn task_restarts(namespace: &str, job: &str, count: u64) {
 pub fn manager_gauges() -> &'static [Metric] {
     static GAUGES: OnceLock<Vec<Metric>> = OnceLock::new();
     let of_manager = |metric: &Metric| {
-        ["quorate_raft_", "quorate_state_", "quorate_store_"].iter().any(|area| metric.name.starts_with(area))
+        ["quorate_raft_", "quorate_state_", "quorate_store_", "quorate_backup_"]
+            .iter()
+            .any(|area| metric.name.starts_with(area))
             || LEADER_ONLY.iter().any(|other| other.name == metric.name)
     };
     GAUGES.get_or_init(|| {

@@ -4,11 +4,13 @@ mod deployment;
 mod diff;
 mod etag;
 mod job_summary;
+mod network;
 mod spec;
 mod tally;
 mod token;
 mod version;
 mod view;
+mod volume;
 
 pub use crate::generated::api::*;
 pub use deployment::deployment;
@@ -17,6 +19,8 @@ pub use etag::{
     SeenJob, etag, image_fingerprint, matches_fingerprint, parse_etag, parse_task_etag, plan_etag, task_etag,
 };
 pub use job_summary::JobSummary;
+pub use network::{bare_service, network, network_node, service};
+pub use quorate_state::network::merge_settings;
 pub use spec::{accept_spec, namespace};
 pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};
@@ -25,3 +29,4 @@ pub use view::{
     TaskSetting, counted_job, failure, job, job_status, manager, node, node_status, node_with, raft_id, task,
     task_in, task_state,
 };
+pub use volume::volume;

@@ -12,7 +12,7 @@ x-server: &server
 services:
   front:
     <<: *server
-    command: sh -c 'install -D /page /site/cgi-bin/index.cgi && exec httpd -f -p 8080 -h /site'
+    command: sh -c 'mkdir -p /site/cgi-bin && cp /page /site/cgi-bin/index.cgi && chmod -R +x /site && exec httpd -f -p 8080 -h /site'
     ports: ["${HELLO_PORT:-8000}:8080"]
     configs: [page]
     depends_on: [api]

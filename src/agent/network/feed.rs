@@ -52,7 +52,9 @@ impl Feed {
             match Box::pin(self.stream(address)).await {
                 Err(status) if status.code() == Code::Unimplemented => return,
                 // Earlier failures are normal while leadership moves.
-                Err(status) if failures == 6 => tracing::warn!(address, error = status.message(), "no network map"),
+                Err(status) if failures == 6 => {
+                    tracing::warn!(address, error = status.message(), "no network map")
+                }
                 _ => {}
             }
             failures = if self.network.following.send_replace(false) { 0 } else { failures + 1 };
@@ -61,7 +63,10 @@ impl Feed {
     }
 
     async fn stream(&self, address: &str) -> Result<(), Status> {
-        let dialer = self.security.dialer(Profile::Agent, address).map_err(|error| Status::internal(error.to_string()))?;
+        let dialer = self
+            .security
+            .dialer(Profile::Agent, address)
+            .map_err(|error| Status::internal(error.to_string()))?;
         let channel = dialer.connect().await.map_err(|error| Status::unavailable(innermost(&error)))?;
         let resolved = tokio::net::lookup_host(address).await.into_iter().flatten();
         let manager = resolved.map(|found| found.ip()).min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
@@ -92,7 +97,9 @@ impl Feed {
                 desired.send_modify(|desired| desired.map = Arc::new(map));
                 following.send_replace(true);
             }
-            Response::Update(update) => desired.send_modify(|desired| Arc::make_mut(&mut desired.map).apply(update)),
+            Response::Update(update) => {
+                desired.send_modify(|desired| Arc::make_mut(&mut desired.map).apply(update))
+            }
             Response::Tls(tls) => desired.send_modify(|desired| desired.set_tls(tls)),
             Response::Withdrawn(task) => drop(withdrawing.send_if_modified(|tasks| tasks.remove(&task))),
         }
@@ -103,7 +110,8 @@ impl Feed {
         let send = |body| outbound.send(SyncNetworkRequest { body: Some(body) });
         send(self.hello()).await.ok()?;
         self.network.following.subscribe().wait_for(|now| *now).await.ok()?;
-        let (mut status, mut withdrawing) = (self.network.status.subscribe(), self.network.withdrawing.subscribe());
+        let (mut status, mut withdrawing) =
+            (self.network.status.subscribe(), self.network.withdrawing.subscribe());
         let (mut sent, mut asked) = ([None, None], BTreeSet::new());
         loop {
             let current = status.borrow_and_update().clone();
@@ -129,17 +137,24 @@ impl Feed {
     fn hello(&self) -> Request {
         let desired = self.network.desired.borrow();
         let (node, agent_id) = (desired.node.name.clone(), self.agent_id.clone());
-        Request::Hello(NetworkHello { node, agent_id, epoch: desired.map.epoch, revision: desired.map.revision })
+        Request::Hello(NetworkHello {
+            node,
+            agent_id,
+            epoch: desired.map.epoch,
+            revision: desired.map.revision,
+        })
     }
 
     fn reports(&self, status: quorate_network::Status) -> [Option<Request>; 2] {
-        let announcement = (status.address.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
-            address: status.address.map(|address| address.to_string()).unwrap_or_default(),
-            wireguard_key: status.wireguard_key,
-            problem: status.problem.unwrap_or_default(),
-        });
+        let announcement =
+            (status.address.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
+                address: status.address.map(|address| address.to_string()).unwrap_or_default(),
+                wireguard_key: status.wireguard_key,
+                problem: status.problem.unwrap_or_default(),
+            });
         let applied = status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.epoch);
-        let applied = applied.map(|(_, revision)| NetworkApplied { revision, draining: Vec::from_iter(status.draining) });
+        let applied = applied
+            .map(|(_, revision)| NetworkApplied { revision, draining: Vec::from_iter(status.draining) });
         [announcement.map(Request::Announce), applied.map(Request::Applied)]
     }
 }

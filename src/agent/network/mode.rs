@@ -47,7 +47,8 @@ impl Modes {
                 }
             }
             (None, true) => {
-                let problem = "this agent supports bridge mode only: set up the node with quorate cluster join";
+                let problem =
+                    "this agent supports bridge mode only: set up the node with quorate cluster join";
                 status.send_modify(|status| status.problem = Some(problem.to_owned()));
             }
             (None, false) => {}

@@ -118,6 +118,9 @@ fn key(object: &Object) -> (u8, String, String) {
         Object::Node(node) => (1, node.name.clone(), String::new()),
         Object::Job(job) => (2, job.namespace.clone(), job.name.clone()),
         Object::Task(task) => (3, task.id.clone(), String::new()),
+        Object::Network(one) => (20, one.namespace.clone(), one.name.clone()),
+        Object::Service(one) => (21, one.namespace.clone(), one.name.clone()),
+        Object::Volume(one) => (10, one.namespace.clone(), one.name.clone()),
         Object::Deployment(one) => (4, one.namespace.clone(), format!("{}@{:010}", one.job, one.version)),
     }
 }

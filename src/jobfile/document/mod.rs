@@ -19,6 +19,7 @@ pub use report::Report;
 pub use source::{Format, Source};
 pub use suggest::did_you_mean;
 pub(crate) use suggest::fold;
+pub use syntax_hint::explain as syntax_hint;
 pub use tree::{Entry, Node, Span, Value, locate};
 
 /// Parses the documents of `source`. Only YAML can have more than one.

@@ -72,6 +72,12 @@ impl Source {
         files.iter().map(|file| Self::read(file, format)).collect()
     }
 
+    /// Treats `text` as the content of a file called `name`, which is YAML unless its extension says otherwise.
+    pub(crate) fn of_text(name: &str, text: &str, format: Option<Format>) -> Result<Self, Problem> {
+        let format = format.or_else(|| Format::of(Path::new(name))).unwrap_or(Format::Yaml);
+        Ok(Self { name: name.to_owned(), text: read(name, text.as_bytes())?, format })
+    }
+
     /// Reads one file.
     ///
     /// # Errors

@@ -3,7 +3,7 @@
 use super::{Format, Source, Span};
 
 /// The likely cause of a syntax error at `at`.
-pub(super) fn explain(source: &Source, at: Span) -> Option<String> {
+pub fn explain(source: &Source, at: Span) -> Option<String> {
     let (before, after) = source.text.split_at(source.text.floor_char_boundary(at.start));
     let hint = match source.format {
         _ if after.starts_with("```") => "remove the Markdown code fence",

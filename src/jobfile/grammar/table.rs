@@ -74,20 +74,18 @@ pub(crate) static JOB: LazyLock<Mapping> = LazyLock::new(|| {
             "containers",
             Type::Containers,
             "{server: {image: 'web:1'}}",
-            "Exactly one container, under any name. Its fields may be at the top level instead.",
+            "The main container, and others with a `hook`. A single container's fields may be at the top level instead.",
         ),
     ])
     .planned(&[
         "stack",
         "owner",
-        "service",
         "indexed",
         "deadline",
         "keepFinished",
         "periodic",
         "parameters",
         "payload",
-        "networks",
     ])
     .with_options(JobOptions::FIELDS)
     .with_options(TaskOptions::FIELDS)
@@ -99,7 +97,7 @@ fn placement() -> Mapping {
             "constraints",
             Type::List(Box::new(Type::String)),
             "[node.labels.disk != hdd]",
-            "All must hold: `==` or `!=` on `node.name`, `node.role`, `node.os`, `node.arch` or `node.labels.KEY`.",
+            "All must hold: `==` or `!=` on `node.name`, `node.hostname`, `node.role`, `node.os`, `node.arch` or `node.labels.KEY`.",
         )
         .scope(Scope::FreeText),
         key("maxPerNode", tasks(1), "2", "The most tasks of this job on one node. Unlimited if unset.")
@@ -111,7 +109,7 @@ fn placement() -> Mapping {
             "`spread` balances tasks across nodes; `binpack` fills nodes. If unset, the cluster decides.",
         ),
     ])
-    .planned(&["affinities", "spread"])
+    .planned(&["affinities"])
 }
 
 fn restart() -> Mapping {
@@ -262,12 +260,13 @@ fn stop() -> Mapping {
 
 pub(crate) static PORT: LazyLock<Mapping> = LazyLock::new(|| {
     let publish = Mapping::of(vec![
-        key("port", Type::PortRange, "80", "The port on the node.").required().known_as(&[
-            "published",
-            "host_port",
-            "host",
-        ]),
-        publish_mode(),
+        key(
+            "port",
+            Type::PortRange,
+            "80",
+            "The port on the node. If only `mode` is set, the cluster chooses one.",
+        )
+        .known_as(&["published", "host_port", "host"]),
     ]);
     Mapping::of(vec![
         key("container", Type::PortRange, "8080", "The port that the container listens on.")
@@ -277,7 +276,7 @@ pub(crate) static PORT: LazyLock<Mapping> = LazyLock::new(|| {
         group(
             "publish",
             publish.shorthand(),
-            "Publishes the port on the node, which limits the job to one task per node.",
+            "Publishes the port. A fixed port in mode `host` limits the job to one task per node.",
         ),
     ])
     .with_options(PortOptions::FIELDS)
@@ -302,7 +301,7 @@ fn protocol() -> Key {
 }
 
 fn publish_mode() -> Key {
-    key("mode", planned_choice(&["host"], &["ingress"]), "host", "Publishes on the task's own node.")
+    key("mode", choice(&["host", "ingress"]), "host", "Publishes on the task's own node, or on every node.")
         .default("host")
 }
 
@@ -313,11 +312,10 @@ pub(crate) static VOLUME: LazyLock<Mapping> = LazyLock::new(|| {
             "source",
             Type::String,
             "shop-data",
-            "The absolute path of a `bind`, or the engine's name for a `volume` (by default its key).",
+            "The absolute path of a `bind`, or the name of a `volume` (by default its key).",
         )
         .scope(Scope::FreeText)
         .known_as(&["name", "path"]),
-        tmpfs_size(),
         key("readOnly", Type::Bool, "true", "Makes every mount of the volume read-only.").default("false"),
     ])
     .with_options(VolumeOptions::FIELDS)
@@ -328,8 +326,8 @@ fn volume_type() -> Key {
         "type",
         choice(&["bind", "volume", "tmpfs"]),
         "tmpfs",
-        "A path on the node, a volume of the engine (created if missing), or memory. Required with \
-         `source` or `size`.",
+        "A path on the node, a named volume (created if missing), or memory. Required with \
+         `source`, except for a cluster volume.",
     )
     .default("volume")
 }

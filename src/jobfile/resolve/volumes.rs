@@ -79,11 +79,12 @@ pub(super) fn declare_inline(root: &mut Node, errors: &mut Report) {
     let volumes = root.field("volumes").clone();
     let declared: BTreeSet<&str> = volumes.entries().iter().map(|entry| entry.key.as_str()).collect();
     let (mut all, mut added) = (volumes.entries().to_vec(), BTreeSet::new());
-    let containers = match root.get_mut("containers") {
+    let mut containers: Vec<&mut Node> = match root.get_mut("containers") {
         Some(entry) => entry.node.entries_mut().iter_mut().map(|entry| &mut entry.node).collect(),
         None => vec![&mut *root],
     };
-    // A `volumes` list belongs to the first container.
+    // A `volumes` list belongs to the main container.
+    containers.sort_by_key(|container| container.field("hook").as_str().is_some());
     let mut listed = volumes.items().to_vec();
     for container in containers {
         if !listed.is_empty() {

@@ -151,7 +151,13 @@ fn port(Entry { key, node, .. }: &Entry, errors: &mut Report) -> Option<Port> {
 fn volume(Entry { key, key_at, node }: &Entry, errors: &mut Report) -> Option<Volume> {
     let kind = match node.get("type") {
         Some(entry) => entry.node.as_str()?,
-        None if node.get("source").or(node.get("size")).is_none() => "volume",
+        None if node.get("source").is_none() => "volume",
+        None if ["managed", "size", "class", "perSlot", "external"]
+            .iter()
+            .any(|key| node.get(key).is_some()) =>
+        {
+            "volume"
+        }
         None => {
             errors.push(*key_at, format!("volumes.{key}.type is missing: use bind, volume or tmpfs"));
             return None;
@@ -160,7 +166,7 @@ fn volume(Entry { key, key_at, node }: &Entry, errors: &mut Report) -> Option<Vo
     for entry in node.entries() {
         let applies = match entry.key.as_str() {
             "source" => kind != "tmpfs",
-            "size" => kind == "tmpfs",
+            "size" => kind != "bind",
             other => kind == "volume" || VolumeOptions::FIELDS.iter().all(|field| field.name != other),
         };
         if !applies {

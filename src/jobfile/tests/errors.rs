@@ -53,15 +53,11 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     (
         "image: a\nplacement: {constraints: [zone == a]}",
         &["4:27: placement.constraints[0]: column 1 of \"zone == a\": unknown attribute \"zone\": expected \
-               node.name, node.role, node.os, node.arch or node.labels.KEY"],
+               node.name, node.hostname, node.role, node.os, node.arch or node.labels.KEY"],
     ),
     (
         "image: a\nplacement: {constraint: [node.os == a]}",
         &["4:13: unknown field \"placement.constraint\"; did you mean \"constraints\"?"],
-    ),
-    (
-        "image: a\nplacement: {spread: []}",
-        &["4:13: placement.spread is not supported by this version of quorate: remove it"],
     ),
     ("image: a\nrestart: {delay: 10}", &["4:18: restart.delay: 10 has no unit: write 10s or 10ms"]),
     (
@@ -82,14 +78,6 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     (
         "image: a\nports: {http: {publish: {port: 80}}}",
         &["4:15: ports.http.container is missing: add it, as in `container: 8080`"],
-    ),
-    (
-        "image: a\nports: {http: {container: 80, publish: {mode: ingress, port: 80}}}",
-        &["4:47: ports.http.publish.mode: ingress is not supported by this version of quorate: use host"],
-    ),
-    (
-        "image: a\nports: {http: {container: 80, publish: {mode: host}}}",
-        &["4:40: ports.http.publish.port is missing: add it, as in `port: 80`"],
     ),
     (
         "image: a\nports: {a: {container: 1, publish: {port: 80}}, b: {container: 2, publish: {port: 80}}}",
@@ -163,7 +151,9 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     ("containers: {}", &["3:1: containers is empty: a job needs one"]),
     (
         "containers: {a: {image: a}, b: {image: b}}",
-        &["3:1: containers: 2 containers: this version runs one per task; use separate jobs"],
+        &[
+            "3:1: containers: 2 containers have no hook: set hook to prestart, sidecar or poststop on all but the main one",
+        ],
     ),
     ("replicas: 1", &["1:1: the job has no container: set image or containers"]),
     ("image: a\nzzz: 1", &["4:1: unknown field \"zzz\"; run `quorate help spec` to list the fields"]),
@@ -276,7 +266,16 @@ const HINTS: &[(&str, &str)] = &[
     ("ports: ['80-89:80']", "same number of ports"),
     ("ports: {a: {container: 80-81, count: 3}}", "the range has 2 ports"),
     ("ports: {a: {container: 80, publish: 80-81}}", "the range has 2 ports"),
-    ("ports: ['127.0.0.1::80']", "host port is missing"),
+    ("ports: {a: {container: 80, publish: {}}}", "publish.port is missing"),
+    ("networks: [b, a, b]", "networks[2].name: b is listed twice"),
+    ("networks: {a: {aliases: ['x y']}}", "invalid alias"),
+    ("networks: [a]\nnetwork: none", "network mode none"),
+    ("routes: [a.test]", "the job has no TCP port"),
+    ("routes: [a.test]\nports: {a: 80, b: 81}", "use one of a, b"),
+    ("routes: ['https://a.test']", "without a scheme"),
+    ("routes: [{path: '/api/*'}]", "without wildcards"),
+    ("routes: [a.test, A.test.]\nports: {a: 80}", "the same host and path"),
+    ("routes: [{host: '*.test', tls: {acme: true}}]\nports: {a: 80}", "ACME needs a host"),
     ("ports: ['nowhere:80:80']", "invalid IP address"),
     ("ports: ['80:80/sctp']", "use tcp or udp"),
     ("ports: ['80:80', '80:80']", "also published"),

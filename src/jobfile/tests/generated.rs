@@ -41,6 +41,14 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         job["containers"]["x"].as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         job
     };
+    let tuned = |volume: Value| {
+        let container = json!({
+            "image": "a", "mounts": [{"volume": "x", "target": "/x"}, {"volume": "x", "target": "/data"}],
+            "mountOptions": [{"target": "/x"}], "resources": {"limit": {"memory": "1GiB"}},
+            "engine": {"deviceRequests": [{"capabilities": ["a"]}]},
+        });
+        json!({"volumes": {"x": volume}, "containers": {"x": container}})
+    };
     let variants = [
         json!({}),
         json!({"type": "batch"}),
@@ -49,6 +57,12 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         json!({"volumes": {}, "containers": {"x": {"runtime": "fake", "command": ["a"]}}}),
         probes(json!({"http": {"port": 1}})),
         probes(json!({"grpc": {"port": 1}})),
+        json!({"networks": [{"name": "x"}], "routes": [{"host": "x"}], "ports": {"http": 1}}),
+        json!({"routes": [{"host": "x", "tls": {"acme": true}}]}),
+        tuned(json!({})),
+        tuned(json!({"type": "tmpfs"})),
+        tuned(json!({"type": "bind", "source": "/x"})),
+        json!({"volumes": {}, "containers": {"main": {"image": "a"}, "x": {"image": "a", "hook": "prestart"}}}),
     ];
     let mut errors = Vec::new();
     for variant in variants {

@@ -50,6 +50,11 @@ impl Variables {
         if problems.is_empty() { Ok(out) } else { Err(Problems(problems)) }
     }
 
+    /// The values from `--var-file`, then those from `--var`.
+    pub fn given(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.files.iter().chain(&self.vars)
+    }
+
     /// The value from `--var` or `--var-file`.
     fn explicit(&self, name: &str) -> Option<&String> {
         self.vars.get(name).or_else(|| self.files.get(name))

@@ -145,6 +145,26 @@ pub(crate) fn check_spec(view: &State, spec: &JobSpec) -> Result<(), ApiError> {
     CALL.try_with(|call| check::check_spec(view, &call.caller, spec)).unwrap_or(Ok(()))
 }
 
+/// Authorizes one step of a larger call as a request for `method`, such as `JobService/ApplyJob`. Returns its audit
+/// context, if the call is audited.
+///
+/// # Errors
+/// The error of that method's rule.
+pub(crate) fn authorize_step(
+    view: &State,
+    method: &str,
+    request: Vec<u8>,
+    detail: &str,
+) -> Result<Option<AuditContext>, ApiError> {
+    let rule = super::rules::rule(&format!("/quorate.api.v1.{method}"))
+        .ok_or_else(|| ApiError::new(Reason::Internal, format!("{method} has no access rule")))?;
+    let Some(call) = current() else { return Ok(None) };
+    let verdict = rule.evaluate(view, &call.caller, &request.into());
+    verdict.error.map_or(Ok(()), Err)?;
+    let (action, target, detail) = (rule.method.to_owned(), verdict.context.target, clip(detail));
+    Ok(call.trail.as_ref().map(|trail| AuditContext { action, target, detail, ..(*trail.context).clone() }))
+}
+
 /// Whether the caller may read a task, for responses that span namespaces.
 pub(crate) fn can_see_task(view: &State, task: TaskId) -> bool {
     let allowed = CALL.try_with(|call| {

@@ -115,6 +115,14 @@ rules! { |c, r|
         Once DeleteJob(DeleteJobRequest) => c.object(&r.namespace, &r.name).needs(DeleteJob)
             .detail(flag("purge", r.purge)).dry_run(r.validate_only);
     }
+    JobFileService {
+        No ParseJobFile(ParseJobFileRequest) => c.object(&r.namespace, "").needs(WriteJob);
+    }
+    StackService {
+        // The handler checks each object against the rule of its own method.
+        No PlanStack(PlanStackRequest) => stack(c, r.spec.unwrap_or_default());
+        Once ApplyStack(ApplyStackRequest) => stack(c, r.spec.unwrap_or_default());
+    }
     DeploymentService {
         No GetDeployment(GetDeploymentRequest) => c.object(&r.namespace, &r.job).needs(ReadDeployment);
         No ListDeployments(ListDeploymentsRequest) => c.listing(&r.namespace, &r.job).needs(ReadDeployment);
@@ -154,6 +162,32 @@ rules! { |c, r|
         No ListConfigs(ListConfigsRequest) => c.listing(&r.namespace, "").needs(ReadConfig);
         Once DeleteConfig(DeleteConfigRequest) => c.object(&r.namespace, &r.name).needs(DeleteConfig);
     }
+    NetworkService {
+        Once CreateNetwork(CreateNetworkRequest) => c.object(&r.namespace, &r.name).needs(WriteNetwork)
+            .detail(flag("internal", r.internal)).dry_run(r.validate_only);
+        No GetNetwork(GetNetworkRequest) => c.object(&r.namespace, &r.name).needs(ReadNetwork);
+        No ListNetworks(ListNetworksRequest) => c.listing(&r.namespace, "").needs(ReadNetwork);
+        Once DeleteNetwork(DeleteNetworkRequest) => c.object(&r.namespace, &r.name).needs(DeleteNetwork)
+            .dry_run(r.validate_only);
+        No GetService(GetServiceRequest) => c.object(&r.namespace, &r.name).needs(ReadNetwork);
+        No ListServices(ListServicesRequest) => c.listing(&r.namespace, "").needs(ReadNetwork);
+        No GetNetworkSettings(GetNetworkSettingsRequest) => c.needs(ReadCluster);
+        Once UpdateNetworkSettings(UpdateNetworkSettingsRequest) => c.needs(WriteCluster)
+            .detail(serde_json::to_string(&r.settings).unwrap_or_default()).dry_run(r.validate_only);
+    }
+    VolumeService {
+        Once CreateVolume(CreateVolumeRequest) => create_volume(c, &r);
+        No GetVolume(GetVolumeRequest) => c.object(&r.namespace, &r.name).needs(ReadVolume);
+        No ListVolumes(ListVolumesRequest) => c.listing(&r.namespace, "").needs(ReadVolume);
+        Once DeleteVolume(DeleteVolumeRequest) => c.object(&r.namespace, &r.name).needs(DeleteVolume)
+            .detail(flag("force", r.force));
+        No ListStorageClasses(ListStorageClassesRequest) => c.needs(ReadNode);
+    }
+    ImageService {
+        No CheckImage(CheckImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);
+        No UploadImageBlob(UploadImageBlobRequest) => c.object(&r.namespace, "").needs(WriteJob);
+        Once CreateImage(CreateImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);
+    }
     NodeService {
         No GetNode(GetNodeRequest) => c.needs(ReadNode);
         No ListNodes(ListNodesRequest) => c.needs(ReadNode);
@@ -186,6 +220,7 @@ rules! { |c, r|
     RaftService {
         // Every client checks the managers' versions before it submits a job.
         No GetRaftStatus(GetRaftStatusRequest) => c.anyone();
+        No GetReplication(GetReplicationRequest) => c.needs(ReadCluster);
         // The log shows who changed what in every namespace.
         No ListLogEntries(ListLogEntriesRequest) => c.needs(ReadAudit);
         Once MarkState(MarkStateRequest) => c.needs(WriteDebug);
@@ -204,6 +239,10 @@ rules! { |c, r|
         No ListJoinTokens(ListJoinTokensRequest) => c.needs(ReadToken);
         Once RevokeJoinToken(RevokeJoinTokenRequest) => c.target(identifier(&r.id)).admin();
         Around SetNodeRole(SetNodeRoleRequest) => c.target(&r.name).admin().detail(word(r.role().as_str_name()));
+    }
+    GatewayService {
+        No GetGateway(GetGatewayRequest) => c.listing(&r.namespace, "").needs(ReadJob);
+        Once UpdateGateway(UpdateGatewayRequest) => c.target(&r.renew_host).needs(WriteCluster);
     }
     KeyringService {
         No GetKeyring(GetKeyringRequest) => c.needs(ReadCluster);
@@ -232,6 +271,10 @@ rules! { |c, r|
                 .detail(format!("{method} {} {}", r.path, r.body)),
         };
     }
+}
+
+fn stack(check: &mut Check<'_>, spec: pb::StackSpec) {
+    check.object(&spec.namespace, &spec.name).needs(WriteJob).needs(ReadJob);
 }
 
 fn plan(check: &mut Check<'_>, spec: Option<&pb::JobSpec>) {
@@ -269,10 +312,19 @@ fn watch(check: &mut Check<'_>, request: &pb::WatchRequest) {
             Job => ReadJob,
             Task => ReadTask,
             Deployment => ReadDeployment,
+            pb::ObjectKind::Network | pb::ObjectKind::Service => ReadNetwork,
+            pb::ObjectKind::Volume => ReadVolume,
             Node if everywhere => ReadNode,
             Manager if everywhere => ReadCluster,
             Node | Manager | Unspecified => continue,
         });
+    }
+}
+
+fn create_volume(check: &mut Check<'_>, request: &pb::CreateVolumeRequest) {
+    check.object(&request.namespace, &request.name).needs(WriteVolume);
+    if !matches!(request.driver.as_str(), "" | "local") || !request.driver_options.is_empty() {
+        check.needs(UseHostDriver);
     }
 }
 

@@ -42,6 +42,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         metrics::raft_last_contact(ago);
     }
     metrics::raft_proposals_pending(core.proposer.pending());
+    core.backups.export(core.clock.now());
     let log = core.node.log_stats();
     metrics::store_size("log", log.disk_bytes);
     metrics::store_write_bytes(log.bytes);
@@ -163,6 +164,8 @@ fn pending_reason(task: &Task, now: Timestamp) -> &'static str {
         Some(Filter::MaxPerNode) => "max_per_node",
         Some(Filter::Pressure) => "pressure",
         Some(Filter::Tasks) => "tasks",
+        Some(Filter::Network) => "network",
         Some(Filter::Capability) => "capability",
+        Some(Filter::Volume) => "volume",
     }
 }

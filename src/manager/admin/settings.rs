@@ -24,6 +24,7 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
         resync,
         compare,
         watches,
+        backup,
         version,
         log: _,
     } = config;
@@ -51,6 +52,10 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
         "tasks": { "history": settings.task_history },
         "watches": { "open": watches.open, "revisions": watches.revisions, "bytes": watches.bytes },
     });
+    if let Some(backup) = backup {
+        all["backup"] =
+            json!({ "dir": backup.dir, "every": format_duration(backup.every), "keep": backup.keep });
+    }
     all["api"]["drain_delay"] = format_duration(*drain).into();
     all["raft"]["heartbeat"] = format_duration(timers.heartbeat).into();
     all["raft"]["election_timeout"] =

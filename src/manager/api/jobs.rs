@@ -34,7 +34,7 @@ use crate::{
 #[derive(Clone)]
 pub struct JobApi {
     pub(super) core: Core,
-    router: Router,
+    pub(super) router: Router,
     pub(super) relays: Relays,
 }
 
@@ -104,6 +104,7 @@ impl JobApi {
         }
         let (mut spec, edited) = merged(&view, request.spec, &paths)?;
         crate::access::check_spec(&view, &spec)?;
+        crate::gateway::check_spec(&self.core, &view, &spec)?;
         let (ns, job_name) = (spec.namespace.clone(), spec.name.clone());
         let unpinned = if request.validate_only && images.is_empty() {
             Unpinned::default()
@@ -214,9 +215,11 @@ impl JobApi {
         })?;
         let pages = self.router.pages();
         let view = pages.view(page, request.read.as_ref()).await?;
+        let stack = request.stack.as_str();
         let wanted = |job: &&Arc<Job>| {
             (statuses.is_empty() || statuses.contains(&pb::job_status(job.status)))
                 && (selector.is_empty() || job.spec().is_some_and(|spec| selector.matches(&spec.labels)))
+                && (stack.is_empty() || job.spec().is_some_and(|spec| spec.job_options.stack == stack))
         };
         let rest = view.jobs_by_name(ns.as_ref(), after).filter(wanted);
         let (jobs, next_page_token) = pages.cut(&view, rest, page, |j| j.key());
@@ -374,8 +377,8 @@ impl JobService for JobApi {
         request: Request<pb::ListJobsRequest>,
     ) -> Result<Response<pb::ListJobsResponse>, Status> {
         let asked = request.get_ref();
-        let statuses = format!("{:?}", asked.statuses);
-        let by = ["jobs", &asked.namespace, &asked.selector, &statuses];
+        let filters = format!("{:?}{}", asked.statuses, asked.stack);
+        let by = ["jobs", &asked.namespace, &asked.selector, &filters];
         let page = Page::of(&by, asked.page_size, &asked.page_token)?;
         if let Some(keeper) = self.router.page_owner(&request, &page)? {
             let forward = async |channel, request| {

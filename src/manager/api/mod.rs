@@ -2,8 +2,10 @@
 
 mod cluster;
 mod deployments;
+mod job_files;
 mod jobs;
 pub(crate) mod members;
+mod networks;
 mod nodes;
 mod output;
 pub(crate) mod pages;
@@ -11,6 +13,7 @@ mod plan;
 mod raft;
 mod relays;
 mod snapshot;
+mod stacks;
 mod task_ref;
 mod tasks;
 pub(crate) mod version_gate;
@@ -19,7 +22,9 @@ mod written;
 
 pub use cluster::ClusterApi;
 pub use deployments::DeploymentApi;
+pub(crate) use job_files::JobFileApi;
 pub use jobs::JobApi;
+pub(crate) use networks::NetworkApi;
 pub use nodes::NodeApi;
 pub use raft::RaftApi;
 pub(crate) use relays::Relays;
@@ -96,8 +101,10 @@ writes! {
     CreateTokenRequest RevokeTokenRequest ApplyPolicyRequest DeletePolicyRequest RotateCaRequest
     IssueCertificateRequest RevokeCertificateRequest CreateJoinTokenRequest RevokeJoinTokenRequest
     ControlDeploymentRequest RevertJobRequest RestartJobRequest UpdateKeyringRequest CordonNodeRequest
+    CreateNetworkRequest DeleteNetworkRequest UpdateNetworkSettingsRequest
     DrainNodeRequest LabelNodeRequest RemoveNodeRequest CreateSecretRequest RotateSecretRequest DeleteSecretRequest
-    CreateConfigRequest RotateConfigRequest DeleteConfigRequest;
+    UpdateGatewayRequest CreateVolumeRequest DeleteVolumeRequest CreateImageRequest
+    CreateConfigRequest RotateConfigRequest ApplyStackRequest DeleteConfigRequest;
     may depose: false
 }
 writes! {
@@ -117,8 +124,10 @@ impl LeaderRequest for quorate_wire::api::SignalTaskRequest {
     }
 }
 impl LeaderRequest for quorate_wire::api::PlanJobRequest {}
+impl LeaderRequest for quorate_wire::api::PlanStackRequest {}
 impl LeaderRequest for quorate_wire::api::ListUsageRequest {}
 impl LeaderRequest for quorate_wire::api::MarkStateRequest {}
+impl LeaderRequest for quorate_wire::api::GetReplicationRequest {}
 
 /// The idempotency key (request ID and command hash) of a write, if it has a request ID.
 pub(crate) fn idempotency_key(request_id: &str, command: &Command) -> Result<Option<Request>, ApiError> {
@@ -156,9 +165,15 @@ pub(crate) fn replayed(
 /// The state machine's rejection.
 pub(crate) fn dry_run(core: &Core, command: Command) -> Result<(State, Receipt), ApiError> {
     let mut copy = core.node.view();
+    let receipt = apply_to(&mut copy, core.clock.now(), command)?;
+    Ok((copy, receipt))
+}
+
+/// Applies one of several commands of a dry run.
+fn apply_to(copy: &mut State, now: quorate_base::Timestamp, command: Command) -> Result<Receipt, ApiError> {
     let at = copy.applied();
     let envelope = Envelope {
-        proposed_at: core.clock.now(),
+        proposed_at: now,
         fence: None,
         actor: principal(),
         request: None,
@@ -166,6 +181,5 @@ pub(crate) fn dry_run(core: &Core, command: Command) -> Result<(State, Receipt),
         audit: None,
         command,
     };
-    let receipt = quorate_state::apply(&mut copy, at, &envelope).outcome?;
-    Ok((copy, receipt))
+    Ok(quorate_state::apply(copy, at, &envelope).outcome?)
 }

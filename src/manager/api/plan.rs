@@ -25,6 +25,7 @@ impl JobApi {
         let view = self.core.view(request.read.as_ref()).await?;
         let (mut spec, _) = merged(&view, request.spec, &request.update_mask.unwrap_or_default().paths)?;
         crate::access::check_spec(&view, &spec)?;
+        crate::gateway::check_spec(&self.core, &view, &spec)?;
         let mut warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
         settle_stop_signals(&view, &mut spec);
         warnings.extend(self.dependency_warnings(&spec)?);
@@ -57,7 +58,11 @@ impl JobApi {
     }
 }
 
-fn response(view: &State, spec: &JobSpec, outcome: &DryRun) -> Result<pb::PlanJobResponse, ApiError> {
+pub(super) fn response(
+    view: &State,
+    spec: &JobSpec,
+    outcome: &DryRun,
+) -> Result<pb::PlanJobResponse, ApiError> {
     let stored = view.job_named(&spec.namespace, &spec.name);
     // Applying a spec adds the versions of its secrets and configs.
     let planned = outcome.state.job(outcome.job).and_then(|job| job.spec()).map_or(spec, AsRef::as_ref);

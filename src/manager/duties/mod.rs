@@ -111,13 +111,16 @@ impl Duties {
         let view = self.core.node.view();
         let fence = Fence { epoch: view.epoch(), term };
         let liveness = Arc::new(Liveness::new(self.core.clock.clone()));
-        let leading = Leading { fence, group: group.clone(), liveness: liveness.clone() };
+        let network = crate::network::Feed::start(&self.core.node, group);
+        let tls = crate::gateway::TlsFeed::start(&self.core, group);
+        let leading = Leading { fence, tls, network, group: group.clone(), liveness: liveness.clone() };
         let minding = liveness.clone();
         group.spawn(TaskKind::critical("delays"), async move { minding.track_stalls().await });
         members::start(&self.core, term, group);
         peer_health::start(&self.core, group);
         version::start(&self.core, term, group);
         crate::ca::duty::start(&self.core, term, group);
+        crate::gateway::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.compare, group);
         controller::start(&self.core, term, liveness, group);
         self.dispatcher.start_term(&self.core, group);

@@ -75,6 +75,7 @@ pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
         proposer,
         security,
         keys: crate::secrets::Keys::default(),
+        backups: crate::backups::Status::default(),
         clock,
         leaving,
     }

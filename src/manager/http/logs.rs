@@ -38,6 +38,7 @@ struct Params {
     previous: bool,
     stream: String,
     include_ended: bool,
+    container: String,
 }
 
 /// The client's position in each task's log.
@@ -147,6 +148,7 @@ fn wanted(target: &str, uri: &Uri, headers: &HeaderMap) -> Result<ReadLogsReques
         })?,
         stream: stream.into(),
         include_ended: query.include_ended,
+        container: query.container,
     })
 }
 

@@ -93,9 +93,11 @@ fn wanted(uri: &Uri, headers: &HeaderMap) -> Result<WatchRequest, HttpError> {
     let kinds = query.kinds.split(',').filter(|kind| !kind.is_empty()).map(|kind| {
         let known = ObjectKind::from_str_name(&format!("OBJECT_KIND_{}", kind.to_ascii_uppercase()));
         let known = known.filter(|known| *known != ObjectKind::Unspecified);
-        known
-            .map(i32::from)
-            .ok_or_else(|| bad(format!("unknown kind {kind:?}: use job, task, node, manager, deployment")))
+        known.map(i32::from).ok_or_else(|| {
+            bad(format!(
+                "unknown kind {kind:?}: use job, task, node, manager, deployment, network, service, volume"
+            ))
+        })
     });
     let mut request = WatchRequest {
         kinds: kinds.collect::<Result<_, _>>()?,

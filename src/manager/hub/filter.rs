@@ -31,8 +31,8 @@ pub(crate) enum Labels {
     None,
     /// The job's labels.
     OfJob(Arc<JobSpec>),
-    /// The node's labels.
-    OfNode(Arc<BTreeMap<String, String>>),
+    /// The labels of a node or resource.
+    Own(Arc<BTreeMap<String, String>>),
 }
 
 impl Labels {
@@ -40,7 +40,7 @@ impl Labels {
         match self {
             Self::None => None,
             Self::OfJob(spec) => Some(&spec.labels),
-            Self::OfNode(labels) => Some(labels),
+            Self::Own(labels) => Some(labels),
         }
     }
 }
@@ -60,6 +60,8 @@ pub(crate) struct Tags {
     pub(crate) kind: pb::ObjectKind,
     /// Namespace and name of the job.
     pub(crate) job: Option<(Name, Name)>,
+    /// The namespace of a resource that belongs to no job.
+    pub(crate) namespace: Option<Name>,
     pub(crate) task: Option<TaskId>,
     pub(crate) node: Option<Name>,
     pub(crate) labels: Labels,
@@ -82,6 +84,7 @@ impl Tags {
                 Self {
                     kind: pb::ObjectKind::Task,
                     job: job.map(|job| (job.namespace.clone(), job.name.clone())),
+                    namespace: None,
                     task: Some(task.id),
                     node: node.map(|node| node.name.clone()),
                     labels: job.map_or(Labels::None, of_job),
@@ -90,12 +93,16 @@ impl Tags {
             Object::Node(node) => Self {
                 kind: pb::ObjectKind::Node,
                 node: Some(node.name.clone()),
-                labels: Labels::OfNode(Arc::new(node.all_labels())),
+                labels: Labels::Own(Arc::new(node.all_labels())),
                 ..Self::default()
             },
             Object::Manager(_) => Self { kind: pb::ObjectKind::Manager, ..Self::default() },
             Object::Resource(stored) => {
                 let watched = Watched::of(stored)?;
+                if let Some((namespace, labels)) = (watched.scope)(stored) {
+                    let (namespace, labels) = (namespace.parse().ok(), Labels::Own(Arc::new(labels.clone())));
+                    return Some(Self { kind: watched.kind, namespace, labels, ..Self::default() });
+                }
                 let job = (watched.job)(stored).and_then(|id| lookup.job(id));
                 Self {
                     kind: watched.kind,
@@ -134,7 +141,7 @@ impl Filter {
                 Ok(pb::ObjectKind::Unspecified) | Err(_) => {
                     wrong.push(
                         format!("kinds[{i}]"),
-                        format!("unknown kind {kind}: use job, task, node, manager or deployment"),
+                        format!("unknown kind {kind}: use job, task, node, manager, deployment, network, service or volume"),
                     );
                 }
                 Ok(kind) => kinds.push(kind),
@@ -190,7 +197,10 @@ impl Filter {
     pub(crate) fn matches(&self, tags: &Tags) -> bool {
         let same = |wanted: &Option<Name>, has: Option<&Name>| wanted.is_none() || wanted.as_ref() == has;
         self.wants(tags.kind)
-            && same(&self.namespace, tags.job.as_ref().map(|(namespace, _)| namespace))
+            && same(
+                &self.namespace,
+                tags.job.as_ref().map(|(namespace, _)| namespace).or(tags.namespace.as_ref()),
+            )
             && same(&self.job, tags.job.as_ref().map(|(_, name)| name))
             && (self.task.is_none() || self.task == tags.task)
             && same(&self.node, tags.node.as_ref())
@@ -218,6 +228,7 @@ mod tests {
         let task = Tags {
             kind: pb::ObjectKind::Task,
             job: Some((name("default"), name("web"))),
+            namespace: None,
             task: Some(TaskId(4)),
             node: Some(name("n1")),
             labels: Labels::None,

@@ -54,6 +54,7 @@ impl LazyObject {
                 let setting = TaskSetting {
                     job: lookup.job(task.job).map(|job| (job.namespace.clone(), job.name.clone())),
                     node: task.node.and_then(|id| lookup.node(id)).map(|node| node.name.clone()),
+                    attachment: lookup.now.attachment(task).cloned().map(Box::new),
                     node_down: now.is_some_and(|node| node.status == NodeStatus::Down),
                 };
                 Subject::Task(task.clone(), setting)
@@ -88,7 +89,10 @@ impl LazyObject {
         SMALL
             + match &self.subject {
                 Subject::Job(job, _) => job.spec().map_or(0, |spec| text(spec)),
-                Subject::Task(task, _) => task.status.reason.len() + EVENT * task.status.events.len(),
+                Subject::Task(task, _) => {
+                    task.status.reason.len()
+                        + EVENT * (task.status.events.len() + task.status.containers.len())
+                }
                 Subject::Node(node, ..) => node
                     .facts
                     .labels

@@ -137,7 +137,7 @@ pub(crate) async fn ensure_key(core: &Core) -> Result<DataKey, ApiError> {
 }
 
 /// Like [`ensure_key`], once a majority of the voters has the key: an acknowledged secret must outlive any minority.
-pub(super) async fn shared_key(core: &Core) -> Result<DataKey, ApiError> {
+pub(crate) async fn shared_key(core: &Core) -> Result<DataKey, ApiError> {
     let key = ensure_key(core).await?;
     if *lock(&core.keys.0.shared) == key.id() {
         return Ok(key);

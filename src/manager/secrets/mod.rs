@@ -7,6 +7,7 @@ mod exchange;
 mod keyring_api;
 mod keys;
 mod objects;
+pub(crate) mod sealing;
 mod service;
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ use quorate_wire::{
 use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 
 pub use self::keys::Keys;
-pub(crate) use self::keys::{data_key, ensure_key, start};
+pub(crate) use self::keys::{data_key, ensure_key, shared_key, start};
 use crate::{core::Core, routing::Router};
 
 /// Implements `SecretService`, `ConfigService` and `KeyringService`.
@@ -71,7 +72,7 @@ pub(crate) fn value(
 
 /// Checks that confidential data cannot cross a network in plain text: either `peer` is authenticated by TLS, or the
 /// security mode protects every connection.
-fn require_private(core: &Core, peer: Option<&Identity>) -> Result<(), ApiError> {
+pub(crate) fn require_private(core: &Core, peer: Option<&Identity>) -> Result<(), ApiError> {
     match core.security.mode() {
         mode @ (Mode::PlaintextAnywhere | Mode::MtlsPermissive) if peer.is_none() => Err(ApiError::new(
             Reason::EncryptionRequired,

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use quorate_base::time::Timestamp;
 use quorate_model::{
     Selector,
-    secret::{DataKind, check_name, check_object, env_value},
+    secret::{DataKind, check_name, check_object},
 };
 use quorate_state::{
     Receipt, Resource as _, State, Stored,
-    pb::{SecretContent, SecretRecord, SecretVersion, SecretWrite, secret_operation::Action},
+    pb::{SecretRecord, SecretVersion, SecretWrite, secret_operation::Action},
     secret::{DataId, users},
 };
 use quorate_wire::{
@@ -19,7 +19,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{SecretApi, internal, keys, require_private};
+use super::{SecretApi, keys, require_private, sealing};
 use crate::{
     api::{idempotency_key, invalid, principal, request_hash_of},
     proposer::Committed,
@@ -78,36 +78,15 @@ impl SecretApi {
         // A malformed request must not create the data key.
         request_hash_of(&request.request_id, || 0)?;
         let id = DataId { kind, namespace: namespace.as_str(), name: &request.name };
+        crate::gateway::check_rotation(&self.core.node.view(), id, &value)?;
         let key = match kind {
             DataKind::Secret => Some(Box::pin(keys::shared_key(&self.core)).await?),
             DataKind::Config => None,
         };
-        let with_data = |data: Bytes| {
-            let content = SecretContent {
-                data,
-                fingerprint: key
-                    .as_ref()
-                    .map(|key| key.fingerprint(&id.key(), &value))
-                    .unwrap_or_default()
-                    .into(),
-                size: u32::try_from(value.len()).unwrap_or(u32::MAX),
-                fits_env: env_value(&value).is_some(),
-            };
-            let key_id = key.as_ref().map(|key| key.id().to_owned()).unwrap_or_default();
-            action(SecretWrite {
-                id: Some(id.stored()),
-                labels: request.labels.clone(),
-                content: Some(content),
-                key_id,
-            })
-        };
-        // Each attempt has a new ciphertext, so the request hash covers a secret only through its keyed fingerprint.
-        let (hashed, stored) = match &key {
-            Some(key) => (Bytes::new(), key.seal(&id.key(), &value).map_err(internal)?.into()),
-            None => (value.clone(), value.clone()),
-        };
-        let idempotency = idempotency_key(&request.request_id, &with_data(hashed).into())?;
-        let committed = self.submit(with_data(stored), idempotency).await?;
+        let write = SecretWrite { labels: request.labels, ..sealing::seal(id, &value, key.as_ref())? };
+        let hashed = action(sealing::without_ciphertext(&write));
+        let idempotency = idempotency_key(&request.request_id, &hashed.into())?;
+        let committed = self.submit(action(write), idempotency).await?;
         let Receipt::Resource { version, unchanged, .. } = committed.receipt else {
             return Err(ApiError::new(Reason::Internal, "unexpected receipt"));
         };

@@ -33,6 +33,8 @@ impl JobSpec {
         // The rules between fields would report a malformed value a second time.
         if out.0.len() == known {
             crate::update::check(self, out);
+            super::engine::check(self, out);
+            crate::network::check(self, out);
             for (name, container) in &self.containers {
                 let path = format!("containers.{name}");
                 crate::health::check(self, &path, container, out);

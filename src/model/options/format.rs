@@ -47,6 +47,19 @@ pub fn canonical(format: Format, text: &str) -> Result<String, String> {
         Format::SearchDomain => {
             (keep(text == "." || is_dns_name(text)), "domain", "a name such as example.com")
         }
+        Format::Alias => (
+            keep(is_dns_name(text) && !text.ends_with('.')),
+            "alias",
+            "letters, digits, hyphens, underscores and dots",
+        ),
+        Format::RouteHost => (
+            route_host(text),
+            "host name",
+            "a name such as shop.example.com or *.example.com, without a scheme, port or path",
+        ),
+        Format::RoutePath => {
+            (route_path(text), "path", "a prefix such as /api, without wildcards or a query")
+        }
         Format::Ip => (ip(text), "IP address", "an address such as 192.0.2.1 or ::1"),
         Format::Path => (keep(text.starts_with('/')), "path", "an absolute path"),
         Format::Word => (keep(is_word(text)), "value", "a name without spaces"),
@@ -189,6 +202,21 @@ fn is_dns_name(text: &str) -> bool {
             && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
     };
     text.len() <= 253 && text.strip_suffix('.').unwrap_or(text).split('.').all(is_label)
+}
+
+fn route_host(text: &str) -> Option<String> {
+    let text = text.trim();
+    let valid = text.is_empty() || is_dns_name(text.strip_prefix("*.").unwrap_or(text));
+    valid.then(|| text.trim_end_matches('.').to_ascii_lowercase())
+}
+
+fn route_path(text: &str) -> Option<String> {
+    let rest = text.trim().strip_prefix('/')?.trim_end_matches('/');
+    let is_segment = |segment: &str| {
+        !matches!(segment, "" | "." | "..")
+            && segment.chars().all(|c| c.is_ascii_alphanumeric() || "-._~%!$&'()+,;=:@".contains(c))
+    };
+    (rest.len() < 1024 && (rest.is_empty() || rest.split('/').all(is_segment))).then(|| format!("/{rest}"))
 }
 
 fn ip(text: &str) -> Option<String> {

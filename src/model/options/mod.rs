@@ -4,16 +4,18 @@
 //! has no code for individual fields, apart from the rules in `check` that relate several of them.
 
 mod check;
+mod engine;
 pub mod format;
 #[cfg(test)]
 mod tests;
 
 pub use quorate_proto::{
     common::{
-        ContainerOptions, DataReference, Dependency, DnsOptions, GrpcProbe, HealthOptions, Hook, HttpProbe,
-        ImagePullOptions, JobOptions, LogOptions, MigrateOptions, NetworkOptions, NodeLossOptions,
-        PlacementOptions, PortOptions, Probe, PublishOptions, SecurityOptions, StopOptions, TaskOptions,
-        TcpProbe, UpdateOptions, VolumeOptions,
+        ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions, GrpcProbe,
+        HealthOptions, Hook, HttpProbe, ImagePullOptions, JobOptions, LogOptions, MigrateOptions,
+        MountOptions, NetworkOptions, NetworkReference, NodeLossOptions, PlacementOptions, PortOptions,
+        Probe, PublishOptions, RollbackOptions, Route, RouteTls, SecurityOptions, ServiceOptions,
+        StopOptions, TaskOptions, TcpProbe, UpdateOptions, VolumeOptions,
     },
     fields::{Field, Format, Kind, Options},
 };
@@ -114,10 +116,12 @@ impl JobSpec {
     pub fn normalize(&mut self) {
         normalize(&mut self.job_options);
         normalize(&mut self.task_options);
+        crate::network::sort(&mut self.task_options.networks);
         for container in self.containers.values_mut() {
             normalize(&mut container.options);
         }
         for port in self.ports.values_mut() {
+            port.normalize_mode();
             normalize(&mut port.options);
             if port.options.count == 1 {
                 port.options.count = 0;
@@ -165,6 +169,7 @@ impl JobSpec {
     #[must_use]
     pub fn single_instance(&self) -> bool {
         self.job_options.on_node_loss.as_ref().is_some_and(|policy| policy.single_instance)
+            || self.has_roaming_volume()
     }
 
     fn limits_a_process(&self) -> bool {
@@ -200,7 +205,7 @@ impl JobSpec {
     #[must_use]
     pub fn newest_fields(&self) -> String {
         let kind = (self.kind.since() > ClusterVersion::V1).then(|| format!("type {}", self.kind.as_str()));
-        let role = (self.placement.since() > ClusterVersion::V1).then(|| "node.role".to_owned());
+        let role = self.placement.newest_attribute().map(ToString::to_string);
         introduced_in(
             self.required_version(),
             self.set_fields(),

@@ -137,6 +137,7 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
                 })
             }),
             unknown: value.unknown,
+            containers: value.containers.into(),
         })
     }
 }

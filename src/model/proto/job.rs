@@ -143,6 +143,7 @@ impl From<&JobSpec> for TaskSpec {
             restart: Some((&value.restart).into()),
             options: options::if_set(&value.task_options),
             single_instance: value.single_instance(),
+            network: None,
         }
     }
 }

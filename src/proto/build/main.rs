@@ -20,11 +20,14 @@ const PUBLIC: [&str; 2] = ["quorate.api.v1", "quorate.common.v1"];
 /// Messages that carry secrets or credentials. Their `Debug` output is only their name.
 const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "CreateSecretRequest"),
+    ("api", "ParseJobFileRequest"),
     ("api", "RotateSecretRequest"),
+    ("api", "StackData"),
     ("api", "GetUnlockKeyResponse"),
     ("api", "UpdateKeyringResponse"),
     ("api", "UnlockKeyringRequest"),
     ("agent", "FetchSecretsResponse"),
+    ("agent", "GatewayCertificate"),
     ("agent", "ResolveOrder"),
     ("raft", "FetchKeyResponse"),
     ("api", "CreateTokenResponse"),
@@ -54,6 +57,7 @@ fn main() -> Result<()> {
         .extern_path(".google.protobuf.FieldMask", "crate::mask::FieldMask")
         // Every spec would otherwise reserve space for three probes and an update policy.
         .boxed(".quorate.common.v1.ContainerOptions.health")
+        .boxed(".quorate.common.v1.ContainerOptions.engine")
         .boxed(".quorate.common.v1.JobOptions.update")
         .skip_debug(CONFIDENTIAL.iter().map(|(package, name)| format!(".quorate.{package}.v1.{name}")))
         .build_transport(false)

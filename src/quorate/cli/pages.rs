@@ -70,3 +70,15 @@ all!(
     /// All configs that the request asks for.
     configs, list_configs, ListConfigsRequest -> ListConfigsResponse.configs
 );
+all!(
+    /// All networks that the request asks for.
+    networks, list_networks, ListNetworksRequest -> ListNetworksResponse.networks
+);
+all!(
+    /// All services that the request asks for.
+    services, list_services, ListServicesRequest -> ListServicesResponse.services
+);
+all!(
+    /// All volumes that the request asks for.
+    volumes, list_volumes, ListVolumesRequest -> ListVolumesResponse.volumes
+);

@@ -62,15 +62,21 @@ pub(super) fn run(global: &Global, args: &DoctorArgs) -> Result<(), Failure> {
 
 async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
     let config = dir.record()?.map(|_| dir.config(&LogArgs::default())).transpose()?;
-    let network_dir = if config.is_some() { dir.agent() } else { dir.path().to_owned() }.join(daemon::DIRECTORY);
+    let network_dir =
+        if config.is_some() { dir.agent() } else { dir.path().to_owned() }.join(daemon::DIRECTORY);
     let overlay = daemon::load(&network_dir);
     let mut checks = Vec::new();
     if let Some(config) = &config {
         let name = &config.manager.config.name;
-        let stopped = || format!("{name} is not running: start its service, or run {}", dir.command("node run"));
-        checks.push(Check::new("node", dir.owner().map(|_| format!("{name} is running")).ok_or_else(stopped)));
+        let stopped =
+            || format!("{name} is not running: start its service, or run {}", dir.command("node run"));
+        checks
+            .push(Check::new("node", dir.owner().map(|_| format!("{name} is running")).ok_or_else(stopped)));
     } else if overlay.is_none() {
-        checks.push(Check::new("node", Ok(format!("none in {}; checking prerequisites only", dir.path().display()))));
+        checks.push(Check::new(
+            "node",
+            Ok(format!("none in {}; checking prerequisites only", dir.path().display())),
+        ));
     }
     if let Some(membership) = dir.membership() {
         checks.extend(managers(&membership).await);
@@ -97,7 +103,8 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
 
 async fn engine(config: DockerConfig) -> Result<String, String> {
     let docker = DockerRuntime::new(config, Clock::system());
-    let probed = tokio::time::timeout(TIMEOUT, docker.probe()).await.map_err(|_| "the engine does not respond")?;
+    let probed =
+        tokio::time::timeout(TIMEOUT, docker.probe()).await.map_err(|_| "the engine does not respond")?;
     probed.map(|version| format!("engine {version}")).map_err(|error| error.to_string())
 }
 

@@ -54,6 +54,12 @@ pub(crate) enum Kind {
     Manager,
     /// Deployments
     Deployment,
+    /// Volumes
+    Volume,
+    /// Networks
+    Network,
+    /// Services
+    Service,
 }
 
 /// Prints changes.
@@ -67,6 +73,9 @@ pub(super) async fn run(context: &Context, args: EventsArgs) -> Result<(), Failu
         Kind::Node => ObjectKind::Node.into(),
         Kind::Manager => ObjectKind::Manager.into(),
         Kind::Deployment => ObjectKind::Deployment.into(),
+        Kind::Volume => ObjectKind::Volume.into(),
+        Kind::Network => ObjectKind::Network.into(),
+        Kind::Service => ObjectKind::Service.into(),
     });
     let job = args.job.as_deref().map(|text| context.job(text)).transpose()?;
     let (namespace, job) = match job {

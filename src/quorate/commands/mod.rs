@@ -6,25 +6,34 @@ mod auth;
 mod ca;
 mod cluster;
 mod completion;
+mod compose;
 mod context;
 mod debug;
 mod deployment;
 mod dev;
+mod doctor;
 mod events;
+mod gateway;
 mod job;
 mod man;
 mod manager;
+mod network;
 mod node;
 pub(crate) mod parse;
 mod raft;
+#[cfg(test)]
+mod reference;
 mod secret;
+mod service;
 mod snapshot;
 mod status;
 mod task;
 #[cfg(test)]
 pub(crate) mod tests;
 mod top;
+mod ui;
 mod version;
+mod volume;
 
 use clap::{Parser, Subcommand};
 
@@ -70,10 +79,14 @@ pub(crate) enum Command {
     Exec(task::exec::ExecArgs),
     /// Show the resource usage of nodes or tasks
     Top(top::TopArgs),
+    /// Serve the web UI on a local port, logged in as you
+    Ui(ui::UiArgs),
     /// Stop jobs
     Stop(job::stop::StopArgs),
     /// Set the replica count of services
     Scale(job::scale::ScaleArgs),
+    /// Deploy and manage Compose files
+    Compose(Box<compose::ComposeArgs>),
     /// Manage jobs and job files
     #[command(subcommand)]
     Job(JobCommand),
@@ -83,6 +96,18 @@ pub(crate) enum Command {
     /// Manage tasks
     #[command(subcommand)]
     Task(TaskCommand),
+    /// Manage the HTTP gateway's certificates
+    #[command(subcommand)]
+    Gateway(gateway::GatewayCommand),
+    /// Show the addresses, ports and endpoints of jobs
+    #[command(subcommand)]
+    Service(service::ServiceCommand),
+    /// Manage networks
+    #[command(subcommand)]
+    Network(network::NetworkCommand),
+    /// Manage volumes
+    #[command(subcommand)]
+    Volume(volume::VolumeCommand),
     /// Manage secrets
     #[command(subcommand)]
     Secret(secret::SecretCommand),
@@ -111,6 +136,8 @@ pub(crate) enum Command {
     /// Inspect Raft consensus
     #[command(subcommand)]
     Raft(raft::RaftCommand),
+    /// Check this machine's prerequisites and its connections to other nodes
+    Doctor(doctor::DoctorArgs),
     /// Collect diagnostics and change log levels
     #[command(subcommand)]
     Debug(debug::DebugCommand),
@@ -141,13 +168,19 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Ps(args) => task::dispatch(global, TaskCommand::Ls(args)),
         Command::Logs(args) => task::dispatch(global, TaskCommand::Logs(args)),
         Command::Exec(args) => task::dispatch(global, TaskCommand::Exec(args)),
+        Command::Ui(args) => with_client(global, args, ui::run),
         Command::Top(args) => with_client(global, args, top::run),
         Command::Stop(args) => job::dispatch(global, JobCommand::Stop(args)),
         Command::Scale(args) => job::dispatch(global, JobCommand::Scale(args)),
+        Command::Compose(args) => compose::dispatch(global, *args),
         Command::Job(command) => job::dispatch(global, command),
         Command::Task(command) => task::dispatch(global, command),
         Command::Node(command) => node::dispatch(global, command),
         Command::Deployment(command) => with_client(global, command, deployment::run),
+        Command::Gateway(command) => with_client(global, command, gateway::run),
+        Command::Service(command) => with_client(global, command, service::run),
+        Command::Network(command) => with_client(global, command, network::run),
+        Command::Volume(command) => volume::dispatch(global, command),
         Command::Secret(command) => secret::dispatch(global, command),
         Command::Config(command) => secret::dispatch_config(global, command),
         Command::Ca(command) => with_client(global, command, ca::run),
@@ -157,6 +190,7 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Cluster(command) => cluster::dispatch(global, command),
         Command::Snapshot(command) => snapshot::dispatch(global, command),
         Command::Raft(command) => with_client(global, command, raft::run),
+        Command::Doctor(args) => doctor::run(&global, &args),
         Command::Debug(command) => with_client(global, command, debug::run),
         Command::Manager(manager::ManagerCommand::Run(args)) => manager::run(&args, global.security),
         Command::Agent(command) => agent::dispatch(global, command),

@@ -15,13 +15,15 @@ fn markdown(text: &str) -> String {
 
 fn row(arg: &Arg) -> String {
     let takes_value = arg.get_action().takes_values();
-    let flags = [arg.get_short().map(|short| format!("-{short}")), arg.get_long().map(|long| format!("--{long}"))];
+    let flags =
+        [arg.get_short().map(|short| format!("-{short}")), arg.get_long().map(|long| format!("--{long}"))];
     let mut name = flags.into_iter().flatten().collect::<Vec<_>>().join(", ");
     let mut help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     if takes_value {
         arg.get_value_names().unwrap_or_default().iter().for_each(|value| write!(name, " {value}").unwrap());
         let values = arg.get_possible_values();
-        let values: Vec<_> = values.iter().filter(|value| !value.is_hide_set()).map(|value| value.get_name()).collect();
+        let values: Vec<_> =
+            values.iter().filter(|value| !value.is_hide_set()).map(|value| value.get_name()).collect();
         if !values.is_empty() {
             write!(help, " [values: {}]", values.join(", ")).unwrap();
         }
@@ -42,10 +44,12 @@ fn arguments(command: &Command) -> String {
 
 fn page() -> String {
     let root = Cli::command();
-    let about = |command: &Command| markdown(&command.get_about().map(ToString::to_string).unwrap_or_default());
-    let mut page = "# Command reference\n\nGenerated from the executable. `quorate COMMAND --help` and the man pages \
+    let about =
+        |command: &Command| markdown(&command.get_about().map(ToString::to_string).unwrap_or_default());
+    let mut page =
+        "# Command reference\n\nGenerated from the executable. `quorate COMMAND --help` and the man pages \
                     add examples.\n\n| Command | Purpose |\n|---|---|\n"
-        .to_owned();
+            .to_owned();
     for command in root.get_subcommands().filter(|command| !command.is_hide_set()) {
         writeln!(page, "| [{0}](#quorate-{0}) | {1} |", command.get_name(), about(command)).unwrap();
     }

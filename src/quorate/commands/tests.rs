@@ -111,7 +111,7 @@ fn nonsense_is_a_usage_error() {
 }
 
 /// Every subcommand below `command`, with its full name.
-fn descendants(command: &clap::Command, path: &str) -> Vec<(String, clap::Command)> {
+pub(super) fn descendants(command: &clap::Command, path: &str) -> Vec<(String, clap::Command)> {
     let mut all = Vec::new();
     for subcommand in command.get_subcommands() {
         let path = format!("{path} {}", subcommand.get_name());

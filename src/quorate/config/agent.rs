@@ -39,6 +39,15 @@ pub(super) const SCHEMA: Schema = Schema {
         "docker.auth_file",
         "docker.outage_grace",
         "secrets_dir",
+        "network.enabled",
+        "network.interface",
+        "network.address",
+        "network.mtu",
+        "network.dns",
+        "network.listen",
+        "network.proxy",
+        "network.trusted_proxies",
+        "volumes_dir",
         "orphan_grace",
         "pressure.disk_used_percent",
         "pressure.disk_free",
@@ -50,7 +59,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "tls.mode",
         "tls.dir",
     ],
-    tables: &["node.labels"],
+    tables: &["node.labels", "storage"],
 };
 
 /// Resolved agent configuration.
@@ -106,6 +115,7 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     let tls = TlsSettings::read(layers, data_dir.as_deref());
     let security = plaintext(tls.mode).unwrap_or_default();
     let admin = layers.get("admin.listen", socket);
+    let network = super::network::read(layers, shim.clone());
     let runtimes = runtimes(layers, shim);
     let orphan_grace = layers.get("orphan_grace", fields::duration).unwrap_or(ORPHAN_GRACE);
     let secrets_dir = layers.get("secrets_dir", fields::text).map(PathBuf::from);
@@ -128,6 +138,7 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
         orphan_grace,
         standby_after: STANDBY_AFTER,
         secrets_dir,
+        network,
     };
     Some(Loaded { config, log, tls, admin })
 }
@@ -194,6 +205,8 @@ fn runtimes(layers: &mut Layers, shim: ShimCommand) -> RuntimeConfig {
             auth_file,
             outage_grace,
             shim: Some(shim.clone()),
+            volumes_dir: layers.get("volumes_dir", fields::text).map(PathBuf::from),
+            storage: layers.table("storage", super::storage::class).into_iter().collect(),
         }),
         process: has(RuntimeKind::Process).then_some(ProcessConfig { shim, logs }),
         fake: has(RuntimeKind::Fake).then(FakeStore::new),

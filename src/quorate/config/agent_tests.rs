@@ -118,3 +118,19 @@ fn errors_name_their_origin_and_a_fix() {
     let label = load_all(None, &[], "--name n1 --data-dir d --label zone").map(drop).unwrap_err();
     assert_eq!(label, "0:0: \"zone\" is not KEY=VALUE (for example, a=1,b=2)");
 }
+
+#[test]
+fn storage_classes_are_read_and_checked() {
+    let load = |text: &str| load_all(Some(text), &[], "--name n1 --data-dir /d");
+    let text = "[storage]\nlocal.capacity = '1GiB'\nsan = {driver = 'x', options = {size = 5}}";
+    let classes = load(text).unwrap().config.runtimes.docker.unwrap().storage;
+    assert_eq!((classes["local"].capacity, classes["san"].shared), (Some(1 << 30), true));
+    assert_eq!(classes["san"].options["size"], "5");
+    for (setting, error) in [
+        ("path = 'ssd'", "must be absolute"),
+        ("capacity = '1GiB'", "either path or driver"),
+        ("size = '1GiB'", "size: unknown setting"),
+    ] {
+        assert!(load(&format!("[storage.ssd]\n{setting}")).unwrap_err().contains(error), "{setting}");
+    }
+}

@@ -98,6 +98,14 @@ fn every_agent_key_works_from_the_environment() {
         docker.auth_file = "auth.json"
         docker.outage_grace = "9s"
         secrets_dir = "memory"
+        network.enabled = false
+        network.interface = "eth1"
+        network.address = "10.0.0.1"
+        network.mtu = 1300
+        network.dns = ["10.0.0.9", "10.0.0.8:54"]
+        network.listen = "10.0.0.1"
+        network.proxy = false
+        network.trusted_proxies = ["10.0.0.0/24", "10.1.0.1"]
         orphan_grace = "5s"
         pressure.disk_used_percent = 80
         pressure.disk_free = "1GiB"

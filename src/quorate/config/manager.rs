@@ -46,6 +46,9 @@ pub(super) const SCHEMA: Schema = Schema {
         "tasks.history",
         LOG_KEYS[0],
         LOG_KEYS[1],
+        "backup.dir",
+        "backup.every",
+        "backup.keep",
         "tls.mode",
         "tls.dir",
         "tls.api_names",
@@ -104,6 +107,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     let admin = Address::at(layers.get("admin.listen", socket).unwrap_or_else(|| loopback(7480)));
     let consensus = consensus(layers);
     let settings = settings(layers);
+    let backup = super::backup::read(layers, data_dir.as_deref());
     let tls = TlsSettings::read(layers, data_dir.as_deref());
     let security = plaintext(tls.mode).unwrap_or_default();
     let identity = Identity::Manager(name.as_ref().map(ToString::to_string).unwrap_or_default());
@@ -129,6 +133,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         resync: quorate_manager::RESYNC,
         compare: quorate_manager::COMPARE,
         watches: quorate_manager::WatchLimits::DEFAULT,
+        backup,
         version,
         log: None,
     };

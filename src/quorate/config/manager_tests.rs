@@ -265,3 +265,24 @@ fn errors_name_the_variable_or_flag() {
     let missing = load(&args("-c /nonexistent.toml"), [], None).unwrap_err();
     assert_eq!(missing.to_string(), "/nonexistent.toml: no such file");
 }
+
+#[test]
+fn backups_need_a_directory_outside_the_data() {
+    let load = |table: &str| {
+        load_all(Some(&format!("backup = {{ {table} }}")), &[], "--name m1 --data-dir /data")
+            .map(|loaded| loaded.config.backup.map(|backup| (backup.every.as_secs(), backup.keep)))
+    };
+    assert_eq!(load(""), Ok(None));
+    assert_eq!(load("dir = '/data-backups'"), Ok(Some((3_600, 48))));
+    assert_eq!(load("dir = '/b', every = '10m', keep = 3"), Ok(Some((600, 3))));
+    for (table, expected) in [
+        ("every = '1h'", "set backup.dir"),
+        ("dir = 'b'", "absolute path"),
+        ("dir = '/data/b'", "outside it"),
+        ("dir = '/b', every = '5ms'", "at least 1s"),
+        ("dir = '/b', keep = 0", "backup.keep"),
+    ] {
+        let error = load(table).unwrap_err();
+        assert!(error.contains(expected), "{table}: {error}");
+    }
+}

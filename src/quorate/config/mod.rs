@@ -3,11 +3,14 @@
 //! `docs/configuration.md` describes the keys and their syntax in each source.
 
 pub(crate) mod agent;
+mod backup;
 #[cfg(test)]
 mod environment_tests;
 pub(crate) mod flags;
 mod layers;
 pub(crate) mod manager;
+pub(crate) mod network;
+mod storage;
 pub(crate) mod tls;
 
 use std::net::{IpAddr, SocketAddr};

@@ -31,7 +31,8 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand) -> NetworkConfig {
 
 pub(crate) fn interface(text: &str) -> Result<String, String> {
     let name = text.trim();
-    let valid = (1..=15).contains(&name.len()) && !name.contains(|c: char| c.is_whitespace() || "/:".contains(c));
+    let valid =
+        (1..=15).contains(&name.len()) && !name.contains(|c: char| c.is_whitespace() || "/:".contains(c));
     if valid && name.parse::<IpAddr>().is_err() {
         return Ok(name.to_owned());
     }
@@ -44,7 +45,9 @@ fn address(text: &str) -> Result<IpAddr, String> {
 
 pub(crate) fn data_address(text: &str) -> Result<IpAddr, String> {
     let reachable = |ip: &IpAddr| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast());
-    Some(address(text)?).filter(reachable).ok_or_else(|| format!("other nodes cannot reach {text}; use an address of this machine"))
+    Some(address(text)?)
+        .filter(reachable)
+        .ok_or_else(|| format!("other nodes cannot reach {text}; use an address of this machine"))
 }
 
 fn name_server(text: &str) -> Result<SocketAddr, String> {
@@ -64,7 +67,9 @@ mod tests {
         for bad in ["0.0.0.0", "127.0.0.1", "eth0", "10.0.0.1/24"] {
             assert!(data_address(bad).is_err(), "{bad}");
         }
-        for (text, server) in [("10.0.0.9", "10.0.0.9:53"), ("[fd00::9]", "[fd00::9]:53"), ("10.0.0.9:54", "10.0.0.9:54")] {
+        for (text, server) in
+            [("10.0.0.9", "10.0.0.9:53"), ("[fd00::9]", "[fd00::9]:53"), ("10.0.0.9:54", "10.0.0.9:54")]
+        {
             assert_eq!(name_server(text).unwrap().to_string(), server);
         }
     }

@@ -8,7 +8,7 @@ use quorate_model::Name;
 use crate::failure::Failure;
 
 /// Name prefixes of container and VM bridges, which other machines cannot reach.
-const LOCAL_BRIDGES: [&str; 7] = ["docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"];
+const LOCAL_BRIDGES: [&str; 8] = ["qr-", "docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"];
 
 /// The first label of the host name.
 pub(crate) fn name() -> Result<Name, Failure> {

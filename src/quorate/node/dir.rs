@@ -165,12 +165,16 @@ impl NodeDir {
             log: log.clone(),
             ..AgentRunArgs::default()
         };
-        let agent = config::agent::load(
+        let mut agent = config::agent::load(
             &args,
             config::environment(),
             Some(Mode::Mtls),
             crate::daemon::shim_command()?,
         )?;
+        // Outside the agent's directory, which leaving the cluster deletes.
+        if let Some(docker) = &mut agent.config.runtimes.docker {
+            docker.volumes_dir.get_or_insert_with(|| self.0.join("volumes"));
+        }
         Ok(NodeConfig { manager, agent })
     }
 

@@ -28,6 +28,12 @@ pub(crate) struct NodeOptions {
     /// IP address to listen on [default: the advertised IP address, or 0.0.0.0 for a host name]
     #[arg(long, value_name = "IP")]
     listen: Option<IpAddr>,
+    /// Network interface for traffic between tasks [default: the one with the advertised address]
+    #[arg(long, value_name = "NAME", value_parser = config::network::interface)]
+    data_interface: Option<String>,
+    /// IP address at which other nodes send traffic to this node's tasks [default: that of the data interface]
+    #[arg(long, value_name = "IP", value_parser = config::network::data_address)]
+    data_address: Option<IpAddr>,
     /// API port; agents use PORT+1, Raft PORT+2, and health checks and metrics PORT+60 and PORT+61 [default: 7420]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65_474))]
     port: Option<u16>,
@@ -91,6 +97,7 @@ impl NodeOptions {
         for (key, value) in &self.labels {
             set(&mut agent, &format!("node.labels.{key}"), value.as_str());
         }
+        self.render_network(&mut agent)?;
         if !self.runtimes.is_empty() {
             set(&mut agent, "runtimes", self.runtimes.clone());
         }
@@ -120,6 +127,21 @@ impl NodeOptions {
         }
         Ok([manager, agent]
             .map(|table| format!("# Restart the node after editing. See docs/configuration.md.\n{table}")))
+    }
+
+    fn render_network(&self, agent: &mut Table) -> Result<(), Failure> {
+        if let Some(name) = &self.data_interface {
+            nix::net::if_::if_nametoindex(name.as_str()).map_err(|_| {
+                Failure::new(5, format!("--data-interface: this machine has no interface {name:?}"))
+                    .hint("ip -brief address    list its interfaces")
+            })?;
+            set(agent, "network.interface", name.as_str());
+        }
+        let advertised = self.advertise.as_deref().filter(|_| self.data_interface.is_none());
+        if let Some(address) = self.data_address.or_else(|| config::network::data_address(advertised?).ok()) {
+            set(agent, "network.address", address.to_string());
+        }
+        Ok(())
     }
 }
 

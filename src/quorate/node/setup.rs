@@ -254,6 +254,11 @@ impl<'a> Setup<'a> {
                 None => files::remove(&unit.0),
             })?;
         }
+        let network = self.dir.agent().join(quorate_network::daemon::DIRECTORY);
+        if network.exists() {
+            let removed = crate::cli::runtime()?.block_on(quorate_network::daemon::remove(&network));
+            removed.map_err(|error| Failure::new(1, error))?;
+        }
         self.dir.clear()?;
         // Another node may have appeared in a parent directory.
         let _ = self.created.iter().try_for_each(fs::remove_dir);

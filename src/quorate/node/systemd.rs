@@ -79,7 +79,9 @@ fn render(program: &Path, data_dir: &Path) -> Result<String, Failure> {
     if program.to_str().is_none_or(|text| text.contains(|c: char| c.is_control() || "\"'\\$".contains(c))) {
         return Err(Failure::new(5, format!("systemd cannot run {program:?}: move it to /usr/local/bin")));
     }
+    let condition = format!("Executable={}\n", program.to_string_lossy().replace('%', "%%"));
     Ok(TEMPLATE
+        .replace("Executable=/usr/bin/quorate\n", &condition)
         .replace("/usr/bin/quorate node run\n", &format!("{} {}", quote(program), arguments(data_dir))))
 }
 
@@ -102,6 +104,7 @@ mod tests {
         let unit = render(Path::new("/opt/my tools/quorate"), Path::new(r#"/a "b" %h $HOME\"#)).unwrap();
         let expected = r#"ExecStart="/opt/my tools/quorate" node run --data-dir "/a \"b\" %%h $$HOME\\""#;
         assert!(unit.lines().any(|line| line == expected), "{unit}");
+        assert!(unit.contains("\nConditionFileIsExecutable=/opt/my tools/quorate\n"), "{unit}");
         assert_eq!(render(Path::new("/a\nb"), Path::new("/d")).unwrap_err().exit, 5);
     }
 

@@ -34,6 +34,11 @@ pub(crate) fn line(change: &Change, revision: u64, time: Option<Timestamp>, now:
             let why = node::reason(node);
             ("node", node.name.clone(), if why.is_empty() { what } else { format!("{what}: {why}") })
         }
+        Some(Object::Network(one)) => ("network", format!("{}/{}", one.namespace, one.name), String::new()),
+        Some(Object::Service(one)) => ("service", format!("{}/{}", one.namespace, one.name), one.vip.clone()),
+        Some(Object::Volume(one)) => {
+            ("volume", format!("{}/{}", one.namespace, one.name), super::volume::summary(one))
+        }
         Some(Object::Deployment(one)) => ("deploy", deployment::name(one), deployment::summary(one)),
         Some(Object::Manager(manager)) => {
             let role = word(manager.role().as_str_name(), "MANAGER_ROLE");

@@ -35,7 +35,7 @@ pub(crate) fn table(jobs: &[Job], layout: &Layout, now: Timestamp) -> Result<Str
     Ok(if jobs.is_empty() { "no jobs".to_owned() } else { text })
 }
 
-fn tint(job: &Job) -> Tint {
+pub(super) fn tint(job: &Job) -> Tint {
     let counts = job.counts.unwrap_or_default();
     match job.status() {
         JobStatus::Failed => Tint::Bad,
@@ -153,9 +153,10 @@ pub(crate) fn others(counts: &TaskCounts) -> impl Iterator<Item = (u32, &'static
     .filter(|(count, _)| *count > 0)
 }
 
-/// The image of the one container, or its program.
-fn image(job: &Job) -> String {
-    let container = job.spec.as_ref().and_then(|spec| spec.containers.values().next());
+/// The image of the main container, or its program.
+pub(super) fn image(job: &Job) -> String {
+    let mut containers = job.spec.iter().flat_map(|spec| spec.containers.values());
+    let container = containers.find(|one| one.options.as_ref().is_none_or(|options| options.hook.is_empty()));
     match container {
         Some(container) if !container.image.is_empty() => container.image.clone(),
         Some(container) => container.command.first().cloned().unwrap_or_else(|| NONE.to_owned()),

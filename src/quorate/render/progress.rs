@@ -104,7 +104,7 @@ impl Observation {
     }
 }
 
-fn ended_badly(task: &Task) -> bool {
+pub(crate) fn ended_badly(task: &Task) -> bool {
     matches!(task.state(), TaskState::Failed | TaskState::Rejected | TaskState::Orphaned)
 }
 

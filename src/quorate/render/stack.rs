@@ -70,7 +70,12 @@ pub(crate) struct StackRow {
 pub(crate) const STACKS: &[Column<StackRow>] = &[
     column("name", "STACK", Align::Left, Keep::Always, |row, _| job_name(&row.namespace, &row.name).into()),
     column("services", "SERVICES", Align::Left, Keep::Always, |row, _| {
-        row.services.iter().map(|(status, count)| format!("{count} {status}")).collect::<Vec<_>>().join(", ").into()
+        row.services
+            .iter()
+            .map(|(status, count)| format!("{count} {status}"))
+            .collect::<Vec<_>>()
+            .join(", ")
+            .into()
     }),
 ];
 
@@ -78,7 +83,10 @@ pub(crate) const STACKS: &[Column<StackRow>] = &[
 pub(crate) fn stacks(jobs: &[Job]) -> Vec<StackRow> {
     let mut all = BTreeMap::<_, BTreeMap<String, u32>>::new();
     for job in jobs.iter().filter(|job| !stack_name(job).is_empty()) {
-        *all.entry((job.namespace.clone(), stack_name(job).to_owned())).or_default().entry(status(job)).or_default() += 1;
+        *all.entry((job.namespace.clone(), stack_name(job).to_owned()))
+            .or_default()
+            .entry(status(job))
+            .or_default() += 1;
     }
     all.into_iter().map(|((namespace, name), services)| StackRow { namespace, name, services }).collect()
 }
@@ -86,7 +94,8 @@ pub(crate) fn stacks(jobs: &[Job]) -> Vec<StackRow> {
 /// A service's ingress ports, host ports and routes. `*` stands for every node.
 pub(crate) fn published(service: &Service) -> Vec<String> {
     let mapping = |host: &str, outer: u32, inner: u32, count: u32, udp: bool| {
-        let range = |first: u32| if count > 1 { format!("{first}-{}", first + count - 1) } else { first.to_string() };
+        let range =
+            |first: u32| if count > 1 { format!("{first}-{}", first + count - 1) } else { first.to_string() };
         format!("{host}:{}->{}/{}", range(outer), range(inner), if udp { "udp" } else { "tcp" })
     };
     let or_any = |host: &str| if host.is_empty() { "*".to_owned() } else { host.to_owned() };
@@ -95,9 +104,11 @@ pub(crate) fn published(service: &Service) -> Vec<String> {
         all.push(mapping(&or_any(&port.host_ip), port.port, port.container, port.count, port.udp));
     }
     for endpoint in &service.endpoints {
-        let direct = endpoint.ports.iter().filter(|port| !service.ingress.iter().any(|one| one.name == port.name));
+        let direct =
+            endpoint.ports.iter().filter(|port| !service.ingress.iter().any(|one| one.name == port.name));
         for port in direct.filter(|port| port.host != 0) {
-            all.push(mapping(&endpoint.node, port.host, port.container, port.count, port.udp));
+            let host = if port.host_ip.is_empty() { &endpoint.node } else { &port.host_ip };
+            all.push(mapping(host, port.host, port.container, port.count, port.udp));
         }
     }
     for route in &service.routes {
@@ -120,12 +131,14 @@ pub(crate) fn volume_location(volume: &Volume) -> String {
 pub(crate) fn plan(stack: &str, changes: &[StackChange], style: Style) -> String {
     use StackAction::{Create, Orphan, Remove, Unchanged, Unspecified, Update};
     let count = |action| changes.iter().filter(|change| change.action() == action).count();
-    let totals = [(Create, "to create"), (Update, "to update"), (Remove, "to remove"), (Unchanged, "unchanged")];
+    let totals =
+        [(Create, "to create"), (Update, "to update"), (Remove, "to remove"), (Unchanged, "unchanged")];
     let totals = totals.into_iter().filter(|(action, _)| count(*action) > 0);
     let totals: Vec<String> = totals.map(|(action, what)| format!("{} {what}", count(action))).collect();
     let same = if count(Create) + count(Update) + count(Remove) == 0 { "no changes, " } else { "" };
     let mut lines = vec![format!("stack {stack}: {same}{}", totals.join(", "))];
-    let shown = || changes.iter().filter(|change| change.action() != Unchanged || !change.warnings.is_empty());
+    let shown =
+        || changes.iter().filter(|change| change.action() != Unchanged || !change.warnings.is_empty());
     let width = shown().map(|change| change.name.len()).max().unwrap_or(0);
     for change in shown() {
         let (sign, tint) = match change.action() {
@@ -137,24 +150,37 @@ pub(crate) fn plan(stack: &str, changes: &[StackChange], style: Style) -> String
         };
         let effect = match &change.plan {
             Some(plan) => effects(plan),
-            None if change.action() == Orphan => "no longer in the file; compose up --remove-orphans removes it".into(),
+            None if change.action() == Orphan => {
+                "no longer in the file; compose up --remove-orphans removes it".into()
+            }
             None => String::new(),
         };
-        let line = format!("{} {:<7}  {:<width$}  {effect}", style.tint(tint, sign), change.kind, change.name);
+        let line =
+            format!("{} {:<7}  {:<width$}  {effect}", style.tint(tint, sign), change.kind, change.name);
         lines.push(line.trim_end().to_owned());
         let plan = change.plan.clone().unwrap_or_default();
         if change.action() == Update {
             lines.extend(super::plan::diff(&plan.diff, style));
         }
         let (unplaced, warning) = (style.tint(Tint::Bad, "unplaced:"), style.tint(Tint::Warn, "warning:"));
-        lines.extend(plan.failures.iter().map(|failure| format!("  {unplaced} {}", printable(&failure.summary))));
-        lines.extend(change.warnings.iter().chain(&plan.warnings).map(|text| format!("  {warning} {}", printable(text))));
+        lines.extend(
+            plan.failures.iter().map(|failure| format!("  {unplaced} {}", printable(&failure.summary))),
+        );
+        lines.extend(
+            change
+                .warnings
+                .iter()
+                .chain(&plan.warnings)
+                .map(|text| format!("  {warning} {}", printable(text))),
+        );
     }
     lines.join("\n")
 }
 
 fn effects(plan: &PlanJobResponse) -> String {
-    let counts = [(plan.creates, "create"), (plan.replaces, "replace"), (plan.stops, "stop"), (plan.keeps, "keep")];
-    let parts = counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what} {count}"));
+    let counts =
+        [(plan.creates, "create"), (plan.replaces, "replace"), (plan.stops, "stop"), (plan.keeps, "keep")];
+    let parts =
+        counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{what} {count}"));
     format!("tasks: {}", or_none(&parts.collect::<Vec<_>>().join(", ")))
 }

@@ -75,6 +75,10 @@ pub(crate) const COLUMNS: &[Column<Row>] = &[
     column("version", "VER", Align::Right, Keep::Until(4), |row, _| Cell::number(row.task.job_version)),
     column("restarts", "RESTARTS", Align::Right, Keep::Until(3), |row, _| Cell::number(row.task.restarts)),
     column("age", "AGE", Align::Right, Keep::Until(2), |row, now| ago(row.task.create_time.as_ref(), now)),
+    column("address", "ADDRESS", Align::Left, Keep::Wide, |row, _| row.task.address.as_str().into()),
+    column("ports", "PORTS", Align::Left, Keep::Until(6), |row, _| {
+        super::network::task_ports(&row.task.ports).into()
+    }),
     column("instance", "INSTANCE", Align::Left, Keep::Wide, |row, _| row.task.instance.as_str().into()),
     column("revision", "REVISION", Align::Right, Keep::Wide, |row, _| Cell::number(row.task.revision)),
     column("reason", "REASON", Align::Left, Keep::Shorten(24), |row, _| row.why.as_str().into()),
@@ -191,9 +195,16 @@ fn is_unknown(task: &Task) -> bool {
     (task.node_down || task.runtime_down) && !is_ended(task)
 }
 
+/// Whether the main container has ended, so that the task only waits for its others.
+fn is_finishing(task: &Task) -> bool {
+    let main = task.containers.iter().find(|one| one.hook.is_empty());
+    main.is_some_and(|one| matches!(one.state.as_str(), "complete" | "shutdown" | "failed"))
+}
+
 fn state_word(task: &Task) -> String {
     match () {
         () if is_unknown(task) => "unknown".to_owned(),
+        () if is_restarting(task) && is_finishing(task) => "stopping".to_owned(),
         () if is_restarting(task) => "restarting".to_owned(),
         () => word(task.state().as_str_name(), "TASK_STATE"),
     }

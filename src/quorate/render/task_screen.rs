@@ -82,7 +82,8 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     let down = if task.node_down { ", which is down: the state may be out of date" } else { "" };
     facts.push(("node", format!("{}{down}", or_none(&task.node))));
     let ports = super::network::task_ports(&task.ports);
-    let network = [("address", task.address.clone()), ("networks", task.networks.join(", ")), ("ports", ports)];
+    let network =
+        [("address", task.address.clone()), ("networks", task.networks.join(", ")), ("ports", ports)];
     facts.extend(network.into_iter().filter(|(_, text)| !text.is_empty()));
     facts.push(("state", since(task, now)));
     let health = [("health", task::health(task)), ("last fail", printable(task.health_output.trim()))];

@@ -26,18 +26,26 @@ static BUILT_IN: LazyLock<[(Policy, Grants); 4]> = LazyLock::new(|| {
         let grants = Grants::of(&rules);
         (Policy { name: name.to_owned(), description: description.to_owned(), rules, built_in: true }, grants)
     };
-    let read = ("read", "job task log deployment secret config node cluster");
+    let read = ("read", "job task log deployment secret config network volume node cluster");
     [
         policy("admin", "Do everything, including root on every node", &[("*", "* host-*")]),
         policy(
             "operator",
             "Manage jobs, secrets and nodes; exec and debug",
-            &[("*", "job task log deployment secret config volume node debug"), ("read", "cluster audit")],
+            &[
+                ("*", "job task log deployment secret config network volume node debug"),
+                ("read", "cluster audit"),
+            ],
         ),
         policy(
             "submitter",
             "Run and manage jobs with existing secrets",
-            &[read, ("write delete", "job task deployment config"), ("use", "secret config volume")],
+            &[
+                read,
+                ("write delete", "job task deployment config network"),
+                ("write", "volume"),
+                ("use", "secret config volume"),
+            ],
         ),
         policy("reader", "Read jobs, logs, nodes and cluster status", &[read]),
     ]

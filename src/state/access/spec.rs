@@ -5,8 +5,8 @@
 use quorate_model::{
     ContainerSpec, JobSpec, RuntimeKind, Volume,
     options::{
-        ContainerOptions, ImagePullOptions, LogOptions, NetworkOptions, SecurityOptions, TaskOptions,
-        VolumeOptions,
+        ContainerOptions, EngineOptions, ImagePullOptions, LogOptions, NetworkOptions, SecurityOptions,
+        TaskOptions, VolumeOptions,
     },
 };
 
@@ -40,7 +40,7 @@ pub fn missing<'a>(
         namespace,
         volumes,
         containers,
-        task_options: TaskOptions { network },
+        task_options: TaskOptions { network, networks: _ },
         name: _,
         kind: _,
         priority: _,
@@ -49,7 +49,7 @@ pub fn missing<'a>(
         restart: _,
         reschedule: _,
         ports: _,
-        job_options: _,
+        job_options,
     } = spec;
     let namespace = Some(namespace.as_str());
     let lacks = |permission| !allows(permission, namespace);
@@ -59,6 +59,11 @@ pub fn missing<'a>(
     {
         return needs(Permission::UseHostNamespace, "network.mode".to_owned());
     }
+    let with_secret =
+        job_options.routes.iter().position(|route| route.tls.iter().any(|tls| !tls.secret.is_empty()));
+    if let Some(index) = with_secret.filter(|_| lacks(Permission::UseSecret)) {
+        return needs(Permission::UseSecret, format!("routes[{index}].tls.secret"));
+    }
     for (name, container) in containers {
         if let Some((_, permission, field)) =
             of_container(container).find(|(used, one, _)| *used && lacks(*one))
@@ -66,17 +71,25 @@ pub fn missing<'a>(
             return needs(permission, format!("containers.{name}.{field}"));
         }
     }
+    for (name, volume) in volumes {
+        if let Volume::Named { source, options } = volume
+            && let Some(permission) = of_cluster_volume(state, spec, (source, options), lacks)
+        {
+            return needs(permission, format!("volumes.{name}"));
+        }
+    }
     volumes.iter().find_map(|(name, volume)| match volume {
         Volume::Bind { source: _ } if lacks(Permission::UseHostMount) => {
             needs(Permission::UseHostMount, format!("volumes.{name}"))
         }
+        Volume::Named { source: _, options } if options.is_managed() => None,
         Volume::Named { source, options: _ } if !allows(Permission::UseVolume, owner(source)) => {
             let field = format!("volumes.{name}.source");
             Some(Requirement { permission: Permission::UseVolume, namespace: owner(source), field })
         }
         Volume::Named { source, options }
             if lacks(Permission::UseHostDriver)
-                && (has_driver(options) || has_driver_elsewhere(state, source)) =>
+                && (options.has_driver() || has_driver_elsewhere(state, source)) =>
         {
             needs(Permission::UseHostDriver, format!("volumes.{name}"))
         }
@@ -89,16 +102,38 @@ fn owner(source: &str) -> Option<&str> {
     source.split_once('_').map(|(namespace, _)| namespace)
 }
 
-fn has_driver(VolumeOptions { driver, driver_options }: &VolumeOptions) -> bool {
-    !matches!(driver.as_str(), "" | "local") || !driver_options.is_empty()
+/// The permission that is missing to mount a cluster volume, by request or by a plain name that is one.
+fn of_cluster_volume(
+    state: &State,
+    spec: &JobSpec,
+    (source, options): (&str, &VolumeOptions),
+    lacks: impl Fn(Permission) -> bool,
+) -> Option<Permission> {
+    let stem = if options.per_slot { format!("{}.{source}", spec.name) } else { source.to_owned() };
+    let named = state.volume(spec.namespace.as_str(), &stem);
+    if !options.is_managed() && named.is_none() {
+        return None;
+    }
+    let mut stored =
+        state.list::<crate::pb::VolumeRecord>(&format!("{}/{stem}.", spec.namespace)).chain(named);
+    let driver = options.has_driver()
+        || stored.any(|volume| !volume.spec().driver.is_empty())
+        || has_driver_elsewhere(state, source);
+    std::iter::once(Permission::UseVolume)
+        .chain(driver.then_some(Permission::UseHostDriver))
+        .find(|one| lacks(*one))
 }
 
 /// A volume keeps the options that it was created with, so its name alone can reach a host path.
 fn has_driver_elsewhere(state: &State, name: &str) -> bool {
-    let mut volumes = state.jobs().flat_map(|job| job.specs.values()).flat_map(|spec| spec.volumes.values());
-    volumes.any(
-        |volume| matches!(volume, Volume::Named { source, options } if source == name && has_driver(options)),
-    )
+    let mut records = state.list::<crate::pb::VolumeRecord>("").map(crate::pb::VolumeRecord::spec);
+    records.any(|volume| !volume.driver.is_empty() && volume.engine_name() == name) || state.jobs().flat_map(|job| job.specs.values()).any(|spec| {
+        let suffixed = spec.mount_options().any(|options| !options.name_suffix.is_empty());
+        let names = |source: &str| source == name || (suffixed && name.starts_with(source));
+        spec.volumes
+            .values()
+            .any(|volume| matches!(volume, Volume::Named { source, options } if names(source) && options.has_driver()))
+    })
 }
 
 /// Whether a field is used, its permission and its path.
@@ -138,8 +173,13 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
         secrets,
         configs,
         image_pull,
+        engine,
+        mount_options,
         // Derived from the references above when the job is stored.
         pinned_versions: _,
+        hook: _,
+        order: _,
+        hook_timeout: _,
         hostname: _,
         container_labels: _,
         init: _,
@@ -161,7 +201,10 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
             !LOCAL_LOG_DRIVERS.contains(&driver.as_str())
         });
     let pull_secret = image_pull.as_ref().is_some_and(|ImagePullOptions { secret }| !secret.is_empty());
-    security.iter().flat_map(of_security).chain([
+    // A suffix can name a volume that another job created with a driver. Other mount options need a bind mount to reach the node.
+    let suffix = mount_options.iter().any(|options| !options.name_suffix.is_empty());
+    security.iter().flat_map(of_security).chain(engine.as_deref().into_iter().flat_map(of_engine)).chain([
+        (suffix, Permission::UseHostDriver, "mountOptions"),
         (!devices.is_empty(), Permission::UseHostDevice, "devices"),
         (pid == "host", Permission::UseHostNamespace, "pid"),
         (ipc == "host", Permission::UseHostNamespace, "ipc"),
@@ -170,6 +213,44 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
         (pull_secret, Permission::UseSecret, "imagePull.secret"),
         (!configs.is_empty(), Permission::UseConfig, "configs"),
     ])
+}
+
+fn of_engine(engine: &EngineOptions) -> [Field; 10] {
+    let EngineOptions {
+        oci_runtime,
+        oom_score_adjust,
+        oom_kill_disable,
+        cgroup,
+        cgroup_parent,
+        uts,
+        userns,
+        device_rules,
+        device_requests,
+        storage_options,
+        stdin_open: _,
+        no_entrypoint: _,
+        domain_name: _,
+        platform: _,
+        cpu_shares: _,
+        cpu_set: _,
+        memory_soft_limit: _,
+        memory_and_swap: _,
+        unlimited_swap: _,
+        swappiness: _,
+        io_weight: _,
+    } = engine;
+    [
+        (!oci_runtime.is_empty(), Permission::UseHostDriver, "engine.ociRuntime"),
+        (!storage_options.is_empty(), Permission::UseHostDriver, "engine.storageOptions"),
+        (oom_score_adjust.starts_with('-'), Permission::UseHostPrivileged, "engine.oomScoreAdjust"),
+        (*oom_kill_disable, Permission::UseHostPrivileged, "engine.oomKillDisable"),
+        (cgroup == "host", Permission::UseHostNamespace, "engine.cgroup"),
+        (!cgroup_parent.is_empty(), Permission::UseHostNamespace, "engine.cgroupParent"),
+        (!uts.is_empty(), Permission::UseHostNamespace, "engine.uts"),
+        (!userns.is_empty(), Permission::UseHostNamespace, "engine.userns"),
+        (!device_rules.is_empty(), Permission::UseHostDevice, "engine.deviceRules"),
+        (!device_requests.is_empty(), Permission::UseHostDevice, "engine.deviceRequests"),
+    ]
 }
 
 fn of_security(security: &SecurityOptions) -> [Field; 3] {

@@ -213,3 +213,27 @@ fn refusals_evict_only_refusals_and_old_events_expire() {
     record(&mut lab, Op::RecordAction, audit_log::MAX_ACTIONS);
     assert_eq!(lab.state.count::<AuditRecord>(), audit_log::MAX_ACTIONS);
 }
+
+#[test]
+fn a_cluster_volume_needs_its_namespace_and_the_permission_for_its_driver() {
+    let mut lab = Lab::newest();
+    let options =
+        VolumeOptions { driver_options: [("device".into(), "/".into())].into(), ..Default::default() };
+    let (namespace, name) = ("default".into(), "host".into());
+    let create = crate::pb::VolumeCreate { namespace, name, options: Some(options), node: String::new() };
+    lab.done(crate::pb::volume_operation::Action::Create(create).into()).unwrap();
+    let in_engine = lab.state.volume("default", "host").unwrap().spec().engine_name();
+    for (resources, source, managed, expected) in [
+        ("job volume", "other_data", true, None),
+        ("job", "data", true, Some(UseVolume)),
+        ("job volume", "host", true, Some(UseHostDriver)),
+        ("job volume", "host", false, Some(UseHostDriver)),
+        ("job volume", in_engine.as_str(), false, Some(UseHostDriver)),
+    ] {
+        let (grants, mut job) = (Grants::of(&custom("*", resources, "default").rules), edited(|_| {}));
+        let options = VolumeOptions { managed, ..Default::default() };
+        job.volumes.insert("data".parse().unwrap(), Volume::Named { source: source.into(), options });
+        let missing = super::spec::missing(&lab.state, &job, |one, within| grants.allows(one, within));
+        assert_eq!(missing.map(|one| one.permission), expected, "{source}");
+    }
+}

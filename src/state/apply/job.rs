@@ -7,6 +7,7 @@ use quorate_model::{Job, JobId, JobKind, JobSpec, JobStatus, JobVersion, Name, R
 use crate::{
     Change, Event, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction},
+    network::service,
     rollout::{
         deployment,
         version::{self, Cause},
@@ -28,8 +29,10 @@ pub(crate) fn apply_job(
     let old = state.job_named(&spec.namespace, &spec.name).cloned();
     check_etag(&spec.namespace, &spec.name, old.as_deref(), expect)?;
     let spec = &crate::secret::pin(state, spec)?;
+    let spec = &crate::volume::resolve(state, spec)?;
     let Some(old) = old else {
         state.check_dependencies(spec)?;
+        service::check(state, spec)?;
         return Ok(create(state, edit, spec, events));
     };
     refuse_purging(&old)?;
@@ -105,6 +108,7 @@ fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<
     if state.has_deployments() && !spec.kind.is_batch() {
         deployment::start(&mut Transaction { state, edit, events }, &job, deployment::Start::INITIAL);
     }
+    service::create(&mut Transaction { state, edit, events }, &job);
     receipt(&job, true, false)
 }
 
@@ -183,6 +187,7 @@ pub(super) fn delete(
     let edited = edit.stamp(state, (*old).clone());
     let job = put_status(state, edit.at, &edited, status, events);
     deployment::cancel(&mut Transaction { state, edit, events }, &job, "the job was stopped");
+    service::sync(&mut Transaction { state, edit, events }, &job);
     Ok(receipt(&job, false, false))
 }
 
@@ -225,6 +230,7 @@ pub(super) fn forget(
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
     }
     deployment::prune(&mut Transaction { state, edit, events }, &old, 0);
+    service::forget(&mut Transaction { state, edit, events }, &old);
     state.drop_job(&old);
     events.push(event(edit.at, Change::Deleted, Object::Job(old)));
     Ok(Receipt::Done)

@@ -96,10 +96,14 @@ pub(super) fn assign(
     let mut refused = Vec::new();
     let mut changed = 0;
     for (id, node) in placements {
-        let Some(task) = placeable(state, *id, *node) else {
+        let placed =
+            placeable(state, *id, *node).and_then(|task| Some((state.allocate_network(&task, *node)?, task)));
+        let Some((allocation, task)) = placed else {
             refused.push(*id);
             continue;
         };
+        state.attach_network(task.job, allocation);
+        crate::volume::bind(state, &task, *node, events);
         let status = TaskStatus::by_manager(TaskState::Assigned, state.now());
         let task = state.put_task(Task {
             node: Some(*node),
@@ -130,6 +134,7 @@ fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
     let free = node.facts.allocatable().minus(state.usage(node.id));
     (spec.reserve().fits(free)
         && ports_free(state, node, spec)
+        && crate::volume::fits(state, node, task, spec)
         && below_max_per_node(state, node, task, spec))
     .then(|| task.clone())
 }
@@ -155,7 +160,7 @@ pub(crate) fn with_desired(old: &Task, desired: TaskState, edit: &Arc<TaskEdit>)
 }
 
 /// Raises the desired state.
-pub(super) fn set_desired(
+pub(crate) fn set_desired(
     state: &mut State,
     edit: &Edit,
     desired: TaskState,

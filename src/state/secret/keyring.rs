@@ -19,6 +19,7 @@ impl State {
         self.keyring().is_some_and(|keyring| {
             keyring.autolock
                 || self.authority().is_some()
+                || self.count::<crate::pb::AcmeAccount>() > 0
                 || self.list::<SecretRecord>("secret/").next().is_some()
         })
     }

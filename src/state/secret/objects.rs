@@ -56,7 +56,7 @@ pub(super) fn rotate(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Re
     if !unchanged {
         let added = new_version(draft, write, version);
         draft.put(added.clone());
-        let updated_jobs = update_jobs(draft, id, &namespace, version)?;
+        let updated_jobs = update_jobs(draft, id, &namespace, version, &write.skip_jobs)?;
         draft.put(SecretVersion { updated_jobs, ..added });
         prune(draft, id, &namespace, version);
     }
@@ -111,9 +111,11 @@ fn update_jobs(
     id: DataId<'_>,
     namespace: &Name,
     version: u32,
+    skip: &[String],
 ) -> Result<BTreeMap<String, u32>, Rejection> {
     let key = id.kind.pin_key(id.name);
-    let jobs: Vec<Arc<Job>> = tx.state.jobs_by_name(Some(namespace), None).cloned().collect();
+    let mut jobs: Vec<Arc<Job>> = tx.state.jobs_by_name(Some(namespace), None).cloned().collect();
+    jobs.retain(|job| !skip.iter().any(|name| name == job.name.as_str()));
     let mut updated = BTreeMap::new();
     for job in jobs.iter().filter(|job| job.status == JobStatus::Active) {
         let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };

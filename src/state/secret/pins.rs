@@ -11,7 +11,7 @@ use quorate_model::{
 };
 
 use super::DataId;
-use crate::{Rejection, State};
+use crate::{Rejection, State, pb::ServiceRecord};
 
 /// The spec with its references pinned to the latest versions. Submitted pins are ignored.
 ///
@@ -92,7 +92,7 @@ pub(super) fn pinned(spec: &JobSpec, kind: DataKind) -> impl Iterator<Item = (&s
 }
 
 /// The jobs of a namespace that need each name and version: for their latest spec, an unfinished task or a possible
-/// automatic rollback.
+/// automatic rollback. A route uses the latest version of its certificate.
 #[must_use]
 pub fn users(state: &State, kind: DataKind, namespace: &Name) -> BTreeMap<(String, u32), BTreeSet<String>> {
     let mut users = BTreeMap::<_, BTreeSet<_>>::new();
@@ -110,6 +110,14 @@ pub fn users(state: &State, kind: DataKind, namespace: &Name) -> BTreeMap<(Strin
         let specs = needed.iter().filter_map(|version| job.specs.get(version));
         for (name, version) in specs.flat_map(|spec| pinned(spec, kind)) {
             users.entry((name.to_owned(), version)).or_default().insert(job.name.to_string());
+        }
+    }
+    let services = state.list::<ServiceRecord>("").filter(|service| service.namespace == namespace.as_str());
+    for service in services.filter(|_| kind == DataKind::Secret) {
+        for name in service.routes.iter().chain(&service.reserved_routes).map(|route| &route.tls_secret) {
+            if let Ok(record) = (DataId { kind, namespace: namespace.as_str(), name }).record(state) {
+                users.entry((name.clone(), record.version)).or_default().insert(service.name.clone());
+            }
         }
     }
     users

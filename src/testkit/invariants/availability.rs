@@ -46,7 +46,7 @@ fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
     let closed = |task: &Task| step.after.task(task.id).is_none_or(|task| task.desired == TaskState::Remove);
     let replaced = chosen.iter().filter(|(task, _)| !closed(task)).count();
     for (task, _) in chosen {
-        let (policy, desired) = (spec.update_policy(), step.before.desired_count(job));
+        let (policy, desired) = (step.before.update_policy(job, spec), step.before.desired_count(job));
         let promoted = step.before.deployment(job).is_none_or(|deployment| deployment.promoted);
         let primary = step.before.tasks_of_slot(job.id, task.slot).find(|t| t.is_live()).map_or(*task, |t| t);
         let single = spec.single_instance() || job.specs[&primary.version].single_instance();

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::generated::agent as pb;
 
 /// The part of a job's specification that an agent needs.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Workload {
     /// Containers by name.
     pub containers: BTreeMap<Name, Box<ContainerSpec>>,
@@ -27,10 +27,12 @@ pub struct Workload {
     pub options: TaskOptions,
     /// Whether the task must stop when the agent's lease lapses.
     pub single_instance: bool,
+    /// How the task is connected; `None` if it joins no network, or shares the node's.
+    pub network: Option<pb::TaskNetwork>,
 }
 
 /// A task as an agent receives it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct AssignedTask {
     /// Which task.
     pub id: TaskId,
@@ -68,7 +70,12 @@ pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
         job_version: task.version.0,
         slot: task.slot.0,
         desired_state: task.desired.number().into(),
-        spec: Some((&**spec).into()),
+        spec: Some(super::volumes::bound(
+            state,
+            task,
+            spec,
+            super::network::connect(state, task, (&**spec).into()),
+        )),
         observed_state: task.status.state.number().into(),
         observed_seq: task.status.seq,
         restarts_asked: task.restarts_asked,
@@ -88,6 +95,7 @@ impl TryFrom<pb::TaskSpec> for Workload {
             restart: restart(value.restart, RestartCondition::Any, &mut out),
             options: value.options.unwrap_or_default(),
             single_instance: value.single_instance,
+            network: value.network,
         };
         out.into_result().map(|()| workload)
     }

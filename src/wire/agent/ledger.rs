@@ -14,6 +14,7 @@ impl From<&Workload> for pb::TaskSpec {
             restart: Some((&value.restart).into()),
             options: options::if_set(&value.options),
             single_instance: value.single_instance,
+            network: value.network.clone(),
         }
     }
 }
@@ -69,6 +70,7 @@ mod tests {
             )]),
             restart: RestartPolicy { attempts: 0, ..RestartPolicy::default() },
             single_instance: true,
+            network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
             options: serde_json::from_str(r#"{"network": {"mode": "host"}}"#).unwrap(),
         };
         let task = AssignedTask {

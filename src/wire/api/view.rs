@@ -4,7 +4,7 @@ use quorate_model::{
     Explanation, Filter, HealthState, Job, JobStatus, Manager, Name, Node, NodeStatus, RaftId, Resources,
     Task, TaskEvent, TaskState,
 };
-use quorate_state::{SeenTask, State};
+use quorate_state::{SeenTask, State, network::address_text, pb::NetworkAttachment};
 
 use super::{
     deployment::deployment,
@@ -66,7 +66,7 @@ pub fn node_status(status: NodeStatus) -> pb::NodeStatus {
 }
 
 /// The job and node details shown with a task.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct TaskSetting {
     /// Namespace and name of its job.
     pub job: Option<(Name, Name)>,
@@ -74,6 +74,8 @@ pub struct TaskSetting {
     pub node: Option<Name>,
     /// Whether that node is down.
     pub node_down: bool,
+    /// Its address and ports.
+    pub attachment: Option<Box<NetworkAttachment>>,
 }
 
 /// A task with the names of its job and node.
@@ -82,7 +84,9 @@ pub fn task(state: &State, task: &Task) -> pb::Task {
     let job = state.job(task.job).map(|job| (job.namespace.clone(), job.name.clone()));
     let node = task.node.and_then(|id| state.node(id));
     let node_down = node.is_some_and(|node| node.status == NodeStatus::Down);
-    let mut shown = task_in(task, &TaskSetting { job, node: node.map(|node| node.name.clone()), node_down });
+    let (node, attachment) =
+        (node.map(|node| node.name.clone()), state.attachment(task).cloned().map(Box::new));
+    let mut shown = task_in(task, &TaskSetting { job, node, node_down, attachment });
     if shown.reason.is_empty() {
         shown.reason = state.waiting_reason(task).unwrap_or_default();
     }
@@ -126,6 +130,15 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
             .unwrap_or_default(),
         ready: task.is_live() && task.status.is_ready() && !setting.node_down,
         runtime_down: task.status.unknown,
+        address: address_text(setting.attachment.as_ref().map_or(0, |held| held.address)),
+        ports: setting.attachment.as_ref().map(|held| held.ports.clone()).unwrap_or_default(),
+        networks: setting
+            .attachment
+            .iter()
+            .flat_map(|held| &held.networks)
+            .map(|one| one.name.clone())
+            .collect(),
+        containers: task.status.containers.to_vec(),
     }
 }
 
@@ -188,7 +201,9 @@ fn filter(filter: Filter) -> &'static str {
     match filter {
         Filter::Ready => "ready",
         Filter::Runtime => "runtime",
+        Filter::Network => "network",
         Filter::Capability => "capability",
+        Filter::Volume => "volume",
         Filter::Constraint => "constraint",
         Filter::Cpu => "cpu",
         Filter::Memory => "memory",

@@ -50,6 +50,8 @@ same!(
         MaxPerNode,
         Pressure,
         Tasks,
+        Volume,
+        Network,
         Capability
     }
 );

@@ -65,6 +65,7 @@ impl From<&Constraint> for pb::Constraint {
             Attribute::Os => Tested::Os(true),
             Attribute::Arch => Tested::Arch(true),
             Attribute::Role => Tested::Role(true),
+            Attribute::Hostname => Tested::Hostname(true),
             Attribute::Label(key) => Tested::Label(key.clone()),
         };
         Self {
@@ -84,6 +85,7 @@ impl TryFrom<pb::Constraint> for Constraint {
             Tested::Os(_) => Attribute::Os,
             Tested::Arch(_) => Attribute::Arch,
             Tested::Role(_) => Attribute::Role,
+            Tested::Hostname(_) => Attribute::Hostname,
             Tested::Label(key) => Attribute::Label(key),
         };
         let operator = word::<pb::Operator, _>("operator", value.operator)?;

@@ -30,6 +30,7 @@ impl From<&TaskStatus> for pb::TaskStatus {
             events: value.events.iter().map(Into::into).collect(),
             health: value.health.as_deref().map(Into::into),
             unknown: value.unknown,
+            containers: value.containers.to_vec(),
         }
     }
 }
@@ -50,6 +51,7 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             events: all(value.events)?.into(),
             health: value.health.map(|health| health.try_into().map(Arc::new)).transpose()?,
             unknown: value.unknown,
+            containers: value.containers.into(),
         })
     }
 }

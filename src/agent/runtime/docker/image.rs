@@ -29,7 +29,7 @@ const EXTRACT_TIMEOUT: Duration = Duration::from_secs(600);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Downloaded and total bytes per layer.
-type Layers = Mutex<BTreeMap<String, (u64, u64)>>;
+pub(super) type Layers = Mutex<BTreeMap<String, (u64, u64)>>;
 
 /// Pulls in progress. Tasks that need the same image share one pull and its result.
 #[derive(Debug, Default)]
@@ -43,6 +43,8 @@ pub(super) struct Images {
 struct Key {
     image: String,
     policy: ImagePull,
+    /// Empty for the node's own.
+    platform: String,
     /// A job with its own credentials shares no result with other jobs.
     job: Option<(Name, Name, JobVersion)>,
 }
@@ -114,7 +116,9 @@ impl DockerRuntime {
     pub(super) async fn provide(&self, work: &Work) -> Result<(), Fault> {
         let (engine, unit, secret) = (self.engine().await?, &work.unit, work.secrets.registry.as_ref());
         let job = secret.map(|_| (unit.namespace.clone(), unit.job.clone(), unit.version));
-        let key = Key { image: reference::pinned(&work.spec), policy: work.spec.pull, job };
+        let platform = super::tuning::platform(&work.spec).to_owned();
+        let key = Key { image: reference::pinned(&work.spec), policy: work.spec.pull, platform, job };
+        let uploaded = super::uploaded::is_uploaded(&key.image, unit)?;
         let pulls = &self.images.pulls;
         // Drop cancelled pulls that have no waiters.
         lock(pulls).retain(|_, entry| Arc::strong_count(entry) > 1);
@@ -123,7 +127,11 @@ impl DockerRuntime {
         if let Some(shared) = result.as_ref() {
             return shared.clone();
         }
-        let done = self.pull_if_needed(&engine, &key, secret, &entry.layers).await;
+        let done = if uploaded {
+            Box::pin(self.load_uploaded(&engine, unit, &key.image, &entry.layers)).await
+        } else {
+            self.pull_if_needed(&engine, &key, secret, &entry.layers).await
+        };
         // Later callers start a new pull. Current waiters share this result.
         lock(pulls).remove(&key);
         result.insert(done).clone()
@@ -132,12 +140,19 @@ impl DockerRuntime {
     async fn pull_if_needed(
         &self,
         engine: &Docker,
-        Key { image, policy, .. }: &Key,
+        Key { image, policy, platform, .. }: &Key,
         secret: Option<&RegistrySecret>,
         layers: &Layers,
     ) -> Result<(), Fault> {
         if *policy != ImagePull::Always {
             match engine.inspect_image(image).await {
+                // The node has another variant of the image.
+                Ok(found)
+                    if *policy != ImagePull::Never
+                        && platform
+                            .split('/')
+                            .nth(1)
+                            .is_some_and(|arch| found.architecture.as_deref() != Some(arch)) => {}
                 Ok(_) => return Ok(()),
                 Err(error) if !is_status(&error, 404) => return Err(Operation::Pull(image).fault(&error)),
                 Err(_) if *policy == ImagePull::Never => {
@@ -151,8 +166,11 @@ impl DockerRuntime {
         let parsed = self.references.parse(image).await?;
         let login = self.login(&parsed, secret).await?;
         let before = collect::image_ids(engine).await;
-        let options =
-            CreateImageOptionsBuilder::new().from_image(&parsed.repository).tag(&parsed.version).build();
+        let options = CreateImageOptionsBuilder::new()
+            .from_image(&parsed.repository)
+            .tag(&parsed.version)
+            .platform(platform)
+            .build();
         // A silent registry must count as a stall, not as an unreachable engine.
         let patient = engine.clone().with_timeout(STALL_TIMEOUT * 2);
         let reports = patient.create_image(Some(options), None, login.credentials.clone()).boxed();

@@ -55,6 +55,11 @@ pub(super) fn apply_container(
         configs: _,
         image_pull: _,
         pinned_versions: _,
+        engine,
+        mount_options,
+        hook: _,
+        order: _,
+        hook_timeout: _,
     } = options;
     // Managers cannot fully validate a host name that contains variables.
     let hostname = if_set(hostname).map(|name| format::canonical(Format::Hostname, &name));
@@ -82,12 +87,16 @@ pub(super) fn apply_container(
     host.log_config = Some(log_config(logs.unwrap_or_default(), limits));
     apply_security(host, security.unwrap_or_default());
     apply_dns(host, dns.unwrap_or_default());
+    super::mount_options::apply(host, mount_options);
+    if let Some(engine) = engine {
+        super::tuning::apply(body, *engine);
+    }
     Ok(())
 }
 
 /// Applies a task's options and its ports.
 pub(super) fn apply_task(body: &mut ContainerCreateBody, options: TaskOptions, ports: &BTreeMap<Name, Port>) {
-    let TaskOptions { network } = options;
+    let TaskOptions { network, networks: _ } = options;
     let NetworkOptions { mode } = network.unwrap_or_default();
     body.exposed_ports = Some(ports.values().flat_map(port_keys).collect());
     let host = body.host_config.get_or_insert_default();
@@ -97,7 +106,9 @@ pub(super) fn apply_task(body: &mut ContainerCreateBody, options: TaskOptions, p
 
 /// The mount options of a named volume. The engine uses them only if it has to create the volume.
 pub(super) fn volume(options: VolumeOptions) -> Option<MountVolumeOptions> {
-    let VolumeOptions { driver, driver_options } = if_set(options)?;
+    // The other fields describe cluster volumes, which exist before their containers.
+    let VolumeOptions { driver, driver_options, .. } =
+        if_set(options).filter(|options| !options.is_managed())?;
     let config = MountVolumeOptionsDriverConfig {
         name: if_set(driver),
         options: if_set(driver_options.into_iter().collect()),
@@ -164,7 +175,7 @@ fn port_bindings(ports: &BTreeMap<Name, Port>) -> PortMap {
     for port in ports.values() {
         // The port's iterators apply `count`.
         let PortOptions { count: _, publish } = port.options.clone();
-        let PublishOptions { host_ip } = publish.unwrap_or_default();
+        let PublishOptions { host_ip, mode: _ } = publish.unwrap_or_default();
         for (key, number) in port_keys(port).zip(port.host_ports()) {
             let binding =
                 PortBinding { host_ip: if_set(host_ip.clone()), host_port: Some(number.to_string()) };
@@ -190,7 +201,7 @@ fn device(text: &str) -> Result<DeviceMapping, Fault> {
 }
 
 /// `None` for a default value, which is how protobuf represents an unset field.
-fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
+pub(super) fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 

@@ -48,6 +48,7 @@ impl Fixture {
         let processes = process.then(|| ProcessConfig { shim: shim(), logs: LogLimits::default() });
         let config = AgentConfig {
             secrets_dir: None,
+            network: Default::default(),
             node: name("n1"),
             storage,
             labels: BTreeMap::new(),

@@ -174,7 +174,7 @@ fn describe(view: &State, job: &Job, version: JobVersion, tasks: u32) -> Result<
     for value in diff.iter_mut().flat_map(|field| [&mut field.old, &mut field.new]) {
         value.truncate(cut(value, MAX_VALUE).len());
     }
-    let image = spec.containers.values().find_map(|one| one.image.as_ref().or(one.command.first()));
+    let image = spec.main_container().and_then(|one| one.image.as_ref().or(one.command.first()));
     Ok(pb::JobVersion {
         version: version.0,
         diff,

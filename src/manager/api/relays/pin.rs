@@ -116,6 +116,11 @@ impl Relays {
         {
             *spec = Arc::unwrap_or_clone(pinned);
         }
+        if !spec.volumes.is_empty()
+            && let Ok(resolved) = quorate_state::volume::resolve(view, &Arc::new(spec.clone()))
+        {
+            *spec = Arc::unwrap_or_clone(resolved);
+        }
         let (namespace, constraints) = (&spec.namespace, spec.placement.constraints.as_slice());
         let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec()).cloned();
         let wait = self.core.at_most(RESOLVE_TIMEOUT + WRITE_MARGIN).saturating_sub(WRITE_MARGIN);
@@ -199,7 +204,10 @@ fn wants_pin(container: &ContainerSpec) -> Option<ResolveOrder> {
 
 /// The image reference, if it is a mutable tag that Docker may pull.
 fn tag(container: &ContainerSpec) -> Option<&str> {
-    let image = container.image.as_deref().filter(|image| !image.contains('@'))?;
+    let image = container
+        .image
+        .as_deref()
+        .filter(|image| !image.contains('@') && !image.starts_with(quorate_model::image::PREFIX))?;
     let pulled = container.runtime == RuntimeKind::Docker && container.pull != ImagePull::Never;
     pulled.then_some(image)
 }

@@ -117,8 +117,10 @@ impl Query {
                         .with("job", format_args!("{namespace}/{name}"))
                 })?;
                 // During an update, only some tasks may have the container.
-                let (tasks, others): (Vec<_>, Vec<_>) =
-                    self.tasks_of(view, job).into_iter().partition(|task| self.check_container(view, task).is_ok());
+                let (tasks, others): (Vec<_>, Vec<_>) = self
+                    .tasks_of(view, job)
+                    .into_iter()
+                    .partition(|task| self.check_container(view, task).is_ok());
                 if let (None, Some(other)) = (tasks.first(), others.first()) {
                     self.check_container(view, other)?;
                 }

@@ -115,8 +115,11 @@ impl<'a> Draft<'a> {
         }
         let mut step = Step::new("job", job.name.as_str(), StackAction::Remove);
         let (namespace, name) = (job.namespace.clone(), job.name.clone());
-        let request =
-            pb::DeleteJobRequest { namespace: namespace.to_string(), name: name.to_string(), ..Default::default() };
+        let request = pb::DeleteJobRequest {
+            namespace: namespace.to_string(),
+            name: name.to_string(),
+            ..Default::default()
+        };
         step.audit = self.authorize("JobService/DeleteJob", request.encode_to_vec())?;
         let expect = self.expected(name.as_str(), Some(job));
         self.run(&mut step, "purge", Command::DeleteJob { namespace, name, purge: true, expect })?;
@@ -126,7 +129,8 @@ impl<'a> Draft<'a> {
     fn network(&mut self, sent: &pb::CreateNetworkRequest) -> Result<Step, ApiError> {
         let pb::CreateNetworkRequest { name, internal, labels, .. } = sent.clone();
         let namespace = self.stack.namespace.to_string();
-        let record = NetworkRecord { namespace: namespace.clone(), name, internal, labels, ..Default::default() };
+        let record =
+            NetworkRecord { namespace: namespace.clone(), name, internal, labels, ..Default::default() };
         let mut step = Step::new("network", &sent.name, StackAction::Unchanged);
         let implicit = (sent.name == "default").then(NetworkRecord::default);
         if let Some(stored) = self.state.get::<NetworkRecord>(&record.key()).or(implicit.as_ref()) {
@@ -152,7 +156,12 @@ impl<'a> Draft<'a> {
         Ok(step)
     }
 
-    fn data(&mut self, kind: DataKind, data: &pb::StackData, key: Option<&DataKey>) -> Result<Step, ApiError> {
+    fn data(
+        &mut self,
+        kind: DataKind,
+        data: &pb::StackData,
+        key: Option<&DataKey>,
+    ) -> Result<Step, ApiError> {
         let stack = self.stack;
         let id = DataId { kind, namespace: stack.namespace.as_str(), name: &data.name };
         let stored = id.record(&self.state).ok().map(|record| record.labels.clone());
@@ -169,7 +178,11 @@ impl<'a> Draft<'a> {
         let Some(labels) = stored else {
             return self.run(&mut step, "write", Action::Create(write).into()).map(|()| step);
         };
-        stack.check_owner(&step.change.kind, &data.name, labels.get(STACK_LABEL).map_or("", String::as_str))?;
+        stack.check_owner(
+            &step.change.kind,
+            &data.name,
+            labels.get(STACK_LABEL).map_or("", String::as_str),
+        )?;
         // Applying these jobs pins the new version, in one rollout with their other changes.
         write.skip_jobs = stack.jobs.iter().map(|job| job.name.to_string()).collect();
         write.skip_jobs.extend(stack.rest.other_jobs.iter().cloned());
@@ -178,7 +191,11 @@ impl<'a> Draft<'a> {
         if step.commands.is_empty() && id.record(&self.state)?.labels != labels {
             step.commands.push(("write", command));
         }
-        step.change.set_action(if step.commands.is_empty() { StackAction::Unchanged } else { StackAction::Update });
+        step.change.set_action(if step.commands.is_empty() {
+            StackAction::Unchanged
+        } else {
+            StackAction::Update
+        });
         Ok(step)
     }
 
@@ -256,10 +273,12 @@ impl<'a> Draft<'a> {
     fn restart(&self, old: &Job, wanted: &JobSpec) -> Option<RolloutRestart> {
         let job = self.state.job(old.id).filter(|job| job.same_since == old.same_since)?;
         let stored = job.spec()?;
-        let moved = wanted.containers.iter().filter(|_| self.stack.rest.pull).filter_map(|(name, container)| {
-            let digest = container.digest.as_ref()?;
-            (stored.containers.get(name)?.digest.as_ref() != Some(digest)).then(|| (name.to_string(), digest.clone()))
-        });
+        let moved =
+            wanted.containers.iter().filter(|_| self.stack.rest.pull).filter_map(|(name, container)| {
+                let digest = container.digest.as_ref()?;
+                (stored.containers.get(name)?.digest.as_ref() != Some(digest))
+                    .then(|| (name.to_string(), digest.clone()))
+            });
         let digests: BTreeMap<String, String> = moved.collect();
         let recreate = self.stack.rest.recreate.iter().any(|name| name == job.name.as_str());
         (recreate || !digests.is_empty() || has_failed(&self.state, job)).then(|| RolloutRestart {

@@ -30,7 +30,10 @@ pub(super) struct Stack {
 }
 
 impl Stack {
-    pub(super) fn accept(sent: Option<pb::StackSpec>, etags: &BTreeMap<String, String>) -> Result<Self, ApiError> {
+    pub(super) fn accept(
+        sent: Option<pb::StackSpec>,
+        etags: &BTreeMap<String, String>,
+    ) -> Result<Self, ApiError> {
         let mut rest = sent.unwrap_or_default();
         let (namespace, name) = (namespace(&rest.namespace)?, name("spec.name", &rest.name)?);
         let objects = rest.jobs.len() + rest.networks.len() + rest.secrets.len() + rest.configs.len();
@@ -47,7 +50,8 @@ impl Stack {
             seen.extend(parse_etag(etag)?.map(|etag| (job.clone(), etag.edited)));
         }
         let sent_jobs = std::mem::take(&mut rest.jobs);
-        let (mut stack, mut errors) = (Self { namespace, name, jobs: Vec::new(), seen, rest }, Errors::default());
+        let (mut stack, mut errors) =
+            (Self { namespace, name, jobs: Vec::new(), seen, rest }, Errors::default());
         errors.duplicates("jobs", sent_jobs.iter().map(|job| &job.name));
         errors.duplicates("networks", stack.rest.networks.iter().map(|network| &network.name));
         errors.duplicates("secrets", stack.rest.secrets.iter().map(|data| &data.name));
@@ -60,7 +64,10 @@ impl Stack {
         }
         for (kind, index, data) in stack.data() {
             if let Err(list) = check_object(kind, &data.name, &data.labels, data.value.len()) {
-                errors.add(&format!("{kind}s[{index}]"), ApiError::invalid(Reason::ArgumentInvalid, "it", list));
+                errors.add(
+                    &format!("{kind}s[{index}]"),
+                    ApiError::invalid(Reason::ArgumentInvalid, "it", list),
+                );
             }
         }
         errors.into_result(&stack).map(|()| stack)
@@ -71,7 +78,10 @@ impl Stack {
         let fields = [("namespace", &mut sent.namespace, &self.namespace), ("stack", stack, &self.name)];
         for (field, value, wanted) in fields {
             if !value.is_empty() && value.as_str() != wanted.as_str() {
-                return Err(invalid(Invalid::new(field, format!("must be {wanted}, as for the whole stack"))));
+                return Err(invalid(Invalid::new(
+                    field,
+                    format!("must be {wanted}, as for the whole stack"),
+                )));
             }
             *value = wanted.to_string();
         }
@@ -90,7 +100,9 @@ impl Stack {
         let what = format!("{kind} {}/{name}", self.namespace);
         let message = match owner {
             _ if owner == self.name.as_str() => return Ok(()),
-            "" => format!("{what} exists outside the stack: use another name, or run quorate {kind} rm {name}"),
+            "" => {
+                format!("{what} exists outside the stack: use another name, or run quorate {kind} rm {name}")
+            }
             _ => format!("{what} belongs to stack {owner}: use another name or namespace"),
         };
         Err(ApiError::new(quorate_state::ErrorKind::AlreadyExists.into(), message))

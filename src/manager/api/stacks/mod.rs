@@ -11,7 +11,9 @@ use quorate_model::{ImagePull, JobSpec, Name};
 use quorate_pki::keyring::DataKey;
 use quorate_state::State;
 use quorate_wire::{
-    api::{self as pb, StackAction, stack_service_client::StackServiceClient, stack_service_server::StackService},
+    api::{
+        self as pb, StackAction, stack_service_client::StackServiceClient, stack_service_server::StackService,
+    },
     status::{ApiError, Reason},
 };
 use tonic::{Request, Response, Status};
@@ -46,7 +48,8 @@ impl Prepared {
         let mut steps = Draft::new(&self.stack, &self.view, self.key.as_ref(), now)?.steps;
         for change in steps.iter_mut().map(|step| &mut step.change).filter(|change| change.kind == "job") {
             change.warnings = self.warnings.get(&change.name).cloned().unwrap_or_default();
-            let job = change.name.parse().ok().and_then(|name| self.view.job_named(&self.stack.namespace, &name));
+            let job =
+                change.name.parse().ok().and_then(|name| self.view.job_named(&self.stack.namespace, &name));
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
         }
         Ok(steps)
@@ -68,7 +71,12 @@ impl JobApi {
 
     /// Validates a stack, then resolves the images of the jobs whose action is in `resolve`. Unchanged jobs ask no
     /// registry unless they are to be pulled.
-    async fn prepare(&self, mut stack: Stack, mut view: State, resolve: &[StackAction]) -> Result<Prepared, ApiError> {
+    async fn prepare(
+        &self,
+        mut stack: Stack,
+        mut view: State,
+        resolve: &[StackAction],
+    ) -> Result<Prepared, ApiError> {
         let (now, mut key) = (self.core.clock.now(), None);
         if !stack.rest.secrets.is_empty() {
             let (found, init) = sealing::dry_run_key(&self.core, &view).await?;
@@ -115,7 +123,8 @@ impl JobApi {
         let prepared = self.prepare(stack, view, &[StackAction::Update]).await?;
         let steps = prepared.steps(now)?;
         let placed = tokio::task::spawn_blocking(move || with_placement(prepared.view, steps, now)).await;
-        let changes = placed.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))??;
+        let changes =
+            placed.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))??;
         Ok(pb::PlanStackResponse { meta, changes })
     }
 
@@ -137,7 +146,12 @@ impl JobApi {
         Ok(pb::ApplyStackResponse { revision: meta.applied_revision, meta: Some(meta), changes })
     }
 
-    async fn commit_step(&self, namespace: &Name, step: Step, request_id: &str) -> Result<pb::StackChange, ApiError> {
+    async fn commit_step(
+        &self,
+        namespace: &Name,
+        step: Step,
+        request_id: &str,
+    ) -> Result<pb::StackChange, ApiError> {
         let Step { mut change, commands, hash, bytes, audit, .. } = step;
         let (proposer, bytes) = (&self.core.proposer, bytes + COMMAND_BYTES);
         for (part, command) in commands {
@@ -178,12 +192,17 @@ fn copy_stored_digests(view: &State, spec: &mut JobSpec) {
     super::relays::drop_stale(job, spec, &[]);
     for (name, container) in spec.containers.iter_mut().filter(|(_, container)| container.digest.is_none()) {
         let stored = job.spec().and_then(|stored| stored.containers.get(name));
-        container.digest = stored.filter(|old| old.image == container.image).and_then(|old| old.digest.clone());
+        container.digest =
+            stored.filter(|old| old.image == container.image).and_then(|old| old.digest.clone());
     }
 }
 
 /// Simulates the rollouts one after another, so that each job sees the capacity that the earlier ones leave.
-fn with_placement(mut state: State, steps: Vec<Step>, now: Timestamp) -> Result<Vec<pb::StackChange>, ApiError> {
+fn with_placement(
+    mut state: State,
+    steps: Vec<Step>,
+    now: Timestamp,
+) -> Result<Vec<pb::StackChange>, ApiError> {
     let (view, mut planned) = (state.clone(), Vec::new());
     for Step { mut change, commands, spec, .. } in steps {
         let spec = spec.filter(|_| !commands.is_empty());
@@ -208,7 +227,10 @@ impl StackService for JobApi {
     ) -> Result<Response<pb::PlanStackResponse>, Status> {
         self.admit_stack(request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| {
-            StackServiceClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES).plan_stack(request).await
+            StackServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .plan_stack(request)
+                .await
         };
         self.router.write(request, |body| self.plan_whole(body).boxed(), forward).await
     }
@@ -220,6 +242,9 @@ impl StackService for JobApi {
         self.admit_stack(request.get_ref().spec.as_ref()).await?;
         let forward = async |channel, request| StackServiceClient::new(channel).apply_stack(request).await;
         let id = request.get_ref().request_id.clone();
-        self.router.write(request, |body| self.apply_whole(body).boxed(), forward).await.map_err(with_request_id(id))
+        self.router
+            .write(request, |body| self.apply_whole(body).boxed(), forward)
+            .await
+            .map_err(with_request_id(id))
     }
 }

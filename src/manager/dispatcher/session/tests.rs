@@ -69,7 +69,9 @@ fn hello() -> pb::Hello {
 fn leader(core: &Core, term: Term, group: &TaskGroup) -> (Dispatcher, Leading) {
     let fence = Fence { epoch: Epoch(1), term };
     let liveness = Arc::new(Liveness::new(core.clock.clone()));
-    let leading = Leading { fence, group: group.child("term"), liveness };
+    let network = crate::network::Feed::new(quorate_state::State::new()).into();
+    let tls = crate::gateway::TlsFeed::start(core, group);
+    let leading = Leading { fence, tls, network, group: group.child("term"), liveness };
     let (_, duties_on) = watch::channel(Some(leading.clone()));
     (Dispatcher::new(core.clone(), duties_on, crate::RESYNC), leading)
 }

@@ -128,6 +128,9 @@ fn seen(object: change::Object) -> (String, change::Object) {
         change::Object::Job(job) => (format!("job {}", job.name), change::Object::Job(job)),
         change::Object::Task(task) => (format!("task {}", task.id), change::Object::Task(task)),
         change::Object::Manager(manager) => (manager.name.clone(), change::Object::Manager(manager)),
+        change::Object::Network(one) => (format!("network {}", one.name), change::Object::Network(one)),
+        change::Object::Service(one) => (format!("service {}", one.name), change::Object::Service(one)),
+        change::Object::Volume(one) => (format!("volume {}", one.name), change::Object::Volume(one)),
         change::Object::Deployment(one) => {
             (format!("{}@{}", one.job, one.version), change::Object::Deployment(one))
         }

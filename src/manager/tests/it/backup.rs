@@ -1,5 +1,8 @@
 //! Backups as clients get them.
 
+use std::time::Duration;
+
+use quorate_manager::backups::Schedule;
 use quorate_raft::Backup;
 use quorate_wire::{
     api::{self as pb, snapshot_service_client::SnapshotServiceClient},
@@ -8,7 +11,7 @@ use quorate_wire::{
 };
 
 use crate::{
-    cluster::{Cluster, channel},
+    cluster::{Cluster, channel, until},
     writes::{apply, service},
 };
 
@@ -58,4 +61,28 @@ async fn any_manager_sends_a_backup_with_every_write_that_was_acknowledged() {
     }
     let stale = ReadOptions { consistency: Consistency::Stale.into(), ..ReadOptions::default() };
     assert!(!save(&cluster, leader, Some(stale)).await.0.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failed_scheduled_backup_is_reported_until_one_succeeds() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path().join("backups");
+    std::fs::write(&dir, "a file is in the way").unwrap();
+    let schedule = Schedule { dir: dir.clone(), every: Duration::from_millis(50), keep: 2 };
+    let mut cluster = Cluster::start_with(1, |config| config.backup = Some(schedule.clone())).await;
+    let failing = async || {
+        let status = cluster.cluster(0).get_cluster_status(pb::GetClusterStatusRequest {}).await.unwrap();
+        status.into_inner().notices.iter().any(|notice| notice.words.contains("scheduled backup"))
+    };
+    cluster.jobs(cluster.leader().await).apply_job(apply(service("web", 1))).await.unwrap();
+    until("a notice", async || failing().await.then_some(())).await;
+    std::fs::remove_file(&dir).unwrap();
+    until("no notice", async || (!failing().await).then_some(())).await;
+    until("a backup with the job", async || {
+        let mut backups =
+            std::fs::read_dir(&dir).ok()?.filter_map(|file| Backup::read(&file.ok()?.path()).ok());
+        backups.find(|backup| backup.state().jobs().count() == 1)
+    })
+    .await;
+    cluster.stop(0).await;
 }

@@ -1,6 +1,8 @@
 //! Connect and gRPC-Web over HTTP/1.1 and HTTP/2.
 
 mod connect;
+mod network;
+mod ui;
 
 use std::net::SocketAddr;
 

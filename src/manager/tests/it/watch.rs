@@ -93,6 +93,8 @@ pub(crate) fn key(object: &Object) -> String {
         Object::Task(task) => format!("task {}", task.id),
         Object::Node(node) => format!("node {}", node.name),
         Object::Manager(manager) => format!("manager {}", manager.name),
+        Object::Network(_) | Object::Service(_) => panic!("sent only to watches that list the kind"),
+        Object::Volume(_) => panic!("volumes are sent only to watches that list them"),
         Object::Deployment(_) => panic!("deployments are sent only to watches that list them"),
     }
 }

@@ -17,3 +17,4 @@ mod rollout;
 mod scale;
 mod scenario;
 mod stop;
+mod volumes;

@@ -96,7 +96,13 @@ mod tests {
         }
         let lists = [keys(job::COLUMNS), keys(task::COLUMNS), keys(node::COLUMNS)];
         for list in lists.into_iter().chain([keys(usage::NODES), keys(usage::TASKS)]) {
-            assert!(FILTERS.lines().any(|line| line.ends_with(&format!("  {list}"))), "{list}");
+            assert!(
+                FILTERS
+                    .replace("\n           ", " ")
+                    .lines()
+                    .any(|line| line.ends_with(&format!("  {list}"))),
+                "{list}"
+            );
         }
     }
 }

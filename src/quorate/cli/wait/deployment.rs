@@ -135,12 +135,17 @@ async fn explain(context: &Context, deployment: &Deployment, outcome: &str) -> F
 
 /// The last lines that a task wrote. Errors are ignored: it may never have started.
 async fn last_output(context: &Context, task: &str) -> Vec<String> {
-    let found = context.client.get_task(quorate_wire::api::GetTaskRequest { id: task.to_owned(), read: None }).await;
+    let found =
+        context.client.get_task(quorate_wire::api::GetTaskRequest { id: task.to_owned(), read: None }).await;
     let containers = found.ok().and_then(|response| response.task).unwrap_or_default().containers;
     let failed = containers.into_iter().find(|one| one.state == "failed" || one.restarts > 0);
     let container = failed.map(|one| one.name).unwrap_or_default();
-    let request =
-        ReadLogsRequest { task: task.to_owned(), container, tail: Some(LOG_LINES), ..ReadLogsRequest::default() };
+    let request = ReadLogsRequest {
+        task: task.to_owned(),
+        container,
+        tail: Some(LOG_LINES),
+        ..ReadLogsRequest::default()
+    };
     let (mut logs, mut out) = (context.client.read_logs(request), Vec::new());
     while let Ok(Some(event)) = logs.next().await {
         if let LogEvent::Lines(lines) = event {

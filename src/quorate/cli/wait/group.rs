@@ -116,9 +116,12 @@ async fn hopeless(context: &Context, row: &Row<'_>, all: &[Row<'_>], revision: u
             return Failure::new(FAILED, format!("job {name} is waiting for {}", failed.member.key.name));
         }
         if let Some(one) = broken(&observed, revision).filter(|_| row.member.goal == Goal::Settled) {
-            return Failure::new(FAILED, format!("job {name} did not become healthy; the cluster keeps trying"))
-                .detail(format!("{} {}", task::name(one), task::summary(one, context.now())))
-                .hint(format!("quorate logs {}    show its output", one.id));
+            return Failure::new(
+                FAILED,
+                format!("job {name} did not become healthy; the cluster keeps trying"),
+            )
+            .detail(format!("{} {}", task::name(one), task::summary(one, context.now())))
+            .hint(format!("quorate logs {}    show its output", one.id));
         }
     }
 }
@@ -131,7 +134,10 @@ fn broken(observed: &Observation, revision: u64) -> Option<&Task> {
     let version = observed.deployment().filter(|one| one.previous_version == 0).map_or(0, |one| one.version);
     observed.unsettled().into_iter().filter(|live| live.job_version >= version).find_map(|live| {
         let failed = observed.tasks.iter().filter(|one| {
-            one.slot == live.slot && one.job_version == live.job_version && one.revision > revision && ended_badly(one)
+            one.slot == live.slot
+                && one.job_version == live.job_version
+                && one.revision > revision
+                && ended_badly(one)
         });
         if live.health() == TaskHealth::Unhealthy {
             return Some(live);
@@ -148,7 +154,8 @@ fn is_serving(job: &Job) -> bool {
 /// One line for each job. If the terminal is too short, finished jobs give way.
 fn frame(context: &Context, all: &[Row<'_>]) -> Vec<String> {
     let style = context.global.style();
-    let height = terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, height)| usize::from(height.0));
+    let height =
+        terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, height)| usize::from(height.0));
     let (room, mut rows) = (height.saturating_sub(2), all.iter().collect::<Vec<_>>());
     if rows.len() > room {
         rows.sort_by_key(|row| matches!(*row.end.borrow(), Some(Ok(_))));
@@ -173,7 +180,9 @@ fn activity(context: &Context, observed: &Observation) -> String {
         return format!("waiting for {}", observed.job.waiting_for.join(" and "));
     }
     let mut parts = vec![job::tasks(&observed.job)];
-    parts.extend(observed.update().map(|one| if one.rollback_of > 0 { "rolling back" } else { "updating" }.to_owned()));
+    parts.extend(
+        observed.update().map(|one| if one.rollback_of > 0 { "rolling back" } else { "updating" }.to_owned()),
+    );
     parts.extend(observed.unsettled().first().map(|one| task::summary(one, context.now())));
     parts.join(" · ")
 }
@@ -194,7 +203,8 @@ mod tests {
             ..Task::default()
         };
         let culprit = |tasks: &[Task], revision| {
-            broken(&Observation { job: Job::default(), tasks: tasks.to_vec() }, revision).map(|task| task.id.clone())
+            broken(&Observation { job: Job::default(), tasks: tasks.to_vec() }, revision)
+                .map(|task| task.id.clone())
         };
         let crashed = [one("t1", TaskState::Failed, 3), one("t2", TaskState::Pending, 0)];
         assert_eq!([culprit(&crashed, 9), culprit(&crashed, 10)], [Some("t1".into()), None]);

@@ -100,13 +100,15 @@ impl Judge {
                 Verdict::Done
             }
             _ if tolerated => Verdict::Done,
-            JobStatus::Active if completions(job).is_none() && reached => match self.stable.checked_sub(unmoved) {
-                _ if job.converged && observed.tasks.iter().any(crate::render::task::is_restarting) => {
-                    Verdict::Pending
+            JobStatus::Active if completions(job).is_none() && reached => {
+                match self.stable.checked_sub(unmoved) {
+                    _ if job.converged && observed.tasks.iter().any(crate::render::task::is_restarting) => {
+                        Verdict::Pending
+                    }
+                    Some(left) if !left.is_zero() && observed.wants_tasks() => Verdict::Verifying(left),
+                    _ => Verdict::Done,
                 }
-                Some(left) if !left.is_zero() && observed.wants_tasks() => Verdict::Verifying(left),
-                _ => Verdict::Done,
-            },
+            }
             _ if job.converged => Verdict::Done,
             _ if moving(observed) || leader_decides(observed) => Verdict::Pending,
             _ if observed.gave_up() && unmoved >= STABLE => Verdict::GivenUp,

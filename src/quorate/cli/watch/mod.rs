@@ -82,6 +82,9 @@ fn show(context: &Context, one: &Change, revision: u64, time: Option<Timestamp>)
             Some(Object::Task(task)) => task.id.clone(),
             Some(Object::Node(node)) => node.name.clone(),
             Some(Object::Manager(manager)) => manager.name.clone(),
+            Some(Object::Network(one)) => format!("{}/{}", one.namespace, one.name),
+            Some(Object::Service(one)) => format!("{}/{}", one.namespace, one.name),
+            Some(Object::Volume(volume)) => format!("{}/{}", volume.namespace, volume.name),
             Some(Object::Deployment(deployment)) => render::deployment::name(deployment),
             None => String::new(),
         });

@@ -17,7 +17,7 @@ use crate::node::leftovers::Leftovers;
 use crate::node::systemd::Unit;
 
 const EXAMPLES: &str = "\
-Stops the node and its tasks, and deletes its service, keys and state. Docker volumes and images are kept.
+Stops the node and its tasks, and deletes its service, network, keys and state. Volumes and images are kept.
 Drain the node first, and remove its record afterwards with quorate node rm.
 
 Examples:
@@ -72,6 +72,8 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         leftovers.stop().await;
         leftovers.remove().await?;
     }
+    release_volumes(&config.agent.config).await;
+    remove_network(&dir).await?;
     if !is_manager
         && dir.is_enrolled()
         && let Err(failure) = dir.revoke_key().await
@@ -104,6 +106,26 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         }
         _ => Printer::new(global).object(&serde_json::json!({ "name": name.as_str() }), name.as_str()),
     }
+}
+
+async fn release_volumes(config: &quorate_agent::AgentConfig) {
+    if let Some(docker) = &config.runtimes.docker
+        && let Some(dir) = &docker.volumes_dir
+        && Box::pin(quorate_agent::volumes::release(dir, docker.clone())).await > 0
+    {
+        say(&format!(
+            "note: the volumes recorded in {} are kept, and return if the node joins again",
+            dir.display()
+        ));
+    }
+}
+
+async fn remove_network(dir: &NodeDir) -> Result<(), Failure> {
+    use quorate_network::daemon;
+    Box::pin(daemon::remove(&dir.agent().join(daemon::DIRECTORY))).await.map_err(|error| {
+        Failure::new(1, format!("cannot remove the node's network: {error}"))
+            .hint("fix that and repeat this command")
+    })
 }
 
 /// Stops a daemon that runs outside systemd.

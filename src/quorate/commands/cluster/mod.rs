@@ -8,6 +8,7 @@ mod members;
 pub(super) mod recover;
 mod status;
 mod token;
+mod upgrade;
 
 use std::time::Duration;
 
@@ -61,6 +62,8 @@ pub(crate) enum ClusterCommand {
     /// Transfer leadership to another manager
     #[command(after_help = members::TRANSFER_EXAMPLES)]
     TransferLeader(TransferArgs),
+    /// Name the next safe step of a rolling upgrade; changes nothing
+    UpgradePlan(upgrade::UpgradeArgs),
     /// Recover from a permanent loss of quorum (offline)
     Recover(RecoverArgs),
     #[command(flatten)]
@@ -86,6 +89,7 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Remove(args) => with_client(global, args, members::remove),
         ClusterCommand::Replace(args) => with_client(global, args, members::replace),
         ClusterCommand::TransferLeader(args) => with_client(global, args, members::transfer),
+        ClusterCommand::UpgradePlan(args) => with_client(global, args, upgrade::run),
         ClusterCommand::Recover(args) => crate::cli::runtime()?.block_on(recover::run(&global, &args)),
     }
 }

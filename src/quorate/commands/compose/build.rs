@@ -30,7 +30,11 @@ pub(super) struct Built {
 ///
 /// Builds run one at a time: two that share steps would otherwise miss each other's cache, and a later run would get
 /// different image IDs.
-pub(super) async fn all(context: &Context, project: &mut Project, reuse: bool) -> Result<Vec<Built>, Failure> {
+pub(super) async fn all(
+    context: &Context,
+    project: &mut Project,
+    reuse: bool,
+) -> Result<Vec<Built>, Failure> {
     let (mut built, mut references) = (Vec::new(), BTreeMap::new());
     for build in &project.builds {
         let id = if reuse { existing(build).await } else { run(context, build).await };
@@ -39,7 +43,8 @@ pub(super) async fn all(context: &Context, project: &mut Project, reuse: bool) -
         })?;
         let reference = images::reference(project.namespace.as_str(), build.job.as_str(), &id);
         // Another service may name the image without building it.
-        references.extend(build.tags.iter().chain([&build.image]).map(|tag| (tagged(tag), reference.clone())));
+        references
+            .extend(build.tags.iter().chain([&build.image]).map(|tag| (tagged(tag), reference.clone())));
         built.push(Built { job: build.job.to_string(), id });
     }
     for container in project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut()) {

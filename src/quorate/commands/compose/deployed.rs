@@ -60,21 +60,28 @@ impl Stack {
 
     /// The published ports and routes of the namespace, by job. Empty if the caller may not read them.
     pub(super) async fn ports(&self, context: &Context) -> BTreeMap<String, Vec<String>> {
-        let request =
-            ListServicesRequest { namespace: self.namespace.clone(), read: context.read(), ..Default::default() };
+        let request = ListServicesRequest {
+            namespace: self.namespace.clone(),
+            read: context.read(),
+            ..Default::default()
+        };
         let services = pages::services(context, request).await.unwrap_or_default().services;
         services.iter().map(|service| (service.name.clone(), published(service))).collect()
     }
 
     /// Where the stack can be reached and where its data is, as far as that can be read.
     pub(super) async fn locations(&self, context: &Context) -> Vec<String> {
-        let (jobs, ports, volumes) = tokio::join!(self.jobs(context, &[]), self.ports(context), self.volumes(context));
+        let (jobs, ports, volumes) =
+            tokio::join!(self.jobs(context, &[]), self.ports(context), self.volumes(context));
         let mut lines = Vec::new();
         for job in jobs.unwrap_or_default() {
             let ports = ports.get(&job.name).filter(|ports| !ports.is_empty());
-            lines.extend(ports.map(|ports| format!("  service {}: {}", service_name(&job), ports.join(", "))));
+            lines
+                .extend(ports.map(|ports| format!("  service {}: {}", service_name(&job), ports.join(", "))));
         }
-        lines.extend(volumes.unwrap_or_default().iter().map(|volume| format!("  {}", volume_location(volume))));
+        lines.extend(
+            volumes.unwrap_or_default().iter().map(|volume| format!("  {}", volume_location(volume))),
+        );
         lines
     }
 }

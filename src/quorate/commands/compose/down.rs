@@ -104,7 +104,9 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
         };
         let mut lines = vec![format!("stack {stack}: {outcome}")];
         lines.extend(removed.iter().map(|(kind, name)| format!("- {kind:<7}  {name}")));
-        lines.extend(kept.iter().map(|volume| format!("kept {}; --volumes deletes it", volume_location(volume))));
+        lines.extend(
+            kept.iter().map(|volume| format!("kept {}; --volumes deletes it", volume_location(volume))),
+        );
         lines.join("\n")
     })?;
     Failure::of_all(failures).map_or(Ok(()), Err)
@@ -114,7 +116,8 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
 async fn remove_jobs(context: &Context, stack: &Stack, mut jobs: Vec<Job>) -> Result<(), Failure> {
     while !jobs.is_empty() {
         let options = jobs.iter().filter_map(|job| job.spec.as_ref()?.job_options.as_ref());
-        let needed: Vec<String> = options.flat_map(|options| &options.depends_on).map(|one| one.job.clone()).collect();
+        let needed: Vec<String> =
+            options.flat_map(|options| &options.depends_on).map(|one| one.job.clone()).collect();
         let cycle = jobs.iter().all(|job| needed.contains(&job.name));
         let (mut wave, mut revision) = (Vec::new(), 0);
         for Job { namespace, name, .. } in jobs.extract_if(.., |job| cycle || !needed.contains(&job.name)) {
@@ -157,12 +160,16 @@ async fn owned(context: &Context, stack: &Stack, all: bool) -> Result<Vec<(Kind,
         }};
     }
     let mut found = Vec::new();
-    let data = [(Kind::Secret, list!(secrets, ListSecretsRequest)), (Kind::Config, list!(configs, ListConfigsRequest))];
+    let data = [
+        (Kind::Secret, list!(secrets, ListSecretsRequest)),
+        (Kind::Config, list!(configs, ListConfigsRequest)),
+    ];
     for (kind, mut objects) in data {
         objects.retain(|object| all || object.versions.iter().all(|version| version.jobs.is_empty()));
         found.extend(objects.into_iter().map(|object| (kind, object.name)));
     }
-    let networks = list!(networks, ListNetworksRequest).into_iter().filter(|network| all || network.jobs.is_empty());
+    let networks =
+        list!(networks, ListNetworksRequest).into_iter().filter(|network| all || network.jobs.is_empty());
     found.extend(networks.map(|network| (Kind::Network, network.name)));
     Ok(found)
 }
@@ -180,7 +187,10 @@ async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Res
         Kind::Config => call!(delete_config, DeleteConfigRequest).map(drop),
         Kind::Volume => call!(delete_volume, DeleteVolumeRequest).map(|response| {
             for node in response.waiting_nodes {
-                warn(&context.global, &format!("node {node} keeps the data of volume {name} until it returns"));
+                warn(
+                    &context.global,
+                    &format!("node {node} keeps the data of volume {name} until it returns"),
+                );
             }
         }),
     };

@@ -65,8 +65,10 @@ pub(super) async fn ps(context: &Context, args: PsArgs) -> Result<(), Failure> {
         return task::ls::show(context, &mut all, if args.all { Show::History } else { Show::Slots }, &list);
     }
     let mut ports = stack.ports(context).await;
-    let rows: Vec<ServiceRow> =
-        jobs.into_iter().map(|job| ServiceRow::new(ports.remove(&job.name).unwrap_or_default(), job)).collect();
+    let rows: Vec<ServiceRow> = jobs
+        .into_iter()
+        .map(|job| ServiceRow::new(ports.remove(&job.name).unwrap_or_default(), job))
+        .collect();
     let name = |row: &ServiceRow| job::full_name(&stack.key(&row.job.name));
     context.printer.list(&json!({ "services": rows }), &rows, name, || match rows.as_slice() {
         [] => Ok(format!("stack {stack} has no services")),

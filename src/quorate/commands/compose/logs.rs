@@ -54,20 +54,26 @@ pub(crate) struct LogsArgs {
 struct Tail(Option<u32>);
 
 fn tail_arg(text: &str) -> Result<Tail, &'static str> {
-    if text == "all" { Ok(Tail(None)) } else { text.parse().map(Some).map(Tail).or(Err("expected a number, or all")) }
+    if text == "all" {
+        Ok(Tail(None))
+    } else {
+        text.parse().map(Some).map(Tail).or(Err("expected a number, or all"))
+    }
 }
 
 pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure> {
     let stack = Stack::select(context, &args.project)?;
     let jobs = stack.jobs(context, &args.services).await?;
     if jobs.is_empty() {
-        return Err(Failure::new(6, format!("there is no stack {stack}")).hint("quorate compose ls    list the stacks"));
+        return Err(Failure::new(6, format!("there is no stack {stack}"))
+            .hint("quorate compose ls    list the stacks"));
     }
     let mut sources = Vec::new();
     for job in &jobs {
         for (name, container) in job.spec.iter().flat_map(|spec| &spec.containers) {
             let main = container.options.as_ref().is_none_or(|options| options.hook.is_empty());
-            let label = if main { service_name(job).to_owned() } else { format!("{}/{name}", service_name(job)) };
+            let label =
+                if main { service_name(job).to_owned() } else { format!("{}/{name}", service_name(job)) };
             let one = task::logs::LogsArgs {
                 what: job::full_name(&stack.key(&job.name)),
                 container: (!main).then(|| name.clone()),

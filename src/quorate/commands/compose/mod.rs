@@ -95,7 +95,9 @@ mod tests {
         assert_eq!(options.project_name.as_deref(), Some("two"));
 
         let (_, args) = parse("quorate compose -f a.yaml logs -f web");
-        assert!(matches!(args.command, ComposeCommand::Logs(logs) if logs.follow && logs.services == ["web"]));
+        assert!(
+            matches!(args.command, ComposeCommand::Logs(logs) if logs.follow && logs.services == ["web"])
+        );
 
         let (global, args) = parse("quorate compose down -v");
         assert!(global.verbose == 0 && matches!(args.command, ComposeCommand::Down(down) if down.volumes));

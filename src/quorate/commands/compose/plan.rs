@@ -79,7 +79,8 @@ fn undeployable(project: &Project, exit: u8, problems: Vec<Problem>) -> Result<(
     if problems.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(exit, format!("stack {} cannot be deployed", full_name(project))).with_problems(problems))
+    Err(Failure::new(exit, format!("stack {} cannot be deployed", full_name(project)))
+        .with_problems(problems))
 }
 
 /// The checks that the stack request does not cover.
@@ -91,7 +92,9 @@ pub(super) async fn check(context: &Context, project: &Project) -> Result<(), Fa
             "the stack's secrets, configs and mounted files exceed {} MiB: move some into an image; this is the largest",
             MAX_DATA_BYTES >> 20
         );
-        problems.extend(project.data.iter().max_by_key(|data| size(data)).map(|data| data.origin.problem(message)));
+        problems.extend(
+            project.data.iter().max_by_key(|data| size(data)).map(|data| data.origin.problem(message)),
+        );
     }
     for volume in project.volumes.iter().filter(|volume| volume.external) {
         let name = &volume.name;
@@ -133,7 +136,11 @@ async fn external_volume_exists(context: &Context, project: &Project, name: &str
     Ok(local)
 }
 
-pub(super) async fn request(context: &Context, project: &Project, spec: StackSpec) -> Result<PlanStackResponse, Failure> {
+pub(super) async fn request(
+    context: &Context,
+    project: &Project,
+    spec: StackSpec,
+) -> Result<PlanStackResponse, Failure> {
     let request = api::PlanStackRequest { spec: Some(spec), read: context.read() };
     context.client.plan_stack(request).await.map_err(|error| refused(project, error))
 }
@@ -146,7 +153,9 @@ pub(super) fn check_host_ports(project: &Project, plan: &PlanStackResponse) -> R
     };
     let mut problems = Vec::new();
     for change in &plan.changes {
-        let Some((job, service)) = change.plan.as_ref().zip(service_of(project, &change.name)) else { continue };
+        let Some((job, service)) = change.plan.as_ref().zip(service_of(project, &change.name)) else {
+            continue;
+        };
         let clash = job.failures.iter().find(|failure| failure.summary.contains(" is taken"));
         if !plan.changes.iter().any(|other| other.name != change.name && frees(other)) {
             problems.extend(clash.map(|failure| service.problem("ports", &failure.summary)));
@@ -167,7 +176,8 @@ pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackRespons
 pub(super) fn refused(project: &Project, error: ClientError) -> Failure {
     let violations = error.api().map(|api| api.violations.0.clone()).unwrap_or_default();
     let problems = violations.iter().map(|one| {
-        locate(project, &one.path, &one.reason).unwrap_or_else(|| Problem::of_file(&one.path, one.reason.as_str()))
+        locate(project, &one.path, &one.reason)
+            .unwrap_or_else(|| Problem::of_file(&one.path, one.reason.as_str()))
     });
     Failure::from(error).without_hint("job validate").with_problems(problems.collect())
 }

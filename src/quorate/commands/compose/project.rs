@@ -97,13 +97,17 @@ pub(crate) fn recognize(
         sources.iter().copied().partition(|source| quorate_compose::is_compose(&source.text));
     let Some(first) = compose.first() else { return Ok(None) };
     if let Some(job) = others.iter().find(|source| source.text.contains("quorate/v1")) {
-        let message = format!("a job file cannot be combined with the Compose file {}: pass them separately", first.name);
+        let message = format!(
+            "a job file cannot be combined with the Compose file {}: pass them separately",
+            first.name
+        );
         return Err(Problems::from(Problem::of_file(&job.name, message)).into());
     }
     let mut options = ProjectArgs::default().options(namespace)?;
     options.environment.extend(variables.given().map(|(name, value)| (name.clone(), value.clone())));
     // Standard input and pipes have been read already.
-    let consumed = |path: &String| path == "-" || Path::new(path).metadata().is_ok_and(|m| !m.is_file() && !m.is_dir());
+    let consumed =
+        |path: &String| path == "-" || Path::new(path).metadata().is_ok_and(|m| !m.is_file() && !m.is_dir());
     match paths {
         [path] if consumed(path) => Ok(Some(quorate_compose::load_text(&first.name, &first.text, &options)?)),
         _ if paths.iter().any(consumed) => {

@@ -7,7 +7,8 @@ use quorate_base::Mono;
 use quorate_compose::{Options, Project, Service};
 use quorate_model::{ImagePull, JobKind};
 use quorate_wire::api::{
-    ApplyStackRequest, ApplyStackResponse, DeploymentStatus, Job, PlanStackResponse, StackAction, StackChange, StackSpec,
+    ApplyStackRequest, ApplyStackResponse, DeploymentStatus, Job, PlanStackResponse, StackAction,
+    StackChange, StackSpec,
 };
 
 use super::deployed::Stack;
@@ -95,7 +96,8 @@ fn scale_arg(text: &str) -> Result<(String, u32), &'static str> {
 }
 
 pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> {
-    let options = Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
+    let options =
+        Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
     let mut project = quorate_compose::load(&options)?;
     report(&context.global, &project);
     args.adjust(&mut project)?;
@@ -116,12 +118,16 @@ impl UpArgs {
         for (name, count) in &self.scale {
             let service = project.services.iter_mut().find(|service| service.name == *name);
             let Some(JobKind::Service { replicas }) = service.map(|service| &mut service.spec.kind) else {
-                return Err(Failure::new(5, format!("--scale: {name:?} is not a replicated service of this project")));
+                return Err(Failure::new(
+                    5,
+                    format!("--scale: {name:?} is not a replicated service of this project"),
+                ));
             };
             *replicas = *count;
         }
         if self.pull == Some(Pull::Never) {
-            let containers = project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut());
+            let containers =
+                project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut());
             containers.for_each(|container| container.pull = ImagePull::Never);
         }
         Ok(())
@@ -131,7 +137,9 @@ impl UpArgs {
 /// Validates, applies and waits for a loaded project.
 pub(crate) async fn deploy(context: &Context, mut project: Project, args: &UpArgs) -> Result<(), Failure> {
     if project.services.is_empty() {
-        return Err(Failure::new(5, "no service is selected").hint("name a service, or enable one with --profile"));
+        return Err(
+            Failure::new(5, "no service is selected").hint("name a service, or enable one with --profile")
+        );
     }
     let (began, name) = (context.clock.monotonic(), plan::full_name(&project));
     plan::check(context, &project).await?;
@@ -243,7 +251,11 @@ async fn settle(
     succeeded(context, &format!("stack {stack} is up after {took:.1}s"));
     let deployments = jobs.iter().filter_map(|job| job.deployment.as_ref());
     for held in deployments.filter(|one| one.status() == DeploymentStatus::AwaitingPromotion) {
-        say(&format!("{} is awaiting promotion\n  {}", held.job, render::deployment::next_steps(held).join("\n  ")));
+        say(&format!(
+            "{} is awaiting promotion\n  {}",
+            held.job,
+            render::deployment::next_steps(held).join("\n  ")
+        ));
     }
     Ok(())
 }

@@ -128,8 +128,12 @@ impl DevCluster {
             https_port: port(args.https_port, HTTPS_PORT),
             ..NetworkSettings::default()
         };
-        let client = Client::new(&[self.manager.addresses().api.to_string()], Options::default()).map_err(cannot_start)?;
-        let request = UpdateNetworkSettingsRequest { settings: Some(settings), ..UpdateNetworkSettingsRequest::default() };
+        let client = Client::new(&[self.manager.addresses().api.to_string()], Options::default())
+            .map_err(cannot_start)?;
+        let request = UpdateNetworkSettingsRequest {
+            settings: Some(settings),
+            ..UpdateNetworkSettingsRequest::default()
+        };
         client.update_network_settings(request).await.map(drop).map_err(cannot_start)
     }
 

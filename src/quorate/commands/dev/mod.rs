@@ -73,7 +73,8 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
             .hint("set TMPDIR to a writable directory, or use --data-dir")
     })?;
     let served = runtime.block_on(Box::pin(serve(args, dir.path(), log, signals)));
-    let (volumes, docker) = (dir.path().join("agent/volumes"), quorate_agent::config::DockerConfig::default());
+    let (volumes, docker) =
+        (dir.path().join("agent/volumes"), quorate_agent::config::DockerConfig::default());
     runtime.block_on(Box::pin(quorate_agent::volumes::release(&volumes, docker)));
     // Wait for pending file writes before deleting the directory.
     drop(runtime);

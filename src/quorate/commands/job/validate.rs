@@ -34,9 +34,12 @@ struct ValidJob {
 pub(super) fn run(global: &Global, args: &ValidateArgs) -> Result<(), Failure> {
     let namespace =
         global.namespace.as_deref().map(|text| crate::cli::context::name("--namespace", text)).transpose()?;
-    let valid = |file: &str, spec: &quorate_model::JobSpec| ValidJob { file: file.to_owned(), spec: spec.into() };
+    let valid =
+        |file: &str, spec: &quorate_model::JobSpec| ValidJob { file: file.to_owned(), spec: spec.into() };
     let (jobs, warnings): (Vec<_>, Vec<_>) = match args.input.load(global, namespace)? {
-        Input::Jobs(files) => (files.jobs.iter().map(|job| valid(job.file(), &job.spec)).collect(), files.warnings),
+        Input::Jobs(files) => {
+            (files.jobs.iter().map(|job| valid(job.file(), &job.spec)).collect(), files.warnings)
+        }
         Input::Stack(project) => (
             project.services.iter().map(|one| valid(&one.problem("", "").file, &one.spec)).collect(),
             project.diagnostics.into_iter().map(|diagnostic| diagnostic.problem).collect(),

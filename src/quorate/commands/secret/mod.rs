@@ -109,9 +109,11 @@ async fn rotate(context: &Context, (kind, args): (DataKind, RotateArgs)) -> Resu
             (json!(done), done.config, done.revision, done.unchanged, done.updated_jobs)
         }
     };
-    let DataObject { namespace, version, .. } = object.unwrap_or_default();
+    let DataObject { namespace, version, versions, .. } = object.unwrap_or_default();
+    let routed = versions.last().is_some_and(|latest| !latest.jobs.is_empty());
     context.written(&document, &full, || match Vec::from_iter(jobs.keys().cloned()).join(", ").as_str() {
         _ if unchanged => format!("{kind} {full}: unchanged at version {version}"),
+        "" if routed => format!("{kind} {full}: rotated to version {version}; the gateways serve it"),
         "" => format!("{kind} {full}: rotated to version {version}; no running service follows it"),
         names => format!("{kind} {full}: rotated to version {version}; updating {names}"),
     })?;

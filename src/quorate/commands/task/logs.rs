@@ -74,7 +74,11 @@ pub(super) async fn run(context: &Context, args: LogsArgs) -> Result<(), Failure
 }
 
 /// Prints a log. One of several has a `label` in place of its job's name, and a color number.
-pub(crate) async fn read(context: &Context, args: LogsArgs, label: Option<(String, u32)>) -> Result<(), Failure> {
+pub(crate) async fn read(
+    context: &Context,
+    args: LogsArgs,
+    label: Option<(String, u32)>,
+) -> Result<(), Failure> {
     let request = build_request(context, &args)?;
     let mut printer = LogPrinter::new(context, &args, &request);
     if let Some((label, color)) = label {

@@ -8,9 +8,9 @@ use quorate_base::test_util::ReservedPort;
 
 use crate::support::home::Home;
 
-const DEV: &str = "quorate dev --listen 127.0.0.1:0";
+pub(crate) const DEV: &str = "quorate dev --listen 127.0.0.1:0";
 
-struct Dev<'a> {
+pub(crate) struct Dev<'a> {
     home: &'a Home,
     process: Child,
     banner: String,
@@ -18,7 +18,7 @@ struct Dev<'a> {
 
 impl<'a> Dev<'a> {
     /// Starts the cluster and waits for its banner.
-    fn start(home: &'a Home, mut command: Command) -> Self {
+    pub(crate) fn start(home: &'a Home, mut command: Command) -> Self {
         let log = std::fs::File::create(home.path("dev.log")).unwrap();
         let process = command.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
         let mut dev = Self { home, process, banner: String::new() };
@@ -34,7 +34,7 @@ impl<'a> Dev<'a> {
     }
 
     /// A command line for this cluster.
-    fn line(&self, args: &str) -> String {
+    pub(crate) fn line(&self, args: &str) -> String {
         format!("quorate -m {} {args}", self.api())
     }
 

@@ -5,6 +5,7 @@
 
 mod cli;
 mod completion;
+mod compose_up;
 mod deployments;
 mod dev;
 mod job_files;

@@ -1,4 +1,4 @@
-//! The README and the alert rules match the metric definitions.
+//! The README, the alert rules and the dashboard match the metric definitions.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use quorate_telemetry::metrics::{ALL, Kind};
 
 const README: &str = include_str!("../../README.md");
 const ALERTS: &str = include_str!("../../../../config/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../../config/grafana.json");
 
 /// The metrics that `text` names: words with our prefix.
 fn named(text: &str) -> BTreeSet<&str> {
@@ -28,7 +29,7 @@ fn the_readme_describes_each_metric_and_no_other() {
 }
 
 #[test]
-fn alerts_name_metrics_that_there_are() {
+fn alerts_and_the_dashboard_use_exported_metrics() {
     let exported: BTreeSet<String> = ALL
         .iter()
         .flat_map(|metric| match metric.kind {
@@ -38,9 +39,10 @@ fn alerts_name_metrics_that_there_are() {
             Kind::Counter | Kind::Gauge => vec![metric.name.to_owned()],
         })
         .collect();
-    let alerts = named(ALERTS);
-    assert!(!alerts.is_empty());
-    for name in alerts {
-        assert!(exported.contains(name), "config/alerts.yml names {name}, which is not exported");
+    for (file, names) in [("alerts.yml", named(ALERTS)), ("grafana.json", named(DASHBOARD))] {
+        assert!(!names.is_empty());
+        for name in names {
+            assert!(exported.contains(name), "config/{file} names {name}, which is not exported");
+        }
     }
 }

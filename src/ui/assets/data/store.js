@@ -88,5 +88,15 @@ export function taskIndex() {
   return (/** @type {Named} */ job) => index.get(fullName(job)) ?? [];
 }
 
-/** Nodes with their reservations and warnings, which watches do not update. @returns {Loadable<ClusterNode[]>} */
-export const listedNodes = () => list("NodeService/ListNodes", {}, (page) => page.nodes);
+/** Nodes with their reservations and warnings, which only a listing updates. @returns {Loadable<ClusterNode[]>} */
+export function listedNodes() {
+  const listed = list("NodeService/ListNodes", {}, (page) => page.nodes);
+  const watched = objects("node").data;
+  if (!watched) return listed;
+  const byName = new Map(listed.data?.map((node) => [node.name, node]));
+  const data = watched.map((node) => {
+    const { reserved, tasks, warnings } = byName.get(node.name) ?? node;
+    return { ...node, reserved, tasks, warnings };
+  });
+  return { data };
+}

@@ -67,7 +67,7 @@ function capacityTile(label, resource, format) {
 
 /** @param {ReturnType<typeof jobRows>} jobs */
 function attention(jobs) {
-  const nodes = listedNodes().data ?? objects("node").data;
+  const nodes = listedNodes().data;
   const problems = [
     ...managers()
       .filter((manager) => manager.tone === "bad")

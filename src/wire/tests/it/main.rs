@@ -8,5 +8,6 @@ mod catalogue;
 mod common;
 mod diff;
 mod golden;
+mod network;
 mod options;
 mod store;

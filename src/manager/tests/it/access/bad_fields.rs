@@ -7,11 +7,19 @@ use tonic::Code::{self, InvalidArgument, NotFound};
 use super::harness::{Api, descriptors, fields, name_of, spec};
 use crate::{bad_table::has_rows, ca::cluster::SecureCluster};
 
+/// The digest of `x`.
+const UPLOADED: &str = "2d711642b726b04401627ca9fbac32f5c8530fb1903cc4db02258717921a4881";
+
+fn blob(digest: &str) -> Value {
+    json!({"digest": digest, "sizeBytes": 1})
+}
+
 /// A well-formed value for a required field.
 fn good(method: &str, field: &str) -> Option<Value> {
     Some(match field {
         "name" | "job" => json!("web"),
         "id" => json!("0123456789abcdef"),
+        "spec" if method.ends_with("Stack") => json!({"name": "web"}),
         "value" => json!("eA=="),
         "version" | "from_version" | "to_version" => json!(1),
         "action" if method == "ControlDeployment" => json!("DEPLOYMENT_ACTION_PAUSE"),
@@ -24,6 +32,9 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "verb" => json!("read"),
         "resource" => json!("job"),
         "path" => json!("/config"),
+        "reference" => json!("quorate.internal/default/web:0a"),
+        "blob" => blob("ca978112ca1bbdcafac231b39a23dc4da786eff8147c4e72b9807785afee48bb"),
+        "blobs" => json!([blob(UPLOADED)]),
         "event" => json!({}),
         _ => return None,
     })
@@ -39,12 +50,26 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         // A filter that matches nothing.
         ("ListAuditEvents", "namespace") => Vec::new(),
         ("RevokeToken", "name") | (_, "id") => all(&["0123456789abcdef"], NotFound),
-        ("CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => required,
+        ("CreateNetwork" | "CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => {
+            required
+        }
+        ("UpdateNetworkSettings", "settings") => {
+            vec![(json!({"taskRange": "10.224.0.0/24"}), InvalidArgument)]
+        }
+        ("CreateVolume", "name") | (_, "reference") => required,
+        ("CreateVolume", "size_bytes") => all(&["1", "18446744073709551615"], InvalidArgument),
+        ("CreateVolume", "storage_class") => malformed,
+        ("UploadImageBlob", "blob") => {
+            vec![(json!({"digest": "../header", "sizeBytes": 1}), InvalidArgument)]
+        }
+        ("UploadImageBlob", "data") => all(&["eQ==", "eXk="], InvalidArgument),
         ("ListDeployments", "job") => malformed,
         (_, "name" | "job") => [required, all(&["gone"], NotFound)].concat(),
         (_, "namespace" | "selector" | "page_token" | "etag" | "node" | "manager") => malformed,
         (_, "verb" | "resource" | "path" | "csr") => required,
         (_, "unlock_key") => malformed,
+        // Each write of a stack has an ID of its own, derived from this one.
+        ("ApplyStack", "request_id") => malformed,
         (_, "request_id") => [malformed, all(&["used"], InvalidArgument)].concat(),
         (_, "read") => vec![(json!({"consistency": "CONSISTENCY_BOUNDED"}), InvalidArgument)],
         (_, "ttl" | "deadline" | "grace") => all(&["-1s"], InvalidArgument),
@@ -63,6 +88,8 @@ async fn each_bad_field_is_refused_and_changes_nothing() {
     for method in ["CreateSecret", "CreateConfig"] {
         api.ok(method, json!({"name": "web", "value": "eQ=="})).await;
     }
+    api.ok("CreateVolume", json!({"name": "web"})).await;
+    api.ok("UploadImageBlob", json!({"blob": blob(UPLOADED), "data": "eA=="})).await;
     let changes =
         async || api.ok("ListAuditEvents", json!({"result": "AUDIT_RESULT_OK"})).await["events"].take();
     let (before, mut wrong) = (changes().await, Vec::new());

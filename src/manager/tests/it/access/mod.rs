@@ -5,3 +5,4 @@ mod bad_fields;
 mod harness;
 mod matrix;
 mod scopes;
+mod stacks;

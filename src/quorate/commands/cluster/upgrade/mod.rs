@@ -78,17 +78,19 @@ async fn members(context: &Context) -> Result<Vec<Member>, Failure> {
         name: manager.name,
         version: manager.binary_version,
     });
-    let agents = pages::nodes(context, ListNodesRequest::default()).await?.nodes.into_iter().map(|node| Member {
-        role: Role::Agent,
-        problem: (node.status() != NodeStatus::Ready).then(|| "is down".to_owned()),
-        name: node.name,
-        version: node.agent_version,
-    });
+    let agents =
+        pages::nodes(context, ListNodesRequest::default()).await?.nodes.into_iter().map(|node| Member {
+            role: Role::Agent,
+            problem: (node.status() != NodeStatus::Ready).then(|| "is down".to_owned()),
+            name: node.name,
+            version: node.agent_version,
+        });
     Ok(managers.chain(agents).collect())
 }
 
 fn problem(manager: &Manager, responses: &[ManagerAnswer], revision: u64) -> Option<String> {
-    let own = |status: &&GetClusterStatusResponse| status.meta.iter().any(|meta| meta.manager == manager.name);
+    let own =
+        |status: &&GetClusterStatusResponse| status.meta.iter().any(|meta| meta.manager == manager.name);
     let Some(GetClusterStatusResponse { meta: Some(meta), raft: Some(raft), divergences, .. }) =
         responses.iter().filter_map(|one| one.answer.as_ref().ok()).find(own)
     else {
@@ -116,7 +118,8 @@ fn instructions(plan: &Plan, next: &Member) -> String {
         plan.target
     );
     let later = plan.remaining.iter().filter(|member| (&member.name, member.role) != (name, *role));
-    let mut later: Vec<String> = later.map(|member| format!("{} {}", member.role.as_str(), member.name)).collect();
+    let mut later: Vec<String> =
+        later.map(|member| format!("{} {}", member.role.as_str(), member.name)).collect();
     if later.len() > MAX_LISTED {
         let more = later.split_off(MAX_LISTED).len();
         later.push(format!("and {more} more"));

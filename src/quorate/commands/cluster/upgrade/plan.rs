@@ -53,19 +53,16 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<&'static str>,
 }
 
-const OUTAGE: &str =
-    "the cluster has fewer than three voters, so the API is unavailable during this restart; tasks keep running";
-const LAST_MANAGER: &str =
-    "this is the last manager; afterwards only a backup leads back to the old version (quorate snapshot save)";
+const OUTAGE: &str = "the cluster has fewer than three voters, so the API is unavailable during this restart; tasks keep running";
+const LAST_MANAGER: &str = "this is the last manager; afterwards only a backup leads back to the old version (quorate snapshot save)";
 
 pub(super) fn plan(mut members: Vec<Member>, target: &Version) -> Plan {
     members.sort_by(|a, b| (a.role, &a.name).cmp(&(b.role, &b.name)));
     let outdated = |member: &&Member| !Version::parse(&member.version).is_ok_and(|runs| runs >= *target);
     let remaining: Vec<Member> = members.iter().filter(outdated).cloned().collect();
     // An agent that went down on the new version suggests a bad upgrade. One that was already down does not.
-    let blocks = |member: &&Member| {
-        member.problem.is_some() && (member.role != Role::Agent || !outdated(member))
-    };
+    let blocks =
+        |member: &&Member| member.problem.is_some() && (member.role != Role::Agent || !outdated(member));
     let (action, member) = if let Some(unhealthy) = members.iter().find(blocks) {
         (Action::Wait, Some(unhealthy))
     } else if let Some(next) = remaining.iter().find(|member| member.problem.is_none()) {

@@ -102,6 +102,13 @@ fn log() -> Vec<LogEntry> {
 
 #[tonic::async_trait]
 impl RaftService for Fake {
+    async fn get_replication(
+        &self,
+        _: Request<GetReplicationRequest>,
+    ) -> Result<Response<GetReplicationResponse>, Status> {
+        Err(Status::unimplemented("the command line asks each manager instead"))
+    }
+
     async fn get_raft_status(
         &self,
         _: Request<GetRaftStatusRequest>,

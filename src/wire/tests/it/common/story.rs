@@ -125,6 +125,7 @@ pub(crate) fn seen(state: TaskState, seq: u64) -> TaskStatus {
     TaskStatus {
         health: None,
         unknown: false,
+        containers: Default::default(),
         state,
         seq,
         at: START.saturating_add(Duration::from_secs(seq)),
@@ -307,7 +308,19 @@ fn operations() -> Vec<Command> {
         pb::rollout_operation::Kind::Restart(restart).into(),
         pb::CaOperation { kind: Some(pb::ca_operation::Kind::Import(import)) }.into(),
         pb::SecretOperation { action: Some(pb::secret_operation::Action::Create(config)) }.into(),
+        pb::volume_operation::Action::Create(pb::VolumeCreate {
+            namespace: "shop".into(),
+            name: "uploads".into(),
+            ..Default::default()
+        })
+        .into(),
         pb::AccessOperation { kind: Some(pb::access_operation::Kind::RecordAction(exec)) }.into(),
+        pb::network_operation::Action::Configure(quorate_wire::common::NetworkSettings {
+            mode: "overlay".into(),
+            ..Default::default()
+        })
+        .into(),
+        pb::acme_operation::Action::Renew("shop.example.com".into()).into(),
     ]
 }
 

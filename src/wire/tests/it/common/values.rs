@@ -126,6 +126,7 @@ fn constraint() -> impl Strategy<Value = Constraint> {
         Just(Attribute::Os),
         Just(Attribute::Arch),
         Just(Attribute::Role),
+        Just(Attribute::Hostname),
         "[a-zA-Z0-9./_-]{1,12}".prop_map(Attribute::Label),
     ];
     (attribute, of(&[Operator::Equal, Operator::NotEqual]), "[ -<>-~]{1,12}").prop_map(
@@ -260,6 +261,7 @@ fn task_status(states: &[TaskState]) -> impl Strategy<Value = TaskStatus> + use<
                 events: events.into(),
                 health: checks.0,
                 unknown: checks.1,
+                containers: vec![Default::default(); usize::from(checks.1)].into(),
             }
         },
     )

@@ -1,0 +1,106 @@
+//! `compose up` on one node, compared with `docker compose up --wait` on the same engine.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use quorate_base::Clock;
+use serde_json::{Value, json};
+
+use crate::api::Api;
+use crate::bench::Plan;
+use crate::cli::Cli;
+use crate::cluster::ports;
+use crate::cluster::scratch::Scratch;
+use crate::dev;
+use crate::drills::compose::docker_compose;
+use crate::report::{Spans, columns, millis};
+use crate::term::Term;
+use crate::workload::IMAGE;
+
+/// The times of one tool.
+#[derive(Default)]
+struct Times {
+    first: Spans,
+    unchanged: Spans,
+    /// The log entries that were written during the unchanged runs.
+    entries: u64,
+}
+
+/// Measures and prints.
+///
+/// # Errors
+/// A command fails.
+pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
+    let (scratch, port) = (Scratch::create()?, ports::any()?);
+    let cli = Cli::local(&plan.quorate, scratch.path()).await?;
+    let docker = Cli { path: docker_compose()?, ..cli.clone() };
+    let (mut process, quorate) = Box::pin(dev::start(&cli, scratch.path(), port)).await?;
+    let api = Api::new("dev", &format!("127.0.0.1:{port}"))?;
+    scratch.note_cluster(&api.status().await?.cluster_id)?;
+    let mut rows =
+        vec![["", "Quorate", "Docker Compose", "ratio", "log entries"].map(ToOwned::to_owned).to_vec()];
+    for (what, services, chained) in
+        [("1 service", 1, 0), ("5 services, 3 checked in a chain", 5, 3), ("20 services", 20, 0)]
+    {
+        std::fs::write(scratch.path().join("compose.yaml"), project(services, chained).to_string())?;
+        let (mut ours, mut theirs) = (Times::default(), Times::default());
+        term.step(what, async |_| {
+            for _ in 0..plan.rounds {
+                Box::pin(round(&docker, &[], &api, &mut theirs)).await?;
+                Box::pin(round(&quorate, &["compose"], &api, &mut ours)).await?;
+            }
+            Ok(((), String::new()))
+        })
+        .await?;
+        for (run, ours, theirs, entries) in [
+            ("first up", &ours.first, &theirs.first, String::new()),
+            ("unchanged up", &ours.unchanged, &theirs.unchanged, ours.entries.to_string()),
+        ] {
+            let (ours, theirs) = (ours.percentile(50), theirs.percentile(50));
+            let ratio = format!("{:.2}×", ours.div_duration_f64(theirs));
+            rows.push(vec![format!("{what}: {run}"), millis(ours), millis(theirs), ratio, entries]);
+        }
+    }
+    term.heading(&format!("quorate dev and Docker Compose on one engine, medians of {} rounds", plan.rounds));
+    columns(&rows).iter().for_each(|line| term.quote(line));
+    process.stop(dev::LIMIT).await
+}
+
+/// Web servers with a config. Each of the first `chained` has a health check and waits for the one before.
+fn project(services: usize, chained: usize) -> Value {
+    let service = |number: usize| {
+        let mut service = json!({
+            "image": IMAGE, "command": "httpd -f -p 8080 -h /www", "configs": ["site"],
+            "restart": "always", "stop_signal": "SIGKILL",
+        });
+        if number < chained {
+            service["healthcheck"] = json!({"test": "wget -qO- 127.0.0.1:8080", "interval": "1s"});
+        }
+        if (1..chained).contains(&number) {
+            service["depends_on"][format!("s{}", number - 1)] = json!({"condition": "service_healthy"});
+        }
+        (format!("s{number}"), service)
+    };
+    let (name, services) =
+        (format!("bench{}", std::process::id()), (0..services).map(service).collect::<Value>());
+    json!({"name": name, "services": services, "configs": {"site": {"file": "compose.yaml"}}})
+}
+
+async fn round(cli: &Cli, command: &[&str], api: &Api, times: &mut Times) -> Result<()> {
+    let (up, clock) = ([command, &["up", "--wait"]].concat(), Clock::system());
+    let timed = async || -> Result<Duration> {
+        let start = clock.monotonic();
+        cli.run(&up).await?;
+        Ok(clock.monotonic().since(start))
+    };
+    let measured = async {
+        times.first.push(timed().await?);
+        let before = api.status().await?.last_log;
+        times.unchanged.push(timed().await?);
+        times.entries += api.status().await?.last_log - before;
+        anyhow::Ok(())
+    }
+    .await;
+    let removed = cli.run(&[command, &["down"]].concat()).await;
+    measured.and(removed.map(drop))
+}

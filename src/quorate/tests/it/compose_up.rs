@@ -1,0 +1,85 @@
+//! `compose up` and `down` against a cluster that runs no containers. The `compose` drill covers running ones.
+
+use crate::dev::{DEV, Dev};
+use crate::support::home::Home;
+
+const FILE: &str = "\
+name: shop
+services:
+  Web_1:
+    image: web:1
+    secrets: [key]
+    depends_on: [db]
+  db:
+    image: db:${TAG:-1}
+secrets:
+  key: {file: key.txt}
+";
+
+fn project() -> Home {
+    let home = Home::new();
+    home.write("compose.yaml", FILE);
+    home.write("key.txt", "one");
+    home
+}
+
+#[test]
+fn a_stack_is_created_updated_and_removed_as_one_unit() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let ok = |args: &str| home.ok(&dev.line(args));
+    home.exits(10, &dev.line("plan compose.yaml --exit-code"));
+    assert_eq!(ok("compose ls -q"), "");
+    assert!(ok("run compose.yaml -d").starts_with("stack default/shop: 4 to create"));
+    assert!(ok("compose up -d").contains("no changes"));
+    ok("plan - --exit-code < compose.yaml");
+    assert!(ok("plan . --var TAG=2").contains("\"db:1\" → \"db:2\""));
+
+    home.write("key.txt", "two");
+    ok("compose up -d --scale Web_1=2");
+    assert_eq!(ok("compose ps -o 'template={{service}} {{job.version}}'"), "db 1\nWeb_1 2\n");
+    assert!(ok("compose up -d --remove-orphans db").contains("no changes"));
+
+    home.write("compose.yaml", "name: shop\nservices: {db: {image: 'db:1'}}");
+    assert!(ok("compose up -d").contains("shop-web-1  no longer in the file"));
+    home.fails(6, &dev.line("compose down web"), "has no service \"web\"");
+    std::fs::remove_file(home.path("compose.yaml")).unwrap();
+    ok("compose -p shop down --dry-run");
+    assert_eq!(ok("compose ls -q"), "default/shop\n");
+    ok("compose -p shop down");
+    for kind in ["job", "secret", "network"] {
+        assert!(!ok(&format!("{kind} ls -q")).contains("shop"), "{kind}");
+    }
+}
+
+#[test]
+fn what_the_cluster_refuses_is_shown_at_its_line_and_nothing_is_deployed() {
+    let home = project();
+    let dev = Dev::start(&home, home.command(DEV));
+    let port = quorate_base::test_util::ReservedPort::new().unwrap().leak().port();
+    let ports = format!("ports: ['{port}:80']");
+    home.write("other.yaml", &format!("name: other\nservices: {{a: {{image: a, {ports}}}}}"));
+    home.ok(&dev.line("run other.yaml -d"));
+    home.ok(&dev.line("config create taken key.txt"));
+    for (service, top, code, line, cause) in [
+        (ports.as_str(), "", 5, 3, "other-a"),
+        ("secrets: [gone]", "secrets: {gone: {external: true}}", 5, 4, "no secret default/gone"),
+        ("networks: [gone]", "networks: {gone: {external: true}}", 5, 3, "gone"),
+        ("volumes: ['gone:/data']", "volumes: {gone: {external: true}}", 5, 4, "volume gone does not exist"),
+        ("configs: [c]", "configs: {c: {name: taken, content: x}}", 7, 4, "exists outside the stack"),
+        ("build: {dockerfile_inline: 'FROM scratch'}", "", 1, 3, "cannot build service db"),
+    ] {
+        home.write("bad.yaml", &format!("services:\n  db:\n    {service}\n{top}\n"));
+        let (_, error) = home.exits(code, &dev.line("compose -f compose.yaml -f bad.yaml up"));
+        assert!(error.contains(&format!("bad.yaml:{line}:")) && error.contains(cause), "{error}");
+    }
+    assert!(home.ok(&dev.line("compose down")).contains("nothing to remove"));
+}
+
+#[test]
+fn validate_recognizes_a_compose_file_but_not_among_job_files() {
+    let home = project();
+    assert_eq!(home.ok("quorate job validate compose.yaml -q"), "default/shop-db\ndefault/shop-web-1\n");
+    home.write("job.yaml", "apiVersion: quorate/v1\nname: j\nimage: j");
+    home.fails(5, "quorate job validate .", "cannot be combined");
+}

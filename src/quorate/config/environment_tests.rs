@@ -20,6 +20,8 @@ fn check_every_key(schema: Schema, base: &str, samples: &str, load: Load) {
     let base = file("base.toml", base);
     let defaults = load(vec![base.clone()], Vec::new());
     let mut untested: BTreeSet<&str> = schema.keys.iter().chain(schema.tables).copied().collect();
+    // Nested tables can be set only in a file.
+    untested.remove("storage");
     for key in &untested {
         assert!(
             include_str!("../../../docs/configuration.md").contains(&format!("| `{key}` |")),
@@ -72,8 +74,12 @@ fn every_manager_key_works_from_the_environment() {
         tls.api_names = ["lb.example", "10.0.0.9"]
         tls.api_cert = "api.pem"
         tls.api_key = "api-key.pem"
+        backup.dir = "/other"
+        backup.every = "2h"
+        backup.keep = 3
         tasks.history = 0"#;
-    let base = "node = {name = 'm1', data_dir = 'd'}\ntls = {api_cert = 'c', api_key = 'k'}";
+    let base =
+        "node = {name = 'm1', data_dir = 'd'}\ntls = {api_cert = 'c', api_key = 'k'}\nbackup.dir = '/b'";
     check_every_key(manager::SCHEMA, base, samples, |files, variables| {
         let mut args = manager_run("");
         args.config = files;
@@ -98,6 +104,7 @@ fn every_agent_key_works_from_the_environment() {
         docker.auth_file = "auth.json"
         docker.outage_grace = "9s"
         secrets_dir = "memory"
+        volumes_dir = "/volumes"
         network.enabled = false
         network.interface = "eth1"
         network.address = "10.0.0.1"

@@ -7,6 +7,7 @@ pub mod compose;
 pub mod elections;
 pub mod failover;
 pub mod fleet;
+pub mod https_load;
 pub mod load;
 pub mod machine;
 pub mod pair;
@@ -14,6 +15,7 @@ pub mod placement;
 pub mod reads;
 pub mod restart;
 pub mod rollout;
+pub mod scale;
 pub mod syncs;
 pub mod target;
 pub mod tls;
@@ -64,6 +66,10 @@ pub struct Plan {
     pub fleet: u32,
     /// Tasks that run on it.
     pub tasks: u32,
+    /// An earlier release to compare the fleet's throughput with.
+    pub baseline: Option<PathBuf>,
+    /// The size of the large scale round, as a multiple of `tasks`.
+    pub growth: u32,
     /// How long idle heartbeats are measured.
     pub window: Duration,
     /// Duration of full CPU load in the elections benchmark.
@@ -107,6 +113,8 @@ pub enum Part {
     Restart,
     /// Thousands of agents: heartbeats, listings and reconnection to a new leader.
     Fleet,
+    /// Time, CPU and memory to run tasks on thousands of agents, at two sizes and beside the last release.
+    Scale,
     /// The latency and cost of a rollout step, and the log entries of passing probes.
     Rollout,
     /// Writes and failover with TLS and authorization, compared with plaintext.
@@ -143,6 +151,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Fleet) {
         Box::pin(fleet::print(plan, term)).await?;
+    }
+    if asked(Part::Scale) {
+        Box::pin(scale::print(plan, term)).await?;
     }
     if asked(Part::Rollout) {
         Box::pin(rollout::print(plan, term)).await?;

@@ -1,0 +1,49 @@
+"""The time from the leader's SIGKILL to the next acknowledged write."""
+
+import itertools
+import os
+import signal
+import threading
+import time
+from collections import deque
+from contextlib import closing, suppress
+
+from endpoints import FAILURES, exchange
+from systems import Orchestrator
+from testbed import MANAGERS, TIMEOUT, expect
+
+# Opened to each survivor beforehand, to keep TLS handshakes out of a short failover.
+CONNECTIONS = 24
+
+
+def kill_leader(system: Orchestrator, prefix: str) -> float:
+    """Attempts do not wait for each other, so a request that a manager holds back cannot hide a new leader."""
+    victim = system.leader
+    survivors = {host: system.endpoints[host] for host in MANAGERS if host != victim}
+    idle = {host: deque(api.connect() for _ in range(CONNECTIONS)) for host, api in survivors.items()}
+    acknowledged: list[tuple[float, str]] = []
+
+    def attempt(host: str, name: str) -> None:
+        with suppress(*FAILURES):
+            try:
+                connection = idle[host].pop()
+            except IndexError:
+                connection = survivors[host].connect()
+            with closing(connection):
+                exchange(connection, "POST", system.submit_path, system.job(name, 0), survivors[host].headers)
+                acknowledged.append((time.monotonic(), name))
+
+    numbers, began = itertools.count(), time.monotonic()
+    os.kill(system.pids[victim], signal.SIGKILL)
+    while not acknowledged:
+        elapsed = time.monotonic() - began
+        expect(elapsed < TIMEOUT, "no write succeeded after the leader was killed")
+        for host in survivors:
+            threading.Thread(target=attempt, args=(host, f"{prefix}-{next(numbers)}"), daemon=True).start()
+        time.sleep(max(0.005, elapsed * 0.05))
+    ended, name = min(acknowledged)
+    idle = {host: deque() for host in survivors}
+    system.start(victim)
+    system.ready()
+    expect(name in system.job_names(), f"the acknowledged job {name} is missing")
+    return ended - began

@@ -1,0 +1,166 @@
+"""Measures one system in an empty test bed: measure.py SYSTEM PLAN RESULT_FILE. Started by compare.py."""
+
+import json
+import os
+import random
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from endpoints import engine
+from leader_loss import kill_leader
+from results import Plan
+from serving import Observer, fetch
+from system_engine import Engine
+from system_nomad import Nomad
+from system_quorate import Quorate
+from system_swarm import Swarm
+from systems import WORKERS, Orchestrator, System, eventually
+from testbed import MANAGERS, address, expect, run
+
+SYSTEMS: dict[str, Callable[[], System]] = {
+    "quorate": lambda: Quorate("overlay"),
+    "quorate-no-overlay": lambda: Quorate("off"),
+    "nomad": Nomad,
+    "swarm": Swarm,
+    "engine": Engine,
+}
+Samples = Iterator[tuple[str, float]]
+
+
+def settle(system: System) -> None:
+    """Lets the background work of the last round end: waits up to 10 s until less than half a core is busy."""
+
+    def idle() -> float:
+        return float(Path("/proc/uptime").read_text().split()[1])
+
+    for _ in range(40):
+        before = idle()
+        time.sleep(0.25)
+        if (idle() - before) / 0.25 > (os.cpu_count() or 1) - 0.5:
+            break
+    system.ready()
+
+
+def verify(system: System, name: str, replicas: int) -> set[tuple[str, int]]:
+    """Fetches the page through each replica's published port."""
+    ports: set[tuple[str, int]] = eventually(
+        f"{replicas} running replicas", lambda: found if len(found := system.published(name)) == replicas else None
+    )
+    for host, port in ports:
+        fetch(host, port)
+    return ports
+
+
+def remove(system: System, name: str) -> None:
+    system.remove(name)
+    eventually(f"{name} to stop", lambda: not any(engine(host, "GET", "/containers/json") for host in WORKERS))
+
+
+def start(system: System, observer: Observer, name: str, replicas: int) -> float:
+    began = observer.begin()
+    system.submit(name, replicas)
+    elapsed: float = observer.wait(replicas) - began
+    verify(system, name, replicas)
+    return elapsed
+
+
+def starts(system: System, observer: Observer, plan: Plan) -> Samples:
+    start(system, observer, "warm-up", len(WORKERS))
+    remove(system, "warm-up")
+    for number in range(plan.rounds):
+        for replicas in plan.containers:
+            name = f"start-{replicas}-{number}"
+            settle(system)
+            yield f"start/{replicas}", start(system, observer, name, replicas)
+            remove(system, name)
+
+
+def node_deaths(system: Orchestrator, observer: Observer, plan: Plan) -> Samples:
+    start(system, observer, "survivor", 1)
+    # Until the first deployment has succeeded, a replacement would follow other rules.
+    time.sleep(11)
+    for _ in range(plan.rounds):
+        yield "node-death", unplug(system, observer, "survivor")
+    remove(system, "survivor")
+
+
+def unplug(system: Orchestrator, observer: Observer, name: str) -> float:
+    """Disconnects the host of a job's only replica until its replacement serves."""
+    [(old, _)] = verify(system, name, 1)
+    victim = next(host for host in WORKERS if address(host) == old)
+    # The failure should not be in step with the heartbeats.
+    time.sleep(random.uniform(0, 5))
+    run("ip", "link", "set", f"to-{victim}", "down")
+    began = observer.begin()
+    elapsed: float = observer.wait(1) - began
+    verify(system, name, 1)
+    run("ip", "link", "set", f"to-{victim}", "up")
+    system.ready()
+    return elapsed
+
+
+def failovers(system: Orchestrator, plan: Plan) -> Samples:
+    for number in range(plan.rounds):
+        for host in MANAGERS:
+            system.endpoints[host].call("POST", system.submit_path, system.job(f"before-{number}-{host}", 0))
+        time.sleep(random.uniform(1, 2))
+        settle(system)
+        yield "failover", kill_leader(system, f"failover-{number}")
+
+
+def submissions(system: Orchestrator, plan: Plan) -> Samples:
+    def send(prefix: str, requests: int) -> float:
+        settle(system)
+        api = system.api
+        load = {
+            "address": f"{api.address}:{api.port}",
+            "ca": api.ca,
+            "identity": api.identity,
+            "path": system.submit_path,
+            "headers": api.headers | {"Content-Type": "application/json"},
+            "body": json.dumps(system.job(prefix + "-{n}", 0)),
+            "clients": plan.clients,
+            "requests": requests,
+        }
+        report = json.loads(run(os.environ["CHAOS"], "https-load", stdin=json.dumps(load, default=str)))
+        return requests / float(report["elapsed"])
+
+    send("warm-up", plan.clients)
+    for number in range(plan.rounds):
+        yield f"submissions/{plan.clients}", send(f"load-{number}", plan.jobs)
+    stored = sum(name.startswith("load-") for name in system.job_names())
+    expect(stored == plan.rounds * plan.jobs, f"{stored} of {plan.rounds * plan.jobs} acknowledged jobs are stored")
+
+
+def measure(system: System, plan: Plan) -> Samples:
+    """The order matters: a new leader extends the nodes' deadlines, and the submissions leave a large state."""
+    observer = Observer()
+    if "start" in plan.rows:
+        yield from starts(system, observer, plan)
+    if isinstance(system, Orchestrator):
+        if "node-death" in plan.rows:
+            yield from node_deaths(system, observer, plan)
+        if "failover" in plan.rows:
+            yield from failovers(system, plan)
+        if "submissions" in plan.rows:
+            yield from submissions(system, plan)
+
+
+def main(name: str, plan: str, output: str) -> None:
+    expect(not run("ip", "route", "show", "default"), "the test bed must have no route out")
+    system = SYSTEMS[name]()
+    version = system.form()
+    system.ready()
+    samples: dict[str, list[float]] = {}
+    for row, value in measure(system, Plan(**json.loads(plan))):
+        print(f"  {name} {row}: {value:.3f}", flush=True)
+        samples.setdefault(row, []).append(round(value, 4))
+    info = engine(WORKERS[0], "GET", "/info")
+    result = {"version": version, "engine": f"{info['ServerVersion']}, {info['Driver']}", "samples": samples}
+    Path(output).write_text(json.dumps(result))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,94 @@
+"""What the measurements need from a system, and the job that all of them run."""
+
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+from endpoints import FAILURES, Endpoint
+from testbed import HOSTS, MANAGERS, TIMEOUT, spawn
+
+WORKERS = [host for host in HOSTS if host not in MANAGERS]
+IMAGE = "quorate-test/busybox:1"
+PORT = 8080
+MEMORY = 64 << 20
+HARNESS = ("10.0.0.254", 9000)
+# httpd detaches once it listens. The container then reports its address, so that nothing has to be polled.
+COMMAND = ["sh", "-c", f"httpd -p {PORT} -h /www && hostname -i | nc {HARNESS[0]} {HARNESS[1]} && exec sleep 3600"]
+
+T = TypeVar("T")
+
+
+def eventually(what: str, attempt: Callable[[], T | None]) -> T:
+    """Returns the first result that is true, ignoring failed requests."""
+    deadline, cause = time.monotonic() + TIMEOUT / 2, ""
+    while time.monotonic() < deadline:
+        try:
+            if result := attempt():
+                return result
+        except FAILURES as error:
+            cause = f"; last error: {error}"
+        time.sleep(0.25)
+    raise SystemExit(f"✗ timed out waiting for {what}{cause}")
+
+
+class System(ABC):
+    """Runs containers on the workers."""
+
+    @abstractmethod
+    def form(self) -> str:
+        """Starts the system and returns its version."""
+
+    @abstractmethod
+    def ready(self) -> None:
+        """Waits until every member is healthy."""
+
+    @abstractmethod
+    def submit(self, name: str, replicas: int) -> None: ...
+
+    @abstractmethod
+    def remove(self, name: str) -> None: ...
+
+    @abstractmethod
+    def published(self, name: str) -> set[tuple[str, int]]:
+        """The host addresses and ports of the replicas that the system reports as running."""
+
+
+class Orchestrator(System):
+    """A system with three managers."""
+
+    submit_path: str
+
+    def __init__(self) -> None:
+        self.leader = MANAGERS[0]
+        self.endpoints: dict[str, Endpoint] = {}
+        self.pids: dict[str, int] = {}
+
+    @abstractmethod
+    def start(self, host: str) -> None:
+        """Starts the daemon of a host that has been configured."""
+
+    @abstractmethod
+    def healthy_leader(self) -> str | None:
+        """The leader, if all managers vote and all workers take tasks."""
+
+    @abstractmethod
+    def job(self, name: str, replicas: int) -> object:
+        """The body of a request to `submit_path`."""
+
+    @abstractmethod
+    def job_names(self) -> list[str]: ...
+
+    @property
+    def api(self) -> Endpoint:
+        return self.endpoints[self.leader]
+
+    def launch(self, host: str, *words: str | Path) -> None:
+        self.pids[host] = spawn(host, host, *words)
+
+    def ready(self) -> None:
+        self.leader = eventually("a healthy cluster", self.healthy_leader)
+
+    def submit(self, name: str, replicas: int) -> None:
+        self.api.call("POST", self.submit_path, self.job(name, replicas))

@@ -1,0 +1,61 @@
+//! `PreemptionService`.
+
+use quorate_model::Invalid;
+use quorate_wire::{
+    api::{
+        self as pb,
+        preemption_service_client::PreemptionServiceClient,
+        preemption_service_server::{PreemptionService, PreemptionServiceServer},
+    },
+    status::ApiError,
+};
+use tonic::{Request, Response, Status, codec::CompressionEncoding::Gzip};
+
+use crate::{
+    api::{
+        idempotency_key, invalid,
+        written::{self, on_leader},
+    },
+    core::Core,
+    routing::Router,
+};
+
+/// Implements `PreemptionService`.
+pub(crate) struct PreemptionApi {
+    core: Core,
+    router: Router,
+}
+
+impl PreemptionApi {
+    pub(crate) fn server(core: &Core, router: &Router) -> PreemptionServiceServer<Self> {
+        PreemptionServiceServer::new(Self { core: core.clone(), router: router.clone() }).accept_compressed(Gzip)
+    }
+
+    async fn update(&self, request: pb::UpdatePreemptionRequest) -> Result<pb::UpdatePreemptionResponse, ApiError> {
+        let enabled = request.enabled.ok_or_else(|| invalid(Invalid::new("enabled", "is required: set it to true or false")))?;
+        let command = quorate_state::preemption::configure(enabled);
+        let idempotency = idempotency_key(&request.request_id, &command)?;
+        let done = written::operation(&self.core, command, idempotency, request.validate_only).await?;
+        let meta = Some(self.core.meta(&done.view));
+        Ok(pb::UpdatePreemptionResponse { meta, enabled: Some(enabled), revision: done.revision })
+    }
+}
+
+#[tonic::async_trait]
+impl PreemptionService for PreemptionApi {
+    async fn get_preemption(
+        &self,
+        request: Request<pb::GetPreemptionRequest>,
+    ) -> Result<Response<pb::GetPreemptionResponse>, Status> {
+        let view = self.core.view(request.get_ref().read.as_ref()).await?;
+        let (meta, enabled) = (Some(self.core.meta(&view)), Some(view.preemption_enabled()));
+        Ok(Response::new(pb::GetPreemptionResponse { meta, enabled }))
+    }
+
+    async fn update_preemption(
+        &self,
+        request: Request<pb::UpdatePreemptionRequest>,
+    ) -> Result<Response<pb::UpdatePreemptionResponse>, Status> {
+        on_leader!(self.update(request), PreemptionServiceClient::update_preemption)
+    }
+}

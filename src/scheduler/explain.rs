@@ -1,14 +1,18 @@
 //! Explains why a task cannot be placed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use quorate_model::{
-    Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate, quantity,
+    Attribute, Explanation, Filter, Node, NodeCondition, NodeStatus, Reason, explain::abbreviate, quantity,
 };
 
 use crate::{
     group::{Need, Scope},
     ledger::Ledger,
+    rules::Rules,
 };
 
 /// Details of the excluded nodes, per filter.
@@ -27,6 +31,7 @@ struct Tally {
     broken: BTreeSet<usize>,
     /// The nodes whose agent is too old.
     outdated: Vec<String>,
+    devices: crate::devices::Shortages,
     cpu: u32,
     best_cpu: u64,
     memory: u32,
@@ -35,6 +40,8 @@ struct Tally {
     port: u32,
     taken: BTreeSet<(u16, bool)>,
     limit: u32,
+    /// The number of nodes that break each of `Need::rules`.
+    rules: BTreeMap<usize, u32>,
     /// The number of nodes for each reason that they cannot connect the task.
     network: BTreeMap<String, u32>,
     /// The number of nodes for each obstacle to a cluster volume.
@@ -44,13 +51,19 @@ struct Tally {
 /// Counts each node for the first filter that it fails.
 pub(crate) fn explain(ledger: &mut Ledger<'_>, need: &Need) -> Explanation {
     let total = u32::try_from(ledger.nodes.len()).unwrap_or(u32::MAX);
+    let rules = Rules::new(ledger, &need.rules);
+    Explanation { total, reasons: reasons(ledger, need, &rules, 0..total) }
+}
+
+/// Why the nodes at `positions` do not fit.
+pub(crate) fn reasons(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, positions: Range<u32>) -> Vec<Reason> {
     let mut tally = Tally::default();
-    for at in 0..total {
-        judge(ledger, need, at, &mut tally);
+    for at in positions {
+        judge(ledger, need, rules, at, &mut tally);
     }
     let mut reasons = tally.reasons(need);
     if let (Scope::Only { node, global }, 1..) = (need.class.scope, tally.elsewhere) {
-        let name = ledger.nodes.iter().find(|n| n.id == node).map_or("a removed node", |n| n.name.as_str());
+        let name = ledger.view.node(node).map_or("a removed node", |n| n.name.as_str());
         let detail = if global {
             format!("the task belongs on {name}")
         } else if !need.volume_obstacles.is_empty() {
@@ -60,10 +73,10 @@ pub(crate) fn explain(ledger: &mut Ledger<'_>, need: &Need) -> Explanation {
         };
         reasons.push(Reason { filter: Filter::Constraint, nodes: tally.elsewhere, detail });
     }
-    Explanation { total, reasons }
+    reasons
 }
 
-fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
+fn judge(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, at: u32, tally: &mut Tally) {
     let index = at as usize;
     let node: &Node = ledger.nodes[index];
     let lacks = |kind: &&quorate_model::RuntimeKind| !node.facts.runtimes.contains_key(*kind);
@@ -85,6 +98,8 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
     } else if let Some(first) = need.class.constraints.iter().position(|c| !c.holds(node)) {
         tally.constraint += 1;
         tally.broken.insert(first);
+    } else if let Some(rule) = rules.broken(at) {
+        *tally.rules.entry(rule).or_default() += 1;
     } else if !node.facts.supports(need.class.version) {
         tally.outdated.push(node.name.to_string());
     } else if let Some(why) = ledger.network_obstacle(&need.class, node) {
@@ -98,7 +113,10 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
 
 fn judge_room(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
     let (free, reserve) = (ledger.free[at as usize], need.reserve());
-    if reserve.cpu_millis > free.cpu_millis {
+    let node = ledger.nodes[at as usize];
+    if let Some(shortage) = ledger.devices.shortage(at, node, &need.devices) {
+        tally.devices.add(node, shortage);
+    } else if reserve.cpu_millis > free.cpu_millis {
         tally.cpu += 1;
         tally.best_cpu = tally.best_cpu.max(free.cpu_millis);
     } else if reserve.memory_bytes > free.memory_bytes {
@@ -129,6 +147,7 @@ impl Tally {
                 ),
             ),
             (Filter::Constraint, self.constraint, self.constraints(need)),
+            (Filter::Constraint, self.rules.values().sum(), self.rules(need)),
             (
                 Filter::Capability,
                 u32::try_from(self.outdated.len()).unwrap_or(u32::MAX),
@@ -138,6 +157,7 @@ impl Tally {
                     abbreviate(&self.outdated)
                 ),
             ),
+            (Filter::Device, self.devices.nodes, self.devices.describe(&need.devices)),
             (
                 Filter::Cpu,
                 self.cpu,
@@ -190,13 +210,15 @@ impl Tally {
     }
 
     fn constraints(&self, need: &Need) -> String {
-        let texts: Vec<String> = self
-            .broken
-            .iter()
-            .filter_map(|at| need.class.constraints.get(*at))
-            .map(ToString::to_string)
-            .collect();
-        format!("{} is not satisfied", texts.join(" or "))
+        let broken = || self.broken.iter().filter_map(|at| need.class.constraints.get(*at));
+        let texts: Vec<String> = broken().map(ToString::to_string).collect();
+        let hint = if broken().any(|one| one.attribute == Attribute::Pool) { " (see placement.pool)" } else { "" };
+        format!("{} is not satisfied{hint}", texts.join(" or "))
+    }
+
+    fn rules(&self, need: &Need) -> String {
+        let texts: Vec<String> = self.rules.keys().take(3).map(|at| need.rules[*at].violation()).collect();
+        texts.join(", or ")
     }
 
     fn ports(&self) -> String {

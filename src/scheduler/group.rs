@@ -12,7 +12,7 @@ use quorate_model::{
 };
 use quorate_state::State;
 
-use crate::{ledger::Ledger, volumes};
+use crate::{ledger::Ledger, rules, volumes};
 
 /// Tasks of one job and version with equal affinity, which have identical requirements.
 pub(crate) struct Group<'a> {
@@ -30,10 +30,14 @@ pub(crate) struct Affinity<'a> {
     pub(crate) scope: Scope,
     pub(crate) volume_node: Option<NodeId>,
     pub(crate) failed_on: &'a [NodeId],
-    /// Whether a deployment freed capacity for the task.
+    /// Whether a deployment or preemption freed capacity for the task.
     pub(crate) claims: bool,
+    /// The node on which preemption makes room.
+    pub(crate) nominated: Option<NodeId>,
     /// The slot, if the task has cluster volumes.
     pub(crate) volume_slot: Option<quorate_model::Slot>,
+    /// The slot, if it has a placed task that `distinct` must not count.
+    pub(crate) replacing: Option<quorate_model::Slot>,
 }
 
 /// The nodes that a task may use.
@@ -61,21 +65,25 @@ impl Scope {
 }
 
 impl<'a> Affinity<'a> {
-    fn of(view: &State, task: &'a Task) -> Self {
-        let global = || view.spec_of(task).is_some_and(|spec| spec.kind.is_global());
+    pub(crate) fn of(view: &State, task: &'a Task) -> Self {
+        let spec = view.placement_spec(task);
+        let global = || spec.is_some_and(|spec| spec.kind.is_global());
         Self {
             scope: view.pinned_node(task).map_or(Scope::Any, |node| Scope::Only { node, global: global() }),
             volume_node: view.volume_node(task),
             failed_on: task.tracking.failed_on(),
-            claims: task.tracking.claim().is_some(),
-            volume_slot: view.spec_of(task).and_then(|spec| volumes::slot(spec, task.slot)),
+            claims: task.tracking.claim().or(task.tracking.nominated()).is_some(),
+            nominated: task.tracking.nominated(),
+            replacing: spec.and_then(|spec| rules::replacing(view, spec, task)),
+            volume_slot: spec.and_then(|spec| volumes::slot(spec, task.slot)),
         }
     }
 
-    /// Outranks the strategy; lower is better. First the node with the data, last the node of the latest failure.
+    /// Outranks the strategy; lower is better. First the nominated node or the one with the data, last the node of the
+    /// latest failure.
     pub(crate) fn rank(&self, node: NodeId) -> u32 {
         let failure = (2..16).zip(self.failed_on).find(|(_, failed)| **failed == node);
-        if self.volume_node == Some(node) { 0 } else { failure.map_or(1, |(rank, _)| rank) }
+        if self.nominated.or(self.volume_node) == Some(node) { 0 } else { failure.map_or(1, |(rank, _)| rank) }
     }
 }
 
@@ -127,8 +135,10 @@ pub(crate) struct Need {
     pub(crate) newest_fields: String,
     cpu_millis: u64,
     memory_bytes: u64,
+    pub(crate) devices: quorate_model::device::DeviceCounts,
     pub(crate) ports: BTreeSet<(u16, bool)>,
     pub(crate) limit: Option<PerNodeLimit>,
+    pub(crate) rules: Vec<rules::BoundRule>,
     pub(crate) strategy: Strategy,
     /// The positions that cluster volumes rule out, each with the reason.
     pub(crate) volume_obstacles: BTreeMap<u32, String>,
@@ -143,18 +153,25 @@ impl Need {
             class: Class {
                 scope: group.affinity.scope,
                 runtimes: spec.containers.values().map(|c| c.runtime).collect(),
-                constraints: spec.placement.constraints.clone(),
+                constraints: spec.placement.effective_constraints().cloned().collect(),
                 version: spec.agent_version(),
                 network: view.network_need(group.job, spec),
             },
             newest_fields: spec.newest_agent_fields(),
             cpu_millis: reserve.cpu_millis,
             memory_bytes: reserve.memory_bytes,
+            devices: spec.devices(),
             ports: spec.host_ports().collect(),
             limit: (per_node > 0).then_some(PerNodeLimit { job: group.job, per_node }),
+            rules: rules::required(view, group),
             strategy: spec.placement.strategy.unwrap_or(view.settings().strategy),
             volume_obstacles: volumes::obstacles(ledger, group),
         }
+    }
+
+    /// Whether placing another job's task can make a node fit.
+    pub(crate) fn follows_a_job(&self) -> bool {
+        self.rules.iter().any(|one| one.rule.relation == quorate_model::affinity::Relation::With)
     }
 
     pub(crate) fn reserve(&self) -> Resources {

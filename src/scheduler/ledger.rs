@@ -8,7 +8,12 @@ use std::{
 use quorate_model::{JobId, JobSpec, Node, NodeId, Resources, SlotRole};
 use quorate_state::State;
 
-use crate::group::{Class, Need};
+use crate::{
+    devices::Devices,
+    group::{Class, Need},
+    rules::Occupants,
+    topology::Topology,
+};
 
 /// Tasks of one job on one node.
 #[derive(Debug, Clone, Copy, Default)]
@@ -17,11 +22,17 @@ pub(crate) struct Copies {
     pub(crate) wanted: u32,
     /// Tasks that hold resources, including stopping ones; used for `maxPerNode`.
     pub(crate) holding: u32,
+    /// Tasks placed in this pass.
+    placed: usize,
 }
 
 /// Each node's remaining capacity. All arrays are indexed like `nodes`, which is sorted by id.
 pub(crate) struct Ledger<'a> {
-    view: &'a State,
+    pub(crate) view: &'a State,
+    /// The ids of `nodes`, which are faster to search.
+    ids: Vec<NodeId>,
+    pub(crate) topology: Topology,
+    pub(crate) occupants: Occupants,
     pub(crate) nodes: Vec<&'a Node>,
     pub(crate) free: Vec<Resources>,
     capacity: Vec<Resources>,
@@ -31,6 +42,7 @@ pub(crate) struct Ledger<'a> {
     pub(crate) tasks: Vec<u32>,
     /// How many more tasks the agent accepts.
     pub(crate) free_slots: Vec<u32>,
+    pub(crate) devices: Devices<'a>,
     classes: BTreeMap<Class, Rc<[u32]>>,
     /// Where a host port is taken; filled when the first group asks for one.
     ports: Option<BTreeMap<(u16, bool), BTreeSet<u32>>>,
@@ -43,11 +55,12 @@ pub(crate) struct Hold {
     at: u32,
     resources: Resources,
     slot: u32,
+    devices: quorate_model::device::DeviceCounts,
     ports: Vec<(u16, bool)>,
 }
 
 /// The load of a fully reserved node.
-const FULL: u64 = 1 << 20;
+pub(crate) const FULL: u64 = 1 << 20;
 
 impl<'a> Ledger<'a> {
     pub(crate) fn new(view: &'a State) -> Self {
@@ -63,11 +76,13 @@ impl<'a> Ledger<'a> {
         let free_slots = free_slots.collect();
         let (classes, copies) = (BTreeMap::new(), BTreeMap::new());
         let volumes = quorate_state::volume::Trial(view.clone());
-        Self { view, volumes, nodes, free, capacity, load, tasks, free_slots, classes, ports: None, copies }
+        let ids = nodes.iter().map(|node| node.id).collect();
+        let (topology, occupants) = (Topology::default(), Occupants::default());
+        Self { view, ids, topology, occupants, volumes, nodes, free, capacity, load, tasks, free_slots, classes, devices: Devices::new(view), ports: None, copies }
     }
 
-    fn position(&self, node: NodeId) -> Option<u32> {
-        let at = self.nodes.binary_search_by_key(&node, |n| n.id).ok()?;
+    pub(crate) fn position(&self, node: NodeId) -> Option<u32> {
+        let at = self.ids.binary_search(&node).ok()?;
         u32::try_from(at).ok()
     }
 
@@ -114,6 +129,12 @@ impl<'a> Ledger<'a> {
         self.copies.entry(job).or_default()
     }
 
+    /// The position of each task of a job that this pass has placed.
+    pub(crate) fn placements_of(&self, job: JobId) -> impl Iterator<Item = u32> {
+        let nodes = self.copies.get(&job).into_iter().flatten();
+        nodes.flat_map(|(at, copies)| std::iter::repeat_n(*at, copies.placed))
+    }
+
     /// The first of `wanted` that is taken at a position.
     pub(crate) fn taken_port(&mut self, at: u32, wanted: &BTreeSet<(u16, bool)>) -> Option<(u16, bool)> {
         if wanted.is_empty() {
@@ -158,7 +179,8 @@ impl<'a> Ledger<'a> {
         *slots -= slot;
         let ports =
             spec.host_ports().filter(|port| self.ports().entry(*port).or_default().insert(at)).collect();
-        Some(Hold { at, resources, slot, ports })
+        let devices = self.devices.take(at, self.nodes[at as usize], &spec.devices());
+        Some(Hold { at, resources, slot, devices, ports })
     }
 
     /// Undoes [`Self::hold`].
@@ -166,6 +188,7 @@ impl<'a> Ledger<'a> {
         let index = hold.at as usize;
         self.free[index] = self.free[index].plus(hold.resources);
         self.free_slots[index] += hold.slot;
+        self.devices.release(hold.at, hold.devices);
         for port in hold.ports {
             self.ports().entry(port).or_default().remove(&hold.at);
         }
@@ -178,16 +201,18 @@ impl<'a> Ledger<'a> {
         self.load[index] = load(self.capacity[index], self.free[index]);
         self.tasks[index] += 1;
         self.free_slots[index] = self.free_slots[index].saturating_sub(1);
+        self.devices.take(at, self.nodes[index], &need.devices);
         for port in &need.ports {
             self.ports().entry(*port).or_default().insert(at);
         }
         let copies = self.copies.entry(job).or_default().entry(at).or_default();
         copies.wanted += 1;
+        copies.placed += 1;
         copies.holding += 1;
     }
 }
 
-fn load(capacity: Resources, free: Resources) -> u32 {
+pub(crate) fn load(capacity: Resources, free: Resources) -> u32 {
     let part = |capacity: u64, free: u64| {
         ((capacity - free.min(capacity)) * FULL).checked_div(capacity).unwrap_or(FULL)
     };

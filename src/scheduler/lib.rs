@@ -10,13 +10,21 @@
 //! costs a logarithm and not another scan. Filters that depend on the node
 //! alone (ready, runtime, constraints) are evaluated once per class of groups.
 
+mod assess;
 mod claims;
+mod devices;
 mod explain;
 mod group;
 mod ledger;
 mod place;
+mod preempt;
+mod queue;
+mod rebalance;
 mod relocation;
+mod rules;
+mod score;
 mod spread;
+mod topology;
 mod volumes;
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -25,9 +33,12 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Explanation, NodeId, TaskId};
 use quorate_state::State;
 
+pub use assess::{Score, Term, Verdict, assess};
 use claims::Claims;
 use group::Need;
 use ledger::Ledger;
+pub use preempt::{Preemptions, preempt};
+pub use rebalance::{Move, next_move};
 pub use relocation::Relocation;
 
 /// What one pass decided.
@@ -59,6 +70,7 @@ pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated
     let mut ledger = Ledger::new(view);
     let (mut placed, mut unplaced) = (Vec::new(), Vec::new());
     let mut claims = Claims::new(view);
+    claims.hold_nominated(&mut ledger, view.nominees().map(|task| task.id));
     claims.hold(&mut ledger, &view.claimants().map(|task| task.id).collect::<Vec<_>>());
     claims.hold(&mut ledger, vacated);
     let (successors, others) = groups.split_at(groups.partition_point(|group| group.affinity.claims));
@@ -68,6 +80,7 @@ pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated
         let left = &group.tasks[place::place(&mut ledger, group, &need, &mut placed)..];
         if !left.is_empty() {
             unplaced.push((Arc::new(explain::explain(&mut ledger, &need)), left.to_vec()));
+            claims.hold_nominated(&mut ledger, left.iter().copied());
             claims.hold(&mut ledger, left);
         }
     }
@@ -80,7 +93,10 @@ pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated
             continue;
         }
         let done = place::place(&mut ledger, group, &need, &mut placed);
-        if done < group.tasks.len() {
+        if done < group.tasks.len() && need.follows_a_job() {
+            // That job may be placed later in this pass, which causes another one.
+            unplaced.push((Arc::new(explain::explain(&mut ledger, &need)), group.tasks[done..].to_vec()));
+        } else if done < group.tasks.len() {
             hopeless.entry(need).or_default().extend(&group.tasks[done..]);
         }
     }

@@ -1,13 +1,16 @@
 //! Placing one group.
 
-use std::cmp::Reverse;
+use std::{collections::BTreeSet, rc::Rc};
 
-use quorate_model::{NodeId, Strategy, TaskId};
+use quorate_model::{NodeId, TaskId};
 
 use crate::{
-    group::{Affinity, Group, Need},
+    group::{Group, Need},
     ledger::Ledger,
-    spread::{Member, Queue},
+    queue::Queue,
+    rules::Rules,
+    score::{Key, Rank, Scores},
+    spread::{self, Level},
 };
 
 /// Places tasks of the group, oldest first, until no node fits; returns how many.
@@ -17,106 +20,107 @@ pub(crate) fn place(
     need: &Need,
     placed: &mut Vec<(TaskId, NodeId)>,
 ) -> usize {
-    let mut scores = Scores::new(ledger, group, need);
-    let candidates = ledger.candidates(&need.class);
-    let taken = ledger.taken_ports(&need.ports);
-    let open = |ledger: &Ledger<'_>, at: u32| {
-        (fits(ledger, need, &scores, at) && !taken.contains(&at))
-            .then(|| scores.key(ledger, &group.affinity, at))
-    };
-    let spread = group.spec.spread();
-    if let ([task], []) = (&group.tasks[..], &spread[..]) {
-        let best = candidates.iter().filter_map(|at| open(ledger, *at)).min();
-        let Some(best) = best else { return 0 };
-        take(ledger, group, need, &mut scores, position(best), *task, placed);
+    let mut placer = Placer::new(ledger, group, need);
+    if let [task] = group.tasks[..] {
+        let Some(best) = placer.best(ledger) else { return 0 };
+        placed.push((task, placer.take(ledger, best.rest.position())));
         return 1;
     }
-    let keys = candidates.iter().filter_map(|at| open(ledger, *at));
-    let mut queue = if spread.is_empty() {
-        Queue::Nodes(keys.map(Reverse).collect())
-    } else {
-        // Tasks on full nodes count too.
-        let mut members: Vec<Member> =
-            scores.wanted.iter().enumerate().map(|(at, tasks)| (at, *tasks, None)).collect();
-        keys.for_each(|key| members[position(key) as usize].2 = Some(key));
-        Queue::new(ledger, &spread, &members)
-    };
-    for (done, task) in group.tasks.iter().enumerate() {
-        let Some(best) = queue.best() else { return done };
-        let at = position(best);
-        take(ledger, group, need, &mut scores, at, *task, placed);
+    let mut queue = Queue::new(&placer.levels, placer.fitting(ledger));
+    let mut done = 0;
+    while let Some((task, best)) = group.tasks.get(done).zip(queue.best(&placer.levels)) {
+        let at = best.rest.position();
+        // A placement on another node may have used up this one's `distinct` domain.
+        if placer.rules.broken(at).is_some() {
+            queue.advance(None);
+            continue;
+        }
+        placed.push((*task, placer.take(ledger, at)));
+        done += 1;
         // The node's host port is now taken, so it cannot run another of these tasks.
-        let has_room = need.ports.is_empty() && fits(ledger, need, &scores, at);
-        queue.advance(has_room.then(|| scores.key(ledger, &group.affinity, at)));
+        let has_room = need.ports.is_empty() && fits(ledger, need, &placer.scores, at);
+        queue.advance(has_room.then(|| placer.key(ledger, at)));
     }
-    group.tasks.len()
+    done
 }
 
-fn take(
-    ledger: &mut Ledger<'_>,
-    group: &Group<'_>,
-    need: &Need,
-    scores: &mut Scores,
-    at: u32,
-    task: TaskId,
-    placed: &mut Vec<(TaskId, NodeId)>,
-) {
-    ledger.take(group.job, need, at);
-    crate::volumes::take(ledger, group, at);
-    let index = at as usize;
-    scores.wanted[index] += 1;
-    if let Some(holding) = scores.holding.get_mut(index) {
-        *holding += 1;
-    }
-    placed.push((task, ledger.nodes[index].id));
+/// The filters and scores of one group.
+pub(crate) struct Placer<'a> {
+    group: &'a Group<'a>,
+    need: &'a Need,
+    candidates: Rc<[u32]>,
+    /// The positions at which a host port was taken to begin with.
+    taken: BTreeSet<u32>,
+    pub(crate) rules: Rules,
+    pub(crate) scores: Scores,
+    pub(crate) levels: Vec<Level>,
 }
 
-/// Checks capacity and task limits: besides host ports, the only filters that a placement affects.
+impl<'a> Placer<'a> {
+    pub(crate) fn new(ledger: &mut Ledger<'_>, group: &'a Group<'a>, need: &'a Need) -> Self {
+        let candidates = ledger.candidates(&need.class);
+        Self {
+            group,
+            need,
+            taken: ledger.taken_ports(&need.ports),
+            rules: Rules::new(ledger, &need.rules),
+            scores: Scores::new(ledger, group, need),
+            levels: spread::levels(ledger, group, &candidates),
+            candidates,
+        }
+    }
+
+    /// Whether a candidate passes the filters that depend on other tasks.
+    fn is_open(&self, ledger: &Ledger<'_>, at: u32) -> bool {
+        fits(ledger, self.need, &self.scores, at) && !self.taken.contains(&at) && self.rules.broken(at).is_none()
+    }
+
+    #[inline]
+    pub(crate) fn key(&self, ledger: &Ledger<'_>, at: u32) -> Key {
+        self.scores.key(ledger, &self.group.affinity, at)
+    }
+
+    /// The keys of all nodes that fit.
+    pub(crate) fn fitting(&self, ledger: &Ledger<'_>) -> Vec<Key> {
+        self.candidates.iter().filter(|at| self.is_open(ledger, **at)).map(|at| self.key(ledger, *at)).collect()
+    }
+
+    /// The best node for a single task, without building a queue.
+    pub(crate) fn best(&self, ledger: &mut Ledger<'_>) -> Option<Rank> {
+        // Among nodes that agree in every spread attribute, the key decides.
+        let attributes: Vec<_> = self.levels.iter().map(|level| level.rule.attribute.clone()).collect();
+        let cells = ledger.topology.domains(&ledger.nodes, &attributes);
+        let mut leaders = vec![Key::NONE; cells.count()];
+        for at in self.candidates.iter().copied() {
+            let (key, leader) = (self.key(ledger, at), &mut leaders[cells.of(at)]);
+            if key < *leader && self.is_open(ledger, at) {
+                *leader = key;
+            }
+        }
+        leaders.into_iter().filter(|key| *key != Key::NONE).map(|key| spread::rank(&self.levels, key)).min()
+    }
+
+    fn take(&mut self, ledger: &mut Ledger<'_>, at: u32) -> NodeId {
+        let (group, index) = (self.group, at as usize);
+        ledger.take(group.job, self.need, at);
+        ledger.occupants.record(group, at);
+        crate::volumes::take(ledger, group, at);
+        self.rules.record(at);
+        self.levels.iter_mut().for_each(|level| level.record(at));
+        self.scores.wanted[index] += 1;
+        if let Some(holding) = self.scores.holding.get_mut(index) {
+            *holding += 1;
+        }
+        ledger.nodes[index].id
+    }
+}
+
+/// Checks capacity and task limits.
 fn fits(ledger: &Ledger<'_>, need: &Need, scores: &Scores, at: u32) -> bool {
     let index = at as usize;
     need.reserve().fits(ledger.free[index])
         && ledger.free_slots[index] > 0
+        && (need.devices.is_empty() || ledger.devices.shortage(at, ledger.nodes[index], &need.devices).is_none())
         && !need.volume_obstacles.contains_key(&at)
         && need.limit.is_none_or(|limit| scores.holding[index] < limit.per_node)
-}
-
-/// The job's task counts per node, as dense arrays while one group is placed.
-struct Scores {
-    strategy: Strategy,
-    wanted: Vec<u32>,
-    /// Empty unless the job bounds its tasks per node.
-    holding: Vec<u32>,
-}
-
-impl Scores {
-    fn new(ledger: &mut Ledger<'_>, group: &Group<'_>, need: &Need) -> Self {
-        let nodes = ledger.nodes.len();
-        let mut wanted = vec![0; nodes];
-        let mut holding = if need.limit.is_some() { vec![0; nodes] } else { Vec::new() };
-        for (at, copies) in ledger.copies(group.job) {
-            let index = *at as usize;
-            wanted[index] = copies.wanted;
-            if let Some(slot) = holding.get_mut(index) {
-                *slot = copies.holding;
-            }
-        }
-        Self { strategy: need.strategy, wanted, holding }
-    }
-
-    /// The smaller the better; the position in the low bits makes it unique and is the last tie-break.
-    fn key(&self, ledger: &Ledger<'_>, affinity: &Affinity<'_>, at: u32) -> u128 {
-        let index = at as usize;
-        let (load, tasks) = (ledger.load[index], ledger.tasks[index]);
-        let [first, second, third] = match self.strategy {
-            Strategy::Spread => [self.wanted[index], load, tasks],
-            Strategy::Binpack => [(u32::MAX >> 4) - load, u32::MAX - tasks, 0],
-        };
-        let ranked = affinity.volume_node.is_some() || !affinity.failed_on.is_empty();
-        let first = if ranked { affinity.rank(ledger.nodes[index].id) << 28 | first } else { first };
-        u128::from(first) << 96 | u128::from(second) << 64 | u128::from(third) << 32 | u128::from(at)
-    }
-}
-
-fn position(key: u128) -> u32 {
-    (key & u128::from(u32::MAX)) as u32
 }

@@ -32,6 +32,7 @@ impl<'a> Relocation<'a> {
         let affinity = Affinity {
             scope: task.node.map_or(Scope::Any, Scope::Except),
             volume_slot: crate::volumes::slot(spec, task.slot),
+            replacing: crate::rules::replacing(self.view, spec, task),
             ..Affinity::default()
         };
         let group = Group { job: task.job, spec, priority: spec.priority, affinity, tasks: vec![task.id] };

@@ -4,3 +4,5 @@
 
 mod oracle;
 mod placement;
+mod rules;
+mod rules_oracle;

@@ -3,18 +3,19 @@
 //! Only containers that set `expand_variables` are expanded. In their command, arguments, environment values and the
 //! fields whose rule says `template`, `${a.b}` is a variable and `$$` is a dollar sign. Any other `$` is literal.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, convert::Infallible};
 
-use crate::{ContainerSpec, InvalidList, JobVersion, Name, NodeFacts, Port, Slot, TaskId, options};
+use crate::{ContainerSpec, InvalidList, JobSpec, JobVersion, Name, NodeFacts, Port, Slot, TaskId, batch, options};
 
 /// The runtime variables, for messages and documentation.
-pub const VARIABLES: [&str; 12] = [
+pub const VARIABLES: [&str; 13] = [
     "job.name",
     "job.namespace",
     "job.version",
     "task.id",
     "task.slot",
     "task.number",
+    "task.index",
     "node.name",
     "node.hostname",
     "node.os",
@@ -22,6 +23,9 @@ pub const VARIABLES: [&str; 12] = [
     "node.labels.KEY",
     "port.NAME",
 ];
+
+/// The variables that get their values when a run of a periodic or parameterized job is created.
+pub const RUN_VARIABLES: [&str; 4] = ["param.NAME", "run.number", "run.time", "run.time:FORMAT"];
 
 /// The values of the runtime variables for one task.
 #[derive(Debug, Clone, Copy)]
@@ -56,7 +60,7 @@ impl Context<'_> {
             "job.namespace" => self.namespace.to_string(),
             "job.version" => self.version.0.to_string(),
             "task.id" => self.task.to_string(),
-            "task.slot" => self.slot.0.to_string(),
+            "task.slot" | "task.index" => self.slot.0.to_string(),
             "task.number" => (u64::from(self.slot.0) + 1).to_string(),
             "node.name" => self.node.to_string(),
             "node.hostname" => self.facts.hostname.clone(),
@@ -70,7 +74,8 @@ impl Context<'_> {
 /// `port.NAME` is the port published on the task's own node, or else the container port. Any other name is an error.
 fn port_value(ports: &BTreeMap<Name, Port>, variable: &str) -> Result<String, String> {
     let Some(name) = variable.strip_prefix("port.") else {
-        return Err(format!("unknown runtime variable ${{{variable}}}: use one of {}", VARIABLES.join(", ")));
+        let known = [VARIABLES.as_slice(), RUN_VARIABLES.as_slice()].concat().join(", ");
+        return Err(format!("unknown runtime variable ${{{variable}}}: use one of {known}"));
     };
     let port = name.parse::<Name>().ok().and_then(|name| ports.get(&name));
     let port = port.ok_or_else(|| format!("the job has no port {name:?}: add it under ports"))?;
@@ -84,9 +89,25 @@ fn is_name_char(c: char) -> bool {
 /// Whether the text between `${` and `}` has the form of a runtime variable: a word, a dot and a name.
 #[must_use]
 pub fn is_runtime_variable(name: &str) -> bool {
-    name.split_once('.').is_some_and(|(scope, rest)| {
+    time_format(name).is_some() || name.split_once('.').is_some_and(|(scope, rest)| {
         !scope.is_empty() && scope.chars().all(|c| c.is_ascii_alphabetic()) && rest.chars().all(is_name_char)
     })
+}
+
+/// The runtime variable at the start of the text that follows a `$`, and the rest of that text.
+#[must_use]
+pub fn leading_variable(text: &str) -> Option<(&str, &str)> {
+    let inner = text.strip_prefix('{')?;
+    let (name, tail) = inner.split_at(inner.find(['}', '$'])?);
+    tail.strip_prefix('}').filter(|_| is_runtime_variable(name)).map(|tail| (name, tail))
+}
+
+/// The strftime format of a `run.time` variable. The default is RFC 3339.
+pub(crate) fn time_format(variable: &str) -> Option<&str> {
+    match variable.strip_prefix("run.time")? {
+        "" => Some("%Y-%m-%dT%H:%M:%S%:z"),
+        rest => rest.strip_prefix(':').filter(|format| !format.contains('$')),
+    }
 }
 
 /// The template that expands to exactly `text`.
@@ -100,18 +121,19 @@ pub(crate) fn substitute(
     text: &str,
     value: impl Fn(&str) -> Result<String, String>,
 ) -> Result<String, String> {
+    rewrite(text, "$", value)
+}
+
+/// Replaces each variable with its value, and each literal dollar sign with `dollar`.
+fn rewrite<E>(text: &str, dollar: &str, mut value: impl FnMut(&str) -> Result<String, E>) -> Result<String, E> {
     let (mut out, mut rest) = (String::new(), text);
     while let Some((literal, after)) = rest.split_once('$') {
         out += literal;
-        let variable = after.strip_prefix('{').and_then(|inner| {
-            let (name, tail) = inner.split_at(inner.find(|c| !is_name_char(c))?);
-            tail.strip_prefix('}').filter(|_| is_runtime_variable(name)).map(|tail| (name, tail))
-        });
-        if let Some((name, tail)) = variable {
+        if let Some((name, tail)) = leading_variable(after) {
             out += &value(name)?;
             rest = tail;
         } else {
-            out.push('$');
+            out += dollar;
             rest = after.strip_prefix('$').unwrap_or(after);
         }
     }
@@ -135,13 +157,37 @@ pub fn for_each_template(container: &mut ContainerSpec, mut edit: impl FnMut(&st
     });
 }
 
+/// Replaces the variables that have a value with that literal text, and leaves the others to the agent.
+pub(crate) fn bind(container: &mut ContainerSpec, mut value: impl FnMut(&str) -> Option<String>) {
+    if !std::mem::replace(&mut container.options.expand_variables, true) {
+        return for_each_template(container, |_, text| *text = escape(text));
+    }
+    for_each_template(container, |_, text| {
+        let Ok(bound) = rewrite::<Infallible>(text, "$$", |name| {
+            Ok(value(name).map_or_else(|| format!("${{{name}}}"), |value| escape(&value)))
+        });
+        *text = bound;
+    });
+}
+
+/// The variables that a container uses, each with the path of one use.
+pub(crate) fn variables_of(container: &ContainerSpec) -> BTreeMap<String, String> {
+    let mut found = BTreeMap::new();
+    let _expanded = expand_with(container, |path, variable| {
+        found.insert(variable.to_owned(), path.to_owned());
+        Ok(String::new())
+    });
+    found
+}
+
+/// `value` gets the path of a field and a variable in it.
 fn expand_with(
     container: &ContainerSpec,
-    value: impl Fn(&str) -> Result<String, String>,
+    mut value: impl FnMut(&str, &str) -> Result<String, String>,
 ) -> Result<ContainerSpec, InvalidList> {
     let (mut container, mut errors) = (container.clone(), InvalidList::default());
     if std::mem::take(&mut container.options.expand_variables) {
-        for_each_template(&mut container, |path, text| match substitute(text, &value) {
+        for_each_template(&mut container, |path, text| match rewrite(text, "$", |name| value(path, name)) {
             Ok(expanded) => *text = expanded,
             Err(reason) => errors.push(path, reason),
         });
@@ -154,7 +200,7 @@ fn expand_with(
 /// # Errors
 /// Each field with a variable that has no value, such as a label that the node lacks.
 pub fn expand(container: &ContainerSpec, context: &Context<'_>) -> Result<ContainerSpec, InvalidList> {
-    expand_with(container, |variable| context.value(variable))
+    expand_with(container, |_, variable| context.value(variable))
 }
 
 /// The host name that the container gets, if it sets one and its variables have values.
@@ -168,13 +214,16 @@ pub fn hostname(container: &ContainerSpec, context: &Context<'_>) -> Option<Stri
 }
 
 /// Checks that the container uses only variables that exist.
-pub(crate) fn check(container: &ContainerSpec, ports: &BTreeMap<Name, Port>) -> Result<(), InvalidList> {
-    let placeholder = |variable: &str| {
+pub(crate) fn check(container: &ContainerSpec, spec: &JobSpec) -> Result<(), InvalidList> {
+    let placeholder = |path: &str, variable: &str| {
+        if let Some(checked) = batch::check_variable(spec, path, variable) {
+            return checked.map(|()| String::new());
+        }
         let label = variable.strip_prefix("node.labels.").is_some_and(crate::node::legal_label_key);
         if label || (VARIABLES.contains(&variable) && !variable.starts_with("port.")) {
             return Ok(String::new());
         }
-        port_value(ports, variable)
+        port_value(&spec.ports, variable)
     };
     expand_with(container, placeholder).map(drop)
 }
@@ -214,7 +263,7 @@ mod tests {
     #[test]
     fn every_documented_variable_has_a_value() {
         let all = VARIABLES.map(|name| format!("${{{name}}}")).join(" ").replace("NAME", "http");
-        assert_eq!(expanded(&all, true).unwrap(), "web shop 3 t7 2 3 n1 box linux arm ${task.id} 8080");
+        assert_eq!(expanded(&all, true).unwrap(), "web shop 3 t7 2 3 2 n1 box linux arm ${task.id} 8080");
     }
 
     #[test]

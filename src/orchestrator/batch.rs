@@ -1,9 +1,9 @@
 //! Reconciles batch jobs.
 //!
 //! A batch has one slot per parallel task, and each slot runs tasks in sequence until enough have succeeded. The
-//! job counts its successes, so finished tasks can be deleted.
+//! job counts its successes, so finished tasks can be deleted. An indexed batch has one slot per completion instead.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::time::Timestamp;
 use quorate_model::{Job, JobKind, JobSpec, JobStatus, Slot, TaskId, TaskState};
@@ -16,6 +16,9 @@ use crate::{
     slot::{self, SlotTasks, abandon_at, ends_at_once, is_current, is_evicted},
     victims::victims,
 };
+
+/// How often a job that waits for another run is reconciled.
+pub(crate) const RECHECK: Duration = Duration::from_millis(100);
 
 /// Starts and retries batch tasks, and marks the job complete or failed.
 pub(crate) struct Batch;
@@ -34,16 +37,17 @@ impl Reconciler for Batch {
                 outcome.commands.push(ended(job, JobStatus::Complete));
                 continue;
             }
+            if !may_run(view, job, tick.moment(view), &mut outcome) {
+                continue;
+            }
             if !view.unmet_dependencies(job).is_empty() {
-                let outdated: Vec<TaskId> =
-                    view.tasks_of(job.id).filter(|t| t.is_live()).map(|t| t.id).collect();
-                outcome.commands.extend(bounds::desire(TaskState::Shutdown, &outdated));
+                stop_tasks(view, job, &mut outcome);
                 continue;
             }
             let wanted = parallelism.min(completions - job.succeeded) as usize;
             let tasks = slot::tasks(view, job.id);
             let slots: Vec<SlotTasks<'_>> = slot::slots(&tasks).collect();
-            let batch = BatchPlan { view, job, spec, now: tick.moment(view), width: spec.kind.width() };
+            let batch = BatchPlan { view, job, spec, now: tick.moment(view), width: spec.batch_slots() };
             outcome.commands.extend(batch.plan(&slots, wanted));
             let waits =
                 tasks.iter().filter(|task| task.is_live()).filter_map(|task| abandon_at(view, spec, task));
@@ -51,6 +55,32 @@ impl Reconciler for Batch {
         }
         outcome
     }
+}
+
+/// Whether a batch may have tasks now. Fails it at its deadline.
+pub(crate) fn may_run(view: &State, job: &Job, now: Timestamp, outcome: &mut Outcome) -> bool {
+    if job.spec().is_some_and(|spec| spec.is_template()) {
+        // An earlier version may have been a plain batch.
+        stop_tasks(view, job, outcome);
+        return false;
+    }
+    if let Some(deadline) = view.deadline_of(job).filter(|_| job.status.wants_tasks()) {
+        if deadline <= now {
+            outcome.commands.push(ended(job, JobStatus::Failed));
+            return false;
+        }
+        outcome.wake_job(job.id, deadline);
+    }
+    let waits = view.awaited_run(job).is_some();
+    if waits {
+        outcome.wake_job(job.id, now.saturating_add(RECHECK));
+    }
+    !waits
+}
+
+fn stop_tasks(view: &State, job: &Job, outcome: &mut Outcome) {
+    let live: Vec<TaskId> = view.tasks_of(job.id).filter(|t| t.is_live()).map(|t| t.id).collect();
+    outcome.commands.extend(bounds::desire(TaskState::Shutdown, &live));
 }
 
 pub(crate) fn ended(job: &Job, status: JobStatus) -> Command {
@@ -67,7 +97,8 @@ struct BatchPlan<'a> {
 
 impl BatchPlan<'_> {
     fn plan(&self, slots: &[SlotTasks<'_>], wanted: usize) -> Vec<Command> {
-        let (inside, outside): (Vec<_>, Vec<_>) = slots.iter().copied().partition(|s| s.id.0 < self.width);
+        let is_open = |s: &SlotTasks<'_>| s.id.0 < self.width && !self.view.index_succeeded(self.job, s.id);
+        let (inside, outside): (Vec<_>, Vec<_>) = slots.iter().copied().partition(is_open);
         let close = live_tasks(outside.iter());
         // Tasks of an old version or on a lost node do not count. Any others beyond `wanted` are surplus.
         let (useful, useless): (Vec<_>, Vec<_>) =
@@ -100,21 +131,23 @@ impl BatchPlan<'_> {
     /// Up to `count` new tasks in the lowest free slots, and whether any slot is still stopping.
     fn new_tasks(&self, inside: &[SlotTasks<'_>], count: usize) -> (Vec<NewTask>, bool) {
         let mut new_tasks = Vec::new();
-        let mut waiting = false;
+        let mut waiting = 0;
         let used: BTreeSet<Slot> = inside.iter().map(|s| s.id).collect();
         for slot in inside.iter().filter(|s| !self.is_useful(s)) {
             match self.next(slot) {
                 Next::Start(new_task) => new_tasks.push(new_task),
-                Next::Wait => waiting = true,
+                Next::Wait => waiting += 1,
                 Next::GivenUp => {}
             }
         }
-        let unused = (0..self.width).map(Slot).filter(|slot| !used.contains(slot));
+        // An indexed batch has spare slots, so stopping tasks must be counted against its parallelism.
+        let count = if self.spec.job_options.indexed { count.saturating_sub(waiting) } else { count };
+        let unused = self.view.open_indexes(self.job.id, self.width).filter(|slot| !used.contains(slot));
         let fresh = unused.map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
         new_tasks.extend(fresh.take(count));
         new_tasks.sort_unstable();
         new_tasks.truncate(count);
-        (new_tasks, waiting)
+        (new_tasks, waiting > 0)
     }
 
     fn next(&self, slot: &SlotTasks<'_>) -> Next {

@@ -11,7 +11,7 @@ use quorate_state::{
 
 use crate::{
     Outcome, Reconciler, Tick,
-    batch::ended,
+    batch::{ended, may_run},
     bounds::{self, NewTask},
     restart::{self, Next},
     slot::{self, is_evicted},
@@ -30,7 +30,10 @@ impl Reconciler for GlobalBatch {
         for job in
             tick.jobs(view).filter(|job| !matches!(job.status, JobStatus::Stopped | JobStatus::Purging))
         {
-            if let Some(spec) = job.spec().filter(|spec| spec.kind == JobKind::GlobalBatch) {
+            if let Some(spec) = job.spec().filter(|spec| spec.kind == JobKind::GlobalBatch)
+                && !view.is_final(job)
+                && may_run(view, job, tick.moment(view), &mut outcome)
+            {
                 outcome.commands.extend(plan(view, job, spec, tick.moment(view)));
             }
         }

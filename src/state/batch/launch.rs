@@ -1,0 +1,100 @@
+//! Creates a run. It is submitted like any other job, so quotas and all other checks apply to it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use quorate_model::{
+    Invalid, Job, JobSpec, Name, Volume, VolumeOptions,
+    batch::{MAX_RUNS, Overlap, RunValues, run_name},
+};
+
+use super::end_runs;
+use crate::{
+    ErrorKind, Receipt, Rejection, State,
+    apply::{Transaction, job::apply_job},
+    pb::{BatchRun, BatchRunLink, BatchTemplate},
+};
+
+pub(super) fn wrong_state(job: &Job, why: &str) -> Rejection {
+    Rejection::new(ErrorKind::WrongState, format!("job {} {why}", job.key()))
+}
+
+/// Starts a run of `job` with the time, parameters and payload of `input`. The receipt has its name and number.
+pub(super) fn launch(
+    tx: &mut Transaction<'_>,
+    job: &Job,
+    input: BatchRun,
+    times: &BTreeMap<String, String>,
+) -> Result<Receipt, Rejection> {
+    let (spec, known) = ready_template(tx.state, job)?;
+    let payload = input.payload.unwrap_or_default();
+    let parameters = spec.run_parameters(&input.parameters, payload.len()).map_err(Rejection::Invalid)?;
+    let replaces = replaced_runs(tx.state, job, spec)?;
+    let invalid = |invalid: Invalid| Rejection::Invalid(invalid.into());
+    let (number, name) = free_name(tx.state, job, known.last_number).map_err(invalid)?;
+    let run = spec.for_run(name, RunValues { number, parameters: &parameters, times }).map_err(invalid)?;
+    let run = Arc::new(run);
+
+    // Replaced runs release their quota first, but must keep running if the new one is rejected.
+    let (mut state, mut events) = (tx.state.clone(), Vec::new());
+    if !replaces.is_empty() {
+        end_runs(&mut Transaction { state: &mut state, edit: tx.edit, events: &mut events }, job.id, false);
+    }
+    let id = state.meta.next_job;
+    apply_job(&mut state, tx.edit, &run, None, &mut events)?;
+    *tx.state = state;
+    tx.events.append(&mut events);
+
+    let (template, payload) = (job.id.0, spec.job_options.payload.map(|_| payload));
+    tx.put(BatchRun { job: id, template, number, parameters, payload, replaces, ..input });
+    tx.put(BatchRunLink { template, job: id });
+    tx.put(BatchTemplate { last_number: number, started: known.started + 1, retained: known.retained + 1, ..known });
+    Ok(Receipt::Resource { key: run.name.to_string(), version: number, unchanged: false })
+}
+
+fn ready_template<'a>(state: &State, job: &'a Job) -> Result<(&'a JobSpec, BatchTemplate), Rejection> {
+    let refuse = |why: &str| Err(wrong_state(job, why));
+    let Some((spec, known)) = job.spec().filter(|spec| spec.is_template()).zip(state.template(job.id)) else {
+        return refuse("is neither periodic nor parameterized: to run it again, use quorate job restart");
+    };
+    if !job.status.wants_tasks() {
+        return refuse("is stopped: submit it again first");
+    }
+    if known.retained >= MAX_RUNS {
+        return refuse(&format!("has reached the limit of {MAX_RUNS} runs: wait for some to finish"));
+    }
+    // A new job would mount the cluster volume, which the template's author was never checked for.
+    for volume in spec.volumes.values() {
+        if let Volume::Named { source, options } = volume
+            && *options == VolumeOptions::default()
+            && state.volume(job.namespace.as_str(), source).is_some()
+        {
+            return refuse(&format!(
+                "mounts the engine's volume {source}, and a cluster volume now has that name: set external: true \
+                 to use it, or delete it"
+            ));
+        }
+    }
+    Ok((&**spec, known.clone()))
+}
+
+fn replaced_runs(state: &State, job: &Job, spec: &JobSpec) -> Result<Vec<u32>, Rejection> {
+    let mut unfinished = state.unfinished_runs(job.id);
+    match spec.run_policy().overlap {
+        Overlap::Allow => Ok(Vec::new()),
+        Overlap::Replace => Ok(unfinished.map(|run| run.id.0).collect()),
+        Overlap::Forbid => unfinished.next().map_or(Ok(Vec::new()), |run| {
+            Err(wrong_state(job, &format!("forbids overlap, and {} has not finished", run.name)))
+        }),
+    }
+}
+
+/// The first number after `number` whose name no job has.
+fn free_name(state: &State, job: &Job, mut number: u64) -> Result<(u64, Name), Invalid> {
+    loop {
+        number += 1;
+        let name = run_name(&job.name, number)?;
+        if state.job_named(&job.namespace, &name).is_none() {
+            return Ok((number, name));
+        }
+    }
+}

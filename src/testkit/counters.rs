@@ -67,6 +67,24 @@ sometimes! {
     DrainExpired: "the deadline of a drain passed",
     NodeRemoved: "a node was removed",
     GlobalUpdated: "a task of a global job was stopped for a new version",
+    // Only seeds with tenants reach the rest.
+    QuotaRefused: "a quota refused a write",
+    QuotaLimitedGlobal: "a quota kept a global job off a node",
+    DeviceReused: "a device passed from an ended task to another",
+    Preempted: "a task was placed on the node that preemption had cleared",
+    LeaderChangedMidPreemption: "a new leader found a preemption in progress",
+    KeptApart: "a task was placed while a job that it must avoid was running",
+    Rebalanced: "a rebalance on command moved a task",
+    AutoRebalanced: "an automatic rebalance moved a task",
+    LeaderChangedMidRebalance: "a new leader found a move in progress",
+    TickRan: "a tick started a run",
+    TickCaughtUp: "a leader started a run that was due before its election",
+    TickRefused: "a stale or repeated tick was refused",
+    TickSkipped: "a tick was skipped by its overlap policy or a quota",
+    RunReplaced: "a run replaced an unfinished one",
+    Dispatched: "a run was started on command",
+    IndexedCompleted: "an indexed batch completed",
+    DeadlineExceeded: "a batch failed at its deadline",
 }
 
 /// How often each situation occurred.
@@ -93,10 +111,11 @@ impl Counters {
         }
     }
 
-    /// Situations that never occurred.
+    /// Situations that never occurred: those of the tenants, or all others.
     #[must_use]
-    pub fn missing(&self) -> Vec<&'static str> {
-        Sometimes::ALL.iter().filter(|what| !self.0.contains_key(what)).map(|what| what.as_str()).collect()
+    pub fn missing(&self, tenants: bool) -> Vec<&'static str> {
+        let expected = Sometimes::ALL.iter().filter(|what| (**what >= Sometimes::QuotaRefused) == tenants);
+        expected.filter(|what| !self.0.contains_key(what)).map(|what| what.as_str()).collect()
     }
 
     /// Count and text of each situation, in order.

@@ -9,5 +9,6 @@ pub mod counters;
 pub mod generate;
 pub mod invariants;
 pub mod seeds;
+mod tenant_jobs;
 pub mod trace;
 pub mod world;

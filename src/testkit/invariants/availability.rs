@@ -1,6 +1,6 @@
 //! The leader never lowers a service's ready replicas below its budget.
 //!
-//! Only a drain's deadline, which an operator sets, overrides that. Readiness and the budget are worked out here
+//! Only a drain's deadline and preemption override that. Readiness and the budget are worked out here
 //! independently of the state machine's own check.
 
 use std::collections::BTreeMap;
@@ -39,7 +39,8 @@ fn check(step: &Step<'_>) -> Verdict {
 fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
     let (before, after) = (ready(step.before, job), ready(step.after, job));
     let lost = before.iter().filter(|(slot, _)| !after.contains_key(slot)).map(|(_, found)| found);
-    let (forced, chosen): (Vec<&(&Task, &Node)>, Vec<_>) = lost.partition(|(_, node)| match spec.kind {
+    let (forced, chosen): (Vec<&(&Task, &Node)>, Vec<_>) = lost.partition(|(task, node)| match spec.kind {
+        _ if step.after.task(task.id).is_some_and(|task| task.tracking.preempted_by().is_some()) => true,
         JobKind::Global => node.evicts_global_tasks() || spec.placement.violated_by(node).is_some(),
         _ => node.drain_expired(),
     });

@@ -16,7 +16,7 @@ fn check(scene: &Scene<'_>) -> Verdict {
     for job in scene.state.jobs() {
         let Some(spec) = job.spec() else { return Err(format!("{} has no specification", job.key())) };
         match (job.status, spec.kind) {
-            _ if !scene.state.unmet_dependencies(job).is_empty() => {}
+            _ if spec.is_template() || !scene.state.unmet_dependencies(job).is_empty() => {}
             (JobStatus::Active, JobKind::Global) => {
                 service(scene.state, job, scene.state.desired_count(job))?
             }

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use quorate_base::rand::Rng;
-use quorate_model::{JobId, JobKind, JobSpec, NodeId, Resources, Slot, Task, TaskId, TaskState, Term};
+use quorate_model::{Job, JobId, JobKind, JobSpec, NodeId, Resources, Slot, Task, TaskId, TaskState, Term, capability};
 use quorate_state::{
     Actor, Applied, Builder, Command, Envelope, NewTasks, Record, State,
     lab::{self, Lab},
 };
 
 use super::{Scene, Step, Verdict};
-use crate::world::{Agent, Container, Journal};
+use crate::{tenant_jobs::gpus, world::{Agent, Container, Journal}};
 
 /// Rebuilds the state, with consistent indexes, from modified records.
 pub(super) fn rebuilt(state: &State, mut change: impl FnMut(Record) -> Record) -> State {
@@ -26,6 +26,17 @@ pub(super) fn with_task(state: &State, id: TaskId, change: impl Fn(&mut Task)) -
             let mut task = (*task).clone();
             change(&mut task);
             Record::Task(task.into())
+        }
+        other => other,
+    })
+}
+
+/// The state with the spec of the job of that name replaced.
+pub(super) fn with_spec(state: &State, spec: &JobSpec) -> State {
+    rebuilt(state, |record| match record {
+        Record::Job(job) if job.name == spec.name => {
+            let specs = [(job.version, Arc::new(spec.clone()))].into();
+            Record::Job(Arc::new(Job { specs, ..(*job).clone() }))
         }
         other => other,
     })
@@ -47,19 +58,40 @@ pub(super) fn service(replicas: u32) -> JobSpec {
 impl Case {
     /// Two machines that are healthy since the start; a minute has passed.
     pub(super) fn new() -> Self {
-        let mut lab = Lab::new();
+        Self::of(Lab::new())
+    }
+
+    /// The same at the newest cluster version, with two devices per machine.
+    pub(super) fn upgraded() -> Self {
+        Self::of(Lab::newest())
+    }
+
+    /// An upgraded cluster in which task 0 of a service runs on node 0, and task 1 of `spec` is pending.
+    pub(super) fn with_pending(spec: JobSpec) -> Self {
+        let mut case = Self::upgraded();
+        for spec in [service(1), spec] {
+            let job = case.lab.job(spec).unwrap();
+            case.create(job, 0, 1);
+        }
+        case.start(TaskId(0), NodeId(0));
+        case
+    }
+
+    fn of(mut lab: Lab) -> Self {
         let mut rng = Rng::seeded(1);
         let mut agents: Vec<Agent> = (0..2).map(|index| Agent::new(index, &mut rng)).collect();
         for agent in &mut agents {
             agent.up = true;
-            let facts = Arc::new(lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }));
+            let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
+            (facts.capabilities, facts.devices) = (capability::supported(), gpus(2));
+            let facts = Arc::new(facts.limited_to(lab.state.settings().version));
             let (name, agent) = (agent.name.clone(), agent.identity());
             lab.done(Command::RegisterNode { name, agent, facts }).unwrap();
         }
         Self { lab, agents, journal: Journal::default(), now_ms: 60_000, leader: Some(Term(1)) }
     }
 
-    /// The same with a running service of one replica: task 0 on node 0.
+    /// Two machines with a running service of one replica: task 0 on node 0.
     pub(super) fn running() -> Self {
         let mut case = Self::new();
         let job = case.lab.job(service(1)).unwrap();

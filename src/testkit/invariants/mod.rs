@@ -2,6 +2,13 @@
 
 mod acknowledged_jobs;
 mod agent_fencing;
+mod anti_affinity;
+mod completions;
+mod devices;
+mod preemption;
+mod quotas;
+mod rebalances;
+mod ticks;
 mod availability;
 mod back_off;
 mod batch_ends;
@@ -28,7 +35,7 @@ mod untouched;
 #[cfg(test)]
 mod fixture;
 
-use quorate_model::Term;
+use quorate_model::{Task, Term};
 use quorate_state::{Applied, Envelope, Position, State};
 
 use crate::world::{Agent, Journal};
@@ -54,6 +61,13 @@ pub struct Step<'a> {
     pub agents: &'a [Agent],
     /// Simulated milliseconds.
     pub now_ms: u64,
+}
+
+impl Step<'_> {
+    /// The tasks that the entry created or updated.
+    fn changed_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.after.tasks_changed_since(self.before).filter_map(|id| self.after.task(id)).map(AsRef::as_ref)
+    }
 }
 
 /// The cluster at one moment.
@@ -91,7 +105,7 @@ impl Invariant {
 }
 
 /// All of them.
-pub const ALL: [Invariant; 24] = [
+pub const ALL: [Invariant; 31] = [
     availability::INVARIANT,
     acknowledged_jobs::INVARIANT,
     back_off::INVARIANT,
@@ -116,6 +130,13 @@ pub const ALL: [Invariant; 24] = [
     stated_reasons::INVARIANT,
     time::INVARIANT,
     untouched::INVARIANT,
+    anti_affinity::INVARIANT,
+    completions::INVARIANT,
+    devices::INVARIANT,
+    preemption::INVARIANT,
+    quotas::INVARIANT,
+    rebalances::INVARIANT,
+    ticks::INVARIANT,
 ];
 
 /// The name of a violated invariant and a description.

@@ -27,7 +27,8 @@ fn check_orders(step: &Step<'_>) -> Verdict {
         return Ok(());
     }
     for old in step.before.tasks().filter(|t| t.is_live()) {
-        let stopped = step.after.task(old.id).is_some_and(|t| t.desired >= TaskState::Shutdown);
+        // Preemption has its own invariant.
+        let stopped = step.after.task(old.id).is_some_and(|t| t.desired >= TaskState::Shutdown && t.tracking.preempted_by().is_none());
         ensure(!stopped || has_reason(step, old), || {
             format!("{} was stopped for no reason: {old:?}", old.id)
         })?;
@@ -70,7 +71,7 @@ fn is_surplus(state: &State, job: &Job, task: &Task) -> bool {
         JobKind::Batch { completions, parallelism } => {
             let wanted = parallelism.min(completions.saturating_sub(job.succeeded)) as usize;
             let live = state.tasks_of(job.id).filter(|t| t.is_live()).count();
-            live >= wanted || task.slot.0 >= spec.kind.width()
+            live >= wanted || task.slot.0 >= spec.batch_slots() || state.index_succeeded(job, task.slot)
         }
     }
 }

@@ -84,6 +84,7 @@ impl World {
         self.term = Term(self.term.0 + self.rng.between(1, 2));
         let term = self.term;
         self.torn = false;
+        self.observe_election();
         self.journal.stable_since = Some(self.now);
         if self.entries == 0 {
             self.choose_settings(term);

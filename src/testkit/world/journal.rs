@@ -27,6 +27,8 @@ pub struct Journal {
     pub last_plan: u64,
     /// Slots whose newest task failed by itself: its version and when, in milliseconds.
     pub failed: BTreeMap<(JobId, Slot), (JobVersion, u64)>,
+    /// The versions and slots in which a task of each job has completed.
+    pub successes: BTreeMap<JobId, BTreeSet<(JobVersion, Slot)>>,
     /// When a user changed each job last, in milliseconds.
     pub last_edit: BTreeMap<JobId, u64>,
     /// The newest fence that each agent accepted, by identity.
@@ -93,6 +95,9 @@ impl Journal {
     fn record_end(&mut self, now: u64, change: Change, task: &Task) {
         if task.tracking.role == SlotRole::Surge {
             self.surges.insert(task.id);
+        }
+        if task.status.state == TaskState::Complete {
+            self.successes.entry(task.job).or_default().insert((task.version, task.slot));
         }
         let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
         if change == Change::Updated && failed && task.desired <= TaskState::Running {

@@ -61,6 +61,9 @@ impl World {
         self.line(|| format!("{at:?} {:?} => {:?}", envelope.command, applied.outcome));
         self.trace.word(at.index.0 << 1 | u64::from(applied.outcome.is_ok()));
         self.observe(&before, envelope, &applied);
+        if self.has_tenants() {
+            self.observe_tenants(&before, envelope, &applied);
+        }
         self.journal.record(self.now, envelope, &applied);
         let step = Step {
             before: &before,

@@ -10,9 +10,11 @@ mod faults;
 mod journal;
 mod log;
 mod observe;
+mod observe_tenants;
 mod operators;
 mod queue;
 mod runtime;
+mod tenants;
 mod users;
 
 use quorate_base::{rand::Rng, time::Timestamp};
@@ -22,6 +24,7 @@ use quorate_state::State;
 use crate::{
     counters::{Counters, Sometimes},
     invariants::{self, Scene},
+    tenant_jobs::gpus,
     trace::Trace,
 };
 
@@ -34,6 +37,8 @@ use users::Users;
 
 /// Wall time at the start of every run.
 pub const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
+/// From this seed on, tenants also use quotas, devices, preemption, rebalancing and schedules.
+pub const TENANT_SEEDS: u64 = 1_000_000_000_000_000;
 /// Length of the phase with faults, in milliseconds.
 const SAFETY_MS: u64 = 60_000;
 /// Time allowed for convergence, in milliseconds. It covers leases, an 8 s backoff and several rollouts.
@@ -180,6 +185,18 @@ impl World {
         self.at(20, Event::Operator);
         self.at(SAFETY_MS / 20, Event::Fault);
         self.at(SAFETY_MS, Event::Heal);
+        if self.has_tenants() {
+            for agent in &mut self.agents {
+                agent.facts.devices = gpus(self.rng.below(4));
+            }
+            // Tenants need the newest cluster version.
+            self.profile.upgrade_ms /= 4;
+            self.at(100, Event::Tenant);
+        }
+    }
+
+    fn has_tenants(&self) -> bool {
+        self.seed >= TENANT_SEEDS
     }
 
     fn next_event(&mut self) -> Option<Event> {
@@ -233,6 +250,7 @@ impl World {
             Event::Heal => self.heal(),
             Event::User => self.user_acts(),
             Event::Operator => self.operator_acts(),
+            Event::Tenant => self.tenant_acts(),
             Event::Send { request } => self.send_request(request),
         }
     }

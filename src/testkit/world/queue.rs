@@ -138,6 +138,7 @@ pub(super) enum Event {
     Heal,
     User,
     Operator,
+    Tenant,
     /// A client sends a request, or sends it again.
     Send {
         request: usize,
@@ -169,6 +170,7 @@ impl Event {
             Self::User => 8,
             Self::Send { .. } => 9,
             Self::Operator => 10,
+            Self::Tenant => 11,
         }
     }
 }

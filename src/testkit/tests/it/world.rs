@@ -3,7 +3,7 @@
 use quorate_base::Rng;
 use quorate_testkit::{seeds, world};
 
-/// Fixed seeds in each of the two shards. 64 would miss rare situations. `QUORATE_SEEDS` overrides the count.
+/// Fixed seeds in each shard. 64 would miss rare situations. `QUORATE_SEEDS` overrides the count.
 const FIXED_SEEDS: u64 = 256;
 /// Seeds per shard with `QUORATE_FRESH_SEEDS=1`.
 const FRESH_SEEDS: u64 = 1_024;
@@ -12,32 +12,38 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
 }
 
-fn shard(number: u64) {
+fn shard(number: u64, tenants: bool) {
     let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
     let count = setting("QUORATE_SEEDS", if fresh { FRESH_SEEDS } else { FIXED_SEEDS });
     let first = if fresh { Rng::from_entropy().below(1 << 48) } else { number * count };
+    let first = if tenants { world::TENANT_SEEDS + first } else { first };
     println!("seeds {first}..{}", first + count);
     let batch = seeds::run(first, count).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{} seeds, {} entries, {} events", batch.seeds, batch.entries, batch.events);
     for (count, what) in batch.counters.lines() {
         println!("{count:>9}  {what}");
     }
-    assert_eq!(batch.counters.missing(), Vec::<&str>::new(), "situations that no seed has reached");
+    assert_eq!(batch.counters.missing(tenants), Vec::<&str>::new(), "situations that no seed has reached");
 }
 
 #[test]
 fn seeds_of_shard_0_keep_every_invariant() {
-    shard(0);
+    shard(0, false);
 }
 
 #[test]
 fn seeds_of_shard_1_keep_every_invariant() {
-    shard(1);
+    shard(1, false);
+}
+
+#[test]
+fn seeds_with_tenants_keep_every_invariant() {
+    shard(0, true);
 }
 
 #[test]
 fn a_seed_gives_the_same_history_each_time() {
-    for seed in 0..8 {
+    for seed in (0..8).chain(world::TENANT_SEEDS..world::TENANT_SEEDS + 4) {
         let (first, second) = (world::run(seed).unwrap(), world::run(seed).unwrap());
         assert_eq!(first, second, "seed {seed}");
     }

@@ -6,6 +6,7 @@ import { jobPage } from "./pages/job.js";
 import { jobsPage } from "./pages/jobs.js";
 import { nodePage, nodesPage } from "./pages/nodes.js";
 import { overviewPage } from "./pages/overview.js";
+import { quotaPage, quotasPage } from "./pages/quotas.js";
 import { secretsPage } from "./pages/secrets.js";
 import { servicesPage } from "./pages/services.js";
 import { stackPage, stacksPage } from "./pages/stacks.js";
@@ -25,6 +26,7 @@ export const SECTIONS = [
   { path: "services", title: "Services", key: "r", list: servicesPage },
   { path: "volumes", title: "Volumes", key: "v", list: volumesPage },
   { path: "secrets", title: "Secrets", key: "c", list: secretsPage },
+  { path: "quotas", title: "Quotas", key: "q", list: quotasPage, item: quotaPage },
   { path: "audit", title: "Audit", key: "a", list: auditPage },
 ];
 

@@ -22,7 +22,13 @@ interface JobSpec extends Named {
   globalBatch?: object;
   labels?: Labels;
   containers: Record<string, { image?: string; command?: string[] }>;
-  jobOptions?: { stack?: string; dependsOn?: { job: string }[] };
+  jobOptions?: {
+    stack?: string;
+    dependsOn?: { job: string }[];
+    periodic?: { cron: string[]; timeZone?: string };
+    parameters?: { name: string; required?: boolean; default?: string }[];
+    payload?: { required?: boolean };
+  };
 }
 interface Deployment {
   version: number;
@@ -46,7 +52,32 @@ interface Job extends Named {
   deployment?: Deployment;
   settled?: boolean;
   waitingFor?: string[];
-  counts: Partial<Record<"desired" | "ready" | "pending" | "succeeded" | "givenUp", number>>;
+  template?: TemplateStatus;
+  runOf?: string;
+  failureReason?: string;
+  nodesWaitingForQuota?: number;
+  counts: Partial<
+    Record<
+      "desired" | "ready" | "unready" | "pending" | "starting" | "stopping" | "unknown" | "succeeded" | "givenUp",
+      number
+    >
+  >;
+}
+interface TemplateStatus {
+  paused?: boolean;
+  nextTime?: string;
+  skipped?: string;
+  lastSkipTime?: string;
+  lastSkipReason?: string;
+  error?: string;
+}
+interface Run extends Named {
+  status: string;
+  scheduled?: boolean;
+  createTime: string;
+  endTime?: string;
+  parameters?: Labels;
+  failureReason?: string;
 }
 interface Task {
   id: string;
@@ -67,6 +98,8 @@ interface Task {
   runtimeDown?: boolean;
   health?: string;
   healthOutput?: string;
+  devices?: { kind: string; id: string }[];
+  preemptedBy?: string;
   ready?: boolean;
   placementFailure?: { summary: string };
   events?: { kind: string; time: string; code?: number; detail?: string }[];
@@ -84,6 +117,7 @@ interface ClusterNode {
   runtimes?: Labels;
   allocatable?: Resources;
   reserved?: Resources;
+  devices?: { kind: string; id: string; model?: string; task?: string }[];
   tasks?: number;
   conditions?: { message: string }[];
   warnings?: string[];
@@ -135,6 +169,14 @@ interface Volume extends Named {
   message?: string;
   jobs?: string[];
 }
+interface Usage {
+  used?: Record<string, string>;
+  limits?: Record<string, string>;
+}
+interface Quota extends Usage {
+  namespace: string;
+  waitingNodes?: Record<string, number>;
+}
 interface DataObject extends Named {
   version: number;
   createTime: string;
@@ -175,6 +217,9 @@ interface Responses {
     credential: string;
     rules?: { verbs: string[]; resources: string[]; namespaces?: string[] }[];
   };
+  "BatchService/DispatchJob": object;
+  "BatchService/ListRuns": { runs?: Run[] };
+  "BatchService/PauseJob": object;
   "ConfigService/ListConfigs": { configs?: DataObject[] };
   "DeploymentService/ControlDeployment": object;
   "JobFileService/ParseJobFile": { jobs?: JobSpec[]; errors?: Problem[]; warnings?: Problem[] };
@@ -206,8 +251,14 @@ interface Responses {
   "NodeService/PlanDrain": {
     tasks?: { namespace: string; job: string; slot?: number; action: string; detail?: string; targetNode?: string }[];
   };
+  "QuotaService/GetQuota": { quota: Quota; jobs?: (Usage & { job: string })[] };
+  "QuotaService/ListQuotas": { quotas?: Quota[] };
   "RaftService/GetRaftStatus": { meta: Meta; members?: Member[]; divergences?: { manager: string }[] };
   "RaftService/GetReplication": { meta: Meta; committedIndex?: string; members: Member[] };
+  "SchedulingService/ExplainTask": {
+    summary: string;
+    nodes?: { node: string; current?: boolean; rank?: number; reason?: string; scores?: { detail: string }[] }[];
+  };
   "SecretService/ListSecrets": { secrets?: DataObject[] };
   "TaskService/ReadLogs": {
     lines?: LogLine[];

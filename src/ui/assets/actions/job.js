@@ -3,6 +3,7 @@
 import { bind, field } from "../components/basics.js";
 import { action } from "../components/dialog.js";
 import { versionDiff } from "../components/diff.js";
+import { isTemplate } from "../data/status.js";
 import { h } from "../lib/dom.js";
 import { count, fullName, shortName, word } from "../lib/format.js";
 
@@ -74,7 +75,7 @@ const stop = (job) =>
 export function jobActions(job) {
   const status = word(job.status);
   return status === "active"
-    ? [job.spec.service && scale(job), restart(job), stop(job)]
+    ? [job.spec.service && scale(job), !isTemplate(job) && restart(job), stop(job)]
     : ["complete", "failed"].includes(status) && restart(job);
 }
 

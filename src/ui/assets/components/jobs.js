@@ -1,7 +1,7 @@
 // Jobs as a table.
 
-import { isBatch, jobStatus, jobType, severity } from "../data/status.js";
-import { objects, taskIndex } from "../data/store.js";
+import { isBatch, isTemplate, jobStatus, jobType, severity } from "../data/status.js";
+import { objects, tasksForStatus, tasksOf } from "../data/store.js";
 import { h } from "../lib/dom.js";
 import { fullName, natural, shortName } from "../lib/format.js";
 import { ago, badge, cli, href, jobLink, meter } from "./basics.js";
@@ -13,8 +13,8 @@ import { listing } from "./table.js";
 /** The jobs with their status, the worst first. @returns {Loadable<JobRow[]>} */
 export function jobRows() {
   const { data, error } = objects("job");
-  const tasksOf = taskIndex();
-  const rows = data?.map((job) => ({ job, ...jobStatus(job, tasksOf(job)) }));
+  const tasks = tasksForStatus(data ?? []);
+  const rows = data?.map((job) => ({ job, ...jobStatus(job, tasksOf(tasks, job)) }));
   return {
     data: rows?.sort((a, b) => severity(a) - severity(b) || natural(shortName(a.job), shortName(b.job))),
     error,
@@ -38,6 +38,7 @@ export const progress = (done, total, unit, tone) =>
 
 /** @param {JobRow} row */
 export function jobProgress({ job, tone }) {
+  if (isTemplate(job)) return "";
   const { ready = 0, desired = 0, succeeded = 0 } = job.counts;
   return isBatch(job)
     ? progress(succeeded, job.spec.batch?.completions ?? succeeded + desired, "done", tone)

@@ -10,7 +10,7 @@ import { empty } from "./states.js";
 import { listing, table } from "./table.js";
 
 /** @param {Task} task */
-const taskLink = (task) => h("a.name", { href: href("tasks", task.namespace, task.id) }, taskName(task));
+export const taskLink = (task) => h("a.name", { href: href("tasks", task.namespace, task.id) }, taskName(task));
 
 /** @param {Task[]} tasks */
 const worstFirst = (tasks) =>

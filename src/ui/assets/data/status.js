@@ -65,6 +65,17 @@ export function deploymentReason(deployment) {
   return deployment && (deployment.reason ?? next[word(deployment.status)]);
 }
 
+/** How many of a job's tasks should be ready and are not. @param {Job} job */
+const unreadyCount = ({ counts: { pending = 0, starting = 0, unready = 0, unknown = 0 } }) =>
+  pending + starting + unready + unknown;
+
+/** How many of a job's tasks have not ended. @param {Job} job */
+export const activeCount = (job) => unreadyCount(job) + (job.counts.ready ?? 0) + (job.counts.stopping ?? 0);
+
+/** Whether `jobStatus` needs the job's tasks. @param {Job} job */
+export const hasUnreadyTasks = (job) =>
+  Boolean(unreadyCount(job) || job.counts.givenUp || job.status === "JOB_STATUS_FAILED");
+
 /** @param {Task[]} tasks */
 function lastFailure(tasks) {
   const failed = tasks.filter((task) => !isActive(task) && taskStatus(task).tone === "bad");
@@ -99,6 +110,7 @@ export function jobStatus(job, tasks) {
   if (rollout && severity(rollout) < 3) return { ...rollout, why: deploymentReason(deployment) };
   if (deployment?.automatic)
     return { ...status("rolled back", "warn"), why: `version ${deployment.rollbackOf} failed` };
+  if (isTemplate(job)) return status("active", "good");
   if (isBatch(job)) return status("running", "busy");
   if (!job.settled) return status("updating", "busy");
   return counts.desired ? status("healthy", "good") : status("no tasks", "idle");
@@ -108,8 +120,15 @@ export function jobStatus(job, tasks) {
 export const isBatch = ({ spec }) => Boolean(spec.batch ?? spec.globalBatch);
 
 /** @param {Job} job */
-export const jobType = ({ spec }) =>
-  spec.batch ? "batch" : spec.global ? "global" : spec.globalBatch ? "global batch" : "service";
+export function jobType(job) {
+  const { spec } = job;
+  if (isTemplate(job)) return spec.jobOptions?.periodic ? "periodic" : "parameterized";
+  return spec.batch ? "batch" : spec.global ? "global" : spec.globalBatch ? "global batch" : "service";
+}
+
+/** Whether the job has runs instead of tasks. @param {Job} job */
+export const isTemplate = ({ spec: { jobOptions } }) =>
+  Boolean(jobOptions?.periodic ?? jobOptions?.parameters ?? jobOptions?.payload);
 
 /** @type {(node: ClusterNode) => Status & {why?: string}} */
 export function nodeStatus(node) {

@@ -1,17 +1,20 @@
 // The jobs, tasks and nodes, kept current by watches that resume on any manager.
 
-import { groupBy, memoize } from "../lib/collections.js";
+import { groupBy, memoize, sum } from "../lib/collections.js";
 import { fullName } from "../lib/format.js";
 import { redraw, retain } from "../lib/render.js";
 import { STALE, follow, list } from "./api.js";
 import { can, namespace } from "./session.js";
+import { activeCount, hasUnreadyTasks } from "./status.js";
 import { ApiError } from "./transport.js";
 
 /** @typedef {{job: Job, task: Task, node: ClusterNode}} Objects */
 /** @typedef {keyof Objects} Kind */
 
-/** @type {Kind[]} */
-const KINDS = ["job", "task", "node"];
+/** The kinds that every page watches. @type {Kind[]} */
+const KINDS = ["job", "node"];
+/** Up to this many jobs and tasks, all tasks are loaded before a page needs them. */
+const MAX_PRELOADED = 1000;
 
 /** The objects of one kind. `all` returns the same array until something changes. */
 class Table {
@@ -33,8 +36,8 @@ class Table {
   }
 }
 
-/** @param {Kind[]} kinds @param {string} namespace @param {AbortSignal} signal */
-function watch(kinds, namespace, signal) {
+/** @param {Kind[]} kinds @param {object} filter @param {AbortSignal} signal */
+function watch(kinds, filter, signal) {
   /** @type {Loadable<Record<string, Table>>} */
   const result = {};
   /** @type {Record<string, Table>} */
@@ -44,7 +47,7 @@ function watch(kinds, namespace, signal) {
   void follow("WatchService/Watch", signal, {
     request() {
       if (!startRevision) tables = Object.fromEntries(kinds.map((kind) => [kind, new Table()]));
-      return { kinds: kinds.map((kind) => `OBJECT_KIND_${kind.toUpperCase()}`), namespace, startRevision, ...STALE };
+      return { kinds: kinds.map((kind) => `OBJECT_KIND_${kind.toUpperCase()}`), ...filter, startRevision, ...STALE };
     },
     message({ changes = [], bookmark, partial, revision }) {
       // A change carries the whole object, so repeating part of a revision after a resume is harmless.
@@ -66,27 +69,43 @@ function watch(kinds, namespace, signal) {
   return result;
 }
 
-/** @template {Kind} K @param {K} kind @returns {Loadable<Objects[K][]>} */
-export function objects(kind) {
-  // Kinds share a watch where they can. A namespace filter would exclude nodes.
+/** Whether all tasks of the selected namespace are watched. Once they are, they stay so. */
+const allTasks = () => retain(["all tasks", namespace()], () => ({ watched: false }));
+
+/** @template {Kind} K @param {K} kind @param {object} [only] Further filters. @returns {Loadable<Objects[K][]>} */
+export function objects(kind, only) {
+  // Jobs and nodes share a watch where they can, and do not wait for the tasks. A namespace would exclude nodes.
   const scope = (/** @type {Kind} */ one) => (one === "node" ? "" : namespace());
-  const kinds = KINDS.filter((one) => scope(one) === scope(kind) && can("read", one, scope(one)));
+  const group = KINDS.includes(kind) ? KINDS : [kind];
+  const kinds = group.filter((one) => scope(one) === scope(kind) && can("read", one, scope(one)));
   if (!kinds.includes(kind))
     return { error: new ApiError({ code: "permission_denied", message: `this needs the permission "read ${kind}"` }) };
-  const { data, error } = retain(["watch", kinds, scope(kind)], (signal) => watch(kinds, scope(kind), signal));
+  if (kind === "task" && !only) allTasks().watched = true;
+  const filter = { namespace: scope(kind), ...only };
+  const { data, error } = retain(["watch", kinds, filter], (signal) => watch(kinds, filter, signal));
   return { data: /** @type {Objects[K][] | undefined} */ (data?.[kind].all()), error };
 }
 
+/** All tasks, if they are watched anyway. @returns {Loadable<Task[]>} */
+const knownTasks = () => (allTasks().watched ? objects("task") : {});
+
+/** At least the tasks that match. @param {{namespace?: string, job?: string, task?: string, node?: string}} filter */
+export const someTasks = (filter) => (knownTasks().data ? knownTasks() : objects("task", filter));
+
 /** Keeps the watches open on every page. Returns whether one is interrupted. */
-export const keepWatching = () => KINDS.map(objects).some(({ data, error }) => data && error);
+export function keepWatching() {
+  const jobs = objects("job").data;
+  if (jobs && jobs.length + sum(jobs, activeCount) <= MAX_PRELOADED) allTasks().watched = true;
+  return [...KINDS.map((kind) => objects(kind)), knownTasks()].some(({ data, error }) => data && error);
+}
 
 const tasksByJob = memoize((/** @type {Task[]} */ tasks) => groupBy(tasks, (task) => `${task.namespace}/${task.job}`));
 
-/** Returns a function that gives a job's tasks. */
-export function taskIndex() {
-  const index = tasksByJob(objects("task").data ?? []);
-  return (/** @type {Named} */ job) => index.get(fullName(job)) ?? [];
-}
+/** @param {Loadable<Task[]>} source @param {Named} job */
+export const tasksOf = ({ data }, job) => (data && tasksByJob(data).get(fullName(job))) ?? [];
+
+/** The tasks that explain the status of these jobs. Healthy jobs need none. @type {(jobs: Job[]) => Loadable<Task[]>} */
+export const tasksForStatus = (jobs) => (jobs.some(hasUnreadyTasks) ? objects("task") : { data: [] });
 
 /** Nodes with their reservations and warnings, which only a listing updates. @returns {Loadable<ClusterNode[]>} */
 export function listedNodes() {
@@ -95,8 +114,8 @@ export function listedNodes() {
   if (!watched) return listed;
   const byName = new Map(listed.data?.map((node) => [node.name, node]));
   const data = watched.map((node) => {
-    const { reserved, tasks, warnings } = byName.get(node.name) ?? node;
-    return { ...node, reserved, tasks, warnings };
+    const { reserved, tasks, warnings, devices } = byName.get(node.name) ?? node;
+    return { ...node, reserved, tasks, warnings, devices };
   });
   return { data };
 }

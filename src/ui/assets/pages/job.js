@@ -1,6 +1,7 @@
 // One job: its deployment, and tabs for the rest.
 
 import { deploymentActions, jobActions } from "../actions/job.js";
+import { runActions } from "../actions/runs.js";
 import {
   ago,
   badge,
@@ -11,6 +12,7 @@ import {
   facts,
   heading,
   href,
+  jobLink,
   meter,
   muted,
   notice,
@@ -21,28 +23,43 @@ import { loaded, notFound } from "../components/states.js";
 import { squares, taskEvents, taskTable } from "../components/tasks.js";
 import { usageCharts } from "../components/usage.js";
 import { STALE, query } from "../data/api.js";
-import { deploymentReason, deploymentStatus, isActive, jobStatus, jobType } from "../data/status.js";
-import { objects, taskIndex } from "../data/store.js";
+import {
+  activeCount,
+  deploymentReason,
+  deploymentStatus,
+  isActive,
+  isTemplate,
+  jobStatus,
+  jobType,
+} from "../data/status.js";
+import { objects, someTasks, tasksOf } from "../data/store.js";
 import { groupBy } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
-import { fullName, natural } from "../lib/format.js";
+import { count, fullName, natural } from "../lib/format.js";
+import { runs, scheduleFacts, scheduleNotices } from "./job-runs.js";
 import { versions } from "./job-versions.js";
+
+/** @param {Job} job */
+const taskSource = ({ namespace, name }) => someTasks({ namespace, job: name });
 
 /** @type {Record<string, (job: Job, tasks: Task[]) => Child>} */
 const TABS = {
-  Summary: (job) => taskTable(objects("task"), (task) => task.job === job.name && task.namespace === job.namespace),
-  Logs: (job, tasks) =>
+  Summary: (job) => taskTable(taskSource(job), (task) => task.job === job.name && task.namespace === job.namespace),
+  Logs: (job) =>
     logs(
-      { namespace: job.namespace, job: job.name, includeEnded: !tasks.some(isActive) },
+      { namespace: job.namespace, job: job.name, includeEnded: !activeCount(job) },
       fullName(job),
       Object.keys(job.spec.containers),
     ),
-  Events: (_, tasks) => loaded(objects("task"), () => taskEvents(tasks)),
+  Events: (job, tasks) => loaded(taskSource(job), () => taskEvents(tasks)),
   Usage: (job, tasks) => usageCharts(fullName(job), undefined, tasks),
   Versions: versions,
   Spec: (job) =>
     card("Spec", h("pre.padded", {}, JSON.stringify(job.spec, null, 2)), cli("job", "inspect", fullName(job))),
 };
+
+/** @type {typeof TABS} */
+const TEMPLATE_TABS = { Summary: runs, Versions: versions, Spec: TABS.Spec };
 
 /** @param {Job} job @param {Deployment} deployment @param {Task[]} tasks */
 function deploymentCard(job, deployment, tasks) {
@@ -93,20 +110,39 @@ export const jobPage = (namespace, name, tab = "") =>
   loaded(objects("job"), (jobs) => {
     const job = jobs.find((one) => one.namespace === namespace && one.name === name);
     if (!job) return notFound(`Job ${name}`);
-    const tasks = taskIndex()(job);
+    const tasks = tasksOf(taskSource(job), job);
     const status = jobStatus(job, tasks);
-    const current = Object.keys(TABS).find((title) => title.toLowerCase() === tab) ?? "Summary";
-    // Watches do not carry this.
-    const waitingFor =
-      job.spec.jobOptions?.dependsOn && query("JobService/GetJob", { namespace, name, ...STALE }).data?.job.waitingFor;
+    const tabs = isTemplate(job) ? TEMPLATE_TABS : TABS;
+    const current = Object.keys(tabs).find((title) => title.toLowerCase() === tab) ?? "Summary";
+    // Watches do not carry these.
+    const plain = job.spec.service && !job.spec.jobOptions?.dependsOn;
+    const { waitingFor, nodesWaitingForQuota, template, runOf, failureReason } =
+      (!plain && query("JobService/GetJob", { namespace, name, ...STALE }).data?.job) || job;
     return [
-      heading(name, { about: `Job in namespace ${namespace}`, status, tools: jobActions(job) }),
+      heading(name, {
+        about: `Job in namespace ${namespace}`,
+        status,
+        tools: [template && runActions(job, template), jobActions(job)],
+      }),
       status.why !== deploymentReason(job.deployment) && status.why && notice(status.tone, status.why),
+      failureReason && notice("bad", failureReason),
+      template && scheduleNotices(template),
       waitingFor && notice("busy", `Waiting for ${waitingFor.join(", ")}`),
+      nodesWaitingForQuota &&
+        notice(
+          "warn",
+          h(
+            "span",
+            {},
+            "Waiting for ",
+            h("a", { href: href("quotas", namespace) }, "quota"),
+            ` to run on ${count(nodesWaitingForQuota, "more node")}`,
+          ),
+        ),
       h(
         "nav.tabs",
         { "aria-label": "Job" },
-        Object.keys(TABS).map((title) =>
+        Object.keys(tabs).map((title) =>
           h(
             "a",
             { href: href("jobs", namespace, name, title.toLowerCase()), "aria-current": title === current && "page" },
@@ -118,6 +154,8 @@ export const jobPage = (namespace, name, tab = "") =>
         facts({
           Tasks: jobProgress({ job, ...status }),
           Type: jobType(job),
+          ...scheduleFacts(job, template),
+          "Run of": runOf && jobLink({ namespace, name: runOf }),
           Version: job.version,
           Runs: code(imageOf(job)),
           Stack: stackLink(job),
@@ -127,6 +165,6 @@ export const jobPage = (namespace, name, tab = "") =>
         job.status === "JOB_STATUS_ACTIVE" &&
         job.deployment &&
         deploymentCard(job, job.deployment, tasks),
-      h("div.stack", { key: current }, TABS[current](job, tasks)),
+      h("div.stack", { key: current }, tabs[current](job, tasks)),
     ];
   });

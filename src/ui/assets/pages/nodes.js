@@ -1,13 +1,14 @@
 // All nodes, and one node.
 
 import { drainPlan, nodeActions } from "../actions/node.js";
-import { badge, card, chips, cli, facts, heading, meter, nodeLink, notice } from "../components/basics.js";
+import { badge, card, chips, cli, facts, heading, meter, muted, nodeLink, notice } from "../components/basics.js";
 import { empty, loaded, notFound } from "../components/states.js";
-import { listing } from "../components/table.js";
-import { taskTable } from "../components/tasks.js";
+import { listing, table } from "../components/table.js";
+import { taskLink, taskTable } from "../components/tasks.js";
 import { usageCharts } from "../components/usage.js";
 import { nodeStatus, severity, zoneOf } from "../data/status.js";
-import { listedNodes, objects } from "../data/store.js";
+import { listedNodes, someTasks } from "../data/store.js";
+import { groupBy } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
 import { bytes, cpu, natural, share } from "../lib/format.js";
 
@@ -30,6 +31,32 @@ function reservation(node, resource) {
   );
 }
 
+/** @param {ClusterNode} node */
+const devicesInUse = ({ devices = [] }) =>
+  [...groupBy(devices, (device) => device.kind)]
+    .map(([kind, all]) => `${all.filter((device) => device.task).length} of ${all.length} ${kind}`)
+    .join(", ");
+
+/** @param {ClusterNode} node */
+function devicesCard({ name, devices }) {
+  const holder = (/** @type {string} */ id) => {
+    const task = someTasks({ node: name }).data?.find((one) => one.id === id);
+    return task ? taskLink(task) : id;
+  };
+  return (
+    devices &&
+    card(
+      "Devices",
+      table("Devices", devices, [
+        ["Kind", (device) => device.kind],
+        ["ID", (device) => device.id],
+        ["Model", (device) => device.model],
+        ["Used by", (device) => (device.task ? holder(device.task) : muted("free"))],
+      ]),
+    )
+  );
+}
+
 export function nodesPage() {
   const { data, error } = listedNodes();
   const rank = (/** @type {ClusterNode} */ node) => Math.min(2, severity(nodeStatus(node)));
@@ -46,9 +73,11 @@ export function nodesPage() {
           ["Node", (node) => nodeLink(node.name), (node) => node.name],
           ["Status", (node) => badge(nodeStatus(node)), (node) => severity(nodeStatus(node))],
           ["Zone", zoneOf, zoneOf],
+          ["Pool", (node) => node.labels?.["quorate.pool"]],
           ["Tasks", (node) => node.tasks ?? 0, (node) => node.tasks ?? 0],
           ["CPU reserved", (node) => reservation(node, "cpuMillis"), (node) => node.reserved?.cpuMillis ?? 0],
           ["Memory reserved", (node) => reservation(node, "memoryBytes"), (node) => node.reserved?.memoryBytes ?? 0],
+          ["Devices in use", devicesInUse],
           ["Version", (node) => node.agentVersion, (node) => node.agentVersion],
         ],
       },
@@ -76,7 +105,8 @@ export const nodePage = (name) =>
         Labels: chips(node.labels),
       }),
       status.word === "draining" && card("Left to drain", drainPlan(name)),
+      devicesCard(node),
       usageCharts(`node ${name}`, name),
-      taskTable(objects("task"), (task) => task.node === name),
+      taskTable(someTasks({ node: name }), (task) => task.node === name),
     ];
   });

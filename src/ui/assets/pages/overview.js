@@ -6,12 +6,14 @@ import { loaded } from "../components/states.js";
 import { table } from "../components/table.js";
 import { clusterState } from "../data/connection.js";
 import { managers } from "../data/managers.js";
-import { isActive, nodeStatus, severity } from "../data/status.js";
-import { listedNodes, objects } from "../data/store.js";
+import { quotaStatus, quotas } from "../data/quotas.js";
+import { activeCount, nodeStatus, severity } from "../data/status.js";
+import { listedNodes, objects, tasksForStatus } from "../data/store.js";
 import { sum } from "../lib/collections.js";
 import { h } from "../lib/dom.js";
 import { bytes, count, cpu, fullName, share } from "../lib/format.js";
 import { noNodes } from "./nodes.js";
+import { quotaLink } from "./quotas.js";
 
 /** @type {(label: string, page: string, value: string, detail: string, bar: Child) => Child} */
 const tile = (label, page, value, detail, bar) =>
@@ -35,17 +37,17 @@ function quorumTile() {
   );
 }
 
-/** @type {<T>(label: string, page: string, items: T[] | undefined, isReady: (item: T) => unknown) => Child} */
-function readyTile(label, page, items, isReady) {
+/** @type {<T>(label: string, page: string, items: T[] | undefined, all: (item: T) => number, good: (item: T) => number | undefined) => Child} */
+function readyTile(label, page, items, all, good) {
   if (!items) return tile(label, page, "–", "", meter(0, 1, "idle"));
-  const ready = items.filter(isReady).length;
-  const missing = items.length - ready;
+  const [total, ready] = [sum(items, all), sum(items, good)];
+  const missing = total - ready;
   return tile(
     label,
     page,
-    items.length.toLocaleString("en"),
+    total.toLocaleString("en"),
     missing ? `${ready} ready, ${missing} not` : ready ? "all ready" : "none yet",
-    meter(ready, items.length, missing ? "warn" : "good"),
+    meter(ready, total, missing ? "warn" : "good"),
   );
 }
 
@@ -74,6 +76,12 @@ function attention(jobs) {
       .map((manager) => ({ ...manager, kind: "manager", link: h("a.name", { href: href("topology") }, manager.name) })),
     ...(nodes ?? []).map((node) => ({ ...nodeStatus(node), kind: "node", name: node.name, link: nodeLink(node.name) })),
     ...(jobs.data ?? []).map((row) => ({ ...row, kind: "job", name: fullName(row.job), link: jobLink(row.job) })),
+    ...(quotas().data ?? []).map((quota) => ({
+      ...quotaStatus(quota),
+      kind: "quota",
+      name: quota.namespace,
+      link: quotaLink(quota),
+    })),
   ]
     .filter((one) => severity(one) < 2)
     .sort((a, b) => severity(a) - severity(b));
@@ -90,7 +98,7 @@ function attention(jobs) {
     );
   }
   if (nodes?.length === 0) return noNodes();
-  return loaded(jobs, () =>
+  return loaded(jobs.data ? tasksForStatus(objects("job").data ?? []) : { error: jobs.error }, () =>
     h(
       "p.padded.wrap",
       {},
@@ -126,8 +134,14 @@ export function overviewPage() {
       "div.tiles",
       {},
       quorumTile(),
-      readyTile("Nodes", "nodes", objects("node").data, (node) => node.status === "NODE_STATUS_READY"),
-      readyTile("Tasks", "tasks", objects("task").data?.filter(isActive), (task) => task.ready && !task.nodeDown),
+      readyTile(
+        "Nodes",
+        "nodes",
+        objects("node").data,
+        () => 1,
+        (node) => Number(node.status === "NODE_STATUS_READY"),
+      ),
+      readyTile("Tasks", "tasks", objects("job").data, activeCount, (job) => job.counts.ready),
       capacityTile("CPU reserved", "cpuMillis", cpu),
       capacityTile("Memory reserved", "memoryBytes", bytes),
     ),

@@ -3,19 +3,20 @@
 import { taskActions } from "../actions/task.js";
 import { ago, card, cli, facts, heading, jobLink, nodeLink, notice } from "../components/basics.js";
 import { logs } from "../components/logs.js";
+import { placementCard } from "../components/placement.js";
 import { loaded, notFound } from "../components/states.js";
 import { table } from "../components/table.js";
 import { taskEvents, taskTable } from "../components/tasks.js";
 import { usageCharts } from "../components/usage.js";
 import { isActive, taskReason, taskStatus } from "../data/status.js";
-import { objects } from "../data/store.js";
+import { objects, someTasks } from "../data/store.js";
 import { taskName } from "../lib/format.js";
 
 export const tasksPage = () => [heading("Tasks", { tools: cli("ps") }), taskTable(objects("task"), () => true)];
 
 /** @param {string} namespace @param {string} id */
 export const taskPage = (namespace, id) =>
-  loaded(objects("task"), (tasks) => {
+  loaded(someTasks({ namespace, task: id }), (tasks) => {
     const task = tasks.find((one) => one.id === id && one.namespace === namespace);
     if (!task) return notFound(`Task ${id}`);
     const status = taskStatus(task);
@@ -27,10 +28,13 @@ export const taskPage = (namespace, id) =>
         Version: task.jobVersion,
         Node: nodeLink(task.node),
         Address: task.address,
+        Devices: task.devices?.map((device) => `${device.kind} ${device.id}`).join(", "),
+        "Preempted by": task.preemptedBy,
         Restarts: `${task.restarts ?? 0}`,
         Created: ago(task.createTime),
         Started: ago(task.runningSince),
       }),
+      isActive(task) && placementCard(task),
       task.containers &&
         card(
           "Containers",

@@ -25,7 +25,7 @@ def drill() -> None:
         c.refused("cluster preemption maybe", 2, "maybe")
         c.run("cluster preemption on")
         until("the explanation", lambda: "best free" in c.run("ps high"))
-        c.attempt("plan -", job_file("high", priority=90, resources=cpu("1")))
+        assert "preempted: 2 of default/low" in c.run("plan -", job_file("high", priority=90, resources=cpu("1")))
         assert not victims(c)
         passed("preemption is off at first; neither a gap of 9 nor a plan stops anything")
 

@@ -20,7 +20,8 @@ pub(crate) fn attach(mut spec: ContainerSpec, offered: &[Device]) -> Result<Cont
     for kind in kinds {
         for id in spec.env.get(&variable(&kind)).map_or("", String::as_str).split(',') {
             let device = offered.iter().find(|one| one.kind == kind && one.id == id);
-            let device = device.ok_or_else(|| Fault::permanent(format!("this node no longer offers {kind} {id:?}")))?;
+            let device = device
+                .ok_or_else(|| Fault::permanent(format!("this node no longer offers {kind} {id:?}")))?;
             // A container sees only its own GPUs, renumbered, so the node's indexes would be wrong there.
             let cuda = (process && device.driver == NVIDIA).then_some("CUDA_VISIBLE_DEVICES");
             for name in device.env.iter().map(String::as_str).filter(|name| Some(*name) != cuda).chain(cuda) {
@@ -57,11 +58,15 @@ mod tests {
     fn attached(runtime: RuntimeKind, ids: &str) -> Result<ContainerSpec, Fault> {
         let device = |id: &str| {
             let paths = ["/dev/ctl".to_owned(), format!("/dev/card{id}")];
-            from_value(json!({"kind": "gpu", "id": id, "driver": "nvidia", "paths": paths, "env": ["CARDS"]})).unwrap()
+            from_value(json!({"kind": "gpu", "id": id, "driver": "nvidia", "paths": paths, "env": ["CARDS"]}))
+                .unwrap()
         };
         let options = from_value(json!({"resources": {"devices": [{"kind": "gpu", "count": 2}]}})).unwrap();
         let env = [(variable("gpu"), ids.to_owned())].into();
-        attach(ContainerSpec { runtime, options, env, ..ContainerSpec::default() }, &["0", "1", "2"].map(device))
+        attach(
+            ContainerSpec { runtime, options, env, ..ContainerSpec::default() },
+            &["0", "1", "2"].map(device),
+        )
     }
 
     #[test]
@@ -82,6 +87,9 @@ mod tests {
 
     #[test]
     fn a_withdrawn_device_is_a_fault() {
-        assert!(format!("{:?}", attached(RuntimeKind::Docker, "0,7").unwrap_err()).contains("no longer offers gpu"));
+        assert!(
+            format!("{:?}", attached(RuntimeKind::Docker, "0,7").unwrap_err())
+                .contains("no longer offers gpu")
+        );
     }
 }

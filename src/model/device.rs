@@ -101,7 +101,8 @@ fn check_device(Device { kind, id, model, paths, driver, env }: &Device) -> Resu
     if let Some(path) = paths.iter().find(|path| format::device(path).is_none()) {
         return Err(format!("invalid path {path:?}: use /HOST_PATH[:/CONTAINER_PATH][:PERMISSIONS]"));
     }
-    let is_variable = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let is_variable =
+        |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     match env.iter().find(|name| !is_variable(name)) {
         Some(name) => Err(format!("invalid variable name {name:?}: use letters, digits and _")),
         None => Ok(()),

@@ -26,7 +26,12 @@ impl<'a> Devices<'a> {
     }
 
     /// The first kind of which a node has too few, with the number that is free.
-    pub(crate) fn shortage<'w>(&self, at: u32, node: &Node, wanted: &'w DeviceCounts) -> Option<(&'w str, u32)> {
+    pub(crate) fn shortage<'w>(
+        &self,
+        at: u32,
+        node: &Node,
+        wanted: &'w DeviceCounts,
+    ) -> Option<(&'w str, u32)> {
         wanted.iter().find_map(|(kind, count)| {
             let free = self.free(at, node, kind);
             (free < *count).then_some((kind.as_str(), free))

@@ -14,7 +14,8 @@ pub fn discover() -> Vec<Device> {
 }
 
 fn read(directory: &Path) -> Vec<Device> {
-    let mut cards: Vec<_> = fs::read_dir(directory).into_iter().flatten().flatten().map(|card| card.path()).collect();
+    let mut cards: Vec<_> =
+        fs::read_dir(directory).into_iter().flatten().flatten().map(|card| card.path()).collect();
     cards.sort();
     cards.iter().filter_map(|card| parse(&fs::read_to_string(card.join("information")).ok()?)).collect()
 }
@@ -29,7 +30,8 @@ fn parse(information: &str) -> Option<Device> {
         ..Device::default()
     };
     // A card that the driver has not initialised may have question marks for a UUID.
-    (field("GPU Excluded:") != Some("Yes") && device::check(std::slice::from_ref(&gpu)).is_ok()).then_some(gpu)
+    (field("GPU Excluded:") != Some("Yes") && device::check(std::slice::from_ref(&gpu)).is_ok())
+        .then_some(gpu)
 }
 
 #[cfg(test)]

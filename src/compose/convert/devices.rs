@@ -13,11 +13,17 @@ pub(super) fn reservations(cx: &mut Context<'_>, Draft { service, job, .. }: &mu
             let Some(request) = engine_request(device, key == "gpus") else { continue };
             if is_countable(&request) {
                 counted.insert("gpu".to_owned(), device.at("count"));
-                cx.report.warn(device, "each task gets its own GPUs: to share them, use `count: all` or device_ids");
+                cx.report.warn(
+                    device,
+                    "each task gets its own GPUs: to share them, use `count: all` or device_ids",
+                );
                 continue;
             }
             if service.get("deploy.placement.constraints").is_none() {
-                cx.report.warn(device, "the scheduler does not know which nodes have the device: add a constraint");
+                cx.report.warn(
+                    device,
+                    "the scheduler does not know which nodes have the device: add a constraint",
+                );
             }
             job.push("engine.deviceRequests", request);
         }
@@ -25,7 +31,9 @@ pub(super) fn reservations(cx: &mut Context<'_>, Draft { service, job, .. }: &mu
     for resource in service.at("deploy.resources.reservations.generic_resources").items() {
         match resource.get("discrete_resource_spec.kind").zip(resource.get("discrete_resource_spec.value")) {
             Some((name, count)) => counted.extend([(kind(name.text()), count)]),
-            None => cx.report.warn(resource, "ignored: it needs discrete_resource_spec with a kind and a value"),
+            None => {
+                cx.report.warn(resource, "ignored: it needs discrete_resource_spec with a kind and a value")
+            }
         }
     }
     for (kind, count) in counted {
@@ -39,7 +47,12 @@ pub(super) fn reservations(cx: &mut Context<'_>, Draft { service, job, .. }: &mu
 /// `None` for a count of 0.
 fn engine_request(device: &Node, gpu: bool) -> Option<Node> {
     let mut request = device.mapping();
-    let fields = [("capabilities", "capabilities"), ("driver", "driver"), ("device_ids", "ids"), ("options", "options")];
+    let fields = [
+        ("capabilities", "capabilities"),
+        ("driver", "driver"),
+        ("device_ids", "ids"),
+        ("options", "options"),
+    ];
     copy(device, &mut request, &fields);
     match device.at("count").int() {
         Some(0) if device.get("device_ids").is_none() => return None,

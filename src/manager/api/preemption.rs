@@ -28,11 +28,17 @@ pub(crate) struct PreemptionApi {
 
 impl PreemptionApi {
     pub(crate) fn server(core: &Core, router: &Router) -> PreemptionServiceServer<Self> {
-        PreemptionServiceServer::new(Self { core: core.clone(), router: router.clone() }).accept_compressed(Gzip)
+        PreemptionServiceServer::new(Self { core: core.clone(), router: router.clone() })
+            .accept_compressed(Gzip)
     }
 
-    async fn update(&self, request: pb::UpdatePreemptionRequest) -> Result<pb::UpdatePreemptionResponse, ApiError> {
-        let enabled = request.enabled.ok_or_else(|| invalid(Invalid::new("enabled", "is required: set it to true or false")))?;
+    async fn update(
+        &self,
+        request: pb::UpdatePreemptionRequest,
+    ) -> Result<pb::UpdatePreemptionResponse, ApiError> {
+        let enabled = request
+            .enabled
+            .ok_or_else(|| invalid(Invalid::new("enabled", "is required: set it to true or false")))?;
         let command = quorate_state::preemption::configure(enabled);
         let idempotency = idempotency_key(&request.request_id, &command)?;
         let done = written::operation(&self.core, command, idempotency, request.validate_only).await?;

@@ -75,7 +75,10 @@ mod tests {
         std::fs::write(&file, format!("[devices]\n{line}")).unwrap();
         let mut layers = Layers::new(crate::config::agent::SCHEMA);
         layers.files(&[file.path().to_str().unwrap().to_owned()]);
-        let shown = read(&mut layers, false).iter().map(|one| format!("{}={}", one.id, one.paths.join("+"))).collect();
+        let shown = read(&mut layers, false)
+            .iter()
+            .map(|one| format!("{}={}", one.id, one.paths.join("+")))
+            .collect();
         layers.finish(Some(shown)).map_err(|problems| format!("{problems:?}"))
     }
 

@@ -117,12 +117,20 @@ impl Planner<'_> {
     }
 
     /// The cheapest nomination, or one without a node if no victims help.
-    fn nominate(&mut self, group: &Group<'_>, task: &Task, need: &Need, queue: &mut Option<Queue>) -> Nomination {
+    fn nominate(
+        &mut self,
+        group: &Group<'_>,
+        task: &Task,
+        need: &Need,
+        queue: &mut Option<Queue>,
+    ) -> Nomination {
         let queue = queue.get_or_insert_with(|| {
             self.ledger.candidates(&need.class).iter().map(|at| (Cost::default(), *at)).collect()
         });
         // A claim makes its node cheaper for this task than for the others that share the queue.
-        queue.extend(task.tracking.claim().and_then(|node| Some((Cost::default(), self.ledger.position(node)?))));
+        queue.extend(
+            task.tracking.claim().and_then(|node| Some((Cost::default(), self.ledger.position(node)?))),
+        );
         let previous = task.tracking.nominated().map(|node| node.0);
         let mut neighbors = Neighbors::default();
         while let Some((cost, at)) = queue.pop_first() {
@@ -144,7 +152,9 @@ impl Planner<'_> {
     }
 
     fn room(&mut self, task: &Task, need: &Need, at: u32) -> Option<Room> {
-        if need.volume_obstacles.contains_key(&at) || self.ledger.candidates(&need.class).binary_search(&at).is_err() {
+        if need.volume_obstacles.contains_key(&at)
+            || self.ledger.candidates(&need.class).binary_search(&at).is_err()
+        {
             return None;
         }
         self.survey.room(self.forecast.state(), task, need, self.ledger.nodes[at as usize])

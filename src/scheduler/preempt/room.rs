@@ -47,7 +47,8 @@ impl<'a> Survey<'a> {
         let priority = state.priority_of(task);
         let is_peer = |other: &Task| other.id != task.id && !outranks(priority, state.priority_of(other));
         let (mut total, mut leaving, mut open) = (wanted.clone(), Vec::new(), Vec::new());
-        let mut count = |amount: &[u64]| total.iter_mut().zip(amount).for_each(|(a, b)| *a = a.saturating_add(*b));
+        let mut count =
+            |amount: &[u64]| total.iter_mut().zip(amount).for_each(|(a, b)| *a = a.saturating_add(*b));
         for other in state.tasks_on(node.id).filter(|other| other.holds_resources()) {
             let kept = || other.status.unknown || (is_peer(other) && has_successor(state, other));
             if !other.is_live() && !kept() {
@@ -61,7 +62,10 @@ impl<'a> Survey<'a> {
             }
         }
         for (id, spec) in self.claims.get(&node.id).into_iter().flatten() {
-            if state.task(*id).is_some_and(|other| is_peer(other) && (other.is_unplaced() || !other.is_live())) {
+            if state
+                .task(*id)
+                .is_some_and(|other| is_peer(other) && (other.is_unplaced() || !other.is_live()))
+            {
                 count(&usage(need, spec, |_| 0));
             }
         }
@@ -76,7 +80,8 @@ impl<'a> Survey<'a> {
 /// Whether the replacement of a stopping task waits for its capacity. One with a claim is counted separately.
 fn has_successor(state: &State, task: &Task) -> bool {
     let mut slot = state.tasks_of_slot(task.job, task.slot);
-    task.tracking.preempted_by().is_none() && slot.any(|next| next.is_unplaced() && next.tracking.claim().is_none())
+    task.tracking.preempted_by().is_none()
+        && slot.any(|next| next.is_unplaced() && next.tracking.claim().is_none())
 }
 
 /// How many of a task's devices the node no longer offers. Stopping the task would not free them.
@@ -88,9 +93,15 @@ fn withdrawn(node: &Node, task: &Task, kind: &str) -> u64 {
 /// What a task of `spec` uses of each resource of `need`: device kinds, CPU, memory, task slots and host ports.
 fn usage(need: &Need, spec: &JobSpec, withdrawn: impl Fn(&str) -> u64) -> Vec<u64> {
     let (reserve, counts) = (spec.reserve(), spec.devices());
-    let devices = |kind: &String| u64::from(counts.get(kind).copied().unwrap_or(0)).saturating_sub(withdrawn(kind));
+    let devices =
+        |kind: &String| u64::from(counts.get(kind).copied().unwrap_or(0)).saturating_sub(withdrawn(kind));
     let ports = need.ports.iter().map(|port| u64::from(spec.host_ports().any(|own| own == *port)));
-    need.devices.keys().map(devices).chain([reserve.cpu_millis, reserve.memory_bytes, 1]).chain(ports).collect()
+    need.devices
+        .keys()
+        .map(devices)
+        .chain([reserve.cpu_millis, reserve.memory_bytes, 1])
+        .chain(ports)
+        .collect()
 }
 
 /// What an empty node has, in the order of [`usage`].

@@ -19,9 +19,12 @@ pub(super) struct Victim {
 pub(super) fn choose<'a>(deficit: &[u64], all: &'a [Victim]) -> Option<Vec<&'a Victim>> {
     let mut open: Vec<&Victim> = all.iter().collect();
     open.sort_by_key(|one| one.priority);
-    let ceiling = open.iter().map(|one| one.priority).collect::<std::collections::BTreeSet<_>>().into_iter().find(
-        |ceiling| is_met(&remainder(deficit, open.iter().copied().take_while(|one| one.priority <= *ceiling))),
-    );
+    let ceiling =
+        open.iter().map(|one| one.priority).collect::<std::collections::BTreeSet<_>>().into_iter().find(
+            |ceiling| {
+                is_met(&remainder(deficit, open.iter().copied().take_while(|one| one.priority <= *ceiling)))
+            },
+        );
     open.retain(|one| Some(one.priority) <= ceiling);
     let (mut chosen, mut left) = (Vec::new(), deficit.to_vec());
     while !is_met(&left) {
@@ -57,7 +60,8 @@ fn remainder<'a>(deficit: &[u64], victims: impl IntoIterator<Item = &'a Victim>)
 
 /// The sum of the fractions of each deficit that `frees` covers, in fixed point.
 fn coverage(deficit: &[u64], frees: &[u64]) -> u128 {
-    let share = |(left, freed): (&u64, &u64)| (u128::from(*left.min(freed)) << 64).checked_div(u128::from(*left));
+    let share =
+        |(left, freed): (&u64, &u64)| (u128::from(*left.min(freed)) << 64).checked_div(u128::from(*left));
     deficit.iter().zip(frees).filter_map(share).sum()
 }
 

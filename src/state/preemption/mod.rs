@@ -130,9 +130,16 @@ fn nominate(tx: &mut Transaction<'_>, nomination: &Nomination) -> Option<()> {
         Some(pinned) => pinned == node.id && node.takes_pinned_task(spec.kind.is_global()),
         None => node.takes_tasks(),
     })?;
-    let by = Preemptor { task: task.id, job: format!("{}/{}", spec.namespace, spec.name), priority: spec.priority };
+    let by = Preemptor {
+        task: task.id,
+        job: format!("{}/{}", spec.namespace, spec.name),
+        priority: spec.priority,
+    };
     let victim = |id: &u64| {
-        state.task(TaskId(*id)).filter(|one| one.node == Some(node) && state.may_preempt(by.priority, one)).cloned()
+        state
+            .task(TaskId(*id))
+            .filter(|one| one.node == Some(node) && state.may_preempt(by.priority, one))
+            .cloned()
     };
     let victims: Vec<_> = nomination.victims.iter().map(victim).collect::<Option<_>>()?;
     let (edit, by) = (tx.edit.of_tasks(state), Arc::new(by));

@@ -16,18 +16,26 @@ pub(crate) fn with_gpus(mut spec: JobSpec, count: u32) -> JobSpec {
 
 /// Gives the first node one GPU per letter.
 pub(crate) fn offer(cluster: &mut Cluster, ids: &str) {
-    let devices = ids.chars().map(|id| Device { kind: "gpu".into(), id: id.into(), ..Device::default() }).collect();
+    let devices =
+        ids.chars().map(|id| Device { kind: "gpu".into(), id: id.into(), ..Device::default() }).collect();
     let facts = cluster.lab.state.node(cluster.nodes[0]).unwrap().facts.clone();
     cluster.lab.node_with(0, NodeFacts { devices, ..facts }).unwrap();
 }
 
 fn assigned(cluster: &Cluster, job: JobId) -> Vec<String> {
-    cluster.live(job).values().map(|task| task.tracking.devices().iter().map(|one| &*one.id).collect()).collect()
+    cluster
+        .live(job)
+        .values()
+        .map(|task| task.tracking.devices().iter().map(|one| &*one.id).collect())
+        .collect()
 }
 
 fn running(ids: &str, replicas: u32, count: u32) -> (Cluster, JobId) {
     let (mut cluster, job) = Cluster::with(2, with_gpus(service(replicas), count));
-    assert_eq!(cluster.live(job)[&0].explanation.as_ref().unwrap().to_string(), "2 of 2 nodes: has no gpu device");
+    assert_eq!(
+        cluster.live(job)[&0].explanation.as_ref().unwrap().to_string(),
+        "2 of 2 nodes: has no gpu device"
+    );
     offer(&mut cluster, ids);
     cluster.converge();
     (cluster, job)

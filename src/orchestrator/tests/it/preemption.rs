@@ -34,7 +34,13 @@ fn contend(cluster: &mut Cluster, spec: JobSpec) -> JobId {
 }
 
 fn victims(cluster: &Cluster) -> Vec<TaskId> {
-    cluster.lab.state.tasks().filter(|task| task.tracking.preempted_by().is_some()).map(|task| task.id).collect()
+    cluster
+        .lab
+        .state
+        .tasks()
+        .filter(|task| task.tracking.preempted_by().is_some())
+        .map(|task| task.id)
+        .collect()
 }
 
 /// Converges, and returns the running tasks of `job` and the priorities of all victims.

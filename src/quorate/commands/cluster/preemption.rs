@@ -45,7 +45,12 @@ pub(super) async fn run(context: &Context, args: PreemptionArgs) -> Result<(), F
 
 fn describe(enabled: bool) -> (&'static str, String) {
     if enabled {
-        ("on", format!("preemption is on: a task that does not fit stops tasks whose priority is at least {PRIORITY_GAP} lower"))
+        (
+            "on",
+            format!(
+                "preemption is on: a task that does not fit stops tasks whose priority is at least {PRIORITY_GAP} lower"
+            ),
+        )
     } else {
         ("off", "preemption is off: a task that does not fit waits".to_owned())
     }

@@ -166,7 +166,9 @@ impl fmt::Display for Attribute {
             Self::Label(key) => write!(f, "node.labels.{key}"),
             Self::RuntimeVersion(kind) => write!(f, "node.runtime.{}.version", kind.as_str()),
             Self::RuntimeHealthy(kind) => write!(f, "node.runtime.{}.healthy", kind.as_str()),
-            _ => FIXED.iter().filter(|(_, one)| one == self).try_for_each(|(name, _)| write!(f, "node.{name}")),
+            _ => {
+                FIXED.iter().filter(|(_, one)| one == self).try_for_each(|(name, _)| write!(f, "node.{name}"))
+            }
         }
     }
 }

@@ -60,7 +60,7 @@ fn operand(attribute: &Attribute, symbol: &str, value: &str) -> Result<String, S
     } else if value.starts_with('=')
         || value.contains("==")
         || value.contains("!=")
-        || (orders && value.contains(['<', '>']))
+        || (orders && ["<", ">", "&&", "||", " and ", " or "].iter().any(|word| value.contains(word)))
     {
         Err("one comparison only: write one constraint per line".to_owned())
     } else if orders && attribute.is_version() && version::parse(value).is_none() {
@@ -80,7 +80,8 @@ fn predicate<'a>(attribute: &Attribute, text: &'a str) -> Parsed<'a, Operator> {
     } else if let Some(rest) = keyword(text, "not in") {
         list(attribute, rest).map(Operator::NotIn)
     } else if let Some(rest) = keyword(text, "contains") {
-        let items = if rest.starts_with('[') { list(attribute, rest)?.join(",") } else { unquote(rest).into() };
+        let items =
+            if rest.starts_with('[') { list(attribute, rest)?.join(",") } else { unquote(rest).into() };
         let items: Vec<String> = items.split(',').map(|item| item.trim().to_owned()).collect();
         if items.iter().any(String::is_empty) {
             return Err((rest, "expected a value after contains".to_owned()));
@@ -145,7 +146,9 @@ fn limit(text: &str) -> Parsed<'_, u32> {
     }
     let number = keyword(text, "limit").unwrap_or(text);
     let limit = number.parse::<u32>().ok().filter(|limit| *limit > 0);
-    limit.ok_or_else(|| (number, "expected a limit of at least 1, as in distinct node.zone limit 2".to_owned()))
+    limit.ok_or_else(|| {
+        (number, "expected a limit of at least 1, as in distinct node.zone limit 2".to_owned())
+    })
 }
 
 /// What follows `words`, which match in any case.

@@ -26,9 +26,15 @@ fn each_operator_accepts_and_rejects() {
     ] {
         let constraint = read(text);
         assert_eq!(constraint.to_string(), text);
-        assert_eq!([Some(yes), Some(no), None].map(|one| constraint.accepts(one)), [true, false, if_unset], "{text}");
+        assert_eq!(
+            [Some(yes), Some(no), None].map(|one| constraint.accepts(one)),
+            [true, false, if_unset],
+            "{text}"
+        );
     }
-    for (text, set) in [("node.zone is set", true), ("distinct node.zone", true), ("node.zone is unset", false)] {
+    for (text, set) in
+        [("node.zone is set", true), ("distinct node.zone", true), ("node.zone is unset", false)]
+    {
         assert_eq!([Some(""), None].map(|one| read(text).accepts(one)), [set, !set], "{text}");
     }
 }
@@ -75,6 +81,7 @@ fn errors_point_inside_the_text() {
         ("node.os ==", 11, "expected a value"),
         ("node.role == leader", 14, "expected manager or agent"),
         ("node.os == a == b", 12, "one comparison only"),
+        ("node.labels.a > 1 and node.zone is set", 17, "one comparison only"),
         ("node.labels. == b", 1, "invalid label key"),
         ("node.zone in [ä, b", 19, "expected , or ]"),
         ("node.zone in []", 15, "expected a value"),

@@ -64,6 +64,7 @@ impl Load {
         for root in CertificateDer::pem_file_iter(&self.ca)? {
             roots.add(root?)?;
         }
+        #[allow(deprecated, reason = "ring is the only provider in the workspace")]
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
         let mut config = match &self.identity {

@@ -88,7 +88,11 @@ pub fn release(rng: &mut Rng, spec: JobSpec) -> JobSpec {
         on_failure: one_of(&["", "rollback", "rollback", "continue"]),
         ..UpdateOptions::default()
     };
-    let migrate = MigrateOptions { parallelism: one_of(&["", "2"]), min_healthy: "1s".to_owned(), ..MigrateOptions::default() };
+    let migrate = MigrateOptions {
+        parallelism: one_of(&["", "2"]),
+        min_healthy: "1s".to_owned(),
+        ..MigrateOptions::default()
+    };
     update.auto_promote = !update.canary.is_empty() && rng.chance(0.5);
     let (mut spec, mut options) = (lab::with_image(spec, &image), JobOptions::default());
     let loss = NodeLossOptions::default();

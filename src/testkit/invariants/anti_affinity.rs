@@ -10,20 +10,24 @@ pub(super) const INVARIANT: Invariant = Invariant {
     ..Invariant::new("anti-affinity holds", "jobs that avoid each other are not placed on one node")
 };
 
-/// Whether both the task's version and the newest version of its job avoid the job of `other`.
+/// Whether the task's version and all later ones, whose rules may apply to it, avoid the job of `other`.
 fn avoids(state: &State, task: &Task, other: &Task) -> bool {
     let (Some(job), Some(other)) = (state.job(task.job), state.job(other.job)) else { return false };
     let names = |spec: &JobSpec| {
-        let mut rules = spec.job_options.placement.iter().flat_map(|placement| &placement.job_anti_affinities);
+        let mut rules =
+            spec.job_options.placement.iter().flat_map(|placement| &placement.job_anti_affinities);
         rules.any(|rule| rule.job == other.name.as_str())
     };
-    [task.version, job.version].iter().all(|version| job.specs.get(version).is_some_and(|spec| names(spec)))
+    job.specs.range(task.version..).all(|(_, spec)| names(spec))
 }
 
 fn check(step: &Step<'_>) -> Verdict {
     let state = step.after;
-    for task in step.changed_tasks().filter(|task| step.before.task(task.id).is_none_or(|old| old.node.is_none())) {
-        let mut beside = task.node.into_iter().flat_map(|node| state.tasks_on(node)).filter(|other| other.is_live());
+    for task in
+        step.changed_tasks().filter(|task| step.before.task(task.id).is_none_or(|old| old.node.is_none()))
+    {
+        let mut beside =
+            task.node.into_iter().flat_map(|node| state.tasks_on(node)).filter(|other| other.is_live());
         let other = beside.find(|other| avoids(state, task, other) || avoids(state, other, task));
         ensure(other.is_none(), || format!("{} was placed beside {other:?}", task.id))?;
     }

@@ -19,7 +19,11 @@ fn check(step: &Step<'_>) -> Verdict {
         let valid = successes.filter(|(version, slot)| job.is_current(*version) && slot.0 < completions);
         let indexes: BTreeSet<u32> = valid.map(|(_, slot)| slot.0).collect();
         ensure(job.succeeded as usize <= indexes.len(), || {
-            format!("{} counts {} of {completions} successes for the indexes {indexes:?}", job.key(), job.succeeded)
+            format!(
+                "{} counts {} of {completions} successes for the indexes {indexes:?}",
+                job.key(),
+                job.succeeded
+            )
         })?;
     }
     Ok(())

@@ -40,7 +40,9 @@ fn check_state(step: &Step<'_>) -> Verdict {
             ensure(exists, || format!("{} does not have {device:?}", node.name))?;
             *counts.entry(device.kind.clone()).or_default() += 1;
         }
-        ensure(counts == spec.devices(), || format!("{} asked for {:?}, not {counts:?}", task.id, spec.devices()))?;
+        ensure(counts == spec.devices(), || {
+            format!("{} asked for {:?}, not {counts:?}", task.id, spec.devices())
+        })?;
         exclusive(state.tasks_on(node.id).filter(|one| !one.status.state.is_terminal()).map(AsRef::as_ref))?;
     }
     Ok(())
@@ -74,11 +76,15 @@ mod tests {
     }
 
     fn verdict(modify: fn(&mut Vec<AssignedDevice>)) -> Verdict {
-        case().step(Command::AssignTasks { placements: vec![(TaskId(1), NodeId(0))] }, INVARIANT.step, |parts| {
-            parts.after.state = with_task(&parts.after.state, TaskId(1), |task| {
-                task.tracking = task.tracking.clone().with_hints(|hints| modify(&mut hints.devices));
-            });
-        })
+        case().step(
+            Command::AssignTasks { placements: vec![(TaskId(1), NodeId(0))] },
+            INVARIANT.step,
+            |parts| {
+                parts.after.state = with_task(&parts.after.state, TaskId(1), |task| {
+                    task.tracking = task.tracking.clone().with_hints(|hints| modify(&mut hints.devices));
+                });
+            },
+        )
     }
 
     #[test]

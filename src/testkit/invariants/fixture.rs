@@ -3,14 +3,19 @@
 use std::sync::Arc;
 
 use quorate_base::rand::Rng;
-use quorate_model::{Job, JobId, JobKind, JobSpec, NodeId, Resources, Slot, Task, TaskId, TaskState, Term, capability};
+use quorate_model::{
+    Job, JobId, JobKind, JobSpec, NodeId, Resources, Slot, Task, TaskId, TaskState, Term, capability,
+};
 use quorate_state::{
     Actor, Applied, Builder, Command, Envelope, NewTasks, Record, State,
     lab::{self, Lab},
 };
 
 use super::{Scene, Step, Verdict};
-use crate::{tenant_jobs::gpus, world::{Agent, Container, Journal}};
+use crate::{
+    tenant_jobs::gpus,
+    world::{Agent, Container, Journal},
+};
 
 /// Rebuilds the state, with consistent indexes, from modified records.
 pub(super) fn rebuilt(state: &State, mut change: impl FnMut(Record) -> Record) -> State {

@@ -12,11 +12,16 @@ pub(super) const INVARIANT: Invariant = Invariant {
 
 fn check(step: &Step<'_>) -> Verdict {
     let state = step.before;
-    let priority = |task: &Task| state.job(task.job).and_then(|job| job.spec()).map_or(0, |spec| spec.priority);
+    let priority =
+        |task: &Task| state.job(task.job).and_then(|job| job.spec()).map_or(0, |spec| spec.priority);
     for victim in step.changed_tasks().filter(|task| state.task(task.id).is_some_and(|old| old.is_live())) {
         let Some(by) = victim.tracking.preempted_by() else { continue };
-        ensure(state.preemption_enabled(), || format!("{} was preempted while preemption is off", victim.id))?;
-        let outranked = state.task(by.task).is_some_and(|one| one.is_unplaced() && priority(one) >= priority(victim) + 10);
+        ensure(state.preemption_enabled(), || {
+            format!("{} was preempted while preemption is off", victim.id)
+        })?;
+        let outranked = state
+            .task(by.task)
+            .is_some_and(|one| one.is_unplaced() && priority(one) >= priority(victim) + 10);
         ensure(outranked, || format!("{by} does not outrank {}", victim.id))?;
     }
     Ok(())

@@ -20,9 +20,11 @@ fn amount(usage: &Usage, resource: &str) -> u64 {
 
 fn add(usage: &mut Usage, spec: &JobSpec, tasks: u64) {
     let (reserve, gpus) = (spec.reserve(), spec.devices().get("gpu").copied().unwrap_or(0));
-    let each = [("cpu", reserve.cpu_millis), ("memory", reserve.memory_bytes), ("device/gpu", u64::from(gpus))];
+    let each =
+        [("cpu", reserve.cpu_millis), ("memory", reserve.memory_bytes), ("device/gpu", u64::from(gpus))];
     let totals = each.map(|(resource, each)| (resource, each * tasks));
-    for (resource, total) in totals.into_iter().chain([("tasks", tasks), ("jobs", 1)]).filter(|one| one.1 > 0) {
+    for (resource, total) in totals.into_iter().chain([("tasks", tasks), ("jobs", 1)]).filter(|one| one.1 > 0)
+    {
         *usage.entry(resource.to_owned()).or_default() += total;
     }
 }
@@ -31,7 +33,9 @@ fn recount(state: &State, namespace: &str) -> Usage {
     let mut usage = Usage::new();
     for job in state.jobs().filter(|job| job.namespace.as_str() == namespace) {
         let nodes = state.granted_nodes(job).len() as u32;
-        let Some(spec) = job.spec().filter(|_| job.status == JobStatus::Active || nodes > 0) else { continue };
+        let Some(spec) = job.spec().filter(|_| job.status == JobStatus::Active || nodes > 0) else {
+            continue;
+        };
         let tasks = match spec.kind {
             _ if spec.is_template() => 0,
             JobKind::Service { replicas } => replicas,
@@ -45,7 +49,10 @@ fn recount(state: &State, namespace: &str) -> Usage {
 
 /// A resource whose usage grows to more than its limit.
 fn overdrawn<'a>(quota: &'a QuotaRecord, before: &Usage, after: &Usage) -> Option<(&'a String, &'a u64)> {
-    quota.limits.iter().find(|(resource, limit)| amount(after, resource) > amount(before, resource).max(**limit))
+    quota
+        .limits
+        .iter()
+        .find(|(resource, limit)| amount(after, resource) > amount(before, resource).max(**limit))
 }
 
 /// Whether the quota has no room for another run of a template.

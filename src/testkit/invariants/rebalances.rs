@@ -16,7 +16,8 @@ fn check(scene: &Scene<'_>) -> Verdict {
             && scene.state.tasks_of(job.id).any(|task| !task.status.is_ready())
             && scene.state.rebalance_obstacle(job).is_some()
     };
-    let running = scene.state.jobs().filter(|job| !waits(job)).find_map(|job| scene.state.running_rebalance(job.id));
+    let running =
+        scene.state.jobs().filter(|job| !waits(job)).find_map(|job| scene.state.running_rebalance(job.id));
     ensure(running.is_none(), || format!("still running: {running:?}"))
 }
 

@@ -31,7 +31,9 @@ fn check(step: &Step<'_>) -> Verdict {
     for new in step.after.list::<BatchTemplate>("") {
         let (id, now) = (JobId(new.job), step.after.now().as_millis());
         let from = step.before.template(id).map_or(0, |old| old.cursor_ms);
-        ensure((from..=now).contains(&new.cursor_ms), || format!("at {now}, the cursor left {from} for {new:?}"))?;
+        ensure((from..=now).contains(&new.cursor_ms), || {
+            format!("at {now}, the cursor left {from} for {new:?}")
+        })?;
         let (was, is) = (period(step.before, id), period(step.after, id));
         if let Some(period) = was {
             let next = (from / period + 1) * period;
@@ -47,7 +49,9 @@ fn check(step: &Step<'_>) -> Verdict {
             check_ticks(step, job, period, &ticks, &runs)?;
         } else {
             ensure(runs.is_empty(), || format!("runs started at {runs:?} without a schedule"))?;
-            ensure(is.is_none() || new.cursor_ms == now, || format!("the schedule did not begin at {now}: {new:?}"))?;
+            ensure(is.is_none() || new.cursor_ms == now, || {
+                format!("the schedule did not begin at {now}: {new:?}")
+            })?;
         }
     }
     Ok(())
@@ -55,7 +59,8 @@ fn check(step: &Step<'_>) -> Verdict {
 
 fn check_ticks(step: &Step<'_>, job: &Job, period: u64, ticks: &[u64], runs: &[u64]) -> Verdict {
     let Some(spec) = job.spec() else { return Ok(()) };
-    let (started, skipped): (Vec<u64>, Vec<u64>) = ticks.iter().copied().partition(|tick| runs.contains(tick));
+    let (started, skipped): (Vec<u64>, Vec<u64>) =
+        ticks.iter().copied().partition(|tick| runs.contains(tick));
     ensure(started == runs, || format!("the ticks {ticks:?} started runs for {runs:?}"))?;
     let exclusive = matches!(overlap(spec), "forbid" | "replace");
     for tick in &skipped {
@@ -64,8 +69,11 @@ fn check_ticks(step: &Step<'_>, job: &Job, period: u64, ticks: &[u64], runs: &[u
         let excused = superseded || forbidden || quotas::forbids_run(step.before, spec);
         ensure(excused, || format!("the tick at {tick} was skipped: {:?}", step.after.template(job.id)))?;
     }
-    let [before, after] = [step.before, step.after].map(|state| state.template(job.id).map_or(0, |one| one.skipped));
-    ensure(before + skipped.len() as u64 == after, || format!("skipping {skipped:?} counted {before} to {after}"))?;
+    let [before, after] =
+        [step.before, step.after].map(|state| state.template(job.id).map_or(0, |one| one.skipped));
+    ensure(before + skipped.len() as u64 == after, || {
+        format!("skipping {skipped:?} counted {before} to {after}")
+    })?;
     let active = step.after.runs_of(job.id).filter(|run| run.status.wants_tasks()).count();
     ensure(!exclusive || runs.is_empty() || active == 1, || format!("{active} runs of {} overlap", job.key()))
 }
@@ -102,7 +110,8 @@ mod tests {
     /// `apply` does not know the schedule, so it accepts a wrong tick.
     fn tick(case: &mut Case, at_ms: u64) -> Verdict {
         let cursor_ms = case.lab.state.template(JobId(0)).unwrap().cursor_ms;
-        let tick = BatchTick { version: 1, cursor_ms, time_ms: START.as_millis() + at_ms, ..BatchTick::default() };
+        let tick =
+            BatchTick { version: 1, cursor_ms, time_ms: START.as_millis() + at_ms, ..BatchTick::default() };
         case.step(Action::Tick(tick).into(), INVARIANT.step, |_| {})
     }
 

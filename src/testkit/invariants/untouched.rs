@@ -28,7 +28,10 @@ fn check_orders(step: &Step<'_>) -> Verdict {
     }
     for old in step.before.tasks().filter(|t| t.is_live()) {
         // Preemption has its own invariant.
-        let stopped = step.after.task(old.id).is_some_and(|t| t.desired >= TaskState::Shutdown && t.tracking.preempted_by().is_none());
+        let stopped = step
+            .after
+            .task(old.id)
+            .is_some_and(|t| t.desired >= TaskState::Shutdown && t.tracking.preempted_by().is_none());
         ensure(!stopped || has_reason(step, old), || {
             format!("{} was stopped for no reason: {old:?}", old.id)
         })?;

@@ -12,17 +12,25 @@ use crate::counters::Sometimes;
 impl World {
     pub(super) fn observe_tenants(&mut self, before: &State, envelope: &Envelope, applied: &Applied) {
         let (counters, state) = (&mut self.counters, &self.state);
-        let exceeded = matches!(applied.outcome, Err(Rejection::Operation { kind: ErrorKind::QuotaExceeded, .. }));
+        let exceeded =
+            matches!(applied.outcome, Err(Rejection::Operation { kind: ErrorKind::QuotaExceeded, .. }));
         counters.record_if(exceeded, Sometimes::QuotaRefused);
-        counters.record_if(state.waiting_for_quota("default").next().is_some(), Sometimes::QuotaLimitedGlobal);
-        let batch = matches!(&envelope.command, Command::Operation(one) if matches!(one.area(), Area::Batch(_)));
-        counters.record_if(batch && envelope.fence.is_some() && applied.outcome.is_err(), Sometimes::TickRefused);
+        counters
+            .record_if(state.waiting_for_quota("default").next().is_some(), Sometimes::QuotaLimitedGlobal);
+        let batch =
+            matches!(&envelope.command, Command::Operation(one) if matches!(one.area(), Area::Batch(_)));
+        counters
+            .record_if(batch && envelope.fence.is_some() && applied.outcome.is_err(), Sometimes::TickRefused);
         for new in state.changed_since::<BatchTemplate>(before) {
             let skipped = before.template(JobId(new.job)).is_some_and(|old| new.skipped > old.skipped);
             counters.record_if(skipped, Sometimes::TickSkipped);
         }
         for new in state.changed_since::<Rebalance>(before).into_iter().filter(|new| new.moved > 0) {
-            counters.record(if new.author.is_empty() { Sometimes::AutoRebalanced } else { Sometimes::Rebalanced });
+            counters.record(if new.author.is_empty() {
+                Sometimes::AutoRebalanced
+            } else {
+                Sometimes::Rebalanced
+            });
         }
         for event in &applied.events {
             if let Object::Job(job) = &event.object {
@@ -58,7 +66,8 @@ impl World {
         let Some(old) = before.task(task.id).filter(|old| old.node.is_none()) else { return };
         let Some(node) = task.node else { return };
         let (counters, devices) = (&mut self.counters, task.tracking.devices());
-        let reused = !devices.is_empty() && before.tasks_on(node).any(|other| other.tracking.devices() == devices);
+        let reused =
+            !devices.is_empty() && before.tasks_on(node).any(|other| other.tracking.devices() == devices);
         counters.record_if(reused, Sometimes::DeviceReused);
         counters.record_if(old.tracking.nominated() == Some(node), Sometimes::Preempted);
         let rules = before.spec_of(old).map(|spec| before.required_rules(spec)).unwrap_or_default();

@@ -29,7 +29,8 @@ impl World {
             }
         } else if self.state.has_deployments() && !self.healed() {
             let name = pick(&mut self.rng, &tenant_jobs::NAMES, PERIODIC);
-            let command = if self.rng.chance(0.25) { Some(policy(&mut self.rng)) } else { self.tenant_command(name) };
+            let command =
+                if self.rng.chance(0.25) { Some(policy(&mut self.rng)) } else { self.tenant_command(name) };
             if let Some(command) = command {
                 self.request_for(name, command);
             }

@@ -14,7 +14,9 @@ fn setting(name: &str, default: u64) -> u64 {
 
 fn shard(number: u64, tenants: bool) {
     let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
-    let count = setting("QUORATE_SEEDS", if fresh { FRESH_SEEDS } else { FIXED_SEEDS });
+    let count = if fresh { FRESH_SEEDS } else { FIXED_SEEDS };
+    // A run with tenants takes several times as long.
+    let count = setting("QUORATE_SEEDS", if tenants { count / 2 } else { count });
     let first = if fresh { Rng::from_entropy().below(1 << 48) } else { number * count };
     let first = if tenants { world::TENANT_SEEDS + first } else { first };
     println!("seeds {first}..{}", first + count);

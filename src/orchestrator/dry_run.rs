@@ -55,8 +55,7 @@ pub struct DryRun {
 /// # Errors
 /// The rejection that applying it would produce.
 pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRun, Rejection> {
-    let mut simulation =
-        Simulation { state: view.clone(), at: view.applied(), now: now.max(view.now()), moved: false };
+    let mut simulation = Simulation::new(view, now);
     let receipt = simulation.run(Command::ApplyJob { spec: spec.clone(), expect: None })?;
     let Receipt::Job { id, unchanged, .. } = receipt else {
         return Err(Rejection::Gone { what: "job", id: 0 });
@@ -76,15 +75,30 @@ pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRu
 }
 
 /// The copied state and its log position.
-struct Simulation {
-    state: State,
+pub(crate) struct Simulation {
+    pub(crate) state: State,
     at: Position,
     now: Timestamp,
     moved: bool,
 }
 
 impl Simulation {
-    fn run(&mut self, command: Command) -> Result<Receipt, Rejection> {
+    pub(crate) fn new(view: &State, now: Timestamp) -> Self {
+        Self { state: view.clone(), at: view.applied(), now: now.max(view.now()), moved: false }
+    }
+
+    /// Applies the commands of a pass, except for rebalancing, which is no effect of what is being planned. Returns
+    /// whether anything changed.
+    pub(crate) fn run_pass(&mut self, commands: Vec<Command>) -> bool {
+        self.moved = false;
+        for command in commands.into_iter().filter(|command| !is_rebalancing(command)) {
+            // A command invalidated earlier in this pass is replanned in the next.
+            let _refused = self.run(command);
+        }
+        self.moved
+    }
+
+    pub(crate) fn run(&mut self, command: Command) -> Result<Receipt, Rejection> {
         self.at = Position { term: Term(self.at.term.0.max(1)), index: self.at.index.next() };
         let envelope = Envelope {
             proposed_at: self.now,
@@ -102,16 +116,16 @@ impl Simulation {
 
     /// Runs one reconciler pass or, if that changes nothing, one agent step. Returns whether anything changed.
     fn round(&mut self, job: JobId, first: bool) -> bool {
-        self.moved = false;
         let jobs = BTreeSet::from([job]);
         let tick = Tick { jobs: (!first).then_some(&jobs), ..Tick::full(self.now) };
         let outcome = reconcile(&self.state, &tick);
-        for command in outcome.commands {
-            // A command invalidated earlier in this pass is replanned in the next.
-            let _refused = self.run(command);
-        }
-        if !self.moved {
-            self.step_agents(job);
+        if !self.run_pass(outcome.commands) {
+            let view = self.state.clone();
+            let nominated: BTreeSet<_> =
+                view.nominees().filter_map(|task| task.tracking.nominated()).collect();
+            let neighbors = nominated.into_iter().flat_map(|node| view.tasks_on(node));
+            let victims = neighbors.filter(|task| task.job != job && task.tracking.preempted_by().is_some());
+            self.step_agents(view.tasks_of(job).chain(victims));
         }
         if !self.moved
             && let Some(job) = self.state.job(job)
@@ -130,21 +144,22 @@ impl Simulation {
         let update = spec.update_policy();
         let longest =
             (update.min_healthy.unwrap_or(MIN_HEALTHY) + update.delay).max(spec.migrate_policy().min_healthy);
-        let waits = self
-            .state
-            .tasks_of(job)
-            .filter_map(|task| task.ready_since())
-            .any(|since| until.since(since) <= longest);
+        let waits = !spec.kind.is_batch()
+            && self
+                .state
+                .tasks_of(job)
+                .filter_map(|task| task.ready_since())
+                .any(|since| until.since(since) <= longest);
         if waits {
             self.now = until;
         }
         waits
     }
 
-    /// Moves the job's tasks on ready nodes to their desired state.
-    fn step_agents(&mut self, job: JobId) {
+    /// Moves tasks on ready nodes to their desired state. Returns whether anything changed since the last pass began.
+    pub(crate) fn step_agents<'a>(&mut self, tasks: impl Iterator<Item = &'a Arc<Task>>) -> bool {
         let mut reports: BTreeMap<_, Vec<Report>> = BTreeMap::new();
-        for task in self.state.tasks_of(job) {
+        for task in tasks {
             let ready =
                 task.node.and_then(|id| self.state.node(id)).filter(|n| n.status == NodeStatus::Ready);
             if let (Some(node), Some(status)) = (ready, self.next_status(task)) {
@@ -156,6 +171,7 @@ impl Simulation {
                 let _refused = self.run(Command::ReportStatuses { node, reports: part.to_vec() });
             }
         }
+        self.moved
     }
 
     /// The status that the task's agent would report next, if any.
@@ -176,6 +192,14 @@ impl Simulation {
         let status = TaskStatus::by_manager(next, self.now);
         Some(TaskStatus { seq: task.status.seq.saturating_add(1), running_since, ..status })
     }
+}
+
+fn is_rebalancing(command: &Command) -> bool {
+    let Command::Operation(operation) = command else { return false };
+    matches!(
+        operation.area(),
+        pb::operation::Area::Rollout(pb::RolloutOperation { kind: Some(Kind::RebalanceStep(_)) })
+    )
 }
 
 /// The slots before and after.

@@ -9,7 +9,7 @@ use quorate_model::{
 };
 use quorate_state::{
     State,
-    pb::{Deployment, DeploymentStatus},
+    pb::{Deployment, DeploymentStatus, Rebalance},
 };
 
 use crate::Tick;
@@ -24,6 +24,8 @@ pub(super) struct Context<'a> {
     pub(super) migrate: MigratePolicy,
     /// The deployment that is in progress or has failed.
     pub(super) deployment: Option<&'a Deployment>,
+    /// The rebalance that is running.
+    pub(super) rebalance: Option<&'a Rebalance>,
     pub(super) min_healthy: Duration,
     /// The dependencies that hold back the newest version.
     pub(super) unmet: Vec<String>,
@@ -50,6 +52,7 @@ impl<'a> Context<'a> {
             update,
             migrate: spec.migrate_policy(),
             deployment,
+            rebalance: view.running_rebalance(job.id),
             min_healthy: update.min_healthy.unwrap_or(default),
             unmet: view.unmet_dependencies(job),
             deadlines_from: takeover.at.max(Timestamp::from_millis(deployment.map_or(0, |d| d.resumed_ms))),
@@ -103,6 +106,12 @@ impl<'a> Context<'a> {
     /// The version of a task's replacement, unless it is the slot's turn to be updated.
     pub(super) fn same_version(&self, task: &Task) -> JobVersion {
         if self.is_current(task) { self.job.version } else { task.version }
+    }
+
+    /// Whether a surge task is a move of the running rebalance.
+    pub(super) fn rebalances_to(&self, surge: &Task) -> bool {
+        self.rebalance
+            .is_some_and(|rebalance| rebalance.moves.iter().any(|one| one.replacement == surge.id.0))
     }
 
     pub(super) fn has_status(&self, status: DeploymentStatus) -> bool {

@@ -1,10 +1,12 @@
 //! Reconciles services and global jobs.
 //!
 //! A pass makes at most one change per slot. `scale` decides which slots exist, `repair` looks after each on its own,
-//! `assess` judges the deployment, and `turns` spends the job's disruption budget on updates and moves.
+//! `assess` judges the deployment, and `turns` spends the job's disruption budget on updates and moves. `rebalance` gets the
+//! budget when nothing else uses it.
 
 mod assess;
 mod context;
+mod rebalance;
 mod repair;
 mod replica;
 mod scale;
@@ -17,7 +19,7 @@ use quorate_state::{
 };
 
 use self::context::Context;
-use crate::{MAX_TASKS, Outcome, Reconciler, Tick, slot};
+use crate::{MAX_TASKS, Outcome, Reconciler, Tick, balance::Balancer, slot};
 
 /// Replicas, restarts, deployments and moves.
 pub(crate) struct Service;
@@ -29,11 +31,12 @@ impl Reconciler for Service {
 
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
         let mut outcome = Outcome::default();
+        let mut balancer = Balancer::new(view, rebalance::PASS_EFFORT);
         for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
             let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };
             if view.has_deployments() {
                 let cx = Context::new(view, tick, job, spec);
-                outcome.commands.extend(plan(&cx));
+                outcome.commands.extend(plan(&cx, &mut balancer));
                 cx.wake_at().into_iter().for_each(|at| outcome.wake_job(job.id, at));
             } else {
                 v1::reconcile(view, job, spec, tick.moment(view), &mut outcome);
@@ -43,7 +46,7 @@ impl Reconciler for Service {
     }
 }
 
-fn plan(cx: &Context<'_>) -> Vec<Command> {
+fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
     let tasks = slot::tasks(cx.view, cx.job.id);
     let slots: Vec<_> = slot::slots(&tasks).collect();
     let (kept, mut changes) = scale::close(cx, &slots);
@@ -63,6 +66,9 @@ fn plan(cx: &Context<'_>) -> Vec<Command> {
         commands.extend(steps.map(|step| Command::from(Kind::Step(step))));
         commands.extend(scale::open(cx, &slots, kept.len()));
     }
+    commands.extend(
+        rebalance::plan(cx, &replicas, balancer).map(|step| Command::from(Kind::RebalanceStep(step))),
+    );
     // Last, because it makes the steps of this view stale.
     commands.extend(assessment.map(|assessment| Command::from(Kind::Assessment(assessment))));
     commands

@@ -121,15 +121,16 @@ fn relocation(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<S
     let (old, stands_in, moves) = (replica.primary, awaits_return(cx, replica), replica.must_move(cx));
     let settled = |task: &Task| cx.is_ready_for(task, cx.migrate.min_healthy) && cx.confirmed();
     let gone = !old.is_live() || cx.view.is_lost(old) || (moves && is_evicted(cx.view, old));
+    let wanted = moves || (cx.rebalances_to(surge) && surge.tracking.crashed <= surge.created);
     if !surge.is_live() && (moves || stands_in) {
         reschedule(cx, SlotAction::Surge, surge)
     } else if !is_viable(cx, surge) {
         Some(discard(cx, replica, surge))
     } else if stands_in {
         None
-    } else if gone || (!cx.is_ready(old) && surge.is_up()) || (moves && settled(surge)) {
+    } else if gone || (!cx.is_ready(old) && surge.is_up()) || (wanted && settled(surge)) {
         Some(change(SlotAction::Promote, surge))
     } else {
-        (!moves && (!cx.is_ready(surge) || settled(old))).then(|| change(SlotAction::Cancel, surge))
+        (!wanted && (!cx.is_ready(surge) || settled(old))).then(|| change(SlotAction::Cancel, surge))
     }
 }

@@ -32,6 +32,7 @@ pub(super) enum Failure<'a> {
 pub(super) fn survey<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Vec<Replica<'a>> {
     let limit = cx.spec.placement.max_per_node;
     let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
+    let mut neighbors = cx.spec.required_rules().next().map(|_| quorate_state::Neighbors::default());
     let replica = |slot: &SlotTasks<'a>| {
         let heads = slot.heads();
         let (primary, surge) = (heads.primary, heads.surge);
@@ -39,13 +40,18 @@ pub(super) fn survey<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Vec<Repli
         let limited = node.filter(|_| limit > 0 && cx.is_current(primary));
         let crowded =
             limited.is_some_and(|node| *copies.entry(node.id).and_modify(|n| *n += 1).or_insert(1) > limit);
+        let mut breaks_rule = |node: &quorate_model::Node| {
+            let rules = neighbors.as_mut().filter(|_| cx.is_current(primary));
+            violates(cx, primary, node)
+                || rules.is_some_and(|all| all.must_leave(cx.view, primary, cx.spec, node))
+        };
         Replica {
             slot: *slot,
             primary,
             surge,
             ready: cx.is_ready(primary) || surge.is_some_and(|surge| cx.is_ready(surge)),
             draining: node.is_some_and(|node| node.drain.is_some()),
-            misplaced: crowded || (node.is_some() && breaks_constraint(cx, primary)),
+            misplaced: crowded || node.is_some_and(|node| breaks_rule(node)),
             change: None,
         }
     };
@@ -53,10 +59,11 @@ pub(super) fn survey<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Vec<Repli
 }
 
 pub(super) fn breaks_constraint(cx: &Context<'_>, task: &Task) -> bool {
-    let rules = cx.job.rules_for(task.version).filter(|spec| !spec.placement.constraints.is_empty());
-    rules.is_some_and(|spec| {
-        cx.view.node_of(task).is_some_and(|node| spec.placement.violated_by(node).is_some())
-    })
+    cx.view.node_of(task).is_some_and(|node| violates(cx, task, node))
+}
+
+fn violates(cx: &Context<'_>, task: &Task, node: &quorate_model::Node) -> bool {
+    cx.job.rules_for(task.version).is_some_and(|spec| spec.placement.violated_by(node).is_some())
 }
 
 /// A change that creates no task.

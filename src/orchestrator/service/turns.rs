@@ -117,7 +117,10 @@ impl Turns<'_> {
             Some(constraint) => format!("does not satisfy {constraint}"),
             None if !node.takes_pinned_task(spec.kind.is_global()) => "accepts no new tasks".to_owned(),
             None if !node.facts.supports(spec.agent_version()) => "needs a newer agent".to_owned(),
-            None => return false,
+            None => match quorate_state::Neighbors::default().violation(view, task, spec, node) {
+                Some(rule) => format!("is excluded because {rule}"),
+                None => return false,
+            },
         };
         let bound = if spec.kind.is_global() { "belongs" } else { "has its volume" };
         self.waiting = Some(format!("task {} {bound} on node {}, which {why}", task.id, node.name));
@@ -130,7 +133,10 @@ impl Turns<'_> {
             cx.spec.single_instance() || cx.view.fencing_delay(replica.primary).is_some()
         };
         let in_transition = |replica: &&Replica<'_>| match replica.surge {
-            Some(surge) => replica.must_move(cx) && (surge.is_live() || replica.change.is_some()),
+            Some(surge) => {
+                (replica.must_move(cx) || cx.rebalances_to(surge))
+                    && (surge.is_live() || replica.change.is_some())
+            }
             None => {
                 single(replica)
                     && !replica.must_move(cx)

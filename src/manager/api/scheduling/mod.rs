@@ -1,0 +1,93 @@
+//! `SchedulingService`.
+
+mod explain;
+mod outage;
+mod rebalance;
+
+use quorate_model::{NodeId, Task};
+use quorate_state::State;
+use quorate_wire::{
+    api::{
+        self as pb,
+        scheduling_service_client::SchedulingServiceClient,
+        scheduling_service_server::{SchedulingService, SchedulingServiceServer},
+    },
+    status::{ApiError, Reason},
+};
+use tonic::{Request, Response, Status};
+
+use crate::api::{JobApi, written::on_leader};
+
+/// The most tasks or jobs that a plan lists.
+const MAX_LISTED: usize = 1000;
+
+impl JobApi {
+    /// The server of `SchedulingService`.
+    pub(crate) fn scheduling(&self) -> SchedulingServiceServer<Self> {
+        SchedulingServiceServer::new(self.clone())
+    }
+}
+
+/// Keeps work that runs the scheduler off the async workers.
+async fn compute<T: Send + 'static>(
+    view: &State,
+    work: impl FnOnce(&State) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let view = view.clone();
+    let result = tokio::task::spawn_blocking(move || work(&view)).await;
+    result.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))
+}
+
+fn node_name(view: &State, node: Option<NodeId>) -> String {
+    node.and_then(|id| view.node(id)).map(|node| node.name.to_string()).unwrap_or_default()
+}
+
+fn task_move(view: &State, task: &Task, to: Option<NodeId>, detail: String) -> Option<pb::TaskMove> {
+    let job = view.job(task.job)?;
+    Some(pb::TaskMove {
+        namespace: job.namespace.to_string(),
+        job: job.name.to_string(),
+        slot: task.slot.0,
+        from_node: node_name(view, task.node),
+        to_node: node_name(view, to),
+        detail,
+    })
+}
+
+#[tonic::async_trait]
+impl SchedulingService for JobApi {
+    async fn explain_task(
+        &self,
+        request: Request<pb::ExplainTaskRequest>,
+    ) -> Result<Response<pb::ExplainTaskResponse>, Status> {
+        Ok(Response::new(explain::explain(&self.core, request.into_inner()).await?))
+    }
+
+    async fn plan_outage(
+        &self,
+        request: Request<pb::PlanOutageRequest>,
+    ) -> Result<Response<pb::PlanOutageResponse>, Status> {
+        Ok(Response::new(outage::plan(self, request.into_inner()).await?))
+    }
+
+    async fn plan_rebalance(
+        &self,
+        request: Request<pb::PlanRebalanceRequest>,
+    ) -> Result<Response<pb::PlanRebalanceResponse>, Status> {
+        Ok(Response::new(rebalance::plan(&self.core, request.into_inner()).await?))
+    }
+
+    async fn list_rebalances(
+        &self,
+        request: Request<pb::ListRebalancesRequest>,
+    ) -> Result<Response<pb::ListRebalancesResponse>, Status> {
+        Ok(Response::new(rebalance::list(&self.core, request.into_inner()).await?))
+    }
+
+    async fn control_rebalance(
+        &self,
+        request: Request<pb::ControlRebalanceRequest>,
+    ) -> Result<Response<pb::ControlRebalanceResponse>, Status> {
+        on_leader!(self.rebalance(request), SchedulingServiceClient::control_rebalance)
+    }
+}

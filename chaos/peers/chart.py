@@ -37,7 +37,7 @@ def panel(row: Row, left: int, top: int) -> Iterator[str]:
 def notes(results: Any) -> list[str]:
     machine, systems = results["machine"], results["systems"]
     return [
-        f"Bars are medians of {results['plan']['rounds']} rounds; lines show the range.",
+        f"Bars are medians and lines are ranges (n = {results['plan']['rounds']}).",
         "Three managers, three workers, TLS and default timers.",
         f"One machine with {machine['cores']} cores: {machine['cpu']}",
         ", ".join(f"{NAMES[name]} {one['version']}" for name, one in systems.items() if name not in BASELINES),

@@ -85,7 +85,9 @@ class Orchestrator(System):
         return self.endpoints[self.leader]
 
     def launch(self, host: str, *words: str | Path) -> None:
-        self.pids[host] = spawn(host, host, *words)
+        # Linux can divide CPU time by session. A manager should not share its part with the workers' engines.
+        session = ["setsid"] if host in MANAGERS else []
+        self.pids[host] = spawn(host, host, *session, *words)
 
     def ready(self) -> None:
         self.leader = eventually("a healthy cluster", self.healthy_leader)

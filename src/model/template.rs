@@ -5,7 +5,9 @@
 
 use std::{collections::BTreeMap, convert::Infallible};
 
-use crate::{ContainerSpec, InvalidList, JobSpec, JobVersion, Name, NodeFacts, Port, Slot, TaskId, batch, options};
+use crate::{
+    ContainerSpec, InvalidList, JobSpec, JobVersion, Name, NodeFacts, Port, Slot, TaskId, batch, options,
+};
 
 /// The runtime variables, for messages and documentation.
 pub const VARIABLES: [&str; 13] = [
@@ -89,9 +91,12 @@ fn is_name_char(c: char) -> bool {
 /// Whether the text between `${` and `}` has the form of a runtime variable: a word, a dot and a name.
 #[must_use]
 pub fn is_runtime_variable(name: &str) -> bool {
-    time_format(name).is_some() || name.split_once('.').is_some_and(|(scope, rest)| {
-        !scope.is_empty() && scope.chars().all(|c| c.is_ascii_alphabetic()) && rest.chars().all(is_name_char)
-    })
+    time_format(name).is_some()
+        || name.split_once('.').is_some_and(|(scope, rest)| {
+            !scope.is_empty()
+                && scope.chars().all(|c| c.is_ascii_alphabetic())
+                && rest.chars().all(is_name_char)
+        })
 }
 
 /// The runtime variable at the start of the text that follows a `$`, and the rest of that text.
@@ -125,7 +130,11 @@ pub(crate) fn substitute(
 }
 
 /// Replaces each variable with its value, and each literal dollar sign with `dollar`.
-fn rewrite<E>(text: &str, dollar: &str, mut value: impl FnMut(&str) -> Result<String, E>) -> Result<String, E> {
+fn rewrite<E>(
+    text: &str,
+    dollar: &str,
+    mut value: impl FnMut(&str) -> Result<String, E>,
+) -> Result<String, E> {
     let (mut out, mut rest) = (String::new(), text);
     while let Some((literal, after)) = rest.split_once('$') {
         out += literal;

@@ -89,7 +89,8 @@ impl Plan<'_> {
     /// Skips the ticks up to `horizon`.
     fn expire(&mut self, horizon: Timestamp) {
         let expired = self.schedule.ticks(self.cursor).take_while(|tick| *tick <= horizon);
-        let (count, last) = expired.take(MAX_COUNTED).fold((0, horizon), |(count, _), tick| (count + 1, tick));
+        let (count, last) =
+            expired.take(MAX_COUNTED).fold((0, horizon), |(count, _), tick| (count + 1, tick));
         if count > 0 {
             let until = if count < MAX_COUNTED { last } else { horizon };
             self.skip(until, count, "no leader could start it within periodic.catchUp");
@@ -104,7 +105,10 @@ impl Plan<'_> {
     }
 
     fn skip(&mut self, until: Timestamp, count: usize, reason: &str) {
-        self.advance(until, BatchTick { skipped: count as u64, skip_reason: reason.into(), ..BatchTick::default() });
+        self.advance(
+            until,
+            BatchTick { skipped: count as u64, skip_reason: reason.into(), ..BatchTick::default() },
+        );
     }
 
     fn advance(&mut self, to: Timestamp, tick: BatchTick) {

@@ -74,7 +74,11 @@ impl BatchApi {
             let committed = committed.map_err(|error| self.core.write_failed(error))?;
             ((self.core.node.view(), committed.receipt), committed.revision.0)
         };
-        Ok(pb::DispatchJobResponse { meta: Some(self.core.meta(&view)), run: started(&view, &ns, receipt), revision })
+        Ok(pb::DispatchJobResponse {
+            meta: Some(self.core.meta(&view)),
+            run: started(&view, &ns, receipt),
+            revision,
+        })
     }
 
     async fn pause(&self, request: pb::PauseJobRequest) -> Result<pb::PauseJobResponse, ApiError> {
@@ -91,7 +95,11 @@ impl BatchApi {
         })
     }
 
-    async fn list(&self, request: pb::ListRunsRequest, page: &Page) -> Result<pb::ListRunsResponse, ApiError> {
+    async fn list(
+        &self,
+        request: pb::ListRunsRequest,
+        page: &Page,
+    ) -> Result<pb::ListRunsResponse, ApiError> {
         let key = (namespace(&request.namespace)?, name("name", &request.name)?);
         let selector = Selector::parse("selector", &request.selector).map_err(invalid)?;
         let after = page.key(|key| key.parse::<u32>().ok())?;

@@ -62,7 +62,10 @@ fn check_parameters(spec: &JobSpec, out: &mut InvalidList) {
         let legal = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         if name.len() > MAX_NAME_BYTES || !name.chars().all(legal) {
             let name = cut(name, MAX_NAME_BYTES);
-            out.push(path, format!("invalid name {name:?}: use up to {MAX_NAME_BYTES} letters, digits, _ and -"));
+            out.push(
+                path,
+                format!("invalid name {name:?}: use up to {MAX_NAME_BYTES} letters, digits, _ and -"),
+            );
         } else if !seen.insert(name) {
             out.push(path, format!("{name} is listed twice"));
         } else if parameter.required && !parameter.default.is_empty() {
@@ -78,7 +81,8 @@ fn check_parameters(spec: &JobSpec, out: &mut InvalidList) {
 
 /// Checks the use of a variable in the container field `path`. `None` if it is not a batch variable.
 pub(crate) fn check_variable(spec: &JobSpec, path: &str, variable: &str) -> Option<Result<(), String>> {
-    let require = |met: bool, rule: &str| Some(met.then_some(()).ok_or_else(|| format!("${{{variable}}} {rule}")));
+    let require =
+        |met: bool, rule: &str| Some(met.then_some(()).ok_or_else(|| format!("${{{variable}}} {rule}")));
     if variable == "task.index" {
         return require(spec.job_options.indexed, "needs `indexed: true`");
     }
@@ -92,6 +96,7 @@ pub(crate) fn check_variable(spec: &JobSpec, path: &str, variable: &str) -> Opti
         return require(false, "needs a periodic or parameterized job");
     }
     // Elsewhere, a value would select a program, a volume or a DNS name.
-    let is_data = path != "command[0]" && ["command[", "args[", "env."].iter().any(|one| path.starts_with(one));
+    let is_data =
+        path != "command[0]" && ["command[", "args[", "env."].iter().any(|one| path.starts_with(one));
     require(is_data, "is allowed only in a program's arguments and in environment values")
 }

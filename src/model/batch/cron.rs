@@ -19,6 +19,9 @@ const FIELDS: [(&str, &str); 6] = [
     ("day of the week", "0-7, SUN-SAT"),
 ];
 
+/// The number of values of each field.
+const PERIODS: [u16; 6] = [60, 60, 24, 31, 12, 7];
+
 /// The bytes of a line that are wrong, and why.
 type Mistake = (Range<usize>, String);
 
@@ -50,11 +53,23 @@ pub(super) fn parse(line: &str) -> Result<Cron, Mistake> {
             return Err((start..line.len(), format!("{expected}, but {line:?} has {count}")));
         }
     };
+    if let Some(item) = oversized_step(&fields) {
+        let start = offset(line, item);
+        let reason = format!("the step in {item:?} exceeds its field: list the times in several lines instead");
+        return Err((start..start + item.len(), reason));
+    }
     // The parser skips the empty items of a list, which would turn "0, 30 * * * *" into a line with seconds.
     let complete = fields.iter().all(|field| field.split(',').all(|item| !item.is_empty()));
     compile(&format!("{seconds} {line} {YEARS}"))
         .filter(|_| complete)
         .ok_or_else(|| locate(line, &fields).unwrap_or_else(|| whole(format!("invalid cron line {line:?}"))))
+}
+
+/// The parser would read a step of 90 minutes as once an hour.
+fn oversized_step<'a>(fields: &[&'a str]) -> Option<&'a str> {
+    let step = |item: &str| item.split_once('/').and_then(|(_, step)| step.parse::<u16>().ok());
+    let mut columns = fields.iter().copied().rev().zip(PERIODS.into_iter().rev());
+    columns.find_map(|(field, period)| field.split(',').find(|item| step(item) > Some(period)))
 }
 
 /// The parser reports no positions, so this tries each list item alone among wildcards.

@@ -13,7 +13,9 @@ use std::time::Duration;
 
 pub(crate) use check::{check, check_variable};
 pub use quorate_proto::common::{KeepOptions, Parameter, PayloadOptions, PeriodicOptions};
-pub use run::{PAYLOAD_SOURCE, PAYLOAD_VARIABLE, RunValues, check_input_size, payload_reference, run_name, run_stem};
+pub use run::{
+    PAYLOAD_SOURCE, PAYLOAD_VARIABLE, RunValues, check_input_size, payload_reference, run_name, run_stem,
+};
 pub use schedule::{Schedule, ScheduleError};
 
 use crate::{JobKind, JobOptions, JobSpec, options::format::duration};

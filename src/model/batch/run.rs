@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::MAX_PAYLOAD_BYTES;
 use crate::{
-    ImagePull, Invalid, InvalidList, JobSpec, Name, name::MAX_NAME, options::DataReference, task::cut, template,
+    ImagePull, Invalid, InvalidList, JobSpec, Name, name::MAX_NAME, options::DataReference, task::cut,
+    template,
 };
 
 /// The name under which a payload is delivered like a config. No config can have it.
@@ -104,7 +105,10 @@ impl JobSpec {
             if parameter.required && value.is_empty() {
                 out.push(format!("parameters.{name}"), format!("is required: pass --param {name}=VALUE"));
             } else if value.contains('\0') {
-                out.push(format!("parameters.{name}"), "must have no NUL byte: use a payload for binary data");
+                out.push(
+                    format!("parameters.{name}"),
+                    "must have no NUL byte: use a payload for binary data",
+                );
             }
             values.insert(name.clone(), value.clone());
         }
@@ -154,7 +158,8 @@ impl JobSpec {
             }
         }
         if inserted > MAX_INSERTED_BYTES {
-            let reason = format!("the values add over {} KiB to the job: use a payload", MAX_INSERTED_BYTES >> 10);
+            let reason =
+                format!("the values add over {} KiB to the job: use a payload", MAX_INSERTED_BYTES >> 10);
             return Err(Invalid::new("parameters", reason));
         }
         Ok(run)

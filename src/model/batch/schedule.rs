@@ -98,11 +98,15 @@ impl Schedule {
                 let local = local.as_ref().filter(|_| (1..=MAX_FORMAT_BYTES).contains(&format.len()));
                 let value = local.and_then(|local| strtime::format(format, local).ok()).ok_or_else(|| {
                     let format = cut(format, MAX_FORMAT_BYTES);
-                    invalid(format!("invalid time format {format:?}: use strftime directives, as in %Y-%m-%d"))
+                    invalid(format!(
+                        "invalid time format {format:?}: use strftime directives, as in %Y-%m-%d"
+                    ))
                 })?;
                 times.insert(variable, value);
                 if times.len() > MAX_TIME_FORMATS {
-                    return Err(invalid(format!("too many time formats: at most {MAX_TIME_FORMATS} per job")));
+                    return Err(invalid(format!(
+                        "too many time formats: at most {MAX_TIME_FORMATS} per job"
+                    )));
                 }
             }
         }

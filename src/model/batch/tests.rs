@@ -67,6 +67,7 @@ fn a_malformed_line_is_located() {
     for (line, part, words) in [
         ("0 3,25 * * *", "25", "invalid hour \"25\" at position 5"),
         ("*/0 * * * * *", "*/0", "invalid second"),
+        ("*/90 * * * *", "*/90", "exceeds its field"),
         ("0 0 * * FUN", "FUN", "invalid day of the week"),
         ("0, 30 * * * *", "0,", "invalid list"),
         ("0 0 0 * * * 2030", "2030", "has 7"),
@@ -93,7 +94,8 @@ fn zones_dates_and_formats_are_checked_outside_apply() {
 
 #[test]
 fn variables_need_their_feature_and_stay_out_of_names() {
-    let mut spec = batch(json!({"parameters": [{"name": "a"}]}), &["${param.a}", "${param.b}", "${task.index}"]);
+    let mut spec =
+        batch(json!({"parameters": [{"name": "a"}]}), &["${param.a}", "${param.b}", "${task.index}"]);
     spec.containers.values_mut().next().unwrap().options.hostname = "${param.a}".into();
     let fields = ["command[0]", "command[1]", "command[2]", "hostname"];
     assert_eq!(paths(&spec), fields.map(|field| format!("containers.app.{field}")));

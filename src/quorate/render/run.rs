@@ -96,7 +96,11 @@ pub(super) fn details(job: &Job) -> String {
         out += &format!("\nschedule {}", printable(&format!("{} ({zone})", periodic.cron.join("; "))));
     }
     for parameter in &options.parameters {
-        let rule = if parameter.required { "required".to_owned() } else { format!("default {:?}", parameter.default) };
+        let rule = if parameter.required {
+            "required".to_owned()
+        } else {
+            format!("default {:?}", parameter.default)
+        };
         out += &format!("\nparameter {} ({rule})", parameter.name);
     }
     if let Some(payload) = options.payload {

@@ -36,7 +36,10 @@ pub(super) fn pause(tx: &mut Transaction<'_>, pause: &BatchPause) -> Result<Rece
     let job = find(tx.state, &pause.namespace, &pause.job)?;
     let periodic = job.spec().is_some_and(|spec| spec.job_options.periodic.is_some());
     let Some(known) = tx.state.template(job.id).filter(|_| periodic).cloned() else {
-        return Err(wrong_state(&job, "has no schedule: to pause or resume an update, use quorate deployment"));
+        return Err(wrong_state(
+            &job,
+            "has no schedule: to pause or resume an update, use quorate deployment",
+        ));
     };
     if !pause.paused && !job.status.wants_tasks() {
         return Err(wrong_state(&job, "is stopped: submit it again first"));
@@ -54,7 +57,8 @@ pub(super) fn tick(tx: &mut Transaction<'_>, tick: &BatchTick) -> Result<Receipt
     let id = JobId(tick.job);
     let is_next = tick.time_ms > tick.cursor_ms
         && tx.state.template(id).is_some_and(|known| !known.paused && known.cursor_ms == tick.cursor_ms);
-    let job = tx.state.job(id).filter(|job| is_next && job.version.0 == tick.version && job.status.wants_tasks());
+    let job =
+        tx.state.job(id).filter(|job| is_next && job.version.0 == tick.version && job.status.wants_tasks());
     let Some(job) = job.cloned() else {
         return Err(Rejection::new(ErrorKind::Conflict, "the schedule changed after this was planned"));
     };

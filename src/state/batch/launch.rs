@@ -47,7 +47,12 @@ pub(super) fn launch(
     let (template, payload) = (job.id.0, spec.job_options.payload.map(|_| payload));
     tx.put(BatchRun { job: id, template, number, parameters, payload, replaces, ..input });
     tx.put(BatchRunLink { template, job: id });
-    tx.put(BatchTemplate { last_number: number, started: known.started + 1, retained: known.retained + 1, ..known });
+    tx.put(BatchTemplate {
+        last_number: number,
+        started: known.started + 1,
+        retained: known.retained + 1,
+        ..known
+    });
     Ok(Receipt::Resource { key: run.name.to_string(), version: number, unchanged: false })
 }
 

@@ -47,8 +47,11 @@ fn timing(job: &Job) -> Option<(&[String], &str)> {
 
 /// Refuses to replace the spec of a run.
 pub(crate) fn refuse_run(state: &State, job: &Job) -> Result<(), Rejection> {
-    let Some(template) = state.run(job.id).and_then(|run| state.job(JobId(run.template))) else { return Ok(()) };
-    let message = format!("job {} is a run of {}: edit that job, or use another name", job.key(), template.name);
+    let Some(template) = state.run(job.id).and_then(|run| state.job(JobId(run.template))) else {
+        return Ok(());
+    };
+    let message =
+        format!("job {} is a run of {}: edit that job, or use another name", job.key(), template.name);
     Err(Rejection::new(ErrorKind::WrongState, message))
 }
 

@@ -66,7 +66,8 @@ fn failure_reason(state: &State, job: &Job) -> Option<String> {
         return Some(format!("deadline of {} exceeded", spec.job_options.deadline));
     }
     let count = spec.job_options.indexed.then(|| spec.batch_slots())?;
-    let named: Vec<_> = state.open_indexes(job.id, count).take(NAMED_INDEXES).map(|one| one.0.to_string()).collect();
+    let named: Vec<_> =
+        state.open_indexes(job.id, count).take(NAMED_INDEXES).map(|one| one.0.to_string()).collect();
     let more = (count.saturating_sub(job.succeeded) as usize).saturating_sub(named.len());
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     Some(format!("failed indexes: {}{more}", named.join(", ")))

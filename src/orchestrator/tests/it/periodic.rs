@@ -44,7 +44,12 @@ fn finish_tasks(cluster: &mut Cluster) {
 }
 
 fn dispatch() -> Command {
-    Action::Dispatch(BatchDispatch { namespace: "default".into(), job: "import".into(), ..Default::default() }).into()
+    Action::Dispatch(BatchDispatch {
+        namespace: "default".into(),
+        job: "import".into(),
+        ..Default::default()
+    })
+    .into()
 }
 
 #[test]
@@ -63,7 +68,9 @@ fn a_failover_at_any_point_neither_skips_nor_doubles_a_tick() {
 
 #[test]
 fn an_outage_is_caught_up_within_the_window() {
-    for (overlap, expected) in [("", (vec![8, 9, 10], 7)), ("forbid", (vec![10], 9)), ("replace", (vec![10], 9))] {
+    for (overlap, expected) in
+        [("", (vec![8, 9, 10], 7)), ("forbid", (vec![10], 9)), ("replace", (vec![10], 9))]
+    {
         let spec = minutely(|p| (p.overlap, p.catch_up) = (overlap.into(), "2m30s".into()));
         let (mut cluster, job) = Cluster::with(1, spec);
         assert_eq!(ticks_after(&mut cluster, job, 10), expected, "{overlap}");
@@ -86,7 +93,8 @@ fn forbid_skips_a_tick_unless_only_a_report_was_missing() {
 fn a_quota_skips_a_tick_but_has_room_for_a_replacement() {
     for (overlap, expected) in [("", (vec![1], 1)), ("replace", (vec![1, 2], 0))] {
         let (mut cluster, job) = Cluster::with(1, minutely(|p| p.overlap = overlap.into()));
-        let quota = QuotaSet { namespace: "default".into(), limits: [("tasks".into(), 1)].into(), remove: vec![] };
+        let quota =
+            QuotaSet { namespace: "default".into(), limits: [("tasks".into(), 1)].into(), remove: vec![] };
         cluster.run(quota_operation::Action::Set(quota).into());
         ticks_after(&mut cluster, job, 1);
         wait(&mut cluster, 1);
@@ -100,7 +108,8 @@ fn a_quota_skips_a_tick_but_has_room_for_a_replacement() {
 
 #[test]
 fn a_pause_a_stop_and_a_new_schedule_drop_past_ticks_and_a_new_image_does_not() {
-    let pause = |paused| Action::Pause(BatchPause { namespace: "default".into(), job: "import".into(), paused });
+    let pause =
+        |paused| Action::Pause(BatchPause { namespace: "default".into(), job: "import".into(), paused });
     let (mut cluster, job) = Cluster::with(1, minutely(|_| {}));
     cluster.run(pause(true).into());
     ticks_after(&mut cluster, job, 2);
@@ -120,7 +129,8 @@ fn a_pause_a_stop_and_a_new_schedule_drop_past_ticks_and_a_new_image_does_not() 
 
 #[test]
 fn jitter_delays_runs_within_its_bound() {
-    let (mut cluster, job) = Cluster::with(1, minutely(|p| (p.jitter, p.catch_up) = ("50s".into(), "0s".into())));
+    let (mut cluster, job) =
+        Cluster::with(1, minutely(|p| (p.jitter, p.catch_up) = ("50s".into(), "0s".into())));
     let mut delays = std::collections::BTreeSet::new();
     for _ in 0..5 {
         cluster.lab.now = cluster.outcome("periodic").wake_at.unwrap();

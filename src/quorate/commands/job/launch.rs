@@ -90,7 +90,8 @@ pub(super) async fn run(context: &Context, args: DispatchArgs) -> Result<(), Fai
     }
     let payload = args.payload.as_deref().map(read_payload).transpose()?.unwrap_or_default().into();
     let (start, request_id) = (context.clock.monotonic(), context.request_id(1)?);
-    let request = DispatchJobRequest { namespace, name, parameters, payload, request_id, validate_only: dry_run };
+    let request =
+        DispatchJobRequest { namespace, name, parameters, payload, request_id, validate_only: dry_run };
     let response = context.client.dispatch_job(request).await?;
     context.observe(response.meta.as_ref());
     let run = response.run.clone().unwrap_or_default();
@@ -98,7 +99,10 @@ pub(super) async fn run(context: &Context, args: DispatchArgs) -> Result<(), Fai
     let key = JobKey { namespace: run.namespace, name: run.name };
     report(context, &key, &response, "created", (!dry_run).then_some(response.revision))?;
     if deleted {
-        warn(&context.global, "an earlier request with this ID started the run, and it has since been deleted");
+        warn(
+            &context.global,
+            "an earlier request with this ID started the run, and it has since been deleted",
+        );
     }
     if detach || dry_run {
         return Ok(());

@@ -123,6 +123,7 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
             "auth_file": docker.auth_file,
             "outage_grace": format_duration(docker.outage_grace.unwrap_or(OUTAGE_GRACE)),
         })),
+        "devices": runtimes.devices,
         "secrets_dir": secrets_dir,
         "network": network_settings,
         "logs": { "max_size": logs.file_bytes, "max_files": logs.files },

@@ -98,6 +98,8 @@ pub struct RuntimeConfig {
     pub process: Option<ProcessConfig>,
     /// Simulated containers in this store.
     pub fake: Option<FakeStore>,
+    /// The devices that they can hand to tasks.
+    pub devices: Vec<quorate_model::device::Device>,
 }
 
 impl RuntimeConfig {

@@ -19,6 +19,7 @@ pub(crate) fn gather(
         hostname: System::host_name().unwrap_or_default(),
         os: std::env::consts::OS.to_owned(),
         arch: std::env::consts::ARCH.to_owned(),
+        kernel: System::kernel_version().unwrap_or_default(),
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
         labels: config.labels.clone(),
         runtimes,
@@ -26,6 +27,7 @@ pub(crate) fn gather(
         reserved: config.reserved,
         conditions,
         max_tasks: config.max_tasks,
+        devices: config.runtimes.devices.clone(),
         capabilities: quorate_model::capability::supported(),
     }
 }

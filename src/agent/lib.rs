@@ -9,6 +9,7 @@ mod admin;
 mod agent;
 pub mod config;
 mod data_dir;
+pub mod devices;
 mod durable;
 mod facts;
 pub mod fleet;

@@ -98,8 +98,7 @@ impl Machine {
     /// Samples until cancelled.
     pub(crate) async fn measure(&self, worker: &Worker) {
         let clock = worker.clock();
-        let mut before =
-            Totals { at: clock.monotonic(), busy: proc::busy().unwrap_or_default(), tasks: BTreeMap::new() };
+        let mut before = Totals { at: clock.monotonic(), busy: self.busy(), tasks: BTreeMap::new() };
         let mut jobs = Jobs::default();
         jobs.sample(&worker.task_infos(), &worker.counters().await);
         // Add jitter, so that agents started together do not all report at once.
@@ -116,11 +115,16 @@ impl Machine {
             let tasks = worker.counters().await;
             jobs.sample(&worker.task_infos(), &tasks);
             jobs.export();
-            let now = Totals { at: clock.monotonic(), busy: proc::busy().unwrap_or_default(), tasks };
+            let now = Totals { at: clock.monotonic(), busy: self.busy(), tasks };
             let at = clock.now();
             *lock(&self.usage) = Some(Measured { at, usage: self.usage_between(&before, &now, at) });
             before = now;
         }
+    }
+
+    /// The host's CPU time, which a simulated machine does not report.
+    fn busy(&self) -> Duration {
+        if self.dir.is_some() { proc::busy().unwrap_or_default() } else { Duration::ZERO }
     }
 
     fn usage_between(&self, before: &Totals, now: &Totals, at: Timestamp) -> NodeUsage {

@@ -1,13 +1,18 @@
 //! The newest status of each task, kept until the managers have committed it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::time::Duration;
 
-use quorate_base::CoalescingQueue;
 use quorate_base::sync::lock;
-use quorate_model::{TaskId, TaskStatus};
+use quorate_base::{Clock, CoalescingQueue, Mono};
+use quorate_model::{TaskId, TaskState, TaskStatus};
+use tokio::sync::watch;
 
 use crate::config::MAX_TASKS;
+
+/// How long a batch waits for its starting tasks, so that the quick steps of a start share one write to the log.
+const LINGER: Duration = Duration::from_millis(25);
 
 /// Statuses on their way to the managers. A newer status of a task replaces an older one; none is lost on a broken
 /// session, and none is sent twice in one session.
@@ -17,18 +22,36 @@ pub(crate) struct Reporter {
     waiting: CoalescingQueue<TaskId, TaskStatus>,
     /// Sent in this session, not acknowledged.
     sent: Mutex<BTreeMap<TaskId, TaskStatus>>,
+    /// The tasks whose waiting status is a step of their start. Notifies when it becomes empty.
+    starting: watch::Sender<BTreeSet<TaskId>>,
+    /// When the next batch stops waiting for them.
+    due: Mutex<Option<Mono>>,
 }
 
 impl Default for Reporter {
     fn default() -> Self {
         // Tasks being removed also need room, hence twice the limit.
-        Self { waiting: CoalescingQueue::new(2 * MAX_TASKS), sent: Mutex::default() }
+        Self {
+            waiting: CoalescingQueue::new(2 * MAX_TASKS),
+            sent: Mutex::default(),
+            starting: watch::Sender::default(),
+            due: Mutex::default(),
+        }
     }
 }
 
 impl Reporter {
     /// Queues a task's newest status.
     pub(crate) fn report(&self, task: TaskId, status: TaskStatus) {
+        let starts = status.state < TaskState::Running;
+        self.starting.send_if_modified(|starting| {
+            self.push(task, status);
+            let changed = if starts { starting.insert(task) } else { starting.remove(&task) };
+            changed && starting.is_empty()
+        });
+    }
+
+    fn push(&self, task: TaskId, status: TaskStatus) {
         if let Err(full) = self.waiting.push(task, status) {
             // Unreachable within the worker's task limit. The next complete set would trigger another report.
             tracing::error!(%task, %full, "a status was dropped");
@@ -38,10 +61,15 @@ impl Reporter {
     /// Waits until a status is to be sent. Safe to cancel.
     pub(crate) async fn ready(&self) {
         self.waiting.ready().await;
+        let (clock, mut starting) = (Clock::system(), self.starting.subscribe());
+        let due = *lock(&self.due).get_or_insert_with(|| clock.monotonic().saturating_add(LINGER));
+        let _either = tokio::time::timeout_at(due.instant(), starting.wait_for(BTreeSet::is_empty)).await;
     }
 
     /// Takes up to `max` statuses to send.
     pub(crate) fn take(&self, max: usize) -> Vec<(TaskId, TaskStatus)> {
+        self.starting.send_modify(BTreeSet::clear);
+        *lock(&self.due) = None;
         let batch = self.waiting.take_batch(max);
         lock(&self.sent).extend(batch.iter().cloned());
         batch
@@ -76,7 +104,6 @@ impl Reporter {
 mod tests {
     use super::*;
     use quorate_base::Timestamp;
-    use quorate_model::TaskState;
 
     fn status(seq: u64) -> TaskStatus {
         TaskStatus { seq, ..TaskStatus::by_manager(TaskState::Running, Timestamp::EPOCH) }
@@ -111,6 +138,23 @@ mod tests {
         reporter.report(TaskId(1), status(2));
         reporter.rewind();
         assert_eq!(seqs(&reporter.take(9)), [(1, 2)]);
+    }
+
+    #[tokio::test]
+    async fn a_batch_waits_for_starting_tasks_until_it_is_due() {
+        use futures::FutureExt as _;
+
+        let reporter = Reporter::default();
+        let accepted = TaskStatus { state: TaskState::Accepted, ..status(1) };
+        *lock(&reporter.due) = Some(Clock::system().monotonic().saturating_add(Duration::from_secs(3600)));
+        reporter.report(TaskId(1), accepted.clone());
+        assert!(reporter.ready().now_or_never().is_none());
+        reporter.report(TaskId(1), status(2));
+        assert!(reporter.ready().now_or_never().is_some());
+        assert_eq!(seqs(&reporter.take(9)), [(1, 2)]);
+        reporter.report(TaskId(2), accepted);
+        reporter.ready().await;
+        assert_eq!(seqs(&reporter.take(9)), [(2, 1)], "a slow start is reported");
     }
 
     #[test]

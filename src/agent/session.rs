@@ -384,6 +384,7 @@ impl Session {
             cluster_id: contents.cluster.to_string(),
             fence: Some(contents.fence),
             standby: false,
+            shares_specs: true,
             boot_id: crate::lease::boot_id().to_owned(),
             holds_set: lock(&self.set).is_applied(),
         }

@@ -4,6 +4,7 @@ use quorate_wire::api;
 use quorate_wire::api::admin_service_client::AdminServiceClient;
 use quorate_wire::api::audit_service_client::AuditServiceClient;
 use quorate_wire::api::auth_service_client::AuthServiceClient;
+use quorate_wire::api::batch_service_client::BatchServiceClient;
 use quorate_wire::api::ca_service_client::CaServiceClient;
 use quorate_wire::api::cluster_service_client::ClusterServiceClient;
 use quorate_wire::api::config_service_client::ConfigServiceClient;
@@ -15,7 +16,10 @@ use quorate_wire::api::job_service_client::JobServiceClient;
 use quorate_wire::api::keyring_service_client::KeyringServiceClient;
 use quorate_wire::api::network_service_client::NetworkServiceClient;
 use quorate_wire::api::node_service_client::NodeServiceClient;
+use quorate_wire::api::preemption_service_client::PreemptionServiceClient;
+use quorate_wire::api::quota_service_client::QuotaServiceClient;
 use quorate_wire::api::raft_service_client::RaftServiceClient;
+use quorate_wire::api::scheduling_service_client::SchedulingServiceClient;
 use quorate_wire::api::secret_service_client::SecretServiceClient;
 use quorate_wire::api::stack_service_client::StackServiceClient;
 use quorate_wire::api::task_service_client::TaskServiceClient;
@@ -253,12 +257,26 @@ calls! {
     Read get_network_settings(GetNetworkSettingsRequest) -> GetNetworkSettingsResponse, NetworkServiceClient;
     /// Enables networking or changes its settings.
     Write update_network_settings(UpdateNetworkSettingsRequest) -> UpdateNetworkSettingsResponse, NetworkServiceClient;
+    /// Returns whether preemption is on.
+    Read get_preemption(GetPreemptionRequest) -> GetPreemptionResponse, PreemptionServiceClient;
+    /// Turns preemption on or off.
+    Write update_preemption(UpdatePreemptionRequest) -> UpdatePreemptionResponse, PreemptionServiceClient;
     /// Returns one deployment.
     Read get_deployment(GetDeploymentRequest) -> GetDeploymentResponse, DeploymentServiceClient;
     /// Lists the retained deployments, grouped by job and ordered by version.
     Read list_deployments(ListDeploymentsRequest) -> ListDeploymentsResponse, DeploymentServiceClient;
     /// Promotes, pauses, resumes or rolls back a job's latest deployment.
     Write control_deployment(ControlDeploymentRequest) -> ControlDeploymentResponse, DeploymentServiceClient;
+    /// Ranks the nodes for a task.
+    Read explain_task(ExplainTaskRequest) -> ExplainTaskResponse, SchedulingServiceClient;
+    /// Simulates the loss of nodes or zones.
+    Read plan_outage(PlanOutageRequest) -> PlanOutageResponse, SchedulingServiceClient;
+    /// Suggests moves that even out services.
+    Read plan_rebalance(PlanRebalanceRequest) -> PlanRebalanceResponse, SchedulingServiceClient;
+    /// Lists the latest rebalance of each job.
+    Read list_rebalances(ListRebalancesRequest) -> ListRebalancesResponse, SchedulingServiceClient;
+    /// Starts or cancels rebalances.
+    Write control_rebalance(ControlRebalanceRequest) -> ControlRebalanceResponse, SchedulingServiceClient;
     /// Lists the retained versions of a job, newest first.
     Read list_job_versions(ListJobVersionsRequest) -> ListJobVersionsResponse, JobServiceClient;
     /// Compares two retained versions of a job.
@@ -267,6 +285,12 @@ calls! {
     Write revert_job(RevertJobRequest) -> RevertJobResponse, JobServiceClient;
     /// Replaces all tasks of a job through a deployment, or runs a batch again.
     Write restart_job(RestartJobRequest) -> RestartJobResponse, JobServiceClient;
+    /// Starts a run of a periodic or parameterized job.
+    Write dispatch_job(DispatchJobRequest) -> DispatchJobResponse, BatchServiceClient;
+    /// Pauses or resumes the schedule of a periodic job.
+    Write pause_job(PauseJobRequest) -> PauseJobResponse, BatchServiceClient;
+    /// Lists one page of a job's runs.
+    Read list_runs(ListRunsRequest) -> ListRunsResponse, BatchServiceClient;
     /// Returns the ACME settings and the certificates of routed hosts.
     Read get_gateway(GetGatewayRequest) -> GetGatewayResponse, GatewayServiceClient;
     /// Changes the ACME settings, or renews a certificate.
@@ -289,6 +313,14 @@ calls! {
     Write label_node(LabelNodeRequest) -> LabelNodeResponse, NodeServiceClient;
     /// Deletes a node that is down.
     Write remove_node(RemoveNodeRequest) -> RemoveNodeResponse, NodeServiceClient;
+    /// Sets and removes limits of a namespace.
+    Write set_quota(SetQuotaRequest) -> SetQuotaResponse, QuotaServiceClient;
+    /// Returns the limits and usage of a namespace.
+    Read get_quota(GetQuotaRequest) -> GetQuotaResponse, QuotaServiceClient;
+    /// Lists quotas.
+    Read list_quotas(ListQuotasRequest) -> ListQuotasResponse, QuotaServiceClient;
+    /// Removes all limits of a namespace.
+    Write delete_quota(DeleteQuotaRequest) -> DeleteQuotaResponse, QuotaServiceClient;
     /// Creates a volume.
     Write create_volume(CreateVolumeRequest) -> CreateVolumeResponse, VolumeServiceClient;
     /// Returns a volume.

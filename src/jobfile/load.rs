@@ -121,6 +121,9 @@ fn read(
         if let Some(mut spec) = spec.filter(|_| resolver.errors.len() == before) {
             spec.normalize();
             validate(&spec, &root, &mut resolver.errors);
+            if resolver.errors.len() == before {
+                check_schedule(&spec, &root, source, &mut resolver.errors);
+            }
             jobs.push(Loaded { spec, source: Arc::clone(source), root });
         }
     }
@@ -142,6 +145,17 @@ fn validate(spec: &JobSpec, root: &Node, errors: &mut Report) {
         }
         errors.push(find(root, &invalid.path), invalid.to_string());
     }
+}
+
+/// Points inside a malformed cron line, unless variables or escapes make it differ from its source.
+fn check_schedule(spec: &JobSpec, root: &Node, source: &Source, errors: &mut Report) {
+    let Err(error) = quorate_model::batch::Schedule::check(spec) else { return };
+    let at = find(root, &error.invalid.path);
+    let inside = error.within.and_then(|(line, range)| {
+        let start = at.start + source.text.get(at.start..at.end)?.find(&line)?;
+        Some(Span { start: start + range.start, end: start + range.end })
+    });
+    errors.push(inside.unwrap_or(at), error.invalid.to_string());
 }
 
 /// The position of the model's `path` in a job that may use the single-container short form.

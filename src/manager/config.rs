@@ -73,6 +73,8 @@ impl WatchLimits {
 pub struct ManagerConfig {
     /// Its name, unique among the managers.
     pub name: Name,
+    /// Its failure zone, unless a node of the same name has a `zone` label.
+    pub zone: Option<String>,
     /// The directory for the log, vote and snapshots.
     pub data_dir: PathBuf,
     /// For clients.
@@ -117,6 +119,7 @@ impl ManagerConfig {
         let any = || Address::at(SocketAddr::from(([127, 0, 0, 1], 0)));
         Self {
             name,
+            zone: None,
             data_dir,
             api: any(),
             drain: Duration::ZERO,

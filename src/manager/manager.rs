@@ -376,10 +376,11 @@ async fn serve(
     };
     let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), calls.clone());
     let tasks = TaskApi::new(core.clone(), router.clone(), relays.clone());
-    let cluster =
-        ClusterApi::new(core.clone(), router.clone(), config.admin.advertised(listeners.admin.local_addr()));
+    let admin_address = config.admin.advertised(listeners.admin.local_addr());
+    let cluster = ClusterApi::new(core.clone(), router.clone(), admin_address, config.zone.clone());
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
     let jobs = JobApi::new(core.clone(), router.clone(), relays);
+    let scheduling = jobs.scheduling().max_decoding_message_size(MAX_API_MESSAGE);
     let (stacks, jobs) = (StackServiceServer::new(jobs.clone()), JobServiceServer::new(jobs));
     let nodes = NodeApi::new(core.clone(), router.clone(), dispatcher.clone());
     let deployments = DeploymentApi::new(core.clone(), router.clone());
@@ -387,6 +388,7 @@ async fn serve(
     // Some clients compress requests by default. tonic applies the size limit to the decompressed message too.
     let api = Routes::new(jobs.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
         .add_service(stacks.max_decoding_message_size(MAX_API_MESSAGE).accept_compressed(Gzip))
+        .add_service(scheduling.accept_compressed(Gzip))
         .add_service(TaskServiceServer::new(tasks).accept_compressed(Gzip))
         .add_service(NodeServiceServer::new(nodes).accept_compressed(Gzip))
         .add_service(DeploymentServiceServer::new(deployments).accept_compressed(Gzip))
@@ -394,7 +396,10 @@ async fn serve(
         .add_service(SnapshotServiceServer::new(snapshots).accept_compressed(Gzip))
         .add_service(RaftServiceServer::new(raft).accept_compressed(Gzip))
         .add_service(crate::api::JobFileApi::server(core))
+        .add_service(crate::api::BatchApi::server(core, &router))
         .add_service(crate::api::NetworkApi::server(core, &router))
+        .add_service(crate::api::PreemptionApi::server(core, &router))
+        .add_service(crate::api::QuotaApi::server(core, &router))
         .add_service(health_service.accept_compressed(Gzip))
         .add_service(describe().build_v1()?.accept_compressed(Gzip))
         .add_service(describe().build_v1alpha()?.accept_compressed(Gzip))

@@ -47,6 +47,13 @@ const BATCH_TASKS: usize = 1024;
 const MAX_DEFERRED: usize = BATCH;
 /// Maximum entries in flight. Later commands share the next entry, because per-entry costs dominate.
 const IN_FLIGHT: usize = 4;
+/// How long commands gather behind an entry in flight before they get their own. A local commit ends sooner, and a slow
+/// one is pipelined.
+const GATHER: Duration = Duration::from_millis(2);
+/// The pause after an entry with the reports of several agents, which suggests that many more are coming.
+const GATHER_REPORTS: Duration = Duration::from_millis(10);
+/// The number of reports in one entry that causes that pause.
+const MANY_REPORTS: usize = 4;
 /// How long to wait for a commit before reporting an unknown outcome.
 const DEADLINE: Duration = Duration::from_secs(10);
 
@@ -431,7 +438,20 @@ async fn run_batcher(
             }
         }
         let batch = batch(&mut deferred, || proposals.try_recv().ok());
+        let reports =
+            batch.iter().filter(|one| matches!(one.envelope.command, Command::ReportStatuses { .. }));
+        let burst = batch.len() >= MANY_REPORTS && reports.count() == batch.len();
+        let backlog = !deferred.is_empty() || batch.len() == BATCH;
         in_flight.push(commit(node.clone(), clock.clone(), batch));
+        if !backlog {
+            let gathered = async {
+                while in_flight.next().await.is_some() {}
+                if burst {
+                    std::future::pending::<()>().await;
+                }
+            };
+            let _either = tokio::time::timeout(if burst { GATHER_REPORTS } else { GATHER }, gathered).await;
+        }
     }
     while in_flight.next().await.is_some() {}
     Ok(())

@@ -203,7 +203,10 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
         if count > max {
             out.push(format!("placement.{list}"), format!("too many entries: {count}, at most {max}"));
         } else if count > 0 && list != "spread" && spec.kind.is_global() {
-            out.push(format!("placement.{list}"), "a global job runs on every eligible node: use constraints");
+            out.push(
+                format!("placement.{list}"),
+                "a global job runs on every eligible node: use constraints",
+            );
         }
     }
     for (index, spread) in options.spread.iter().enumerate() {
@@ -228,7 +231,10 @@ fn check_job_rules(spec: &JobSpec, options: &PlacementOptions, out: &mut Invalid
                     out.push(format!("{path}.job"), format!("{job} is this job: use {instead}"));
                 }
                 Ok(topology) if !seen.insert((job, topology.clone())) => {
-                    out.push(path, format!("there is already a rule for job {job} and {topology}: remove one"));
+                    out.push(
+                        path,
+                        format!("there is already a rule for job {job} and {topology}: remove one"),
+                    );
                 }
                 Ok(_) => {}
             }

@@ -29,6 +29,8 @@ pub enum Filter {
     Volume,
     /// The node cannot provide an address or a dynamic port.
     Network,
+    /// Not enough free devices.
+    Device,
 }
 
 /// The nodes that one filter excluded.

@@ -105,19 +105,18 @@ impl Placement {
     /// The cluster version needed to store it.
     #[must_use]
     pub fn since(&self) -> crate::ClusterVersion {
-        if self.newest_attribute().is_some() { crate::ClusterVersion::V2 } else { crate::ClusterVersion::V1 }
+        if self.newest_constraint().is_some() { crate::ClusterVersion::V2 } else { crate::ClusterVersion::V1 }
     }
 
-    /// A tested attribute that cluster version 1 does not have.
-    pub(crate) fn newest_attribute(&self) -> Option<&crate::Attribute> {
-        let mut attributes = self.constraints.iter().map(|constraint| &constraint.attribute);
-        attributes.find(|attribute| matches!(attribute, crate::Attribute::Role | crate::Attribute::Hostname))
+    /// A constraint that cluster version 1 does not have.
+    pub(crate) fn newest_constraint(&self) -> Option<&Constraint> {
+        self.constraints.iter().find(|constraint| constraint.since() > crate::ClusterVersion::V1)
     }
 
-    /// The first constraint that `node` does not satisfy.
+    /// The first constraint that `node` does not satisfy, including the one that keeps jobs out of pools.
     #[must_use]
     pub fn violated_by(&self, node: &crate::Node) -> Option<&Constraint> {
-        self.constraints.iter().find(|constraint| !constraint.holds(node))
+        self.effective_constraints().find(|constraint| !constraint.holds(node))
     }
 }
 

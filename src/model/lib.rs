@@ -6,10 +6,13 @@
 //! Validators such as [`JobSpec::validate`] return a list of [`Invalid`], each with a job-file path and a reason, so
 //! that a user can fix every mistake at once.
 
+pub mod affinity;
+pub mod batch;
 pub mod capability;
 pub mod cluster;
 pub mod constraint;
 pub mod container;
+pub mod device;
 pub mod explain;
 pub mod group;
 pub mod health;
@@ -22,9 +25,13 @@ pub mod network;
 pub mod node;
 pub mod options;
 pub mod policy;
+pub mod pool;
 pub mod port;
+pub mod preemption;
 pub mod proto;
 pub mod quantity;
+pub mod quota;
+mod rebalance;
 pub mod secret;
 pub mod selector;
 pub mod task;

@@ -90,6 +90,8 @@ pub struct NodeFacts {
     pub os: String,
     /// `x86_64`
     pub arch: String,
+    /// The kernel release; empty if the agent does not report it.
+    pub kernel: String,
     /// Version of the agent.
     pub agent_version: String,
     /// The operator's labels, from the agent's configuration.
@@ -106,13 +108,19 @@ pub struct NodeFacts {
     pub max_tasks: u32,
     /// What the agent supports; see [`crate::capability`].
     pub capabilities: BTreeSet<String>,
+    /// The devices that tasks can ask for.
+    pub devices: Vec<crate::device::Device>,
 }
 
 impl NodeFacts {
     /// The cluster version needed to store these facts.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.capabilities.is_empty() && !self.conditions.contains_key(&NodeCondition::RuntimeUnavailable) {
+        if self.kernel.is_empty()
+            && self.capabilities.is_empty()
+            && self.devices.is_empty()
+            && !self.conditions.contains_key(&NodeCondition::RuntimeUnavailable)
+        {
             ClusterVersion::V1
         } else {
             ClusterVersion::V2
@@ -124,6 +132,8 @@ impl NodeFacts {
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
         if version < ClusterVersion::V2 {
             self.capabilities.clear();
+            self.devices.clear();
+            self.kernel.clear();
             self.conditions.remove(&NodeCondition::RuntimeUnavailable);
         }
         self
@@ -145,6 +155,7 @@ impl NodeFacts {
             ("hostname", &self.hostname),
             ("os", &self.os),
             ("arch", &self.arch),
+            ("kernel", &self.kernel),
             ("agent_version", &self.agent_version),
         ] {
             if text.len() > 255 {
@@ -159,6 +170,9 @@ impl NodeFacts {
         }
         if self.capabilities.len() > 256 || self.capabilities.iter().any(|name| name.len() > 64) {
             out.push("capabilities", "at most 256 names of up to 64 bytes are allowed");
+        }
+        if let Err(reason) = crate::device::check(&self.devices) {
+            out.push("devices", reason);
         }
         check_labels("labels", &self.labels, &mut out);
         out.into_result()

@@ -308,8 +308,8 @@ impl TaskStatus {
             running_since: None,
             exit_code: None,
             restarts: 0,
-            instance: Arc::from(""),
-            reason: Arc::from(""),
+            instance: Arc::default(),
+            reason: Arc::default(),
             events: Arc::default(),
             health: None,
             unknown: false,
@@ -375,7 +375,8 @@ impl TaskStatus {
     /// Sets the reason, truncated to the limit at a character boundary.
     #[must_use]
     pub fn with_reason(mut self, reason: &str) -> Self {
-        self.reason = Arc::from(cut(reason, MAX_REASON));
+        // The default does not allocate.
+        self.reason = if reason.is_empty() { Arc::default() } else { Arc::from(cut(reason, MAX_REASON)) };
         self
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
 
-use crate::{NodeId, Revision};
+use crate::{NodeId, Revision, device::AssignedDevice, preemption::Preemptor};
 
 /// The role of a task in its slot. A slot has at most one live task per role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -18,7 +18,7 @@ pub enum SlotRole {
     Retired,
 }
 
-/// What a task's predecessors mean for its placement.
+/// Placement records that few tasks have.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PlacementHints {
     /// The node that holds the slot's named volumes.
@@ -27,6 +27,12 @@ pub struct PlacementHints {
     pub claim: Option<NodeId>,
     /// The nodes of the slot's consecutive failures, oldest first.
     pub failed_on: Vec<NodeId>,
+    /// The devices that it was assigned, by container and kind.
+    pub devices: Vec<AssignedDevice>,
+    /// The node on which preemption makes room for it.
+    pub nominated: Option<NodeId>,
+    /// The task that it was stopped for.
+    pub preempted_by: Option<Arc<Preemptor>>,
 }
 
 /// The managers' records of one task. Times are replicated time, never the agent's clock.
@@ -45,6 +51,32 @@ pub struct Tracking {
 }
 
 impl Tracking {
+    /// Edits the hints, and drops them if they end up empty.
+    #[must_use]
+    pub fn with_hints(self, edit: impl FnOnce(&mut PlacementHints)) -> Self {
+        let mut hints = self.hints.as_deref().cloned().unwrap_or_default();
+        edit(&mut hints);
+        Self { hints: (hints != PlacementHints::default()).then(|| Arc::new(hints)), ..self }
+    }
+
+    /// See [`PlacementHints::devices`].
+    #[must_use]
+    pub fn devices(&self) -> &[AssignedDevice] {
+        self.hints.as_ref().map_or(&[], |hints| &hints.devices)
+    }
+
+    /// See [`PlacementHints::nominated`].
+    #[must_use]
+    pub fn nominated(&self) -> Option<NodeId> {
+        self.hints.as_ref()?.nominated
+    }
+
+    /// See [`PlacementHints::preempted_by`].
+    #[must_use]
+    pub fn preempted_by(&self) -> Option<&Preemptor> {
+        self.hints.as_ref()?.preempted_by.as_deref()
+    }
+
     /// See [`PlacementHints::volume_node`].
     #[must_use]
     pub fn volume_node(&self) -> Option<NodeId> {

@@ -218,6 +218,9 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
     } else if spec.migrate_policy().parallelism == Amount::Count(0) {
         out.push("migrate.parallelism", "must be at least 1: use all to move every replica at once");
     }
+    if replicated {
+        crate::rebalance::check(spec, out);
+    }
     if spec.keeps_returning_task() && (spec.single_instance() || !replicated) {
         out.push("onNodeLoss.onReturn", "stop-newer needs a service without singleInstance: remove it");
     }

@@ -22,7 +22,7 @@ impl Reconciler for Ended {
                 JobStatus::Complete | JobStatus::Failed | JobStatus::Stopped => {
                     stop.extend(view.tasks_of(job.id).filter(|t| t.is_live()).map(|t| t.id));
                 }
-                JobStatus::Purging if view.tasks_of(job.id).next().is_none() => {
+                JobStatus::Purging if view.tasks_of(job.id).next().is_none() && !view.has_runs(job.id) => {
                     outcome.commands.push(Command::ForgetJob { job: job.id });
                 }
                 JobStatus::Purging => {

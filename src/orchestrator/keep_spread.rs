@@ -18,9 +18,11 @@ pub(crate) fn reorder<'a, T, V: Ord>(
     rules.sort_by_key(|rule| rule.weight.map(Reverse));
     // The sort is stable, so the most important rule goes last.
     for rule in rules.iter().rev() {
-        let domains: Vec<_> = replicas.iter().map(|one| describe(one).1.map(|node| rule.attribute.of(node))).collect();
+        let domains: Vec<_> =
+            replicas.iter().map(|one| describe(one).1.map(|node| rule.attribute.of(node))).collect();
         let target = |value: Option<&str>| rule.target(value?);
-        let unlisted: BTreeSet<_> = domains.iter().flatten().filter(|one| target(one.as_deref()).is_none()).collect();
+        let unlisted: BTreeSet<_> =
+            domains.iter().flatten().filter(|one| target(one.as_deref()).is_none()).collect();
         let rest = 100_u32.saturating_sub(rule.targets.iter().map(|(_, share)| share).sum());
         let (mut kept, mut ranked) = (BTreeMap::new(), Vec::new());
         for (replica, domain) in replicas.drain(..).zip(&domains).rev() {

@@ -7,17 +7,26 @@
 //! The leader runs [`Passes`] for each new revision and at each `wake_at`. It proposes the commands fenced by its
 //! term and runs another pass after a rejection.
 
+mod balance;
 mod batch;
 mod bounds;
 mod drain;
 mod dry_run;
 mod ended;
+mod explain;
 mod global_batch;
+mod keep_spread;
+mod locality;
 mod nodes;
+mod outage;
+mod pacing;
 mod passes;
+mod periodic;
 mod placement;
+mod quota;
 mod reaper;
 mod restart;
+mod retention;
 mod service;
 mod slot;
 mod victims;
@@ -31,9 +40,12 @@ use quorate_base::time::Timestamp;
 use quorate_model::{Job, JobId, NodeId, Revision};
 use quorate_state::{Command, State};
 
+pub use balance::{Move, Suggestion, suggest_moves};
 pub use bounds::{MAX_PASS, MAX_TASKS};
 pub use drain::{DrainStep, DrainTask, drain_report};
 pub use dry_run::{DryRun, SlotPlan, dry_run};
+pub use explain::{NodeReport, TaskReport, explain_task, pending_reason};
+pub use outage::{Displaced, Outage, plan_outage};
 pub use passes::Passes;
 
 /// The inputs of a pass other than the state.
@@ -120,9 +132,12 @@ pub fn registry() -> Vec<Box<dyn Reconciler>> {
     vec![
         Box::new(nodes::Nodes),
         Box::new(ended::Ended),
+        Box::new(quota::Grants),
         Box::new(service::Service),
         Box::new(batch::Batch),
         Box::new(global_batch::GlobalBatch),
+        Box::new(periodic::Periodic),
+        Box::new(retention::Retention),
         Box::new(placement::Placement),
         Box::new(reaper::Reaper),
     ]

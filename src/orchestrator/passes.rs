@@ -69,9 +69,7 @@ impl Passes {
             self.take_timer(*job);
         }
         for (job, at) in &outcome.timers {
-            let at = self.take_timer(*job).map_or(*at, |known| known.min(*at));
-            self.timers.insert(*job, at);
-            self.timers_by_time.insert((at, *job));
+            self.set_timer(*job, *at);
         }
         self.backlog_stale &= !backlog;
         let timer = self.timers_by_time.first().map(|(at, _)| *at);
@@ -104,6 +102,10 @@ impl Passes {
             let keys: Vec<_> = changed.map(|job| (job.namespace.clone(), job.name.to_string())).collect();
             jobs.extend(keys.iter().filter_map(|key| self.dependents.remove(key)).flatten());
         }
+        for (job, delay) in crate::pacing::deferrable(&last.view, view, &jobs) {
+            jobs.remove(&job);
+            self.set_timer(job, now.saturating_add(delay));
+        }
         if last.repeat {
             jobs.extend(last.jobs?);
         }
@@ -120,6 +122,7 @@ impl Passes {
 
     fn sweep(&mut self, view: &State, now: Timestamp, jobs: &mut BTreeSet<JobId>) {
         self.sweep_at = now.saturating_add(SWEEP_INTERVAL);
+        self.unsubscribe_purged(view);
         let mut tasks = 0;
         for job in view.jobs_by_name(None, self.swept.take()) {
             let size = view.tasks_of(job.id).take(SWEEP_TASKS).count();
@@ -137,8 +140,11 @@ impl Passes {
 
     fn subscribe(&mut self, job: &Job) {
         let Some(spec) = job.spec() else { return };
-        if spec.kind.is_global() {
+        if spec.kind.is_global() || spec.auto_rebalance().is_some() {
             self.global.insert(job.id);
+        }
+        for rule in spec.required_rules().filter(|rule| rule.job != job.name) {
+            self.dependents.entry((job.namespace.clone(), rule.job.to_string())).or_default().insert(job.id);
         }
         for dependency in &spec.job_options.depends_on {
             self.dependents
@@ -146,6 +152,23 @@ impl Passes {
                 .or_default()
                 .insert(job.id);
         }
+    }
+
+    /// A subscription otherwise lasts until its subject changes, which may be never.
+    fn unsubscribe_purged(&mut self, view: &State) {
+        let exists = |job: &JobId| view.job(*job).is_some();
+        self.global.retain(exists);
+        self.dependents.retain(|_, jobs| {
+            jobs.retain(exists);
+            !jobs.is_empty()
+        });
+    }
+
+    /// Sets a job's timer, unless it has an earlier one.
+    fn set_timer(&mut self, job: JobId, at: Timestamp) {
+        let at = self.take_timer(job).map_or(at, |known| known.min(at));
+        self.timers.insert(job, at);
+        self.timers_by_time.insert((at, job));
     }
 
     fn take_timer(&mut self, job: JobId) -> Option<Timestamp> {
@@ -157,4 +180,35 @@ impl Passes {
 
 fn placements(command: &Command) -> usize {
     if let Command::AssignTasks { placements } = command { placements.len() } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::{JobKind, options::Dependency};
+    use quorate_state::lab::{self, Lab};
+
+    use super::*;
+
+    #[test]
+    fn a_sweep_drops_the_subscriptions_of_purged_jobs() {
+        let (mut lab, mut passes) = (Lab::newest(), Passes::default());
+        let mut spec = lab::spec("monitor", JobKind::Global).unwrap();
+        spec.job_options
+            .depends_on
+            .push(Dependency { job: "db".to_owned(), condition: "healthy".to_owned() });
+        let (namespace, name) = (spec.namespace.clone(), spec.name.clone());
+        lab.job(spec).unwrap();
+        let mut subscriptions = |lab: &mut Lab| {
+            for _ in 0..4 {
+                lab.pass(SWEEP_INTERVAL * 2);
+                for command in passes.pass(&lab.state, lab.now, &[]).commands {
+                    lab.done(command).unwrap();
+                }
+            }
+            (passes.global.len(), passes.dependents.len())
+        };
+        assert_eq!(subscriptions(&mut lab), (1, 1));
+        lab.done(Command::DeleteJob { namespace, name, purge: true, expect: None }).unwrap();
+        assert_eq!(subscriptions(&mut lab), (0, 0));
+    }
 }

@@ -35,10 +35,20 @@ impl Reconciler for Placement {
         if due.is_empty() {
             return outcome;
         }
-        let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated(view, tick));
+        let vacated = vacated(view, tick);
+        let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated);
         plan.placed.truncate(MAX_PASS);
+        crate::locality::group_by_node(view, &mut plan.placed);
         let placements = plan.placed.chunks(MAX_TASKS);
         outcome.commands.extend(placements.map(|p| Command::AssignTasks { placements: p.to_vec() }));
+        // A full pass has left placements out, and is repeated.
+        if plan.placed.len() < MAX_PASS {
+            let preemptions = quorate_scheduler::preempt(view, &plan, now, &vacated, tick.jobs);
+            preemptions.deferred.into_iter().for_each(|job| outcome.wake_job(job, now));
+            if !preemptions.nominations.is_empty() {
+                outcome.commands.push(quorate_state::preemption::preempt(preemptions.nominations));
+            }
+        }
         outcome.commands.extend(explain(view, plan.unplaced));
         outcome
     }

@@ -9,6 +9,9 @@ use crate::{
     slot::{self, SlotTasks},
 };
 
+/// How many successful indexes of a batch keep their tasks, and so their logs.
+const KEPT_INDEXES: u32 = 500;
+
 /// Deletes terminal tasks beyond the history limit.
 pub(crate) struct Reaper;
 
@@ -23,7 +26,7 @@ impl Reconciler for Reaper {
         for job in tick.jobs(view) {
             let tasks = slot::tasks(view, job.id);
             for slot in slot::slots(&tasks) {
-                dead.extend(expired(job, &slot, history));
+                dead.extend(expired(view, job, &slot, history));
             }
         }
         let commands =
@@ -32,12 +35,15 @@ impl Reconciler for Reaper {
     }
 }
 
-fn expired(job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
-    let keep = if is_beyond(job, slot) { 0 } else { history };
+fn expired(view: &State, job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
+    let old_index =
+        slot.id.0 < job.succeeded.saturating_sub(KEPT_INDEXES) && view.index_succeeded(job, slot.id);
+    let closed = old_index || is_beyond(job, slot);
+    let keep = if closed { 0 } else { history };
     // The newest task of each role determines its replacement. In a global batch it records that the node has run it.
     let global = job.spec().is_some_and(|spec| spec.kind.is_global());
     let finished = matches!(job.status, JobStatus::Complete | JobStatus::Failed);
-    let decides = (job.status.wants_tasks() || (global && finished)) && !is_beyond(job, slot);
+    let decides = (job.status.wants_tasks() || (global && finished)) && !closed;
     let heads = slot.heads();
     let is_head = |id| heads.primary.id == id || heads.surge.is_some_and(|surge| surge.id == id);
     // The last placed task records where the slot's volume is, even after scaling down.
@@ -61,5 +67,5 @@ fn expired(job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
 /// instead.
 fn is_beyond(job: &Job, slot: &SlotTasks<'_>) -> bool {
     job.spec()
-        .is_some_and(|spec| matches!(spec.kind, JobKind::Batch { .. }) && slot.id.0 >= spec.kind.width())
+        .is_some_and(|spec| matches!(spec.kind, JobKind::Batch { .. }) && slot.id.0 >= spec.batch_slots())
 }

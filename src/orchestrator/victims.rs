@@ -23,7 +23,7 @@ enum Loss {
     Work,
 }
 
-/// `count` slots to close in this order: unplaced, not running, about to be replaced, then the last copy
+/// `count` slots to close in this order: unplaced, not running, about to be replaced, surplus to the spread, the last copy
 /// on the most crowded node, then the highest slot. If `checks` is set, a task must pass them to count as running.
 pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize, checks: bool) -> BTreeSet<Slot> {
     if count == 0 {
@@ -42,11 +42,16 @@ pub(crate) fn victims(view: &State, slots: &[SlotTasks<'_>], count: usize, check
                 *copy += 1;
                 *copy
             });
-            (loss, Reverse(copy), Reverse(slot))
+            (loss, Reverse(copy), Reverse(slot), node)
         })
         .collect();
     order.sort_unstable();
-    order.into_iter().take(count).map(|(_, _, Reverse(slot))| slot).collect()
+    if let Some(spec) = slots.first().and_then(|slot| view.job(slot.tasks.first()?.job)?.spec()) {
+        crate::keep_spread::reorder(spec, &mut order, |(loss, _, _, node)| {
+            (*loss, node.and_then(|id| view.node(id)).map(|node| &**node))
+        });
+    }
+    order.into_iter().take(count).map(|(_, _, Reverse(slot), _)| slot).collect()
 }
 
 fn rank(view: &State, slot: &SlotTasks<'_>, checks: bool) -> (Loss, Option<NodeId>, Slot) {

@@ -64,7 +64,8 @@ fn verdicts(ledger: &mut Ledger<'_>, group: &Group<'_>, need: &Need) -> Vec<Verd
     for rank in ranks {
         let at = rank.rest.position();
         let mut terms = Vec::from_iter(history(&group.affinity, rank));
-        let spreads = |weighted: bool| placer.levels.iter().filter(move |one| one.rule.weight.is_some() == weighted);
+        let spreads =
+            |weighted: bool| placer.levels.iter().filter(move |one| one.rule.weight.is_some() == weighted);
         terms.extend(spreads(false).map(|level| spread_term(ledger, level, at)));
         terms.extend(preferences.iter().map(|preference| preference_term(preference, at)));
         terms.extend(spreads(true).map(|level| spread_term(ledger, level, at)));
@@ -122,7 +123,11 @@ fn strategy_terms(ledger: &Ledger<'_>, placer: &Placer<'_>, need: &Need, index: 
         let detail = format!("{} of the job on the node", others(copies));
         terms.push(Term { name: "job-tasks", value: copies.into(), detail });
     }
-    terms.push(Term { name: "load", value: load, detail: format!("{load:.0}% of CPU or memory is reserved") });
+    terms.push(Term {
+        name: "load",
+        value: load,
+        detail: format!("{load:.0}% of CPU or memory is reserved"),
+    });
     terms.push(Term { name: "tasks", value: tasks.into(), detail: format!("{} on the node", others(tasks)) });
     terms
 }

@@ -41,7 +41,9 @@ impl<'a> Claims<'a> {
 
 fn hold(view: &State, ledger: &mut Ledger<'_>, task: &Task) -> Option<Hold> {
     let (node, spec) = claimed(view, task)?;
-    let occupied = view.tasks_of_slot(task.job, task.slot).any(|other| other.holds_resources() && other.node == Some(node));
+    let occupied = view
+        .tasks_of_slot(task.job, task.slot)
+        .any(|other| other.holds_resources() && other.node == Some(node));
     if occupied || (task.is_unplaced() && task.tracking.nominated() == Some(node)) {
         return None;
     }
@@ -51,6 +53,7 @@ fn hold(view: &State, ledger: &mut Ledger<'_>, task: &Task) -> Option<Hold> {
 /// A task claims what the previous version needs, so that a rollback still fits after the new one has failed.
 pub(crate) fn claimed<'a>(view: &'a State, task: &Task) -> Option<(NodeId, &'a JobSpec)> {
     let (node, job) = (task.node.or(task.tracking.claim())?, view.job(task.job)?);
-    let deployment = view.deployment(job).filter(|one| one.is_open() && task.tracking.preempted_by().is_none())?;
+    let deployment =
+        view.deployment(job).filter(|one| one.is_open() && task.tracking.preempted_by().is_none())?;
     Some((node, job.specs.get(&JobVersion(deployment.from_version))?.as_ref()))
 }

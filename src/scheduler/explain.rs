@@ -56,7 +56,12 @@ pub(crate) fn explain(ledger: &mut Ledger<'_>, need: &Need) -> Explanation {
 }
 
 /// Why the nodes at `positions` do not fit.
-pub(crate) fn reasons(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, positions: Range<u32>) -> Vec<Reason> {
+pub(crate) fn reasons(
+    ledger: &mut Ledger<'_>,
+    need: &Need,
+    rules: &Rules,
+    positions: Range<u32>,
+) -> Vec<Reason> {
     let mut tally = Tally::default();
     for at in positions {
         judge(ledger, need, rules, at, &mut tally);
@@ -212,7 +217,8 @@ impl Tally {
     fn constraints(&self, need: &Need) -> String {
         let broken = || self.broken.iter().filter_map(|at| need.class.constraints.get(*at));
         let texts: Vec<String> = broken().map(ToString::to_string).collect();
-        let hint = if broken().any(|one| one.attribute == Attribute::Pool) { " (see placement.pool)" } else { "" };
+        let hint =
+            if broken().any(|one| one.attribute == Attribute::Pool) { " (see placement.pool)" } else { "" };
         format!("{} is not satisfied{hint}", texts.join(" or "))
     }
 

@@ -83,7 +83,11 @@ impl<'a> Affinity<'a> {
     /// latest failure.
     pub(crate) fn rank(&self, node: NodeId) -> u32 {
         let failure = (2..16).zip(self.failed_on).find(|(_, failed)| **failed == node);
-        if self.nominated.or(self.volume_node) == Some(node) { 0 } else { failure.map_or(1, |(rank, _)| rank) }
+        if self.nominated.or(self.volume_node) == Some(node) {
+            0
+        } else {
+            failure.map_or(1, |(rank, _)| rank)
+        }
     }
 }
 

@@ -78,7 +78,23 @@ impl<'a> Ledger<'a> {
         let volumes = quorate_state::volume::Trial(view.clone());
         let ids = nodes.iter().map(|node| node.id).collect();
         let (topology, occupants) = (Topology::default(), Occupants::default());
-        Self { view, ids, topology, occupants, volumes, nodes, free, capacity, load, tasks, free_slots, classes, devices: Devices::new(view), ports: None, copies }
+        Self {
+            view,
+            ids,
+            topology,
+            occupants,
+            volumes,
+            nodes,
+            free,
+            capacity,
+            load,
+            tasks,
+            free_slots,
+            classes,
+            devices: Devices::new(view),
+            ports: None,
+            copies,
+        }
     }
 
     pub(crate) fn position(&self, node: NodeId) -> Option<u32> {

@@ -72,7 +72,9 @@ impl<'a> Placer<'a> {
 
     /// Whether a candidate passes the filters that depend on other tasks.
     fn is_open(&self, ledger: &Ledger<'_>, at: u32) -> bool {
-        fits(ledger, self.need, &self.scores, at) && !self.taken.contains(&at) && self.rules.broken(at).is_none()
+        fits(ledger, self.need, &self.scores, at)
+            && !self.taken.contains(&at)
+            && self.rules.broken(at).is_none()
     }
 
     #[inline]
@@ -82,7 +84,11 @@ impl<'a> Placer<'a> {
 
     /// The keys of all nodes that fit.
     pub(crate) fn fitting(&self, ledger: &Ledger<'_>) -> Vec<Key> {
-        self.candidates.iter().filter(|at| self.is_open(ledger, **at)).map(|at| self.key(ledger, *at)).collect()
+        self.candidates
+            .iter()
+            .filter(|at| self.is_open(ledger, **at))
+            .map(|at| self.key(ledger, *at))
+            .collect()
     }
 
     /// The best node for a single task, without building a queue.
@@ -120,7 +126,8 @@ fn fits(ledger: &Ledger<'_>, need: &Need, scores: &Scores, at: u32) -> bool {
     let index = at as usize;
     need.reserve().fits(ledger.free[index])
         && ledger.free_slots[index] > 0
-        && (need.devices.is_empty() || ledger.devices.shortage(at, ledger.nodes[index], &need.devices).is_none())
+        && (need.devices.is_empty()
+            || ledger.devices.shortage(at, ledger.nodes[index], &need.devices).is_none())
         && !need.volume_obstacles.contains_key(&at)
         && need.limit.is_none_or(|limit| scores.holding[index] < limit.per_node)
 }

@@ -24,7 +24,8 @@ impl Queue {
         let Some((level, rest)) = levels.split_first() else {
             return Self::Nodes(keys.into_iter().map(Reverse).collect());
         };
-        let mut queues: Vec<Self> = split(level, keys).into_iter().map(|keys| Self::new(rest, keys)).collect();
+        let mut queues: Vec<Self> =
+            split(level, keys).into_iter().map(|keys| Self::new(rest, keys)).collect();
         let ranks = (queues.iter_mut().enumerate())
             .filter_map(|(index, queue)| Some(Reverse((level.add_to(queue.best(rest)?), index))))
             .collect();

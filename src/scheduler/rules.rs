@@ -96,11 +96,13 @@ impl Census {
             ledger.occupants.0.insert(job, found);
         }
         let occupants = job.and_then(|job| ledger.occupants.0.get(&job)).map_or(&[][..], Vec::as_slice);
-        let counts = |task: &Occupant| Some(task.slot) != *except && (task.live || rule.relation != Relation::With);
+        let counts =
+            |task: &Occupant| Some(task.slot) != *except && (task.live || rule.relation != Relation::With);
         for tasks in occupants.chunk_by(|a, b| a.slot == b.slot && a.slot != NEW_SLOT) {
             for (index, task) in tasks.iter().enumerate().filter(|(_, task)| counts(task)) {
                 let domain = domains.of(task.at);
-                let again = tasks[..index].iter().any(|other| counts(other) && domains.of(other.at) == domain);
+                let again =
+                    tasks[..index].iter().any(|other| counts(other) && domains.of(other.at) == domain);
                 replicas[domain] += u32::from(!again);
             }
         }

@@ -54,12 +54,19 @@ pub(crate) fn levels(ledger: &mut Ledger<'_>, group: &Group<'_>, candidates: &[u
 }
 
 /// Divides `per_percent` by each domain's percentage. The unlisted domains that have a candidate share the rest.
-fn steps(ledger: &Ledger<'_>, rule: &SpreadRule, domains: &Domains, candidates: &[u32], per_percent: i64) -> Vec<i64> {
+fn steps(
+    ledger: &Ledger<'_>,
+    rule: &SpreadRule,
+    domains: &Domains,
+    candidates: &[u32],
+    per_percent: i64,
+) -> Vec<i64> {
     let target = |at: &u32| rule.target(&rule.attribute.of(ledger.nodes[*at as usize])?);
     let targets: Vec<Option<u32>> = domains.samples.iter().map(target).collect();
     let mut unlisted: Vec<bool> = targets.iter().map(Option::is_none).collect();
     let most = unlisted.iter().filter(|unlisted| **unlisted).count();
-    let sharers = candidates.iter().filter(|at| std::mem::take(&mut unlisted[domains.of(**at)])).take(most).count();
+    let sharers =
+        candidates.iter().filter(|at| std::mem::take(&mut unlisted[domains.of(**at)])).take(most).count();
     let rest = 100_u32.saturating_sub(rule.targets.iter().map(|(_, share)| share).sum());
     let step = |target: Option<u32>| match target {
         Some(share) => per_percent.checked_div(share.into()),

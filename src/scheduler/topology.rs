@@ -54,7 +54,8 @@ impl Topology {
             }
             [attribute] => Domains::by(nodes.iter().map(|node| attribute.of(node))),
             _ => {
-                let (first, rest) = (self.domains(nodes, &attributes[..1]), self.domains(nodes, &attributes[1..]));
+                let (first, rest) =
+                    (self.domains(nodes, &attributes[..1]), self.domains(nodes, &attributes[1..]));
                 Domains::by(first.of.iter().zip(&rest.of))
             }
         });

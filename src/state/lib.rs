@@ -16,14 +16,19 @@
 pub mod access;
 pub mod acme;
 pub mod apply;
+mod batch;
 pub mod ca;
 pub mod command;
+mod device;
 pub mod event;
 #[cfg(feature = "lab")]
 pub mod lab;
+pub mod neighbors;
 pub mod network;
 mod operation;
 pub mod outcome;
+pub mod preemption;
+pub mod quota;
 pub mod record;
 mod renewal;
 pub mod replacement;
@@ -40,6 +45,7 @@ pub mod volume;
 pub use apply::{Applied, apply};
 pub use command::{Actor, Command, CommandKind, Envelope, NewTasks, Report, Request, SeenTask, TaskOrder};
 pub use event::{Change, Event, Object};
+pub use neighbors::Neighbors;
 pub use operation::Operation;
 pub use outcome::{Halt, Receipt, Rejection};
 pub use quorate_proto::state::{self as pb, ErrorKind};

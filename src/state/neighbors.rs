@@ -82,7 +82,8 @@ impl State {
 /// stopped or its node is down.
 #[must_use]
 pub fn counts_for(relation: Relation, task: &Task, node: &Node) -> bool {
-    task.is_live() || (relation != Relation::With && task.holds_resources() && node.status == NodeStatus::Ready)
+    task.is_live()
+        || (relation != Relation::With && task.holds_resources() && node.status == NodeStatus::Ready)
 }
 
 /// The slots of one job, by domain.
@@ -126,7 +127,8 @@ impl Neighbors {
                 domain.and_then(|domain| all.get(&domain)).map_or(0, BTreeSet::len)
             };
             // Jobs that follow each other would trade places forever.
-            let mutual = || relation == Relation::With && state.follows(&spec.namespace, &rule.job, &spec.name);
+            let mutual =
+                || relation == Relation::With && state.follows(&spec.namespace, &rule.job, &spec.name);
             if !relation.allows(replicas) && !mutual() {
                 return true;
             }

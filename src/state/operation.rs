@@ -83,4 +83,7 @@ areas! {
     network: Network(NetworkOperation),
     volume: Volume(VolumeOperation),
     acme: Acme(AcmeOperation),
+    batch: Batch(BatchOperation),
+    preemption: Preemption(PreemptionOperation),
+    quota: Quota(QuotaOperation),
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{Job, JobKind, JobSpec, NodeStatus, Task, TaskState};
+use quorate_model::{Job, JobKind, JobSpec, Task, TaskState};
 
 use crate::{State, rollout::SlotHeads};
 
@@ -25,7 +25,7 @@ impl State {
     /// Whether the task's node is down.
     #[must_use]
     pub fn is_lost(&self, task: &Task) -> bool {
-        task.node.is_some_and(|id| self.node(id).is_none_or(|node| node.status == NodeStatus::Down))
+        task.node.is_some_and(|id| self.down_nodes.contains(&id))
     }
 
     /// Whether any of a slot's tasks is still stopping, so that a successor must wait. A task on a down node counts
@@ -62,6 +62,9 @@ impl State {
         if self.is_lost_work(newest) {
             return Replacement::AtOnce(newest.attempt);
         }
+        if newest.tracking.preempted_by().is_some() && newest.status.state != TaskState::Complete {
+            return Replacement::AtOnce(newest.attempt);
+        }
         // The leader stopped it, and now needs the slot filled again.
         if newest.desired >= TaskState::Shutdown {
             return Replacement::AtOnce(0);
@@ -84,7 +87,9 @@ impl State {
     #[must_use]
     pub fn gives_up(&self, job: &Job, newest: &Task) -> bool {
         let Some(spec) = job.spec().filter(|_| job.status.wants_tasks()) else { return false };
-        if matches!(spec.kind, JobKind::Batch { .. }) && newest.slot.0 >= spec.kind.width() {
+        if matches!(spec.kind, JobKind::Batch { .. })
+            && (newest.slot.0 >= spec.batch_slots() || self.index_succeeded(job, newest.slot))
+        {
             return false;
         }
         let tasks: Vec<&Task> = self.tasks_of_slot(job.id, newest.slot).map(AsRef::as_ref).collect();

@@ -35,6 +35,7 @@ pub struct State {
     pub(crate) meta: Meta,
     pub(crate) jobs: OrdMap<JobId, Arc<Job>>,
     pub(crate) job_names: OrdMap<(Name, Name), JobId>,
+    pub(crate) rules: crate::neighbors::RuleIndex,
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     /// Holds the tasks themselves: a reconciler walks through all of them at every pass.
     pub(crate) tasks_of_job: OrdMap<(JobId, Slot, TaskId), Arc<Task>>,
@@ -44,8 +45,13 @@ pub struct State {
     pub(crate) claimants: OrdSet<TaskId>,
     /// The tasks that hold host ports.
     pub(crate) publishing: OrdSet<(NodeId, TaskId)>,
+    /// The tasks that hold devices.
+    pub(crate) holding_devices: OrdSet<(NodeId, TaskId)>,
+    /// The unplaced tasks that have a nominated node.
+    pub(crate) nominees: OrdSet<TaskId>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,
     pub(crate) node_names: OrdMap<Name, NodeId>,
+    pub(crate) down_nodes: OrdSet<NodeId>,
     pub(crate) usage: OrdMap<NodeId, Account>,
     pub(crate) managers: OrdMap<RaftId, Arc<Manager>>,
     pub(crate) requests: OrdMap<RequestKey, Arc<RequestRecord>>,
@@ -288,18 +294,32 @@ impl State {
     pub(crate) fn put_job(&mut self, job: Job) -> Arc<Job> {
         let job = Arc::new(job);
         self.job_names.insert((job.namespace.clone(), job.name.clone()), job.id);
-        self.jobs.insert(job.id, job.clone());
+        if let Some(old) = self.jobs.insert(job.id, job.clone()) {
+            self.index_rules(&old, false);
+        }
+        self.index_rules(&job, true);
+        self.charge_quota(&job);
         job
     }
 
     pub(crate) fn drop_job(&mut self, job: &Job) {
         self.job_names.remove(&(job.namespace.clone(), job.name.clone()));
         self.jobs.remove(&job.id);
+        self.index_rules(job, false);
+        self.release_quota(job);
     }
 
     /// Writes a task and updates all indexes. Its job must already exist.
     pub(crate) fn put_task(&mut self, task: Task) -> Arc<Task> {
         if let Some(old) = self.tasks.get(&task.id).cloned() {
+            // Most writes are status reports, which change no account.
+            let held = old.holds_resources() && task.holds_resources();
+            if held
+                && (old.node, old.version, &old.tracking.hints)
+                    == (task.node, task.version, &task.tracking.hints)
+            {
+                return self.store_task(Arc::new(task));
+            }
             self.charge(&old, false);
             if old.holds_resources() && !task.holds_resources() {
                 self.detach_network(&old);
@@ -312,6 +332,7 @@ impl State {
         }
         let task = Arc::new(task);
         self.charge(&task, true);
+        self.index_nominee(&task);
         if task.tracking.claim().is_some() {
             if task.is_unplaced() {
                 self.claimants.insert(task.id);
@@ -324,6 +345,10 @@ impl State {
         } else {
             self.unplaced.remove(&task.id);
         }
+        self.store_task(task)
+    }
+
+    fn store_task(&mut self, task: Arc<Task>) -> Arc<Task> {
         if let Some(node) = task.node {
             self.tasks_on_node.insert((node, task.id), task.clone());
         }
@@ -345,6 +370,7 @@ impl State {
     /// Adds a task's reservation to its node's account, or takes it off.
     fn charge(&mut self, task: &Task, add: bool) {
         let (true, Some(node)) = (task.holds_resources(), task.node) else { return };
+        self.index_devices(task, node, add);
         let Some(spec) = self.spec_of(task) else { return };
         let (reserve, publishes) = (spec.reserve(), spec.host_ports().next().is_some());
         if publishes && add {
@@ -364,6 +390,11 @@ impl State {
     pub(crate) fn put_node(&mut self, node: Node) -> Arc<Node> {
         let node = Arc::new(node);
         self.node_names.insert(node.name.clone(), node.id);
+        if node.status == quorate_model::NodeStatus::Down {
+            self.down_nodes.insert(node.id);
+        } else {
+            self.down_nodes.remove(&node.id);
+        }
         self.nodes.insert(node.id, node.clone());
         node
     }
@@ -371,6 +402,7 @@ impl State {
     /// Deletes a node that has no tasks.
     pub(crate) fn drop_node(&mut self, node: &Node) {
         self.node_names.remove(&node.name);
+        self.down_nodes.remove(&node.id);
         self.usage.remove(&node.id);
         self.nodes.remove(&node.id);
     }

@@ -24,7 +24,7 @@ impl State {
     /// The cost is proportional to the change, because structure shared by both states is skipped.
     #[must_use]
     pub fn touched_since(&self, before: &Self) -> Option<Touched> {
-        if before.settings() != self.settings() {
+        if before.settings() != self.settings() || before.preemption_enabled() != self.preemption_enabled() {
             return None;
         }
         let mut touched = Touched::default();
@@ -34,12 +34,18 @@ impl State {
         }
         touched.jobs.extend(before.jobs.diff(&self.jobs).map(|change| latest(change).0));
         touched.jobs.extend(self.changed_since::<Deployment>(before).iter().map(|d| JobId(d.job_id)));
+        touched.jobs.extend(self.changed_since::<crate::pb::Rebalance>(before).iter().map(|r| JobId(r.job)));
+        touched
+            .jobs
+            .extend(self.changed_since::<crate::pb::BatchTemplate>(before).iter().map(|t| JobId(t.job)));
         for (id, task) in before.tasks.diff(&self.tasks).map(latest) {
             touched.jobs.insert(task.job);
             let ended =
                 task.status.state.is_terminal() && before.task(id).is_some_and(|t| t.holds_resources());
-            touched.released = touched.released || (ended && !self.was_succeeded(task));
+            touched.released =
+                touched.released || (ended && (!self.nominees.is_empty() || !self.was_succeeded(task)));
         }
+        touched.jobs.extend(self.grants_touched_since(before));
         touched.nodes |= self.storage_changed_since(before);
         touched.nodes |= self.network_settings() != before.network_settings()
             || !self.changed_since::<crate::pb::NetworkPeer>(before).is_empty();

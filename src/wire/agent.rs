@@ -1,8 +1,10 @@
 //! The agents' protocol, and its conversions for both sides.
 
 mod assignment;
+mod devices;
 mod ledger;
 mod network;
+mod payload;
 mod volumes;
 
 pub use crate::generated::agent::*;

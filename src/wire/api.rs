@@ -1,10 +1,12 @@
 //! The public API's messages and views of the state.
 
+mod batch;
 mod deployment;
 mod diff;
 mod etag;
 mod job_summary;
 mod network;
+mod quota;
 mod spec;
 mod tally;
 mod token;
@@ -13,6 +15,7 @@ mod view;
 mod volume;
 
 pub use crate::generated::api::*;
+pub use batch::{run, template_status};
 pub use deployment::deployment;
 pub use diff::{merge_spec, spec_diff};
 pub use etag::{
@@ -21,6 +24,7 @@ pub use etag::{
 pub use job_summary::JobSummary;
 pub use network::{bare_service, network, network_node, service};
 pub use quorate_state::network::merge_settings;
+pub use quota::{namespace_usage, quota};
 pub use spec::{accept_spec, namespace};
 pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};

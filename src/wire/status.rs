@@ -222,6 +222,10 @@ catalogue! {
     /// The object's current state does not allow the operation.
     WrongState "WRONG_STATE" FailedPrecondition CallerReReads 7
         ["check the current state, then retry"];
+    /// The write would raise a namespace's usage above its quota. Nothing was changed.
+    QuotaExceeded "QUOTA_EXCEEDED" ResourceExhausted CallerReReads 1
+        ["quorate quota inspect NAMESPACE    show which jobs use the quota",
+         "reserve less, stop another job, or ask an administrator to raise the quota"];
     /// The credentials are missing, wrong, expired or revoked.
     Unauthenticated "UNAUTHENTICATED" Unauthenticated Never 8
         ["quorate auth login    log in with a valid token"];
@@ -423,6 +427,9 @@ impl From<ApiError> for Status {
             details.set_retry_info(error.retry_after);
         }
         let message = cut(&error.message, MAX_MESSAGE);
+        if error.reason == Reason::QuotaExceeded {
+            details.add_quota_failure_violation("namespace", message);
+        }
         let mut status = Self::with_error_details(error.reason.code(), message, details);
         if let Some(wait) = error.retry_after {
             let millis = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
@@ -510,6 +517,7 @@ impl From<ErrorKind> for Reason {
             ErrorKind::Unauthenticated => Self::Unauthenticated,
             ErrorKind::NodeNotFound => Self::NodeNotFound,
             ErrorKind::Conflict => Self::StateMoved,
+            ErrorKind::QuotaExceeded => Self::QuotaExceeded,
             ErrorKind::Unspecified => Self::Internal,
         }
     }

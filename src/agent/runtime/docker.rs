@@ -20,6 +20,7 @@ mod oom;
 mod options;
 pub(crate) mod reference;
 mod seed;
+mod seed_owner;
 mod stats;
 mod tty;
 mod tuning;
@@ -256,6 +257,7 @@ impl DockerRuntime {
         } else if !work.sandbox.bridges().is_empty() {
             self.connect_networks(&engine, work, &container).await?;
         }
+        Box::pin(seed_owner::adopt_volumes(&engine, work)).await?;
         Box::pin(seed::copy(&engine, work)).await?;
         match engine.start_container(&work.unit.to_string(), None).await {
             Ok(()) => self.observe(&work.unit).await,

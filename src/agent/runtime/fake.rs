@@ -44,7 +44,7 @@ struct Store {
 
 #[derive(Debug, Clone)]
 struct Fake {
-    spec: Work,
+    env: BTreeMap<String, String>,
     starts: u64,
     state: State,
     /// The log.
@@ -127,13 +127,13 @@ impl FakeStore {
 }
 
 impl Fake {
-    fn new(spec: Work) -> Self {
+    fn new(env: BTreeMap<String, String>) -> Self {
         let (output, signals, changed) = (Vec::new(), Vec::new(), Arc::default());
-        Self { spec, starts: 0, state: State::Created, output, signals, healthy: None, changed }
+        Self { env, starts: 0, state: State::Created, output, signals, healthy: None, changed }
     }
 
     fn env(&self, key: &str) -> Option<&str> {
-        self.spec.spec.env.get(key).map(String::as_str)
+        self.env.get(key).map(String::as_str)
     }
 
     /// Exits the container if its run time has elapsed.
@@ -272,7 +272,7 @@ impl Runtime for FakeRuntime {
     fn create<'a>(&'a self, work: &'a Work) -> BoxFuture<'a, Result<Observed, Fault>> {
         Box::pin(async move {
             let mut containers = lock(&self.store.0.containers);
-            let fresh = || Fake::new(work.clone());
+            let fresh = || Fake::new(work.spec.env.clone());
             let fake = containers.entry(work.unit.clone()).or_insert_with(fresh);
             fake.settle(&self.clock);
             Ok(fake.seen(&work.unit))

@@ -134,10 +134,10 @@ impl Work {
         }
     }
 
-    /// A copy with the runtime variables expanded for this node.
+    /// A copy with the runtime variables expanded and the devices attached for this node.
     ///
     /// # Errors
-    /// A permanent fault if a variable has no value.
+    /// A permanent fault if a variable has no value or a device is gone.
     pub(crate) fn expand(&self, facts: &NodeFacts) -> Result<Self, Fault> {
         let unit = &self.unit;
         let context = template::Context {
@@ -152,7 +152,7 @@ impl Work {
         };
         let spec = template::expand(&self.spec, &context)
             .map_err(|errors| Fault::permanent(format!("cannot expand variables: {errors}")))?;
-        Ok(Self { spec, ..self.clone() })
+        Ok(Self { spec: crate::devices::attach(spec, &facts.devices)?, ..self.clone() })
     }
 }
 

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use nix::unistd::geteuid;
+use quorate_model::batch::{PAYLOAD_SOURCE, PAYLOAD_VARIABLE};
 use quorate_model::options::format::file_mode;
 use quorate_model::secret::{DataKind, Reference, directory_variable, env_value, is_valid_target};
 use quorate_model::{ContainerSpec, RuntimeKind};
@@ -188,6 +189,10 @@ fn populate(
         let Some(file) = file_of(spec, &reference) else { continue };
         if !reference.target().is_some_and(is_valid_target) {
             return Err(unusable("has an invalid target"));
+        }
+        if reference.source == PAYLOAD_SOURCE {
+            let mounted = reference.mount_point().filter(|_| spec.runtime != RuntimeKind::Process);
+            env.insert(PAYLOAD_VARIABLE, mounted.unwrap_or_else(|| dir.join(&file).display().to_string()));
         }
         let mut parent = draft.clone();
         for part in file.parent().into_iter().flatten() {

@@ -2,11 +2,15 @@
 //! hash matches.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use quorate_model::{TaskId, TaskState};
-use quorate_wire::agent::{AssignedTask, Assignment, AssignmentSet, SetCheck, Wanted, member_hash};
+use quorate_model::{InvalidList, TaskId, TaskState};
+use quorate_wire::agent::{AssignedTask, Assignment, AssignmentSet, SetCheck, Wanted, Workload, member_hash};
 
 use crate::worker::{Changes, Unreadable};
+
+/// The result of decoding a spec, if there is one.
+type Decoded = Option<Result<Arc<Workload>, InvalidList>>;
 
 /// The state needed to verify increments.
 #[derive(Debug, Default)]
@@ -75,8 +79,13 @@ impl Set {
         }
         let mut changes =
             Changes { fence: message.fence.unwrap_or_default(), complete, ..Changes::default() };
-        for assignment in message.assignments {
-            self.assign(assignment, &mut changes)?;
+        let mut last: Decoded = None;
+        for mut assignment in message.assignments {
+            let has_spec = assignment.same_spec || assignment.spec.is_some();
+            if let Some(spec) = assignment.spec.take() {
+                last = Some(Workload::try_from(spec).map(Arc::new));
+            }
+            self.assign(assignment, last.clone().filter(|_| has_spec), &mut changes)?;
         }
         for id in message.removals.into_iter().map(TaskId) {
             if let Some(wanted) = self.members.remove(&id) {
@@ -91,7 +100,7 @@ impl Set {
         Ok(changes)
     }
 
-    fn assign(&mut self, assignment: Assignment, changes: &mut Changes) -> Result<(), String> {
+    fn assign(&mut self, assignment: Assignment, spec: Decoded, changes: &mut Changes) -> Result<(), String> {
         let (id, observed_seq) = (TaskId(assignment.task_id), assignment.observed_seq);
         let number = assignment.desired_state;
         let desired = u16::try_from(number).ok().and_then(TaskState::from_number);
@@ -102,7 +111,9 @@ impl Set {
             self.hash = self.hash.wrapping_sub(member_hash(id, old));
         }
         self.hash = self.hash.wrapping_add(member_hash(id, wanted));
-        match AssignedTask::try_from(assignment) {
+        match AssignedTask::try_from(assignment)
+            .and_then(|task| Ok(AssignedTask { workload: spec.transpose()?, ..task }))
+        {
             Ok(assigned) => changes.assigned.push(assigned),
             Err(invalid) => {
                 let reason = format!("this agent cannot read the task: {invalid}");
@@ -142,6 +153,19 @@ mod tests {
             set_hash: set_hash(after.iter().map(|id| (TaskId(*id), wanted(TaskState::Running)))),
             ..AssignmentSet::default()
         }
+    }
+
+    #[test]
+    fn a_shared_spec_is_the_last_one_of_the_message() {
+        let mut sent = message(0, &[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4, 5]);
+        for (at, single_instance) in [(1, false), (2, true)] {
+            sent.assignments[at].spec =
+                Some(quorate_wire::agent::TaskSpec { single_instance, ..Default::default() });
+        }
+        (sent.assignments[0].same_spec, sent.assignments[4].same_spec) = (true, true);
+        let tasks = Set::default().take(sent, true).unwrap().assigned;
+        let specs: Vec<_> = tasks.iter().map(|task| Some(task.workload.as_ref()?.single_instance)).collect();
+        assert_eq!(specs, [None, Some(false), Some(true), None, Some(true)]);
     }
 
     #[test]

@@ -83,7 +83,12 @@ impl Worker {
     pub(crate) fn task_infos(&self) -> BTreeMap<TaskId, TaskInfo> {
         let contents = self.core.ledger.read();
         let part = |entry: &TaskEntry| TaskInfo {
-            job: (entry.assigned.namespace.clone(), entry.assigned.job.clone()),
+            // Series are never removed, so the runs of a job share one.
+            job: (
+                entry.assigned.namespace.clone(),
+                quorate_model::batch::run_stem(&entry.assigned.job)
+                    .unwrap_or_else(|| entry.assigned.job.clone()),
+            ),
             restarts: entry.record.status.restarts,
         };
         contents.tasks.iter().map(|(id, entry)| (*id, part(entry))).collect()

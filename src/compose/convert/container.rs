@@ -88,7 +88,8 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     }
     security(cx, draft);
     resources(draft);
-    devices(cx, draft);
+    devices(draft);
+    super::devices::reservations(cx, draft);
     health(cx, draft);
     stop(cx, draft);
 }
@@ -151,7 +152,7 @@ fn resources(Draft { service, job, .. }: &mut Draft<'_>) {
     }
 }
 
-fn devices(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
+fn devices(Draft { service, job, .. }: &mut Draft<'_>) {
     for device in service.at("devices").items() {
         let parts =
             ["source", "target", "permissions"].into_iter().filter_map(|key| device.get(key)).map(Node::text);
@@ -163,33 +164,6 @@ fn devices(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
             job.push("engine.deviceRequests", request);
         } else {
             job.push("devices", literal(&device.with(parts.collect::<Vec<_>>().join(":"))));
-        }
-    }
-    for key in ["gpus", "deploy.resources.reservations.devices"] {
-        for device in service.at(key).items() {
-            let mut request = device.mapping();
-            let fields = [
-                ("capabilities", "capabilities"),
-                ("driver", "driver"),
-                ("device_ids", "ids"),
-                ("options", "options"),
-            ];
-            copy(device, &mut request, &fields);
-            match device.at("count").int() {
-                Some(0) if device.get("device_ids").is_none() => continue,
-                Some(count @ 1..) => request.put("count", count),
-                _ => {}
-            }
-            if key == "gpus" {
-                request.push("capabilities", device.with("gpu"));
-            }
-            if service.get("deploy.placement.constraints").is_none() {
-                cx.report.warn(
-                    device,
-                    "the scheduler does not know which nodes have the device: add a constraint",
-                );
-            }
-            job.push("engine.deviceRequests", request);
         }
     }
 }

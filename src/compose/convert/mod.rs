@@ -3,6 +3,7 @@
 mod container;
 mod data;
 mod deploy;
+mod devices;
 mod document;
 mod job;
 mod local;

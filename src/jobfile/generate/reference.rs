@@ -1,6 +1,6 @@
 //! Generates the field reference, as Markdown and as terminal help.
 
-use quorate_model::template::VARIABLES;
+use quorate_model::template::{RUN_VARIABLES, VARIABLES};
 
 use crate::grammar::{Key, Mapping, Type, sections};
 
@@ -95,7 +95,9 @@ fn documented(mapping: &Mapping) -> Vec<(String, &Key, String)> {
 }
 
 fn runtime_variables() -> String {
-    format!("The agent expands {}.", VARIABLES.map(|name| format!("`${{{name}}}`")).join(", "))
+    let code = |name: &str| format!("`${{{name}}}`");
+    let (task, run) = (VARIABLES.map(code).join(", "), RUN_VARIABLES.map(code).join(", "));
+    format!("The agent expands {task}. Periodic and parameterized jobs also have {run}.")
 }
 
 /// Turns Markdown into indented lines, each preceded by a newline.
@@ -148,7 +150,7 @@ fn type_name(ty: &Type) -> String {
         Type::Cpu => "CPU",
         Type::Duration => "duration",
         Type::Name => "name",
-        Type::String | Type::Scalar | Type::Choice(_) | Type::Ulimit => "string",
+        Type::String | Type::Scalar | Type::Choice(_) | Type::Constraint | Type::Ulimit => "string",
         Type::PortRange => "port or range",
         Type::List(_) | Type::Records(_) => "list",
         Type::Command => "list or string",

@@ -4,7 +4,8 @@ use serde_json::{Map, Value, json};
 
 use crate::document::fields::BOOLEANS;
 use crate::grammar::{
-    COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, Choices, MOUNT, Mapping, PORT, ROOT, Type, ULIMIT, VOLUME,
+    COMPARISON, COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, Choices, DISTINCT, MOUNT, Mapping, PORT, ROOT, Type,
+    ULIMIT, VOLUME,
 };
 
 const NAME: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
@@ -72,6 +73,7 @@ fn of_type(ty: &Type) -> Value {
         Type::Scalar => scalar(),
         Type::Choice(choices) => choice(choices),
         Type::PortRange => json!({"type": ["integer", "string"], "minimum": 1, "maximum": u16::MAX}),
+        Type::Constraint => any_of(&[string(), object(&COMPARISON), object(&DISTINCT)]),
         Type::Ulimit => any_of(&[scalar(), object(&ULIMIT)]),
         Type::List(item) => list(of_type(item), &[]),
         Type::Command => list(scalar(), &[]),

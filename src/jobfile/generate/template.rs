@@ -13,6 +13,9 @@ pub enum TemplateKind {
     Service,
     /// Tasks that run to completion.
     Batch,
+    /// A batch that runs on a schedule.
+    #[value(alias = "cron")]
+    Periodic,
 }
 
 /// What the job runs.
@@ -44,6 +47,10 @@ pub fn template(kind: TemplateKind, name: &Name, runtime: &TemplateRuntime) -> R
             "trap exit TERM; while true; do echo $GREETING; sleep 5 & wait; done",
         ),
         TemplateKind::Batch => ("type: batch\ncompletions: 1\nparallelism: 1", "echo $GREETING"),
+        TemplateKind::Periodic => (
+            "type: batch\nperiodic:\n  cron: \"*/5 * * * *\"\n  timeZone: UTC\n  overlap: forbid",
+            "echo $GREETING at ${run.time}",
+        ),
     };
     let command = format!("command: [/bin/sh, -c, \"{script}\"]");
     let (program, extras) = match runtime {

@@ -9,7 +9,8 @@ use crate::variables::Scope;
 pub(crate) static COMPARISON: LazyLock<Mapping> = LazyLock::new(|| {
     let operators = Choices {
         values: &[
-            "==", "!=", "<", "<=", ">", ">=", "in", "not in", "=~", "!~", "contains", "version", "is set", "is unset",
+            "==", "!=", "<", "<=", ">", ">=", "in", "not in", "=~", "!~", "contains", "version", "is set",
+            "is unset",
         ],
         // Nomad's names.
         aliases: vec![
@@ -34,6 +35,7 @@ pub(crate) static COMPARISON: LazyLock<Mapping> = LazyLock::new(|| {
 pub(crate) static DISTINCT: LazyLock<Mapping> = LazyLock::new(|| {
     Mapping::of(vec![
         key("distinct", Type::String, "node.zone", "The node attribute in which replicas differ.").required(),
-        key("limit", Type::Integer(1, u32::MAX.into()), "2", "The most replicas for each value.").default("1"),
+        key("limit", Type::Integer(1, u32::MAX.into()), "2", "The most replicas for each value.")
+            .default("1"),
     ])
 });

@@ -1,9 +1,11 @@
 //! Describes every key of a job file, for the parser, the JSON Schema and the reference page.
 
+mod constraint;
 mod options;
 mod table;
 mod unknown;
 
+pub(crate) use constraint::{COMPARISON, DISTINCT};
 pub(crate) use table::{COMPOSE_MOUNT, COMPOSE_PORT, CONTAINER, MOUNT, PORT, ROOT, ULIMIT, VOLUME, sections};
 
 use crate::document::fields::join;
@@ -63,6 +65,8 @@ pub(crate) enum Type {
     Choice(Choices),
     PortRange,
     Ulimit,
+    /// A placement constraint, as a string or a mapping.
+    Constraint,
     List(Box<Type>),
     /// A list of words, or a string to split.
     Command,

@@ -47,6 +47,8 @@ impl Mapping {
 fn type_of(field: &Field) -> Type {
     let item = if field.format == Format::Ulimit {
         Type::Ulimit
+    } else if field.format == Format::Condition {
+        Type::Constraint
     } else if field.format == Format::Duration {
         Type::Duration
     } else if field.choices.is_empty() || field.kind == Kind::Map {
@@ -65,6 +67,7 @@ fn type_of(field: &Field) -> Type {
     match field.kind {
         Kind::Bool => Type::Bool,
         Kind::Integer { .. } if field.format == Format::Size => Type::Size,
+        Kind::Integer { max } if field.format == Format::Weight => Type::Integer(1, max),
         Kind::Integer { max } => Type::Integer(0, max),
         Kind::String => item,
         Kind::List if field.format == Format::HostEntry => Type::Hosts,

@@ -80,12 +80,6 @@ pub(crate) static JOB: LazyLock<Mapping> = LazyLock::new(|| {
     .planned(&[
         "stack",
         "owner",
-        "indexed",
-        "deadline",
-        "keepFinished",
-        "periodic",
-        "parameters",
-        "payload",
     ])
     .with_options(JobOptions::FIELDS)
     .with_options(TaskOptions::FIELDS)
@@ -95,11 +89,19 @@ fn placement() -> Mapping {
     Mapping::of(vec![
         key(
             "constraints",
-            Type::List(Box::new(Type::String)),
+            Type::List(Box::new(Type::Constraint)),
             "[node.labels.disk != hdd]",
-            "All must hold: `==` or `!=` on `node.name`, `node.hostname`, `node.role`, `node.os`, `node.arch` or `node.labels.KEY`.",
+            "Conditions that a node must all meet, such as `node.zone in [a, b]`, `node.kernel >= 5.15` or `distinct_hosts`.",
         )
         .scope(Scope::FreeText),
+        key(
+            "pool",
+            Type::List(Box::new(Type::Scalar)),
+            "gpu",
+            "The node pools to run in, or `all`. Short for a constraint on `node.pool`. Needs cluster version 2.",
+        )
+        .default("default")
+        .known_as(&["node_pool", "pools"]),
         key("maxPerNode", tasks(1), "2", "The most tasks of this job on one node. Unlimited if unset.")
             .known_as(&["max_replicas_per_node"]),
         key(
@@ -109,7 +111,6 @@ fn placement() -> Mapping {
             "`spread` balances tasks across nodes; `binpack` fills nodes. If unset, the cluster decides.",
         ),
     ])
-    .planned(&["affinities"])
 }
 
 fn restart() -> Mapping {
@@ -236,7 +237,6 @@ fn resources() -> Mapping {
         group("reserve", reserve, "What the scheduler sets aside on the node.")
             .known_as(&["reservations", "requests"]),
     ])
-    .planned(&["devices"])
 }
 
 fn stop() -> Mapping {

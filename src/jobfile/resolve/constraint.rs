@@ -24,7 +24,10 @@ impl Resolver<'_> {
 
 fn string_form(node: &Node) -> Result<String, String> {
     if let Some(attribute) = node.field("distinct").as_str() {
-        return Ok(format!("distinct {attribute} limit {}", node.field("limit").as_integer().unwrap_or(1_u32)));
+        return Ok(format!(
+            "distinct {attribute} limit {}",
+            node.field("limit").as_integer().unwrap_or(1_u32)
+        ));
     }
     let attribute = node.field("attribute").as_str().unwrap_or_default();
     let operator = node.field("operator").as_str().unwrap_or("==");

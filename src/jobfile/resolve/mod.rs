@@ -6,6 +6,7 @@
 
 mod collections;
 mod command;
+mod constraint;
 mod ports;
 mod records;
 mod restart;
@@ -48,6 +49,13 @@ impl<'a> Resolver<'a> {
             restart::limit_total_attempts(root);
         }
         volumes::declare_inline(root, &mut self.errors);
+        // An empty group would be dropped as unset, and the job would take no payload.
+        if let Some(Entry { node, .. }) = root.get_mut("payload")
+            && node.field("maxSize").as_integer::<u64>().unwrap_or(0) == 0
+        {
+            let at = node.at;
+            node.set_default("required", Node { value: Value::boolean(false), at });
+        }
     }
 
     /// Runs `resolve`. If it fails, reports the error and clears the node.
@@ -68,6 +76,7 @@ impl<'a> Resolver<'a> {
             Type::Restart(mapping) => self.restart(node, path, mapping, key),
             Type::List(item) => self.list(node, path, |this, node, path| this.value(node, path, item, key)),
             Type::Command => self.command(node, path, key),
+            Type::Constraint => self.constraint(node, path, key),
             Type::Hosts => self.hosts(node, path, key),
             Type::Map(item, keys) => self.map(node, path, item, keys, key),
             Type::Env => self.map(node, path, &Type::Scalar, &[], key),

@@ -6,8 +6,21 @@ use crate::grammar::Mapping;
 
 impl Resolver<'_> {
     pub(super) fn records(&mut self, node: &mut Node, path: &str, item: &Mapping) -> Outcome {
+        expand_counts(node, item);
         node.value = Value::List(items(node, item.keys.first().map_or("", |key| key.name)));
         self.list(node, path, |this, node, path| this.mapping(node, path, item))
+    }
+}
+
+/// Rewrites `{gpu: 2}` to `{gpu: {count: 2}}`, for items that are only a name and a count.
+fn expand_counts(node: &mut Node, item: &Mapping) {
+    let counted = matches!(&item.keys[..], [_, second] if second.name == "count");
+    if counted && node.entries().iter().all(|entry| item.key(&entry.key).is_none()) {
+        for Entry { node, .. } in node.entries_mut() {
+            if !node.is_mapping() && node.value != Value::Null {
+                node.value = Value::Table(vec![Entry::new("count", node.clone())]);
+            }
+        }
     }
 }
 

@@ -87,14 +87,30 @@ fn kind(root: &Node, errors: &mut Report) -> Option<JobKind> {
     Some(JobKind::Service { replicas: count("replicas").unwrap_or(1) })
 }
 
+/// The constraint that `placement.pool` stands for.
+fn pool(node: &Node, errors: &mut Report) -> Option<Constraint> {
+    let pools = super::strings(node);
+    let text = match pools.as_slice() {
+        [] => return None,
+        [pool] if pool.is_empty() || pool == quorate_model::pool::DEFAULT_POOL => return None,
+        _ if pools.iter().any(|pool| pool == "all" || pool == "*") => "node.pool is set".to_owned(),
+        [pool] => format!("node.pool == {pool}"),
+        _ => format!("node.pool in {}", quorate_model::constraint::format_list(&pools)),
+    };
+    Constraint::parse("placement.pool", &text)
+        .map_err(|invalid| errors.push(node.at, invalid.to_string()))
+        .ok()
+}
+
 fn placement(node: &Node, errors: &mut Report) -> Placement {
+    let pool = pool(node.field("pool"), errors);
     let constraints = node.field("constraints").items().iter().enumerate().filter_map(|(index, item)| {
         Constraint::parse(&format!("placement.constraints[{index}]"), item.as_str()?)
             .map_err(|invalid| errors.push(item.at, invalid.to_string()))
             .ok()
     });
     Placement {
-        constraints: constraints.collect(),
+        constraints: constraints.chain(pool).collect(),
         max_per_node: node.field("maxPerNode").as_integer().unwrap_or(0),
         strategy: match node.field("strategy").as_str() {
             Some("spread") => Some(Strategy::Spread),

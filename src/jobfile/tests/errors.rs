@@ -39,9 +39,17 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
         &["5:1: replicas is for services: a batch has completions and parallelism"],
     ),
     ("image: a\nparallelism: 2", &["4:1: parallelism is for batches: set type: batch, or use replicas"]),
+    ("image: a\nowner: me", &["4:1: owner is not supported by this version of quorate: remove it"]),
     (
-        "image: a\nperiodic: {parallelism: 2}",
-        &["4:1: periodic is not supported by this version of quorate: remove it"],
+        "image: a\ntype: batch\nperiodic: '0 25 * * *'",
+        &[
+            "5:14: periodic.cron[0]: invalid hour \"25\" at position 3 of \"0 25 * * *\": use 0-23, *, a list, an \
+           ascending range or a step such as */2",
+        ],
+    ),
+    (
+        "image: a\ntype: batch\npayload: {}\nargs: ['${HOME} $${a.b} ${run.number} ${param.x}']",
+        &["6:8: containers.app.args[0]: unknown parameter \"x\": the job declares no parameters"],
     ),
     (
         "image: a\nhealth: {startup: {tcp: ''}}",
@@ -52,8 +60,9 @@ const BAD_FIELDS: &[(&str, &[&str])] = &[
     ("image: a\nlabels: {a: {b: c}}", &["4:13: labels.a: expected a string, found a mapping"]),
     (
         "image: a\nplacement: {constraints: [zone == a]}",
-        &["4:27: placement.constraints[0]: column 1 of \"zone == a\": unknown attribute \"zone\": expected \
-               node.name, node.hostname, node.role, node.os, node.arch or node.labels.KEY"],
+        &[
+            "4:27: placement.constraints[0]: column 1 of \"zone == a\": unknown attribute \"zone\"; did you mean node.zone?",
+        ],
     ),
     (
         "image: a\nplacement: {constraint: [node.os == a]}",

@@ -44,7 +44,7 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
     let tuned = |volume: Value| {
         let container = json!({
             "image": "a", "mounts": [{"volume": "x", "target": "/x"}, {"volume": "x", "target": "/data"}],
-            "mountOptions": [{"target": "/x"}], "resources": {"limit": {"memory": "1GiB"}},
+            "mountOptions": [{"target": "/x"}], "resources": {"limit": {"memory": "1GiB"}, "devices": [{"kind": "a"}]},
             "engine": {"deviceRequests": [{"capabilities": ["a"]}]},
         });
         json!({"volumes": {"x": volume}, "containers": {"x": container}})
@@ -52,6 +52,8 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
     let variants = [
         json!({}),
         json!({"type": "batch"}),
+        json!({"type": "batch", "periodic": {"cron": ["@daily"]}}),
+        json!({"type": "batch", "parameters": [{"name": "x"}]}),
         json!({"volumes": {"x": {"type": "volume"}, "data": {}}, "containers": mounted}),
         json!({"volumes": {"x": {"type": "tmpfs"}}}),
         json!({"volumes": {}, "containers": {"x": {"runtime": "fake", "command": ["a"]}}}),
@@ -59,6 +61,10 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         probes(json!({"grpc": {"port": 1}})),
         json!({"networks": [{"name": "x"}], "routes": [{"host": "x"}], "ports": {"http": 1}}),
         json!({"routes": [{"host": "x", "tls": {"acme": true}}]}),
+        json!({"placement": {
+            "spread": [{"attribute": "node.os"}], "affinities": [{"match": "node.os == a"}],
+            "jobAffinities": [{"job": "y"}], "jobAntiAffinities": [{"job": "z"}],
+        }}),
         tuned(json!({})),
         tuned(json!({"type": "tmpfs"})),
         tuned(json!({"type": "bind", "source": "/x"})),
@@ -154,7 +160,11 @@ fn the_examples_of_the_guide_and_the_help_are_valid() {
 #[test]
 fn templates_describe_the_requested_job() {
     let docker = |image: Option<&str>| TemplateRuntime::Docker { image: image.map(str::to_owned) };
-    for (kind, word) in [(TemplateKind::Service, "service"), (TemplateKind::Batch, "batch")] {
+    for (kind, word) in [
+        (TemplateKind::Service, "service"),
+        (TemplateKind::Batch, "batch"),
+        (TemplateKind::Periodic, "batch"),
+    ] {
         for (name, runtime, image) in [
             ("web", docker(None), Some("busybox:stable")),
             ("123", docker(Some("[::1]:5000/a")), Some("[::1]:5000/a")),

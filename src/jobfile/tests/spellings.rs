@@ -53,6 +53,28 @@ const EQUIVALENT: &[(&str, &str)] = &[
         "resources: {limit: {memory: 512m}}\nshmSize: 1g",
         "resources: {limit: {memory: 512MiB}}\nshmSize: 1073741824",
     ),
+    (
+        "placement: {constraints: [{attribute: node.os, value: linux}]}",
+        "placement: {constraints: node.os == linux}",
+    ),
+    (
+        "placement: {constraints: [{attribute: node.zone, operator: IN, value: [a, 1]}]}",
+        "placement: {constraints: 'node.zone in [a, 1]'}",
+    ),
+    (
+        "placement: {constraints: [{distinct: node.zone, limit: 2}]}",
+        "placement: {constraints: distinct node.zone limit 2}",
+    ),
+    ("placement: {pool: gpu}", "placement: {constraints: node.pool == gpu}"),
+    (
+        "placement: {affinities: node.zone==a}",
+        "placement: {affinities: [{match: node.zone == a, weight: 50}]}",
+    ),
+    (
+        "placement: {spread: {node.zone: {targets: {a: 50%}}}}",
+        "placement: {spread: [{attribute: node.zone, targets: {a: 50}}]}",
+    ),
+    ("placement: {jobAffinities: db}", "placement: {jobAffinities: [{job: db, topology: node.name}]}"),
     ("placement: {constraints: node.os == linux}", "placement: {constraints: [node.os == linux]}"),
     ("networks: {b: {aliases: [y, x]}, a: }", "networks: [a, {name: b, aliases: [x, y]}]"),
     ("ports: {a: '0:80'}", "ports: {a: {container: 80, publish: host}}"),

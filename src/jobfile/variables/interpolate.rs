@@ -30,6 +30,8 @@ pub(crate) struct Interpolator<'a> {
     defaults: Option<Values>,
     used: &'a mut BTreeSet<String>,
     budget: usize,
+    /// Whether the current job has runtime variables even without `variables:`.
+    runtime: bool,
 }
 
 /// The result for one string.
@@ -55,12 +57,14 @@ impl Output {
 impl<'a> Interpolator<'a> {
     /// Every name that is looked up is added to `used`.
     pub(crate) fn new(flags: &'a Variables, used: &'a mut BTreeSet<String>) -> Self {
-        Self { flags, defaults: None, used, budget: MAX_INSERTED_BYTES }
+        Self { flags, defaults: None, used, budget: MAX_INSERTED_BYTES, runtime: false }
     }
 
     /// Switches to the defaults of the job `root`.
     pub(crate) fn start_job(&mut self, root: &Node, errors: &mut Report) {
         self.defaults = root.get("variables").map(|entry| read_mapping(&entry.node, errors));
+        self.runtime =
+            ["indexed", "periodic", "parameters", "payload"].iter().any(|key| root.get(key).is_some());
     }
 
     /// Interpolates `text`. `template` says whether the field allows runtime variables.
@@ -106,13 +110,16 @@ impl<'a> Interpolator<'a> {
             out.literal(literal);
             rest = after;
             if let Some(after) = rest.strip_prefix('$') {
-                out.literal(if enabled { "$" } else { "$$" });
+                out.literal(if enabled || self.starts_runtime_variable(after) { "$" } else { "$$" });
                 rest = after;
                 continue;
             }
             if let Some(inner) = rest.strip_prefix('{') {
                 let (name, tail) = split_name(inner);
-                if enabled || (self.flags.explicit(name).is_some() && !tail.starts_with('.')) {
+                if enabled
+                    || self.starts_runtime_variable(rest)
+                    || (self.flags.explicit(name).is_some() && !tail.starts_with('.'))
+                {
                     let end = closing_brace(inner).ok_or("missing } after ${: write $${ for a literal ${")?;
                     self.reference(&inner[..end], scope, depth, out)?;
                     rest = &inner[end + 1..];
@@ -126,6 +133,10 @@ impl<'a> Interpolator<'a> {
         }
         out.literal(rest);
         Ok(())
+    }
+
+    fn starts_runtime_variable(&self, after_dollar: &str) -> bool {
+        self.runtime && template::leading_variable(after_dollar).is_some()
     }
 
     /// Expands `${body}`.
@@ -179,7 +190,10 @@ fn literal_warning(inner: &str, scope: Scope, template: bool) -> Option<String> 
     let suspicious = if tail.starts_with('.') {
         template
             && is_runtime_variable(body)
-            && template::VARIABLES.iter().any(|known| split_name(known).0 == name)
+            && template::VARIABLES
+                .iter()
+                .chain(&template::RUN_VARIABLES)
+                .any(|known| split_name(known).0 == name)
     } else {
         scope == Scope::FreeText && !name.is_empty()
     };

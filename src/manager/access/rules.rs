@@ -115,6 +115,13 @@ rules! { |c, r|
         Once DeleteJob(DeleteJobRequest) => c.object(&r.namespace, &r.name).needs(DeleteJob)
             .detail(flag("purge", r.purge)).dry_run(r.validate_only);
     }
+    BatchService {
+        Once DispatchJob(DispatchJobRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).controls_job()
+            .dry_run(r.validate_only);
+        Once PauseJob(PauseJobRequest) => c.object(&r.namespace, &r.name).needs(WriteJob).controls_job()
+            .detail(flag("resume", r.resume)).dry_run(r.validate_only);
+        No ListRuns(ListRunsRequest) => c.object(&r.namespace, &r.name).needs(ReadJob);
+    }
     JobFileService {
         No ParseJobFile(ParseJobFileRequest) => c.object(&r.namespace, "").needs(WriteJob);
     }
@@ -140,6 +147,15 @@ rules! { |c, r|
             task => c.task(task, ReadLog),
         };
         Around Exec(ExecRequest) => exec(c, &r);
+    }
+    SchedulingService {
+        No ExplainTask(ExplainTaskRequest) => c.task(&r.task, ReadTask).needs(ReadNode);
+        // The handler checks each spec as a PlanJob, and leaves out the tasks that the caller may not read.
+        No PlanOutage(PlanOutageRequest) => c.needs(ReadNode);
+        No PlanRebalance(PlanRebalanceRequest) => c.listing(&r.namespace, &r.job).needs(ReadTask).needs(ReadNode);
+        No ListRebalances(ListRebalancesRequest) => c.listing(&r.namespace, &r.job).needs(ReadTask);
+        Once ControlRebalance(ControlRebalanceRequest) => c.listing(&r.namespace, &r.job).needs(WriteTask)
+            .detail(flag("cancel", r.cancel)).dry_run(r.validate_only);
     }
     WatchService {
         No Watch(WatchRequest) => watch(c, &r);
@@ -175,6 +191,11 @@ rules! { |c, r|
         Once UpdateNetworkSettings(UpdateNetworkSettingsRequest) => c.needs(WriteCluster)
             .detail(serde_json::to_string(&r.settings).unwrap_or_default()).dry_run(r.validate_only);
     }
+    PreemptionService {
+        No GetPreemption(GetPreemptionRequest) => c.needs(ReadCluster);
+        Once UpdatePreemption(UpdatePreemptionRequest) => c.needs(WriteCluster)
+            .detail(format!("enabled={}", r.enabled())).dry_run(r.validate_only);
+    }
     VolumeService {
         Once CreateVolume(CreateVolumeRequest) => create_volume(c, &r);
         No GetVolume(GetVolumeRequest) => c.object(&r.namespace, &r.name).needs(ReadVolume);
@@ -182,6 +203,14 @@ rules! { |c, r|
         Once DeleteVolume(DeleteVolumeRequest) => c.object(&r.namespace, &r.name).needs(DeleteVolume)
             .detail(flag("force", r.force));
         No ListStorageClasses(ListStorageClassesRequest) => c.needs(ReadNode);
+    }
+    QuotaService {
+        // No permission within a namespace is enough to change its quota.
+        Once SetQuota(SetQuotaRequest) => c.object(&r.namespace, "quota").needs(WriteCluster)
+            .detail(quorate_state::quota::describe(&r.limits, &r.remove));
+        No GetQuota(GetQuotaRequest) => c.object(&r.namespace, "").needs(ReadJob);
+        No ListQuotas(ListQuotasRequest) => c.listing(&r.namespace, "").needs(ReadJob);
+        Once DeleteQuota(DeleteQuotaRequest) => c.object(&r.namespace, "quota").needs(WriteCluster);
     }
     ImageService {
         No CheckImage(CheckImageRequest) => c.object(&r.namespace, &r.reference).needs(WriteJob);

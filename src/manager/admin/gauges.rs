@@ -12,7 +12,7 @@ use quorate_telemetry::metrics;
 use crate::core::Core;
 
 /// Why a task may wait for a node.
-const PENDING_REASONS: [&str; 13] = [
+const PENDING_REASONS: [&str; 14] = [
     "unseen",
     "back_off",
     "no_node",
@@ -23,6 +23,7 @@ const PENDING_REASONS: [&str; 13] = [
     "memory",
     "port",
     "max_per_node",
+    "device",
     "pressure",
     "tasks",
     "capability",
@@ -165,6 +166,7 @@ fn pending_reason(task: &Task, now: Timestamp) -> &'static str {
         Some(Filter::Pressure) => "pressure",
         Some(Filter::Tasks) => "tasks",
         Some(Filter::Network) => "network",
+        Some(Filter::Device) => "device",
         Some(Filter::Capability) => "capability",
         Some(Filter::Volume) => "volume",
     }

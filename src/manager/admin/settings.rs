@@ -10,6 +10,7 @@ use crate::config::{Address, ManagerConfig};
 pub(crate) fn of(config: &ManagerConfig) -> Value {
     let ManagerConfig {
         name,
+        zone,
         data_dir,
         api,
         drain,
@@ -52,6 +53,9 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
         "tasks": { "history": settings.task_history },
         "watches": { "open": watches.open, "revisions": watches.revisions, "bytes": watches.bytes },
     });
+    if let Some(zone) = zone {
+        all["node"]["zone"] = zone.as_str().into();
+    }
     if let Some(backup) = backup {
         all["backup"] =
             json!({ "dir": backup.dir, "every": format_duration(backup.every), "keep": backup.keep });

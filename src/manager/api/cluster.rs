@@ -22,6 +22,8 @@ pub struct ClusterApi {
     pub(super) core: Core,
     router: Router,
     admin: String,
+    /// The configured zone of this manager.
+    zone: Option<String>,
     /// The last untargeted leadership transfer that was recorded as done but then failed.
     pub(super) failed_transfer: Arc<Mutex<Option<IdempotencyKey>>>,
 }
@@ -29,8 +31,8 @@ pub struct ClusterApi {
 impl ClusterApi {
     /// The service of a manager whose admin port is at `admin`, `host:port`.
     #[must_use]
-    pub fn new(core: Core, router: Router, admin: String) -> Self {
-        Self { core, router, admin, failed_transfer: Arc::default() }
+    pub fn new(core: Core, router: Router, admin: String, zone: Option<String>) -> Self {
+        Self { core, router, admin, zone, failed_transfer: Arc::default() }
     }
 
     /// The Raft members, merged with their records in the state.
@@ -38,11 +40,14 @@ impl ClusterApi {
         let leader = self.core.node.leadership().borrow().leader.as_ref().map(|l| l.id);
         let name_of =
             |id| status.members.iter().find(|m| m.id == id).map(|m| m.name.clone()).unwrap_or_default();
+        let own_name = self.core.meta(view).manager;
         let mut managers: Vec<pb::Manager> = status
             .members
             .iter()
             .map(|member| {
                 let known = view.manager(member.id);
+                let label = known.and_then(|m| view.node_named(&m.name)).and_then(|node| node.zone());
+                let zone = label.or(self.zone.as_deref().filter(|_| member.name == own_name));
                 let role = if member.voter { pb::ManagerRole::Voter } else { pb::ManagerRole::Learner };
                 pb::Manager {
                     name: member.name.clone(),
@@ -56,6 +61,7 @@ impl ClusterApi {
                     leader: leader == Some(member.id),
                     matched_index: member.matched.map(|r| r.0),
                     to_vote: member.to_vote,
+                    zone: zone.map(str::to_owned),
                     replaces: member.replaces.map(name_of).unwrap_or_default(),
                     last_answer: member.last_answer.map(duration),
                     gave_up: known

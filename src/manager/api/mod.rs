@@ -1,5 +1,6 @@
 //! The services of `quorate.api.v1`.
 
+mod batch;
 mod cluster;
 mod deployments;
 mod job_files;
@@ -10,8 +11,11 @@ mod nodes;
 mod output;
 pub(crate) mod pages;
 mod plan;
+mod preemption;
+mod quotas;
 mod raft;
 mod relays;
+mod scheduling;
 mod snapshot;
 mod stacks;
 mod task_ref;
@@ -20,12 +24,15 @@ pub(crate) mod version_gate;
 mod watch;
 mod written;
 
+pub(crate) use batch::BatchApi;
 pub use cluster::ClusterApi;
 pub use deployments::DeploymentApi;
 pub(crate) use job_files::JobFileApi;
 pub use jobs::JobApi;
 pub(crate) use networks::NetworkApi;
 pub use nodes::NodeApi;
+pub(crate) use preemption::PreemptionApi;
+pub(crate) use quotas::QuotaApi;
 pub use raft::RaftApi;
 pub(crate) use relays::Relays;
 pub(crate) use snapshot::SnapshotApi;
@@ -101,7 +108,8 @@ writes! {
     CreateTokenRequest RevokeTokenRequest ApplyPolicyRequest DeletePolicyRequest RotateCaRequest
     IssueCertificateRequest RevokeCertificateRequest CreateJoinTokenRequest RevokeJoinTokenRequest
     ControlDeploymentRequest RevertJobRequest RestartJobRequest UpdateKeyringRequest CordonNodeRequest
-    CreateNetworkRequest DeleteNetworkRequest UpdateNetworkSettingsRequest
+    DispatchJobRequest PauseJobRequest
+    CreateNetworkRequest DeleteNetworkRequest UpdateNetworkSettingsRequest UpdatePreemptionRequest ControlRebalanceRequest SetQuotaRequest DeleteQuotaRequest
     DrainNodeRequest LabelNodeRequest RemoveNodeRequest CreateSecretRequest RotateSecretRequest DeleteSecretRequest
     UpdateGatewayRequest CreateVolumeRequest DeleteVolumeRequest CreateImageRequest
     CreateConfigRequest RotateConfigRequest ApplyStackRequest DeleteConfigRequest;

@@ -225,20 +225,26 @@ fn managers_of(view: &State) -> Managers {
     view.managers().fold((0, Revision(0)), |(count, newest), m| (count + 1, newest.max(m.changed)))
 }
 
-/// Marks the sessions whose tasks changed.
+/// Marks the sessions whose assignments changed.
 async fn wake(
     sessions: Arc<Mutex<BTreeMap<NodeId, Handle>>>,
     mut updates: broadcast::Receiver<Update>,
     view: impl Fn() -> State,
 ) -> Result<(), std::convert::Infallible> {
+    let mut previous: Option<State> = None;
     loop {
+        let before = previous.take();
         match updates.recv().await {
-            Ok(Update::Changed { events, .. }) => {
+            Ok(Update::Changed { events, state, .. }) => {
+                previous = Some(state);
                 let sessions = lock(&sessions);
                 for event in events.iter() {
                     match &event.object {
                         Object::Task(task) => {
-                            if let Some(handle) = task.node.and_then(|node| sessions.get(&node)) {
+                            if let Some(handle) = task.node.and_then(|node| sessions.get(&node))
+                                && (event.change == Change::Deleted
+                                    || !before.as_ref().is_some_and(|before| set::is_unchanged(before, task)))
+                            {
                                 handle.dirty.notify_one();
                             }
                         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::TaskId;
+use quorate_model::{TaskId, batch::PAYLOAD_SOURCE, secret::DataKind};
 use quorate_pki::Identity;
 use quorate_wire::{
     agent::{
@@ -49,6 +49,8 @@ impl SecretDeliveryService for Dispatcher {
             let value = crate::secrets::value(&self.core, &view, (namespace, container), &reference, caller)?;
             values.insert(reference.key(), value);
         }
+        let payload = view.task(id).and_then(|task| view.run(task.job)?.payload.clone());
+        values.extend(payload.map(|payload| (DataKind::Config.pin_key(PAYLOAD_SOURCE), payload)));
         Ok(Response::new(FetchSecretsResponse { values }))
     }
 }

@@ -71,6 +71,8 @@ pub(super) struct Session {
     lease: Duration,
     deferred: Option<Box<registration::DeferredFacts>>,
     claim: Option<super::duplicates::Claim>,
+    /// Whether the agent accepts a reference in place of a repeated spec.
+    shares_specs: bool,
 }
 
 /// The agent at the other end of a session.
@@ -115,7 +117,7 @@ impl Session {
         inbound: Streaming<pb::SessionRequest>,
     ) -> Self {
         let lease = dispatcher.core.node.view().settings().node_lease;
-        Self { dispatcher, leading, outbox, inbound, lease, deferred: None, claim: None }
+        Self { dispatcher, leading, outbox, inbound, lease, deferred: None, claim: None, shares_specs: false }
     }
 
     pub(super) async fn run(mut self, hello: pb::Hello) -> Result<(), SessionError> {
@@ -134,8 +136,8 @@ impl Session {
         self.leading.liveness.heard(node);
         let handle = self.dispatcher.enter(node, &self.outbox);
         // If the node was marked down since it registered, it must register again.
-        let view = self.dispatcher.core.node.view();
-        if view.node(node).is_none_or(|n| n.status != NodeStatus::Ready) {
+        // The view must be a temporary, or it would keep this revision of the state alive for the whole session.
+        if self.dispatcher.core.node.view().node(node).is_none_or(|n| n.status != NodeStatus::Ready) {
             self.dispatcher.leave(node, &handle);
             return self.send_body(redirect_body(&self.dispatcher)).await;
         }
@@ -146,6 +148,7 @@ impl Session {
             agent: hello.agent_id.clone(),
             holds_set: hello.holds_set,
         };
+        self.shares_specs = hello.shares_specs;
         drop(hello);
         let ended = self.serve(identity, &handle).await;
         self.dispatcher.leave(node, &handle);

@@ -46,6 +46,7 @@ pub(super) async fn write(
         let count = reports.len() as u64;
         let doubtful: BTreeMap<TaskId, &'static str> =
             reports.iter().map(|report| (report.task, refusal(&before, node, report))).collect();
+        drop(before);
         let command = Command::ReportStatuses { node, reports };
         metrics::agent_status_batches(1);
         let written =

@@ -60,8 +60,8 @@ impl Driver {
         loop {
             let pass = self.plan().await?;
             if pass.commands.is_empty() {
-                // Limit short passes that produce no commands to a quarter of a core.
-                let quiet = (pass.took * 3).clamp(QUIET, MAX_QUIET);
+                // Limit short passes that produce no commands to a tenth of a core.
+                let quiet = (pass.took * 9).clamp(QUIET, MAX_QUIET);
                 let change = async {
                     tokio::time::sleep(quiet).await;
                     applied.wait_for(|now| *now > pass.seen).await.is_ok()
@@ -80,11 +80,13 @@ impl Driver {
     /// Plans off the async workers: a pass over a large state takes milliseconds.
     async fn plan(&mut self) -> Result<Pass, WriteError> {
         let view = self.core.node.view();
+        let started = self.core.clock.monotonic();
         // A pass can see a registration before its session has renewed the lease.
         newly_ready(&self.previous, &view).for_each(|node| self.liveness.heard(node));
         self.previous = view.clone();
         let silence = self.liveness.silence(&view);
         let next_silence = silence.next;
+        let leases = self.core.clock.monotonic().since(started);
         let clock_now = self.core.clock.now();
         let now = clock_now.max(view.now());
         let mut passes = std::mem::take(&mut self.passes);
@@ -97,7 +99,7 @@ impl Driver {
             if passes.covered_backlog() {
                 metrics::scheduler_queue_depth(view.unplaced().filter(|task| task.not_before <= now).count());
             }
-            (passes, outcome, view.applied().index, took)
+            (passes, outcome, view.applied().index, took + leases)
         });
         let (passes, outcome, seen, took) = planned.await.map_err(|_| WriteError::Stopped)?;
         self.passes = passes;
@@ -164,8 +166,9 @@ impl Driver {
 /// The nodes that joined or returned between two views.
 fn newly_ready<'a>(before: &'a State, after: &'a State) -> impl Iterator<Item = NodeId> + 'a {
     let changed = after
-        .nodes()
-        .filter(|node| node.status == NodeStatus::Ready && node.changed > before.applied().index);
+        .nodes_changed_since(before)
+        .filter_map(|id| after.node(id))
+        .filter(|node| node.status == NodeStatus::Ready);
     changed
         .filter(|node| {
             before

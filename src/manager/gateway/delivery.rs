@@ -56,7 +56,10 @@ async fn follow(core: Core, sender: watch::Sender<GatewayTls>) -> Result<(), Inf
         let _either = tokio::time::timeout(INTERVAL, applied.changed()).await;
         let (view, key) = (core.node.view(), data_key(&core).ok());
         let unchanged = key.is_some() == had_key.is_some()
-            && view.changed_since::<ServiceRecord>(&before).is_empty()
+            && [view.changed_since::<ServiceRecord>(&before), before.changed_since(&view)]
+                .iter()
+                .flatten()
+                .all(|service| service.routes.is_empty())
             && view.changed_since::<SecretRecord>(&before).is_empty()
             && view.changed_since::<AcmeCertificate>(&before).is_empty();
         if !unchanged {

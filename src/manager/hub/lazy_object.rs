@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_model::{Job, JobSpec, Manager, Node, NodeStatus, Resources, Task};
-use quorate_state::Object;
+use quorate_state::{Object, Stored};
 use quorate_wire::api::{self as pb, JobSummary, TaskSetting, change};
 
 use super::{changes::Lookup, resources::Watched};
@@ -22,8 +22,7 @@ enum Subject {
     Task(Arc<Task>, TaskSetting),
     Node(Arc<Node>, Resources, u32),
     Manager(Arc<Manager>),
-    /// Converted at once, since resources are small and change rarely.
-    Resource(Box<change::Object>),
+    Resource(Stored),
 }
 
 /// An object with a cached API encoding.
@@ -63,21 +62,21 @@ impl LazyObject {
                 Subject::Node(node.clone(), lookup.now.usage(node.id), lookup.now.active_task_count(node.id))
             }
             Object::Manager(manager) => Subject::Manager(manager.clone()),
-            Object::Resource(stored) => Subject::Resource(Box::new((Watched::of(stored)?.object)(stored)?)),
+            Object::Resource(stored) => Watched::of(stored).map(|_| Subject::Resource(stored.clone()))?,
             Object::Settings(_) => return None,
         };
         Some(Self { subject, encoded: OnceLock::new() })
     }
 
     /// The object as clients see it.
-    pub(super) fn object(&self) -> change::Object {
+    pub(super) fn object(&self) -> Option<change::Object> {
         self.subject.object()
     }
 
     /// The encoded `Change` without its kind, shared by all watchers.
     pub(crate) fn encoded(&self) -> &Bytes {
         self.encoded.get_or_init(|| {
-            let change = pb::Change { kind: pb::ChangeKind::Unspecified.into(), object: Some(self.object()) };
+            let change = pb::Change { kind: pb::ChangeKind::Unspecified.into(), object: self.object() };
             change.encode_to_vec().into()
         })
     }
@@ -101,24 +100,24 @@ impl LazyObject {
                     .map(|(key, value)| key.len() + value.len())
                     .sum(),
                 Subject::Manager(_) => 0,
-                Subject::Resource(object) => size_of::<change::Object>() + object.encoded_len(),
+                Subject::Resource(stored) => stored.encode().len(),
             }
     }
 }
 
 impl Subject {
-    fn object(&self) -> change::Object {
-        match self {
+    fn object(&self) -> Option<change::Object> {
+        Some(match self {
             Self::Job(job, summary) => change::Object::Job(pb::counted_job(job, summary)),
             Self::Task(task, setting) => change::Object::Task(pb::task_in(task, setting)),
             Self::Node(node, reserved, tasks) => change::Object::Node(pb::node_with(node, *reserved, *tasks)),
-            Self::Resource(object) => (**object).clone(),
+            Self::Resource(stored) => (Watched::of(stored)?.object)(stored)?,
             // Leadership is not part of the replicated state.
             Self::Manager(manager) => {
                 let role = if manager.voter { pb::ManagerRole::Voter } else { pb::ManagerRole::Learner };
                 change::Object::Manager(pb::manager(manager, role, false, None))
             }
-        }
+        })
     }
 }
 

@@ -51,7 +51,7 @@ impl<'a> ObjectView<'a> {
     /// The object as clients see it.
     pub(crate) fn object(&self, object: &Object) -> Option<change::Object> {
         LazyObject::of(object, &self.lookup, |job| JobSummary::of(self.state, job))
-            .map(|object| object.object())
+            .and_then(|object| object.object())
     }
 
     /// Finds this state's version of an object from another state.

@@ -28,12 +28,11 @@ impl Tallies {
                 (old, tally.unwrap_or_else(|| Tally::of(before, old)))
             });
             let tally = match known {
-                Some((old, tally)) if (old.version, old.status) == (new.version, new.status) => {
-                    slots.iter().fold(tally, |sum, slot| {
-                        let was = Tally::of_slot(before, old, *slot);
-                        sum.minus(was).plus(Tally::of_slot(now, new, *slot))
-                    })
-                }
+                Some((old, tally)) if (old.version, old.status) == (new.version, new.status) => runs(slots)
+                    .fold(tally, |sum, (first, last)| {
+                        let was = Tally::of_slots(before, old, first, last);
+                        sum.minus(was).plus(Tally::of_slots(now, new, first, last))
+                    }),
                 _ => Tally::of(now, new),
             };
             self.0.insert(*id, tally);
@@ -50,4 +49,17 @@ impl Tallies {
     pub(super) fn of(&self, job: JobId) -> Tally {
         self.0.get(&job).copied().unwrap_or_default()
     }
+}
+
+/// The first and last slot of each run of consecutive slots. A run takes one search of the index.
+fn runs(slots: &BTreeSet<Slot>) -> impl Iterator<Item = (Slot, Slot)> {
+    let mut slots = slots.iter().copied().peekable();
+    std::iter::from_fn(move || {
+        let first = slots.next()?;
+        let mut last = first;
+        while let Some(next) = slots.next_if(|next| next.0 - last.0 == 1) {
+            last = next;
+        }
+        Some((first, last))
+    })
 }

@@ -55,7 +55,8 @@ pub(super) fn parse(line: &str) -> Result<Cron, Mistake> {
     };
     if let Some(item) = oversized_step(&fields) {
         let start = offset(line, item);
-        let reason = format!("the step in {item:?} exceeds its field: list the times in several lines instead");
+        let reason =
+            format!("the step in {item:?} exceeds its field: list the times in several lines instead");
         return Err((start..start + item.len(), reason));
     }
     // The parser skips the empty items of a list, which would turn "0, 30 * * * *" into a line with seconds.

@@ -33,12 +33,15 @@ impl JobSpec {
         // The rules between fields would report a malformed value a second time.
         if out.0.len() == known {
             crate::update::check(self, out);
+            crate::batch::check(self, out);
             super::engine::check(self, out);
+            crate::affinity::check(self, out);
             crate::network::check(self, out);
             for (name, container) in &self.containers {
                 let path = format!("containers.{name}");
                 crate::health::check(self, &path, container, out);
                 crate::secret::check(&path, container, out);
+                crate::device::check_requests(&path, container, out);
             }
         }
         for (name, container) in &self.containers {
@@ -51,7 +54,7 @@ impl JobSpec {
     /// What the container's options contradict, with paths relative to the container.
     fn conflicts(&self, container: &ContainerSpec) -> InvalidList {
         let options = &container.options;
-        let mut out = template::check(container, &self.ports).err().unwrap_or_default();
+        let mut out = template::check(container, self).err().unwrap_or_default();
         if let Some(key) = options.container_labels.keys().find(|key| key.starts_with("quorate.")) {
             out.push("containerLabels", format!("{key:?} uses the reserved prefix \"quorate.\": rename it"));
         }

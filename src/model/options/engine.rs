@@ -1,12 +1,10 @@
-//! Validation of `engine`, `mountOptions` and `placement.spread`.
+//! Validation of `engine` and `mountOptions`.
 
 use std::collections::BTreeSet;
 
 use super::{EngineOptions, MountOptions};
-use crate::{Attribute, ContainerSpec, InvalidList, JobSpec, Volume, secret::is_valid_target, template};
+use crate::{ContainerSpec, InvalidList, JobSpec, Volume, secret::is_valid_target, template};
 
-/// The most levels of `placement.spread`.
-const MAX_SPREAD: usize = 4;
 /// The flags of a tmpfs that give no access to the node. `bind` and `dev` would.
 const TMPFS_FLAGS: [&str; 11] = [
     "exec",
@@ -23,16 +21,6 @@ const TMPFS_FLAGS: [&str; 11] = [
 ];
 
 impl JobSpec {
-    /// The attributes of `placement.spread`, most important first.
-    #[must_use]
-    pub fn spread(&self) -> Vec<Attribute> {
-        self.spread_texts().iter().filter_map(|text| Attribute::parse(text).ok()).collect()
-    }
-
-    fn spread_texts(&self) -> &[String] {
-        self.job_options.placement.as_ref().map_or(&[], |placement| &placement.spread)
-    }
-
     /// The mount options of all containers.
     pub fn mount_options(&self) -> impl Iterator<Item = &MountOptions> {
         self.containers.values().flat_map(|container| &container.options.mount_options)
@@ -40,14 +28,6 @@ impl JobSpec {
 }
 
 pub(super) fn check(spec: &JobSpec, out: &mut InvalidList) {
-    if spec.spread_texts().len() > MAX_SPREAD {
-        out.push("placement.spread", format!("too many attributes: at most {MAX_SPREAD}"));
-    }
-    for (index, text) in spec.spread_texts().iter().enumerate() {
-        if let Err(reason) = Attribute::parse(text) {
-            out.push(format!("placement.spread[{index}]"), reason);
-        }
-    }
     for (name, container) in &spec.containers {
         if let Some(engine) = &container.options.engine {
             check_engine(&format!("containers.{name}.engine"), engine, container, out);
@@ -141,6 +121,12 @@ fn check_mount(path: &str, options: &MountOptions, volume: &Volume, out: &mut In
                 || (matches!(volume, Volume::Named { .. })
                     && suffix.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c))),
             "applies only to a volume of the engine, and may have letters, digits, _.- and runtime variables",
+        ),
+        (
+            "nameSuffix",
+            options.name_suffix.is_empty()
+                || !matches!(volume, Volume::Named { options, .. } if options.is_managed()),
+            "does not apply to a cluster volume: set perSlot on the volume to give each replica its own",
         ),
         (
             "tmpfsFlags",

@@ -20,6 +20,7 @@ pub fn canonical(format: Format, text: &str) -> Result<String, String> {
     let keep = |valid: bool| valid.then(|| text.to_owned());
     let (parsed, what, expected) = match format {
         Format::Unspecified | Format::Size | Format::Command => return Ok(text.to_owned()),
+        Format::Condition | Format::Weight | Format::Percent => return placement(format, text),
         Format::Name => {
             return crate::Name::parse("", text).map(|_| text.to_owned()).map_err(|invalid| invalid.reason);
         }
@@ -251,4 +252,18 @@ fn security_option(text: &str) -> Option<String> {
         _ => false,
     };
     valid.then(|| format!("{key}={value}"))
+}
+
+fn placement(format: Format, text: &str) -> Result<String, String> {
+    use crate::affinity::{condition, percent, weight};
+    let shown = crate::task::cut(text, 32);
+    match format {
+        Format::Weight => weight(text).map(|weight| weight.to_string()).ok_or_else(|| {
+            format!("invalid weight {shown:?}: use a whole number from -100 to 100, except 0")
+        }),
+        Format::Percent => percent(text)
+            .map(|share| share.to_string())
+            .ok_or_else(|| format!("invalid percentage {shown:?}: use a whole number from 0 to 100")),
+        _ => condition(text).map(|condition| condition.to_string()),
+    }
 }

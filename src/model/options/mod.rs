@@ -12,10 +12,11 @@ mod tests;
 pub use quorate_proto::{
     common::{
         ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions, GrpcProbe,
-        HealthOptions, Hook, HttpProbe, ImagePullOptions, JobOptions, LogOptions, MigrateOptions,
-        MountOptions, NetworkOptions, NetworkReference, NodeLossOptions, PlacementOptions, PortOptions,
-        Probe, PublishOptions, RollbackOptions, Route, RouteTls, SecurityOptions, ServiceOptions,
-        StopOptions, TaskOptions, TcpProbe, UpdateOptions, VolumeOptions,
+        HealthOptions, Hook, HttpProbe, ImagePullOptions, JobAffinity, JobOptions, LogOptions,
+        MigrateOptions, MountOptions, NetworkOptions, NetworkReference, NodeAffinity, NodeLossOptions,
+        PlacementOptions, PortOptions, Probe, PublishOptions, RollbackOptions, Route, RouteTls,
+        SecurityOptions, ServiceOptions, Spread, StopOptions, TaskOptions, TcpProbe, UpdateOptions,
+        VolumeOptions,
     },
     fields::{Field, Format, Kind, Options},
 };
@@ -118,6 +119,7 @@ impl JobSpec {
         normalize(&mut self.task_options);
         crate::network::sort(&mut self.task_options.networks);
         for container in self.containers.values_mut() {
+            crate::device::normalize(&mut container.options);
             normalize(&mut container.options);
         }
         for port in self.ports.values_mut() {
@@ -205,11 +207,11 @@ impl JobSpec {
     #[must_use]
     pub fn newest_fields(&self) -> String {
         let kind = (self.kind.since() > ClusterVersion::V1).then(|| format!("type {}", self.kind.as_str()));
-        let role = self.placement.newest_attribute().map(ToString::to_string);
+        let constraint = self.placement.newest_constraint().map(ToString::to_string);
         introduced_in(
             self.required_version(),
             self.set_fields(),
-            kind.or(role).or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
+            kind.or(constraint).or_else(|| self.limits_a_process().then(|| PROCESS_LIMITS.to_owned())),
         )
     }
 

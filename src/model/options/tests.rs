@@ -138,3 +138,20 @@ fn ports_that_cannot_be_bound_are_refused() {
         assert_eq!(paths(&with_ports(mode, &[port]))[0], path);
     }
 }
+
+#[test]
+fn only_an_engine_volume_takes_a_name_suffix() {
+    let problems = |options: Value| {
+        let mut spec = with_container(json!({"mountOptions": [{"target": "/data", "nameSuffix": "_a"}]}));
+        let mount =
+            crate::Mount { volume: "data".parse().unwrap(), target: "/data".into(), read_only: false };
+        let volume = crate::Volume::Named { source: "data".into(), options: from_value(options).unwrap() };
+        spec.volumes.insert(mount.volume.clone(), volume);
+        spec.containers.values_mut().next().unwrap().mounts.push(mount);
+        paths(&spec)
+    };
+    assert!(problems(json!({})).is_empty());
+    for options in [json!({"managed": true}), json!({"external": true}), json!({"perSlot": true})] {
+        assert_eq!(problems(options), ["containers.app.mountOptions[0].nameSuffix"]);
+    }
+}

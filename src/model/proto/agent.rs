@@ -21,6 +21,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
             hostname: value.hostname.clone(),
             os: value.os.clone(),
             arch: value.arch.clone(),
+            kernel: value.kernel.clone(),
             agent_version: value.agent_version.clone(),
             labels: value.labels.clone(),
             runtimes: runtimes.map(|(kind, version)| (kind.as_str().to_owned(), version.clone())).collect(),
@@ -33,6 +34,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
                 .collect(),
             max_tasks: value.max_tasks,
             capabilities: value.capabilities.iter().cloned().collect(),
+            devices: value.devices.clone(),
         }
     }
 }
@@ -57,6 +59,7 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
             hostname: value.hostname,
             os: value.os,
             arch: value.arch,
+            kernel: value.kernel,
             agent_version: value.agent_version,
             labels: value.labels,
             runtimes: runtimes.into_iter().collect(),
@@ -69,6 +72,7 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
                 .collect(),
             max_tasks: value.max_tasks,
             capabilities: value.capabilities.into_iter().collect(),
+            devices: value.devices,
         };
         if let Err(list) = facts.validate() {
             out.0.extend(list.0);

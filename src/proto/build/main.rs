@@ -59,6 +59,8 @@ fn main() -> Result<()> {
         .boxed(".quorate.common.v1.ContainerOptions.health")
         .boxed(".quorate.common.v1.ContainerOptions.engine")
         .boxed(".quorate.common.v1.JobOptions.update")
+        .boxed(".quorate.common.v1.JobOptions.periodic")
+        .boxed(".quorate.api.v1.Job.template")
         .skip_debug(CONFIDENTIAL.iter().map(|(package, name)| format!(".quorate.{package}.v1.{name}")))
         .build_transport(false)
         .compile_fds(set.clone())?;

@@ -82,3 +82,7 @@ all!(
     /// All volumes that the request asks for.
     volumes, list_volumes, ListVolumesRequest -> ListVolumesResponse.volumes
 );
+all!(
+    /// All retained runs of a job.
+    runs, list_runs, ListRunsRequest -> ListRunsResponse.runs
+);

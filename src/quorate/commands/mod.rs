@@ -20,7 +20,9 @@ mod manager;
 mod network;
 mod node;
 pub(crate) mod parse;
+mod quota;
 mod raft;
+mod rebalance;
 #[cfg(test)]
 mod reference;
 mod secret;
@@ -114,9 +116,15 @@ pub(crate) enum Command {
     /// Manage configuration files for jobs
     #[command(subcommand)]
     Config(secret::ConfigCommand),
+    /// Manage namespace quotas
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Manage nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Move tasks onto new or returned nodes
+    #[command(subcommand)]
+    Rebalance(rebalance::RebalanceCommand),
     /// Show changes to jobs, deployments, tasks, nodes and managers
     Events(events::EventsArgs),
     /// Create, join and manage a cluster
@@ -176,10 +184,12 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Job(command) => job::dispatch(global, command),
         Command::Task(command) => task::dispatch(global, command),
         Command::Node(command) => node::dispatch(global, command),
+        Command::Rebalance(command) => with_client(global, command, rebalance::run),
         Command::Deployment(command) => with_client(global, command, deployment::run),
         Command::Gateway(command) => with_client(global, command, gateway::run),
         Command::Service(command) => with_client(global, command, service::run),
         Command::Network(command) => with_client(global, command, network::run),
+        Command::Quota(command) => with_client(global, command, quota::run),
         Command::Volume(command) => volume::dispatch(global, command),
         Command::Secret(command) => secret::dispatch(global, command),
         Command::Config(command) => secret::dispatch_config(global, command),

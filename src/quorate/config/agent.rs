@@ -59,7 +59,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "tls.mode",
         "tls.dir",
     ],
-    tables: &["node.labels", "storage"],
+    tables: &["node.labels", "storage", "devices"],
 };
 
 /// Resolved agent configuration.
@@ -210,6 +210,7 @@ fn runtimes(layers: &mut Layers, shim: ShimCommand) -> RuntimeConfig {
         }),
         process: has(RuntimeKind::Process).then_some(ProcessConfig { shim, logs }),
         fake: has(RuntimeKind::Fake).then(FakeStore::new),
+        devices: super::devices::read(layers, has(RuntimeKind::Docker) || has(RuntimeKind::Process)),
     }
 }
 

@@ -71,6 +71,7 @@ fn every_manager_key_works_from_the_environment() {
         nodes.lease = "9s"
         nodes.orphan_after = "2h"
         node.dedicated = true
+        node.zone = "a"
         tls.api_names = ["lb.example", "10.0.0.9"]
         tls.api_cert = "api.pem"
         tls.api_key = "api-key.pem"
@@ -98,6 +99,8 @@ fn every_agent_key_works_from_the_environment() {
         node.capacity.memory = "8GiB"
         node.max_tasks = 10
         node.max_tasks = 2_000
+        devices = {fpga = 2}
+        devices.tty = ["/dev/a", "/dev/b"]
         managers = ["m1:7421", "m2:7421"]
         runtimes = ["process"]
         docker.socket = "engine.sock"

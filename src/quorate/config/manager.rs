@@ -27,6 +27,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "node.name",
         "node.data_dir",
         "node.dedicated",
+        "node.zone",
         "api.listen",
         "api.advertise",
         "api.drain_delay",
@@ -100,6 +101,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     });
     let data_dir = layers.require("node.data_dir", "--data-dir", fields::text).map(PathBuf::from);
     let dedicated = layers.get("node.dedicated", fields::flag).unwrap_or(false);
+    let zone = layers.get("node.zone", fields::text).map(|zone| zone.trim().to_owned());
     let api = address(layers, "api", 7420);
     let drain = layers.get("api.drain_delay", fields::duration).unwrap_or(quorate_manager::DRAIN);
     let agents = address(layers, "agents", 7421);
@@ -119,6 +121,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     let version = env!("CARGO_PKG_VERSION").to_owned();
     let config = ManagerConfig {
         name: name?,
+        zone,
         data_dir: data_dir?,
         api,
         drain,

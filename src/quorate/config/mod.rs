@@ -4,6 +4,7 @@
 
 pub(crate) mod agent;
 mod backup;
+mod devices;
 #[cfg(test)]
 mod environment_tests;
 pub(crate) mod flags;

@@ -95,6 +95,9 @@ impl NodeOptions {
         // The node learns the managers with its certificate.
         set(&mut agent, "managers", Vec::<String>::new());
         for (key, value) in &self.labels {
+            if self.dedicated && key == "zone" {
+                set(&mut manager, "node.zone", value.as_str());
+            }
             set(&mut agent, &format!("node.labels.{key}"), value.as_str());
         }
         self.render_network(&mut agent)?;

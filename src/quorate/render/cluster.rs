@@ -302,7 +302,19 @@ impl<'a> View<'a> {
         others.sort();
         notes.append(&mut others);
         notes.append(&mut raft::notices(self.given().flat_map(|response| &response.notices)));
+        notes.append(&mut super::zones::warnings(&self.voter_zones()));
         notes
+    }
+
+    /// The name and zone of each voter. Only a dedicated manager itself knows its zone.
+    pub(crate) fn voter_zones(&self) -> Vec<(&'a str, Option<&'a str>)> {
+        let zone = |name: &str| {
+            let reports = self.best.into_iter().chain(self.given()).flat_map(|response| &response.managers);
+            reports.filter(|one| one.name == name).find_map(|one| one.zone.as_deref())
+        };
+        let managers = self.best.into_iter().flat_map(|best| &best.managers);
+        let voters = managers.filter(|one| one.role() == ManagerRole::Voter);
+        voters.map(|one| (one.name.as_str(), zone(&one.name))).collect()
     }
 
     /// Describes how a response differs from the most authoritative one.

@@ -262,3 +262,14 @@ fn notices_are_deduplicated_and_do_not_affect_health() {
         ]
     );
 }
+
+#[test]
+fn the_zones_that_managers_report_for_themselves_are_combined() {
+    let mut responses = [1, 2, 3].map(|n| response(n, "m1", 7, 10));
+    for (index, zone) in ["a", "b", "b"].into_iter().enumerate() {
+        responses[index].answer.as_mut().unwrap().managers[index].zone = Some(zone.into());
+    }
+    let view = View::new(&responses);
+    assert_eq!(view.health(), Health::Good);
+    assert!(view.notes()[0].starts_with("zone b holds a quorum of the 3 voters (m2, m3)"));
+}

@@ -66,6 +66,7 @@ pub(crate) fn details(
     ];
     let mut out = flow(parts.iter().map(String::as_str), " · ", "  ", layout.width);
     out.push_str(&format!("\netag {}", job.etag));
+    out.push_str(&super::run::details(job));
     let notable = job
         .deployment
         .iter()
@@ -75,6 +76,9 @@ pub(crate) fn details(
         for step in deployment::next_steps(one) {
             out.push_str(&format!("\n  {step}"));
         }
+    }
+    if let Some(nodes) = job.nodes_waiting_for_quota {
+        out.push_str(&format!("\n{}", super::quota::waiting(nodes)));
     }
     for dependency in &job.waiting_for {
         out.push_str(&format!("\nwaiting for {dependency}"));
@@ -108,6 +112,9 @@ pub(crate) fn completions(job: &Job) -> Option<u32> {
 
 /// The job status. For an active job that has not converged, what keeps it from that.
 pub(crate) fn status(job: &Job) -> String {
+    if job.status() == JobStatus::Active && job.template.as_ref().is_some_and(|template| template.paused) {
+        return "paused".to_owned();
+    }
     if job.status() != JobStatus::Active || job.converged {
         return word(job.status().as_str_name(), "JOB_STATUS");
     }
@@ -125,6 +132,9 @@ pub(crate) fn status(job: &Job) -> String {
 
 /// Counts of tasks: `4/6`, of a batch `3/5 done, 2 running`.
 pub(crate) fn tasks(job: &Job) -> String {
+    if let Some(summary) = super::run::summary(job) {
+        return summary;
+    }
     let counts = job.counts.unwrap_or_default();
     let up = counts.running + counts.outdated;
     let mut out = match completions(job) {

@@ -14,8 +14,11 @@ pub(crate) mod network;
 pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod progress;
+pub(crate) mod quota;
 pub(crate) mod raft;
 pub(crate) mod recovery;
+pub(crate) mod run;
+pub(crate) mod scheduling;
 pub(crate) mod secret;
 pub(crate) mod stack;
 pub(crate) mod style;
@@ -25,5 +28,6 @@ pub(crate) mod task_screen;
 pub(crate) mod usage;
 pub(crate) mod volume;
 pub(crate) mod words;
+mod zones;
 
 pub(crate) use style::Style;

@@ -260,7 +260,10 @@ pub(crate) fn why(task: &Task, now: Timestamp) -> String {
 
 fn state_reason(task: &Task, now: Timestamp) -> String {
     if let Some(failure) = &task.placement_failure {
-        return failure.summary.clone();
+        return match task.reason.as_str() {
+            "" => failure.summary.clone(),
+            reason => format!("{reason}; {}", failure.summary),
+        };
     }
     let waits = task
         .not_before

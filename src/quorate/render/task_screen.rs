@@ -85,6 +85,8 @@ fn facts(task: &Task, before: Option<&Task>, now: Timestamp) -> Vec<(&'static st
     let network =
         [("address", task.address.clone()), ("networks", task.networks.join(", ")), ("ports", ports)];
     facts.extend(network.into_iter().filter(|(_, text)| !text.is_empty()));
+    let devices: Vec<String> = task.devices.iter().map(|one| format!("{} {}", one.kind, one.id)).collect();
+    facts.extend((!devices.is_empty()).then(|| ("devices", printable(&devices.join(", ")))));
     facts.push(("state", since(task, now)));
     let health = [("health", task::health(task)), ("last fail", printable(task.health_output.trim()))];
     facts.extend(health.into_iter().filter(|(_, text)| !text.is_empty()));

@@ -10,7 +10,10 @@
 use std::{error::Error, time::Duration};
 
 use quorate_base::time::{Clock, Timestamp};
-use quorate_model::{Constraint, JobKind, JobSpec, Port, Resources, Slot, TaskId, options::{JobAffinity, Spread}};
+use quorate_model::{
+    Constraint, JobKind, JobSpec, Port, Resources, Slot, TaskId,
+    options::{JobAffinity, Spread},
+};
 use quorate_scheduler::schedule;
 use quorate_state::{
     Command, NewTasks,
@@ -94,7 +97,8 @@ fn rate(cluster: &Lab, jobs: u32, replicas: u32, spread: &[Spread]) -> Result<f6
 }
 
 fn compare_rules() -> Result<(), Box<dyn Error>> {
-    let over = |attribute: &str, weight| Spread { attribute: attribute.to_owned(), weight, ..Default::default() };
+    let over =
+        |attribute: &str, weight| Spread { attribute: attribute.to_owned(), weight, ..Default::default() };
     println!("\n  nodes    jobs replicas unconstrained/s spread+anti/s  ratio weighted+anti/s  ratio");
     for nodes in [1_000, 10_000] {
         let mut lab = cluster(nodes)?;
@@ -105,7 +109,8 @@ fn compare_rules() -> Result<(), Box<dyn Error>> {
         for (jobs, replicas) in [(1, 10_000), (100, 100), (1_000, 1)] {
             let free = rate(&lab, jobs, replicas, &[])?;
             let plain = rate(&lab, jobs, replicas, &[over("node.zone", 0)])?;
-            let weighted = rate(&lab, jobs, replicas, &[over("node.zone", 80), over("node.labels.rack", 20)])?;
+            let weighted =
+                rate(&lab, jobs, replicas, &[over("node.zone", 80), over("node.labels.rack", 20)])?;
             println!(
                 "{nodes:>7} {jobs:>7} {replicas:>8} {free:>15.0} {plain:>13.0} {:>6.2} {weighted:>15.0} {:>6.2}",
                 plain / free,

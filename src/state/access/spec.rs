@@ -180,6 +180,8 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
         hook: _,
         order: _,
         hook_timeout: _,
+        // The node's operator chose to offer these devices, and quotas limit them.
+        resources: _,
         hostname: _,
         container_labels: _,
         init: _,

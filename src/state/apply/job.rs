@@ -33,9 +33,11 @@ pub(crate) fn apply_job(
     let Some(old) = old else {
         state.check_dependencies(spec)?;
         service::check(state, spec)?;
-        return Ok(create(state, edit, spec, events));
+        let tx = &mut Transaction { state, edit, events };
+        return crate::quota::guard(tx, spec, |tx| Ok(create(tx.state, tx.edit, spec, tx.events)));
     };
     refuse_purging(&old)?;
+    crate::batch::refuse_run(state, &old)?;
     let Some(stored) = old.spec().cloned() else {
         return Err(Rejection::Gone { what: "job version", id: u64::from(old.version.0) });
     };
@@ -109,6 +111,7 @@ fn create(state: &mut State, edit: &Edit, spec: &Arc<JobSpec>, events: &mut Vec<
         deployment::start(&mut Transaction { state, edit, events }, &job, deployment::Start::INITIAL);
     }
     service::create(&mut Transaction { state, edit, events }, &job);
+    crate::batch::sync(state, None, &job);
     receipt(&job, true, false)
 }
 
@@ -169,7 +172,7 @@ pub(super) fn scale(
     Ok(receipt(&job, false, false))
 }
 
-pub(super) fn delete(
+pub(crate) fn delete(
     state: &mut State,
     edit: &Edit,
     (namespace, name): (&Name, &Name),
@@ -187,6 +190,12 @@ pub(super) fn delete(
     let edited = edit.stamp(state, (*old).clone());
     let job = put_status(state, edit.at, &edited, status, events);
     deployment::cancel(&mut Transaction { state, edit, events }, &job, "the job was stopped");
+    crate::batch::end_runs(&mut Transaction { state, edit, events }, job.id, purge);
+    crate::rollout::rebalance::cancel(
+        &mut Transaction { state, edit, events },
+        job.id,
+        "the job was stopped",
+    );
     service::sync(&mut Transaction { state, edit, events }, &job);
     Ok(receipt(&job, false, false))
 }
@@ -212,6 +221,14 @@ pub(super) fn set_status(
         let why = "only an active job becomes complete or failed";
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
     }
+    let met_deadline = old.spec().is_some_and(|spec| {
+        spec.deadline().is_some()
+            && matches!(spec.kind, JobKind::Batch { completions, .. } if old.succeeded >= completions)
+    });
+    if status == JobStatus::Failed && met_deadline {
+        let why = "its last task succeeded before its deadline took effect";
+        return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
+    }
     put_status(state, at, &old, status, events);
     Ok(Receipt::Done)
 }
@@ -230,7 +247,9 @@ pub(super) fn forget(
         return Err(Rejection::WrongJobStatus { id, status: old.status.as_str(), why });
     }
     deployment::prune(&mut Transaction { state, edit, events }, &old, 0);
+    crate::rollout::rebalance::forget(&mut Transaction { state, edit, events }, old.id);
     service::forget(&mut Transaction { state, edit, events }, &old);
+    crate::batch::forget(state, &old);
     state.drop_job(&old);
     events.push(event(edit.at, Change::Deleted, Object::Job(old)));
     Ok(Receipt::Done)
@@ -244,6 +263,7 @@ pub(crate) fn put_status(
     events: &mut Vec<Event>,
 ) -> Arc<Job> {
     let job = state.put_job(Job { status, changed: at, changed_at: state.now(), ..old.clone() });
+    crate::batch::sync(state, Some(old), &job);
     events.push(event(at, Change::Updated, Object::Job(job.clone())));
     job
 }

@@ -39,7 +39,7 @@ pub(super) fn create(
         for offset in 0..group.count {
             let slot = Slot(group.first.0.saturating_add(offset));
             let earlier: Vec<&Task> = state.tasks_of_slot(job, slot).map(AsRef::as_ref).collect();
-            if earlier.iter().any(|t| t.is_live()) {
+            if earlier.iter().any(|t| t.is_live()) || !state.is_granted(&record, slot) {
                 continue;
             }
             let heads = SlotHeads::of(&earlier).filter(|_| state.has_deployments());
@@ -87,7 +87,7 @@ pub(crate) fn new_task(
 }
 
 /// Assigns tasks to nodes. Placements that no longer fit are refused individually.
-pub(super) fn assign(
+pub(crate) fn assign(
     state: &mut State,
     at: Revision,
     placements: &[(TaskId, NodeId)],
@@ -95,10 +95,13 @@ pub(super) fn assign(
 ) -> Receipt {
     let mut refused = Vec::new();
     let mut changed = 0;
+    let mut neighbors = crate::Neighbors::default();
     for (id, node) in placements {
-        let placed =
-            placeable(state, *id, *node).and_then(|task| Some((state.allocate_network(&task, *node)?, task)));
-        let Some((allocation, task)) = placed else {
+        let placed = placeable(state, &mut neighbors, *id, *node)
+            .and_then(|task| Some((state.allocate_network(&task, *node)?, task)));
+        let placed = placed
+            .and_then(|(allocation, task)| Some((allocation, state.choose_devices(&task, *node)?, task)));
+        let Some((allocation, devices, task)) = placed else {
             refused.push(*id);
             continue;
         };
@@ -107,12 +110,13 @@ pub(super) fn assign(
         let status = TaskStatus::by_manager(TaskState::Assigned, state.now());
         let task = state.put_task(Task {
             node: Some(*node),
-            tracking: tracking::observe(state, at, &task, &status),
+            tracking: crate::device::record(tracking::observe(state, at, &task, &status), devices),
             status,
             explanation: None,
             changed: at,
             ..(*task).clone()
         });
+        neighbors.record(state, &task);
         events.push(event(at, Change::Updated, Object::Task(task)));
         changed += 1;
     }
@@ -120,7 +124,7 @@ pub(super) fn assign(
 }
 
 /// Returns the task if it still fits the node. This check makes optimistic plans safe, like Nomad's plan applier.
-fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
+fn placeable(state: &State, neighbors: &mut crate::Neighbors, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
     let task = state.task(id).filter(|t| t.is_unplaced() && state.awaited_predecessor(t).is_none())?;
     let node = state.node(node)?;
     let spec = state.placement_spec(task).filter(|spec| node.facts.supports(spec.agent_version()))?;
@@ -134,6 +138,7 @@ fn placeable(state: &State, id: TaskId, node: NodeId) -> Option<Arc<Task>> {
     let free = node.facts.allocatable().minus(state.usage(node.id));
     (spec.reserve().fits(free)
         && ports_free(state, node, spec)
+        && neighbors.violation(state, task, spec, node).is_none()
         && crate::volume::fits(state, node, task, spec)
         && below_max_per_node(state, node, task, spec))
     .then(|| task.clone())
@@ -277,6 +282,9 @@ fn count_end(state: &mut State, at: Revision, job: &Job, task: &Task, events: &m
     let done = counts && task.status.state == TaskState::Complete;
     let failed = task.status.state.is_failure();
     if !job.is_current(task.version) || (!done && !failed) {
+        return;
+    }
+    if done && !crate::batch::count_success(state, job, task.slot) {
         return;
     }
     let job = state.put_job(Job {

@@ -10,7 +10,10 @@ impl State {
     /// What the job waits for, such as `db to be healthy`. Dependencies delay only the first task of a run or an update.
     #[must_use]
     pub fn unmet_dependencies(&self, job: &Job) -> Vec<String> {
-        let spec = job.spec().filter(|spec| !spec.job_options.depends_on.is_empty());
+        if let Some(run) = self.awaited_run(job) {
+            return vec![format!("{} to stop", run.name)];
+        }
+        let spec = job.spec().filter(|spec| !spec.job_options.depends_on.is_empty() && !spec.is_template());
         let Some(spec) = spec.filter(|spec| job.status.wants_tasks() && !self.has_started(job, spec)) else {
             return Vec::new();
         };
@@ -82,6 +85,11 @@ impl State {
                 let reason =
                     format!("{} is not a batch and never completes: use running or healthy", direct.job);
                 return refuse(format!("dependsOn[{i}].condition"), reason);
+            }
+            if spec_of(&direct.job).is_some_and(|other| other.is_template()) {
+                let reason =
+                    format!("{} only starts runs, so it never meets a condition: remove it", direct.job);
+                return refuse(format!("dependsOn[{i}].job"), reason);
             }
             let mut edges = vec![(root, direct.job.as_str())];
             while let Some((from, to)) = edges.pop() {

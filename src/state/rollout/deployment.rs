@@ -43,7 +43,10 @@ impl State {
     /// The latest deployment of a job.
     #[must_use]
     pub fn deployment(&self, job: &Job) -> Option<&Deployment> {
-        records(self, job).next_back()?.downcast()
+        // This sorts after every version of the job, and finding it takes one search instead of a range's two.
+        let end = [job.namespace.as_str(), "/", job.name.as_str(), "/~"].concat();
+        let (key, latest) = self.resources.get(&Deployment::KIND)?.get_prev(end.as_str())?;
+        latest.downcast().filter(|_| key.starts_with(&end[..end.len() - 1]))
     }
 
     /// The policy for replacing the job's tasks with those of `spec`, which differs during a rollback.
@@ -233,17 +236,22 @@ fn rollback_spec(state: &State, job: &Job, deployment: &Deployment) -> Result<Ar
     })?;
     // Scaling during or after the deployment was not part of it.
     let scaled = job.specs.get(&JobVersion(deployment.version)).is_none_or(|spec| spec.kind != newest.kind);
-    Ok(if scaled {
+    let spec = if scaled {
         Arc::new(JobSpec { kind: newest.kind, ..JobSpec::clone(target) })
     } else {
         target.clone()
-    })
+    };
+    state.check_quota(&spec).map_err(|rejection| rejection.to_string())?;
+    Ok(spec)
 }
 
 fn roll_back(tx: &mut Transaction<'_>, job: &Job, deployment: Deployment, spec: &Arc<JobSpec>) -> Receipt {
     let (of, to) = (JobVersion(deployment.version), JobVersion(deployment.from_version));
     write(tx, Deployment { rolled_back_by: job.version.next().0, ..deployment }, Status::RolledBack);
-    version::commit(tx, &version::with_stable(job, of, false), spec, Cause::Rollback { of, to })
+    let receipt =
+        version::commit(tx, &version::with_stable(job, of, false), spec, Cause::Rollback { of, to });
+    tx.state.update_grant(job.id);
+    receipt
 }
 
 /// Records the leader's assessment, and promotes or rolls back if the job asks for that.

@@ -4,6 +4,7 @@ mod dependencies;
 pub(crate) mod deployment;
 mod node;
 mod overlap;
+pub(crate) mod rebalance;
 mod slot;
 mod step;
 pub(crate) mod tracking;
@@ -26,7 +27,8 @@ use crate::{
 };
 
 /// The stored kinds of this module.
-pub(crate) const KINDS: &[resource::Kind] = &[resource::Kind::of::<Deployment>()];
+pub(crate) const KINDS: &[resource::Kind] =
+    &[resource::Kind::of::<Deployment>(), resource::Kind::of::<crate::pb::Rebalance>()];
 
 impl From<Kind> for Command {
     fn from(kind: Kind) -> Self {
@@ -57,6 +59,8 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &RolloutOperation) -> R
         Kind::Reopen(reopen) => version::reopen(tx, reopen),
         Kind::DrainProgress(progress) => node::advance_drain(tx, progress),
         Kind::CollectNode(collect) => node::collect(tx, collect),
+        Kind::Rebalance(control) => Ok(rebalance::control(tx, control)),
+        Kind::RebalanceStep(step) => rebalance::advance(tx, step),
     }
 }
 
@@ -74,6 +78,13 @@ pub(crate) fn summary(operation: &RolloutOperation) -> String {
         Kind::RemoveNode(op) => format!("remove node {}", op.node),
         Kind::Step(op) => format!("change {} of the slots of job #{}", op.changes.len(), op.job),
         Kind::Assessment(op) => format!("the deployment of job #{} is {}", op.job, op.status().as_str()),
+        Kind::Rebalance(op) => format!(
+            "{} rebalancing {} of the jobs",
+            if op.cancel { "cancel" } else { "start" },
+            op.jobs.len()
+        ),
+        Kind::RebalanceStep(op) if op.moves.is_empty() => format!("end the rebalance of job #{}", op.job),
+        Kind::RebalanceStep(op) => format!("move {} of the tasks of job #{}", op.moves.len(), op.job),
         Kind::Reopen(op) => format!("reactivate job #{}", op.job),
         Kind::DrainProgress(op) => format!("advance the drain of node #{}", op.node),
         Kind::CollectNode(op) => format!("remove long-dead node #{}", op.node),

@@ -63,12 +63,18 @@ fn room(node: &Node, spec: &JobSpec, running: &[&JobSpec], pinned: bool) -> (u64
     let (reserve, ports) = (spec.reserve(), spec.host_ports().collect::<BTreeSet<_>>());
     let taken = running.iter().any(|other| other.host_ports().any(|port| ports.contains(&port)));
     let below = |limit: u32| (limit > 0).then(|| u64::from(limit).saturating_sub(running.len() as u64));
+    let devices = spec.devices().into_iter().filter_map(|(kind, count)| {
+        let offered = node.facts.devices.iter().filter(|one| one.kind == kind).count() as u64;
+        let used = running.iter().filter_map(|other| other.devices().remove(&kind)).map(u64::from).sum();
+        offered.saturating_sub(used).checked_div(count.into())
+    });
     let limits = [
         ((!ports.is_empty()).then_some(u64::from(!taken)), "host ports"),
         (below(spec.placement.max_per_node), "placement.maxPerNode"),
         (below(node.facts.max_tasks), "the agents' task limits"),
         (free.cpu_millis.checked_div(reserve.cpu_millis), "CPU"),
         (free.memory_bytes.checked_div(reserve.memory_bytes), "memory"),
+        (devices.min(), "devices"),
         (pinned.then_some(running.len() as u64), "tasks that must stay on their nodes"),
     ];
     let limits = limits.into_iter().filter_map(|(count, what)| Some((count?, what)));

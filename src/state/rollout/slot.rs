@@ -59,7 +59,9 @@ impl State {
     /// The number of tasks that should be running now.
     #[must_use]
     pub fn desired_count(&self, job: &Job) -> u32 {
-        let Some(spec) = job.spec().filter(|_| job.status.wants_tasks()) else { return 0 };
+        let Some(spec) = job.spec().filter(|spec| job.status.wants_tasks() && !spec.is_template()) else {
+            return 0;
+        };
         let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
         let done = |node: &Node| {
             let newest = self.tasks_of_slot(job.id, Slot(node.id.0)).next_back();
@@ -82,6 +84,12 @@ impl State {
     /// from spreading to a node, but does not remove it.
     #[must_use]
     pub fn hosts(&self, job: &Job, node: &Node) -> bool {
+        self.could_host(job, node)
+            && (self.is_granted(job, Slot(node.id.0)) || self.has_finished_on(job, node))
+    }
+
+    /// Like [`Self::hosts`], ignoring the namespace's quota.
+    pub(crate) fn could_host(&self, job: &Job, node: &Node) -> bool {
         let Some(spec) = job.spec() else { return false };
         let runtimes = spec.containers.values().all(|c| node.facts.runtimes.contains_key(&c.runtime));
         let present = || {
@@ -147,6 +155,9 @@ impl State {
     #[must_use]
     pub fn waiting_reason(&self, task: &Task) -> Option<String> {
         if task.is_unplaced() {
+            if let Some(node) = task.tracking.nominated().and_then(|id| self.node(id)) {
+                return Some(format!("preempting: waiting for tasks on {} to stop", node.name));
+            }
             let other = self.awaited_predecessor(task)?;
             let why = if self.is_lost(other) {
                 ": its node is down, and the job allows a single instance"

@@ -49,7 +49,10 @@ pub(crate) fn inherit(
     let mounted = primary.status.state != TaskState::Rejected
         && state.spec_of(primary).is_some_and(|spec| spec.has_engine_volume());
     let updating = job.and_then(|job| state.deployment(job)).is_some_and(|d| d.is_open() && !d.initial);
-    let claims = updating && role == SlotRole::Primary && primary.desired < TaskState::Remove;
+    let claims = updating
+        && role == SlotRole::Primary
+        && primary.desired < TaskState::Remove
+        && primary.tracking.preempted_by().is_none();
     let mut failed_on = if attempt == 0 { Vec::new() } else { previous.tracking.failed_on().to_vec() };
     if let Some(node) = previous.node.filter(|_| attempt > 0 && previous.status.state.is_failure()) {
         failed_on.retain(|other| *other != node);
@@ -60,6 +63,7 @@ pub(crate) fn inherit(
         volume_node: primary.node.filter(|_| mounted).or(primary.tracking.volume_node()),
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),
         failed_on,
+        ..PlacementHints::default()
     };
     let same = previous.version == version || job.is_some_and(|job| previous.version >= job.same_since);
     Tracking {

@@ -97,7 +97,7 @@ pub(crate) fn submit(
     if all || old.spec().is_none_or(|stored| !satisfies(stored, spec)) {
         overlap::check(tx.state, old, spec, all, has_canaries(old, spec, cause))?;
     }
-    Ok(commit(tx, old, spec, cause))
+    crate::quota::guard(tx, spec, |tx| Ok(commit(tx, old, spec, cause)))
 }
 
 /// Makes a version that replaces every task.
@@ -120,10 +120,13 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     let mut job = job::with_spec(tx.state, old, version, spec, tx.edit);
     let (batch, stopped) = (spec.kind.is_batch(), old.status == JobStatus::Stopped);
     let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
-    let constrained = spec.placement.constraints != stored.placement.constraints;
+    let constrained = spec.placement.constraints != stored.placement.constraints
+        || spec.required_rules().ne(stored.required_rules());
     let replaces = matches!(cause, Cause::Redeploy(_) | Cause::Rollback { .. })
         || !satisfies(stored, spec)
         || (batch && stopped)
+        || spec.restarts_batch(stored)
+        || (spec.deadline() != stored.deadline() && tx.state.exceeded_deadline(old.id))
         || (ended && spec.kind != stored.kind)
         || (old.status == JobStatus::Failed && (constrained || spec.reschedule != stored.reschedule));
     if replaces {
@@ -146,6 +149,7 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     if let Some(start) = start {
         deployment::start(tx, &job, start);
     }
+    crate::batch::sync(tx.state, Some(old), &job);
     crate::network::service::sync(tx, &job);
     job::receipt(&job, false, false)
 }
@@ -227,6 +231,8 @@ pub(super) fn restart(tx: &mut Transaction<'_>, restart: &RolloutRestart) -> Res
 pub(super) fn reopen(tx: &mut Transaction<'_>, reopen: &RolloutReopen) -> Result<Receipt, Rejection> {
     let old = tx.state.job(JobId(reopen.job)).filter(|job| job.version.0 == reopen.version).cloned();
     let old = old.filter(|job| matches!(job.status, JobStatus::Complete | JobStatus::Failed));
+    let granted = |job: &Job| !tx.state.granted_nodes(job).is_empty();
+    let old = old.filter(|job| tx.state.quota(job.namespace.as_str()).is_none() || granted(job));
     job::put_status(tx.state, tx.edit.at, &*old.ok_or_else(stale_plan)?, JobStatus::Active, tx.events);
     Ok(Receipt::Done)
 }

@@ -34,7 +34,15 @@ pub fn resolve(state: &State, spec: &Arc<JobSpec>) -> Result<Arc<JobSpec>, Rejec
             source.clone()
         };
         let record = state.volume(spec.namespace.as_str(), &name);
-        options.external |= !known && record.is_some() && *options == VolumeOptions::default();
+        // With a suffix, the name is not that of the cluster volume.
+        let suffixed = spec.containers.values().any(|container| {
+            let mut suffixed =
+                container.options.mount_options.iter().filter(|one| !one.name_suffix.is_empty());
+            suffixed.any(|one| {
+                container.mounts.iter().any(|mount| mount.target == one.target && mount.volume == *key)
+            })
+        });
+        options.external |= !known && !suffixed && record.is_some() && *options == VolumeOptions::default();
         if options.is_managed()
             && record.is_none()
             && stored.is_some_and(|old| mounts_from_engine(old, source))

@@ -74,10 +74,15 @@ pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
             state,
             task,
             spec,
-            super::network::connect(state, task, (&**spec).into()),
+            super::network::connect(
+                state,
+                task,
+                super::devices::named(task, super::payload::task_spec(state, task, spec)),
+            ),
         )),
         observed_state: task.status.state.number().into(),
         observed_seq: task.status.seq,
+        same_spec: false,
         restarts_asked: task.restarts_asked,
         traceparent: job.trace_of(task).map(|trace| trace.to_string()).unwrap_or_default(),
     })

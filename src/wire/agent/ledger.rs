@@ -32,6 +32,7 @@ impl From<&AssignedTask> for pb::Assignment {
             observed_state: value.observed.number().into(),
             observed_seq: value.observed_seq,
             restarts_asked: value.restarts_asked,
+            same_spec: false,
             traceparent: value.trace.map(|trace| trace.to_string()).unwrap_or_default(),
         }
     }

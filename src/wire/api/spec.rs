@@ -1,7 +1,7 @@
 //! Specifications of jobs as clients send and read them.
 
 use prost::Message;
-use quorate_model::{JobSpec, Name, job::MAX_SPEC_BYTES, quantity};
+use quorate_model::{JobSpec, Name, batch::Schedule, job::MAX_SPEC_BYTES, quantity};
 
 use crate::{ApiError, Reason, generated::api as pb};
 
@@ -20,6 +20,8 @@ pub fn accept_spec(sent: Option<pb::JobSpec>) -> Result<JobSpec, ApiError> {
         ));
     }
     let checked = JobSpec::try_from(sent).and_then(|spec| spec.validate().map(|()| spec));
+    let checked =
+        checked.and_then(|spec| Schedule::check(&spec).map(|()| spec).map_err(|error| error.invalid.into()));
     checked.map_err(|list| ApiError::invalid(Reason::JobInvalid, "the job", list))
 }
 

@@ -2,7 +2,7 @@
 
 use std::{iter, sync::Arc};
 
-use quorate_model::{Job, JobStatus, Slot, Task, TaskState};
+use quorate_model::{Job, JobStatus, Slot, Task, TaskId, TaskState};
 use quorate_state::State;
 
 use crate::generated::api as pb;
@@ -35,18 +35,19 @@ impl Tally {
     /// Counts all tasks of a job.
     #[must_use]
     pub fn of(state: &State, job: &Job) -> Self {
-        let (mut all, mut tasks) = (Self::default(), state.tasks_of(job.id).peekable());
-        while let Some(slot) = tasks.peek().map(|task| task.slot) {
+        Self::of_slots(state, job, Slot(0), Slot(u32::MAX))
+    }
+
+    /// Counts the tasks of the slots from `first` to `last`.
+    #[must_use]
+    pub fn of_slots(state: &State, job: &Job, first: Slot, last: Slot) -> Self {
+        let (mut all, mut tasks) =
+            (Self::default(), state.tasks_of_from(job.id, (first, TaskId(0))).peekable());
+        while let Some(slot) = tasks.peek().map(|task| task.slot).filter(|slot| *slot <= last) {
             let of_slot = iter::from_fn(|| tasks.next_if(|task| task.slot == slot));
             all = all.plus(Self::sum(state, job, of_slot));
         }
         all
-    }
-
-    /// Counts the tasks of one slot.
-    #[must_use]
-    pub fn of_slot(state: &State, job: &Job, slot: Slot) -> Self {
-        Self::sum(state, job, state.tasks_of_slot(job.id, slot))
     }
 
     /// Adds two tallies.
@@ -135,7 +136,7 @@ impl Tally {
             (JobStatus::Active, Some(kind)) if !kind.is_batch() => {
                 !unsettled && self.get(Sum::Filled) == desired && self.get(Sum::GivenUp) == 0
             }
-            (JobStatus::Active, _) => false,
+            (JobStatus::Active, _) => job.spec().is_some_and(|spec| spec.is_template()),
             (JobStatus::Complete | JobStatus::Failed | JobStatus::Stopped | JobStatus::Purging, _) => {
                 !unsettled && self.get(Sum::Filled) == 0
             }

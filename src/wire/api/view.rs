@@ -16,8 +16,14 @@ use crate::{common::timestamp, generated::api as pb};
 /// A job with the counts of its tasks.
 #[must_use]
 pub fn job(state: &State, job: &Job) -> pb::Job {
+    let nodes_waiting_for_quota =
+        state.quota_charge(job).map(|one| one.waiting_nodes).filter(|nodes| *nodes > 0);
     let waiting_for = if job.status.wants_tasks() { state.unmet_dependencies(job) } else { Vec::new() };
-    pb::Job { waiting_for, ..counted_job(job, &JobSummary::of(state, job)) }
+    pb::Job {
+        waiting_for,
+        nodes_waiting_for_quota,
+        ..super::batch::with_batch(state, job, counted_job(job, &JobSummary::of(state, job)))
+    }
 }
 
 /// A job with precomputed task counts.
@@ -40,7 +46,11 @@ pub fn counted_job(job: &Job, summary: &JobSummary) -> pb::Job {
         edit_revision: job.edited.0,
         deployment: summary.deployment.as_ref().and_then(deployment),
         waiting_for: Vec::new(),
+        nodes_waiting_for_quota: None,
         settled: summary.settled,
+        template: None,
+        run_of: String::new(),
+        failure_reason: String::new(),
     }
 }
 
@@ -106,7 +116,12 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
         node: text(setting.node.as_ref()),
         desired_state: task_state(task.desired).into(),
         state: task_state(task.status.state).into(),
-        reason: task.status.reason.to_string(),
+        reason: task
+            .tracking
+            .preempted_by()
+            .map_or_else(|| task.status.reason.to_string(), |by| format!("preempted by {by}")),
+        preempted_by: task.tracking.preempted_by().map(|by| by.task.to_string()).unwrap_or_default(),
+        devices: task.tracking.devices().to_vec(),
         exit_code: task.status.exit_code,
         restarts: task.status.restarts,
         attempt: task.attempt,
@@ -202,6 +217,7 @@ fn filter(filter: Filter) -> &'static str {
         Filter::Ready => "ready",
         Filter::Runtime => "runtime",
         Filter::Network => "network",
+        Filter::Device => "device",
         Filter::Capability => "capability",
         Filter::Volume => "volume",
         Filter::Constraint => "constraint",
@@ -217,7 +233,12 @@ fn filter(filter: Filter) -> &'static str {
 /// A node with its reservations. Omits `last_heard`, `orphans` and `warnings`, which only the leader knows.
 #[must_use]
 pub fn node(state: &State, node: &Node) -> pb::Node {
-    node_with(node, state.usage(node.id), state.active_task_count(node.id))
+    let mut shown = node_with(node, state.usage(node.id), state.active_task_count(node.id));
+    let holders = state.device_holders(node.id);
+    for (shown, device) in shown.devices.iter_mut().zip(&node.facts.devices) {
+        shown.task = holders.get(&(&*device.kind, &*device.id)).map(ToString::to_string).unwrap_or_default();
+    }
+    shown
 }
 
 /// A node with precomputed reservations and task count.
@@ -251,7 +272,18 @@ pub fn node_with(node: &Node, reserved: Resources, tasks: u32) -> pb::Node {
         orphans: 0,
         etag: etag(node.changed),
         max_tasks: facts.max_tasks,
+        devices: facts
+            .devices
+            .iter()
+            .map(|one| pb::NodeDevice {
+                kind: one.kind.clone(),
+                id: one.id.clone(),
+                model: one.model.clone(),
+                task: String::new(),
+            })
+            .collect(),
         capabilities: facts.capabilities.iter().cloned().collect(),
+        kernel: facts.kernel.clone(),
         role: if node.manager { "manager" } else { "agent" }.to_owned(),
         drain: node.drain.as_ref().map(|drain| pb::NodeDrain {
             start_time: Some(timestamp(drain.started_at)),

@@ -34,7 +34,6 @@ same!("runtime", RuntimeKind = model::RuntimeKind { Docker, Process, Fake });
 same!("pull policy", ImagePull = model::ImagePull { IfMissing, Always, Never });
 same!("restart condition", RestartCondition = model::RestartCondition { Any, OnFailure, Never });
 same!("strategy", Strategy = model::Strategy { Spread, Binpack });
-same!("operator", Operator = model::Operator { Equal, NotEqual });
 same!("job status", JobStatus = model::JobStatus { Active, Complete, Failed, Stopped, Purging });
 same!("slot role", SlotRole = model::SlotRole { Primary, Surge, Retired });
 same!("node status", NodeStatus = model::NodeStatus { Ready, Down });
@@ -51,6 +50,7 @@ same!(
         Pressure,
         Tasks,
         Volume,
+        Device,
         Network,
         Capability
     }

@@ -22,6 +22,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
             hostname: value.hostname.clone(),
             os: value.os.clone(),
             arch: value.arch.clone(),
+            kernel: value.kernel.clone(),
             agent_version: value.agent_version.clone(),
             labels: value.labels.clone(),
             runtimes: value.runtimes.iter().map(|(kind, version)| runtime((*kind, version))).collect(),
@@ -34,6 +35,7 @@ impl From<&NodeFacts> for pb::NodeFacts {
                 .collect(),
             max_tasks: value.max_tasks,
             capabilities: value.capabilities.iter().cloned().collect(),
+            devices: value.devices.clone(),
         }
     }
 }
@@ -47,6 +49,7 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
             hostname: value.hostname,
             os: value.os,
             arch: value.arch,
+            kernel: value.kernel,
             agent_version: value.agent_version,
             labels: value.labels,
             runtimes: runtimes
@@ -65,6 +68,7 @@ impl TryFrom<pb::NodeFacts> for NodeFacts {
                 .collect::<Result<_, Halt>>()?,
             max_tasks: value.max_tasks,
             capabilities: value.capabilities.into_iter().collect(),
+            devices: value.devices,
         })
     }
 }

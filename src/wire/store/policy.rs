@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{Attribute, Constraint, Placement, ReschedulePolicy, RestartPolicy};
+use quorate_model::{Attribute, Constraint, Operator, Placement, ReschedulePolicy, RestartPolicy};
 use quorate_state::Halt;
 
 use super::{
@@ -60,6 +60,13 @@ impl From<pb::ReschedulePolicy> for ReschedulePolicy {
 
 impl From<&Constraint> for pb::Constraint {
     fn from(value: &Constraint) -> Self {
+        let expression =
+            || Self { attribute: Some(Tested::Expression(value.to_string())), ..Self::default() };
+        let operator = match value.operator {
+            Operator::Equal => pb::Operator::Equal,
+            Operator::NotEqual => pb::Operator::NotEqual,
+            _ => return expression(),
+        };
         let attribute = match &value.attribute {
             Attribute::Name => Tested::Name(true),
             Attribute::Os => Tested::Os(true),
@@ -67,12 +74,9 @@ impl From<&Constraint> for pb::Constraint {
             Attribute::Role => Tested::Role(true),
             Attribute::Hostname => Tested::Hostname(true),
             Attribute::Label(key) => Tested::Label(key.clone()),
+            _ => return expression(),
         };
-        Self {
-            attribute: Some(attribute),
-            operator: number::<pb::Operator, _>(value.operator),
-            value: value.value.clone(),
-        }
+        Self { attribute: Some(attribute), operator: operator.into(), value: value.value.clone() }
     }
 }
 
@@ -87,8 +91,15 @@ impl TryFrom<pb::Constraint> for Constraint {
             Tested::Role(_) => Attribute::Role,
             Tested::Hostname(_) => Attribute::Hostname,
             Tested::Label(key) => Attribute::Label(key),
+            Tested::Expression(text) => {
+                return Self::parse("", &text).map_err(|invalid| super::bad("constraint", invalid.reason));
+            }
         };
-        let operator = word::<pb::Operator, _>("operator", value.operator)?;
+        let operator = match pb::Operator::try_from(value.operator) {
+            Ok(pb::Operator::Equal) => Operator::Equal,
+            Ok(pb::Operator::NotEqual) => Operator::NotEqual,
+            _ => return Err(super::bad("operator", format!("{} is unknown", value.operator))),
+        };
         Ok(Self { attribute, operator, value: value.value })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_model::{
     Explanation, Filter, HealthState, JobId, JobVersion, NodeId, PlacementHints, Reason, Revision, Slot,
     Task, TaskEdit, TaskEvent, TaskEventKind, TaskHealth, TaskId, TaskStatus, Tracking,
+    preemption::Preemptor,
 };
 use quorate_state::Halt;
 
@@ -196,6 +197,13 @@ impl From<&Tracking> for pb::Tracking {
                 volume_node: hints.volume_node.map(|node| node.0),
                 claim: hints.claim.map(|node| node.0),
                 failed_on: hints.failed_on.iter().map(|node| node.0).collect(),
+                devices: hints.devices.clone(),
+                nominated: hints.nominated.map(|node| node.0),
+                preempted_by: hints.preempted_by.as_deref().map(|by| pb::Preemptor {
+                    task: by.task.0,
+                    job: by.job.clone(),
+                    priority: by.priority.into(),
+                }),
             }),
         }
     }
@@ -209,6 +217,12 @@ impl TryFrom<pb::Tracking> for Tracking {
             volume_node: hints.volume_node.map(NodeId),
             claim: hints.claim.map(NodeId),
             failed_on: hints.failed_on.into_iter().map(NodeId).collect(),
+            devices: hints.devices,
+            nominated: hints.nominated.map(NodeId),
+            preempted_by: hints.preempted_by.map(|by| {
+                let priority = u8::try_from(by.priority).unwrap_or(u8::MAX);
+                Arc::new(Preemptor { task: TaskId(by.task), job: by.job, priority })
+            }),
         });
         Ok(Self {
             role: word::<pb::SlotRole, _>("slot role", value.role)?,

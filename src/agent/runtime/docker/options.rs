@@ -60,6 +60,8 @@ pub(super) fn apply_container(
         hook: _,
         order: _,
         hook_timeout: _,
+        // Already turned into `devices` and `engine.device_requests`.
+        resources: _,
     } = options;
     // Managers cannot fully validate a host name that contains variables.
     let hostname = if_set(hostname).map(|name| format::canonical(Format::Hostname, &name));

@@ -55,7 +55,7 @@ pub(super) async fn copy(engine: &Docker, work: &Work) -> Result<(), Fault> {
 }
 
 /// The modification time of a path in the container, in RFC 3339 form; `None` if it does not exist.
-async fn modified(engine: &Docker, container: &str, path: &Path) -> Result<Option<String>, Fault> {
+pub(super) async fn modified(engine: &Docker, container: &str, path: &Path) -> Result<Option<String>, Fault> {
     let options = ContainerArchiveInfoOptionsBuilder::new().path(&path.to_string_lossy()).build();
     match engine.get_container_archive_info(container, Some(options)).await {
         Ok(found) => Ok(Some(found.modification_time.unwrap_or_default())),

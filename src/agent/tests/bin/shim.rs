@@ -36,7 +36,7 @@ fn agent(data_dir: &OsString, manager: &OsString) -> ExitCode {
         reserved: Resources::default(),
         capacity: None,
         max_tasks: 0,
-        runtimes: RuntimeConfig { docker, process, fake: None },
+        runtimes: RuntimeConfig { docker, process, fake: None, devices: Vec::new() },
         orphan_grace: Duration::from_millis(100),
         standby_after: [Duration::ZERO, Duration::from_millis(100)],
         pressure: None,

@@ -57,7 +57,12 @@ impl Fixture {
             reserved: Resources::default(),
             capacity: Some(Resources { cpu_millis: 4_000, memory_bytes: 8 << 30 }),
             max_tasks: 0,
-            runtimes: RuntimeConfig { docker: None, process: processes, fake: Some(store.clone()) },
+            runtimes: RuntimeConfig {
+                docker: None,
+                process: processes,
+                fake: Some(store.clone()),
+                devices: Vec::new(),
+            },
             orphan_grace: Duration::from_secs(60),
             standby_after: [Duration::ZERO, Duration::from_millis(100)],
             pressure: None,

@@ -11,7 +11,7 @@ use std::{
 
 use futures::future::join_all;
 use quorate_model::{
-    ClusterVersion, Constraint, ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus,
+    ClusterVersion, ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement,
     RuntimeKind,
 };
 use quorate_state::State;
@@ -121,7 +121,7 @@ impl Relays {
         {
             *spec = Arc::unwrap_or_clone(resolved);
         }
-        let (namespace, constraints) = (&spec.namespace, spec.placement.constraints.as_slice());
+        let (namespace, placement) = (&spec.namespace, &spec.placement);
         let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec()).cloned();
         let wait = self.core.at_most(RESOLVE_TIMEOUT + WRITE_MARGIN).saturating_sub(WRITE_MARGIN);
         let asked = spec.containers.iter_mut().map(async |(name, container)| {
@@ -138,7 +138,7 @@ impl Relays {
                     Err(error) => return Some((image, error.to_string())),
                 }
             }
-            let why = match tokio::time::timeout(wait, self.resolve(view, order, constraints)).await {
+            let why = match tokio::time::timeout(wait, self.resolve(view, order, placement)).await {
                 Ok(Ok(digest)) => {
                     container.digest = digest;
                     return None;
@@ -156,7 +156,7 @@ impl Relays {
         &self,
         view: &State,
         order: ResolveOrder,
-        constraints: &[Constraint],
+        placement: &Placement,
     ) -> Result<Option<String>, ApiError> {
         let mut last = None;
         // Credentials go only to nodes that could run the job.
@@ -164,7 +164,7 @@ impl Relays {
             order.registry_secret.is_empty()
                 || (node.eligible
                     && node.facts.supports(ClusterVersion::V2)
-                    && constraints.iter().all(|one| one.holds(node)))
+                    && placement.violated_by(node).is_none())
         };
         for (node, name) in self.resolver_nodes(view, allowed).await {
             let order = Order::Resolve(order.clone());

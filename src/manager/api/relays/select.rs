@@ -116,6 +116,9 @@ impl Query {
                     ApiError::new(Reason::JobNotFound, format!("there is no job {namespace}/{name}"))
                         .with("job", format_args!("{namespace}/{name}"))
                 })?;
+                let placed = |run: &&Arc<Job>| view.tasks_of(run.id).any(|task| task.node.is_some());
+                let template = job.spec().is_some_and(|spec| spec.is_template());
+                let job = view.runs_of(job.id).rfind(placed).filter(|_| template).unwrap_or(job);
                 // During an update, only some tasks may have the container.
                 let (tasks, others): (Vec<_>, Vec<_>) = self
                     .tasks_of(view, job)
@@ -138,7 +141,7 @@ impl Query {
 
     /// The job's tasks that are not yet `known`, including ended ones. They are read from the start.
     pub(super) fn later(&self, view: &State, known: impl Fn(TaskId) -> bool) -> Vec<Source> {
-        let fresh = self.job(view).into_iter().flat_map(|job| view.tasks_of(job.id));
+        let fresh = self.job_and_runs(view).flat_map(|job| view.tasks_of(job.id));
         let fresh = fresh.filter(|task| task.node.is_some() && !known(task.id));
         let fresh = fresh.filter(|task| self.check_container(view, task).is_ok());
         fresh.map(|task| self.source(task.clone(), false, None)).collect()
@@ -150,8 +153,12 @@ impl Query {
 
     /// The tasks of a whole job that ended already.
     pub(super) fn ended(&self, view: &State) -> Vec<TaskId> {
-        let tasks = self.job(view).into_iter().flat_map(|job| view.tasks_of(job.id));
+        let tasks = self.job_and_runs(view).flat_map(|job| view.tasks_of(job.id));
         tasks.filter(|task| task.status.state.is_terminal()).map(|task| task.id).collect()
+    }
+
+    fn job_and_runs<'a>(&self, view: &'a State) -> impl Iterator<Item = &'a Arc<Job>> {
+        self.job(view).into_iter().flat_map(move |job| std::iter::once(job).chain(view.runs_of(job.id)))
     }
 
     fn job<'a>(&self, view: &'a State) -> Option<&'a Arc<Job>> {

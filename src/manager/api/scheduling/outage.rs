@@ -103,12 +103,7 @@ fn lost_names(view: &State, request: &pb::PlanOutageRequest) -> Result<BTreeSet<
 }
 
 /// A voter whose node is down already counts as lost too.
-fn count_voters(
-    api: &JobApi,
-    view: &State,
-    lost: &BTreeSet<String>,
-    out: &mut pb::PlanOutageResponse,
-) {
+fn count_voters(api: &JobApi, view: &State, lost: &BTreeSet<String>, out: &mut pb::PlanOutageResponse) {
     for member in api.core.node.status().members.iter().filter(|member| member.voter) {
         let node = view.nodes().find(|node| node.name.as_str() == member.name);
         out.voters += 1;

@@ -204,7 +204,10 @@ impl<'a> Draft<'a> {
         let (stack, mut errors) = (self.stack, Errors::default());
         let mut unvisited: BTreeMap<&str, usize> =
             stack.jobs.iter().enumerate().map(|(index, job)| (job.name.as_str(), index)).collect();
-        for root in &stack.jobs {
+        // Jobs that shrink go first, so that the others can have the quota that they free.
+        let mut roots: Vec<&JobSpec> = stack.jobs.iter().collect();
+        roots.sort_by_cached_key(|spec| self.state.raises_quota_usage(spec));
+        for root in roots {
             let mut path: Vec<usize> = unvisited.remove(root.name.as_str()).into_iter().collect();
             while let Some(&index) = path.last() {
                 let spec = &stack.jobs[index];

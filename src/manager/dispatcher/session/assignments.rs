@@ -34,7 +34,7 @@ impl Session {
     pub(super) async fn advance(&self, state: &mut SessionState) -> Result<(), SessionError> {
         let view = self.dispatcher.core.node.view();
         let wanted = set::wanted(&view, state.node);
-        let change = set::difference(&view, &state.assigned, &wanted);
+        let change = set::difference(&view, &state.assigned, &wanted, self.shares_specs);
         if change.is_empty() {
             return Ok(());
         }
@@ -50,6 +50,8 @@ impl Session {
         };
         state.sequence += 1;
         state.assigned = wanted;
+        // Sending can wait, and a view keeps replaced tasks in memory.
+        drop(view);
         self.send_as_leader("incremental", session_response::Body::Increment(message)).await
     }
 
@@ -70,7 +72,7 @@ impl Session {
             // work.
             let _waiting = self.leading.liveness.unread(state.node);
             let _turn = self.dispatcher.sets.acquire().await;
-            set::difference(view, &TaskSet::new(), &state.assigned)
+            set::difference(view, &TaskSet::new(), &state.assigned, self.shares_specs)
         };
         spans::record_dispatch(view, &state.name, &self.dispatcher.core.clock, &complete.assignments);
         let message = pb::AssignmentSet {

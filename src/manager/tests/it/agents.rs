@@ -38,6 +38,8 @@ pub(crate) fn hello(node: &str, agent: &str) -> pb::Hello {
         conditions: BTreeMap::new(),
         max_tasks: 0,
         capabilities: Vec::new(),
+        devices: Vec::new(),
+        kernel: String::new(),
     };
     pb::Hello {
         node: node.to_owned(),

@@ -1,6 +1,9 @@
 //! Pools, `distinct` and the rules between jobs during updates, drains and label changes.
 
-use quorate_model::{Constraint, JobKind, JobSpec, options::{JobAffinity, Spread}};
+use quorate_model::{
+    Constraint, JobKind, JobSpec,
+    options::{JobAffinity, Spread},
+};
 use quorate_state::{
     lab,
     pb::{self, rollout_operation::Kind},
@@ -86,9 +89,11 @@ fn a_new_anti_affinity_moves_only_the_tasks_that_break_it() {
 #[test]
 fn a_node_that_joins_a_pool_keeps_only_the_jobs_that_ask_for_it() {
     let global = lab::spec("monitor", JobKind::Global).unwrap();
-    for (spec, expected) in
-        [(service(2), vec![1, 1]), (global.clone(), vec![1]), (constrained(global, "node.pool is set"), vec![0, 1])]
-    {
+    for (spec, expected) in [
+        (service(2), vec![1, 1]),
+        (global.clone(), vec![1]),
+        (constrained(global, "node.pool is set"), vec![0, 1]),
+    ] {
         let mut s = Scenario::new(2, spec);
         s.run(label("n0", "quorate.pool", "gpu"), 20);
         assert_eq!(s.nodes(), expected);

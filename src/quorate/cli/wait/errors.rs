@@ -22,6 +22,9 @@ pub(crate) const TIMED_OUT: u8 = 9;
 pub(super) fn failed(waiting: &Waiting<'_>, observed: &Observation, now: Timestamp) -> Failure {
     let key = key(waiting);
     let mut failure = Failure::new(FAILED, format!("job {key} failed"));
+    if !observed.job.failure_reason.is_empty() {
+        failure = failure.detail(&observed.job.failure_reason);
+    }
     if let Some(last) = observed.last_failure() {
         failure =
             failure.detail(format!("last failure: {} {}", name(last), summary(last, now))).hint(logs(last));

@@ -5,6 +5,7 @@ mod join;
 pub(super) mod keyring;
 mod leave;
 mod members;
+mod preemption;
 pub(super) mod recover;
 mod status;
 mod token;
@@ -62,6 +63,8 @@ pub(crate) enum ClusterCommand {
     /// Transfer leadership to another manager
     #[command(after_help = members::TRANSFER_EXAMPLES)]
     TransferLeader(TransferArgs),
+    /// Show or set whether tasks of higher priority may displace others
+    Preemption(preemption::PreemptionArgs),
     /// Name the next safe step of a rolling upgrade; changes nothing
     UpgradePlan(upgrade::UpgradeArgs),
     /// Recover from a permanent loss of quorum (offline)
@@ -89,6 +92,7 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::Remove(args) => with_client(global, args, members::remove),
         ClusterCommand::Replace(args) => with_client(global, args, members::replace),
         ClusterCommand::TransferLeader(args) => with_client(global, args, members::transfer),
+        ClusterCommand::Preemption(args) => with_client(global, args, preemption::run),
         ClusterCommand::UpgradePlan(args) => with_client(global, args, upgrade::run),
         ClusterCommand::Recover(args) => crate::cli::runtime()?.block_on(recover::run(&global, &args)),
     }

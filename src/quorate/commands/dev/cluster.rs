@@ -198,6 +198,7 @@ impl DevCluster {
                 docker: Some(DockerConfig::default()),
                 process: Some(ProcessConfig { shim: self.shim.clone(), logs: LogLimits::default() }),
                 fake: None,
+                devices: quorate_agent::devices::nvidia::discover(),
             },
             orphan_grace: ORPHAN_GRACE,
             standby_after: STANDBY_AFTER,

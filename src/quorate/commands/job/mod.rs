@@ -4,11 +4,15 @@ mod files;
 mod history;
 mod init;
 pub(super) mod inspect;
+mod launch;
 pub(super) mod ls;
 mod order;
+mod outage;
+mod pause;
 pub(super) mod plan;
 mod redeploy;
 pub(super) mod run;
+mod runs;
 pub(super) mod scale;
 mod schema;
 pub(super) mod stop;
@@ -67,6 +71,20 @@ pub(crate) enum JobCommand {
     Revert(redeploy::RevertArgs),
     /// Replace all tasks of a job, or run a batch again
     Restart(redeploy::RestartArgs),
+    /// Start a run of a parameterized job
+    #[command(after_help = launch::DISPATCH_EXAMPLES)]
+    Dispatch(launch::DispatchArgs),
+    /// Start a run of a periodic job now
+    #[command(after_help = launch::TRIGGER_EXAMPLES)]
+    Trigger(launch::TriggerArgs),
+    /// List the runs of a periodic or parameterized job
+    Runs(runs::RunsArgs),
+    /// Pause the schedule of a periodic job
+    #[command(after_help = pause::PAUSE_EXAMPLES)]
+    Pause(pause::PauseArgs),
+    /// Resume the schedule of a periodic job
+    #[command(after_help = pause::RESUME_EXAMPLES)]
+    Resume(pause::PauseArgs),
 }
 
 pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failure> {
@@ -87,6 +105,11 @@ pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failur
         JobCommand::Diff(args) => with_client(global, args, history::diff),
         JobCommand::Revert(args) => with_client(global, args, redeploy::revert),
         JobCommand::Restart(args) => with_client(global, args, redeploy::restart),
+        JobCommand::Dispatch(args) => with_client(global, args, launch::run),
+        JobCommand::Trigger(args) => with_client(global, args.into(), launch::run),
+        JobCommand::Runs(args) => with_client(global, args, runs::run),
+        JobCommand::Pause(args) => with_client(global, args, pause::pause),
+        JobCommand::Resume(args) => with_client(global, args, pause::resume),
     }
 }
 

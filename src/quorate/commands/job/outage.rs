@@ -92,5 +92,6 @@ async fn add_managers(context: &Context, zones: &[String], lost: &mut Vec<String
         }
     }
     unknown.sort_unstable();
-    (!unknown.is_empty()).then(|| format!("managers of unknown zone are assumed to survive: {}", unknown.join(", ")))
+    (!unknown.is_empty())
+        .then(|| format!("managers of unknown zone are assumed to survive: {}", unknown.join(", ")))
 }

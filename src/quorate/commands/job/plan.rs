@@ -17,16 +17,21 @@ Examples:
   # Preview a change and print the command that applies it
   quorate plan web.yaml
   # Detect drift in a script
-  quorate plan web.yaml --var-file prod.env --exit-code";
+  quorate plan web.yaml --var-file prod.env --exit-code
+  # Check that everything still fits if a zone fails
+  quorate plan --without-zone b";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("files", |files| files.required_unless_present_any(["without_node", "without_zone"])))]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     input: JobFileArgs,
     /// Exit with 10 if there are changes, or 11 if some of their tasks cannot be placed
     #[arg(long)]
     pub(crate) exit_code: bool,
+    #[command(flatten)]
+    outage: super::outage::OutageArgs,
 }
 
 /// Exit code: something would change.
@@ -36,6 +41,9 @@ const UNPLACED: u8 = 11;
 
 /// Plans the jobs of all files.
 pub(super) async fn run(context: &Context, args: PlanArgs) -> Result<(), Failure> {
+    if args.outage.is_set() {
+        return Box::pin(super::outage::run(context, &args.input, &args.outage)).await;
+    }
     let (changes, unplaced) = match args.input.load(&context.global, context.namespace.clone())? {
         Input::Jobs(files) => preview(context, &files.jobs, &args.input.to_arguments()).await?,
         Input::Stack(project) => Box::pin(compose::plan::preview(context, *project)).await?,

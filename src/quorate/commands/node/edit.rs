@@ -32,7 +32,10 @@ Tasks whose constraints the node no longer satisfies move to other nodes.
 
 Examples:
   # Set one label and remove another
-  quorate node label n1 disk=ssd rack-";
+  quorate node label n1 disk=ssd rack-
+
+  # Reserve a node for the jobs that set placement.pool to gpu
+  quorate node label n1 quorate.pool=gpu";
 
 const RM_EXAMPLES: &str = "\
 Examples:

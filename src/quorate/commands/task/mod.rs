@@ -2,6 +2,7 @@
 
 mod control;
 pub(super) mod exec;
+mod explain;
 mod inspect;
 pub(super) mod logs;
 pub(super) mod ls;
@@ -20,6 +21,8 @@ pub(crate) enum TaskCommand {
     /// Show a task's state, events and predecessors
     #[command(alias = "get")]
     Inspect(inspect::InspectArgs),
+    /// Explain why a task is on its node, or not on another
+    Explain(explain::ExplainArgs),
     /// Show the logs of a job or task
     Logs(logs::LogsArgs),
     /// Run a command in a task's container
@@ -39,6 +42,7 @@ pub(super) fn dispatch(global: Global, command: TaskCommand) -> Result<(), Failu
     match command {
         TaskCommand::Ls(args) => with_client(global, args, ls::run),
         TaskCommand::Inspect(args) => with_client(global, args, inspect::run),
+        TaskCommand::Explain(args) => with_client(global, args, explain::run),
         TaskCommand::Logs(args) => with_client(global, args, logs::run),
         TaskCommand::Exec(args) => with_client(global, args, exec::run),
         TaskCommand::Stop(args) => with_client(global, args, control::stop),

@@ -303,7 +303,8 @@ fn tasks_are_spread_over_the_values_of_a_label_while_they_fit() {
         lab.node_with(number, NodeFacts { labels, hostname, ..facts(room(400, 1024)) }).unwrap();
     }
     let mut spec = constrain(service("web", room(100, 64)), "node.hostname != host-5");
-    spec.job_options.placement.get_or_insert_default().spread = vec![crate::rules::spread("node.labels.zone", 0, &[])];
+    spec.job_options.placement.get_or_insert_default().spread =
+        vec![crate::rules::spread("node.labels.zone", 0, &[])];
     let web = lab.job(spec).unwrap();
     for (first, count, expected) in [(0, 5, [1, 1, 1, 2]), (5, 1, [1, 1, 1, 3]), (6, 4, [2, 2, 2, 4])] {
         create(&mut lab, web, first, count, Timestamp::EPOCH);

@@ -36,16 +36,23 @@ pub(crate) fn cluster(nodes: &[impl AsRef<str>]) -> Lab {
     lab
 }
 
-pub(crate) fn job(name: &str, replicas: u32, constraints: &[&str], edit: impl FnOnce(&mut PlacementOptions)) -> JobSpec {
+pub(crate) fn job(
+    name: &str,
+    replicas: u32,
+    constraints: &[&str],
+    edit: impl FnOnce(&mut PlacementOptions),
+) -> JobSpec {
     let mut spec = lab::spec(name, JobKind::Service { replicas }).unwrap();
-    spec.placement.constraints = constraints.iter().map(|text| Constraint::parse("c", text).unwrap()).collect();
+    spec.placement.constraints =
+        constraints.iter().map(|text| Constraint::parse("c", text).unwrap()).collect();
     edit(spec.job_options.placement.get_or_insert_default());
     spec.normalize();
     spec
 }
 
 pub(crate) fn submit(lab: &mut Lab, spec: JobSpec) -> JobId {
-    let groups = vec![NewTasks { first: Slot(0), count: spec.kind.width(), attempt: 0, not_before: Timestamp::EPOCH }];
+    let groups =
+        vec![NewTasks { first: Slot(0), count: spec.kind.width(), attempt: 0, not_before: Timestamp::EPOCH }];
     let job = lab.job(spec).unwrap();
     let version = lab.job_record(job).unwrap().version;
     lab.done(Command::CreateTasks { job, version, groups }).unwrap();
@@ -134,7 +141,8 @@ fn the_state_machine_refuses_placements_that_conflict_within_one_command() {
 
 #[test]
 fn new_forms_need_cluster_version_2_but_no_new_agent() {
-    for text in ["node.os in [linux]", "node.resources.memory >= 1GiB", "node.runtime.docker.healthy == true"] {
+    for text in ["node.os in [linux]", "node.resources.memory >= 1GiB", "node.runtime.docker.healthy == true"]
+    {
         let spec = job("web", 1, &[text], |_| {});
         assert_eq!(spec.agent_version(), ClusterVersion::V1);
         assert!(Lab::new().job(spec.clone()).unwrap_err().to_string().contains("cluster version 2"));
@@ -144,8 +152,10 @@ fn new_forms_need_cluster_version_2_but_no_new_agent() {
 
 #[test]
 fn invalid_rules_are_reported_at_their_paths() {
-    let avoiding = |name, topology| job("web", 1, &[], |p| p.job_anti_affinities = vec![related(name, topology, 0)]);
-    let preferring = |text, weight, count| job("web", 1, &[], |p| p.affinities = vec![prefer(text, weight); count]);
+    let avoiding =
+        |name, topology| job("web", 1, &[], |p| p.job_anti_affinities = vec![related(name, topology, 0)]);
+    let preferring =
+        |text, weight, count| job("web", 1, &[], |p| p.affinities = vec![prefer(text, weight); count]);
     for (spec, path) in [
         (avoiding("web", ""), "jobAntiAffinities[0].job"),
         (avoiding("db", "zone"), "jobAntiAffinities[0].topology"),
@@ -153,7 +163,10 @@ fn invalid_rules_are_reported_at_their_paths() {
         (preferring("distinct_hosts", 1, 1), "affinities[0].match"),
         (preferring("node.os == a", 0, 1), "affinities[0].weight"),
         (preferring("node.os == a", 1, 17), "affinities"),
-        (job("web", 1, &[], |p| p.spread = vec![spread("node.zone", 0, &[("a", 60), ("b", 50)])]), "spread[0].targets"),
+        (
+            job("web", 1, &[], |p| p.spread = vec![spread("node.zone", 0, &[("a", 60), ("b", 50)])]),
+            "spread[0].targets",
+        ),
     ] {
         let paths: Vec<_> = spec.validate().unwrap_err().0.into_iter().map(|invalid| invalid.path).collect();
         assert_eq!(paths, [format!("placement.{path}")]);

@@ -35,7 +35,8 @@ fn case() -> impl Strategy<Value = Case> {
         option::of((0..4_usize, select(TOPOLOGIES), any::<bool>(), select(vec![0_u32, 40]))),
     )
         .prop_map(|(replicas, binpack, distinct, affinity, spreads, rule)| {
-            let spreads = spreads.into_iter().map(|(over, (weight, target))| (over, weight, target)).collect();
+            let spreads =
+                spreads.into_iter().map(|(over, (weight, target))| (over, weight, target)).collect();
             Case { replicas, binpack, distinct, affinity, spreads, rule }
         })
 }
@@ -66,7 +67,8 @@ fn job_number(state: &State, task: &Task) -> usize {
 
 /// The tasks of a job on the nodes that agree with `node` in all of `attributes`.
 fn tasks(state: &State, job: usize, node: &Node, attributes: &[&str]) -> usize {
-    let nodes = state.tasks().filter(|task| job_number(state, task) == job).filter_map(|task| state.node_of(task));
+    let nodes =
+        state.tasks().filter(|task| job_number(state, task) == job).filter_map(|task| state.node_of(task));
     nodes.filter(|other| attributes.iter().all(|one| value(other, one) == value(node, one))).count()
 }
 
@@ -125,7 +127,10 @@ fn check_pass(lab: &mut Lab, cases: &[Case]) {
         let order: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
         let verdicts = assess(&state, &task);
         assert_eq!(verdicts.len(), state.nodes().count());
-        assert_eq!(Vec::from_iter(verdicts.iter().filter(|one| one.outcome.is_ok()).map(|one| one.node)), order);
+        assert_eq!(
+            Vec::from_iter(verdicts.iter().filter(|one| one.outcome.is_ok()).map(|one| one.node)),
+            order
+        );
         // The state machine must refuse every node that does not fit, and then accept the best.
         let unfit = state.nodes().map(|node| node.id).filter(|node| !order.contains(node));
         let placements = unfit.chain(order.first().copied()).map(|node| (task.id, node)).collect();

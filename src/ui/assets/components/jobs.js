@@ -70,7 +70,7 @@ export const jobTable = (rows) =>
       ["Tasks", jobProgress, ({ job }) => job.counts.desired ?? 0],
       ["Type", ({ job }) => jobType(job), ({ job }) => jobType(job)],
       ["Version", ({ job }) => job.version],
-      ["Runs", ({ job }) => h("code.clip", { title: imageOf(job) }, imageOf(job))],
+      ["Image or program", ({ job }) => h("code.clip", { title: imageOf(job) }, imageOf(job))],
       ["Changed", ({ job }) => ago(job.updateTime), ({ job }) => Date.parse(job.updateTime)],
     ],
   });

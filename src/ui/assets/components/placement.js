@@ -12,12 +12,13 @@ const REFRESH_MS = 5000;
 
 /** @param {Responses["SchedulingService/ExplainTask"]} explanation */
 const ranking = ({ summary, nodes }) => [
-  h("p.padded", {}, summary),
+  h("p.padded", {}, `The task ${summary}`),
   nodes &&
     table("Ranking", nodes, [
       ["Node", (one) => h("span.nowrap", {}, nodeLink(one.node), " ", one.current && muted("current"))],
       ["Rank", (one) => one.rank ?? badge({ word: "excluded", tone: "idle" })],
-      ["Why", (one) => one.reason ?? one.scores?.map((score) => score.detail).join("; ")],
+      ["Why", (one) => one.reason],
+      ["Scores", (one) => one.scores?.map((score) => score.detail).join("; ")],
     ]),
 ];
 

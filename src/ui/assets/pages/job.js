@@ -157,7 +157,7 @@ export const jobPage = (namespace, name, tab = "") =>
           ...scheduleFacts(job, template),
           "Run of": runOf && jobLink({ namespace, name: runOf }),
           Version: job.version,
-          Runs: code(imageOf(job)),
+          "Image or program": code(imageOf(job)),
           Stack: stackLink(job),
           Labels: chips(job.spec.labels),
         }),

@@ -32,10 +32,9 @@ const managerBox = (manager) =>
     h("div.spread", {}, manager.why, muted(manager.binaryVersion)),
   );
 
-/** @param {ClusterNode[]} nodes @param {ReturnType<typeof filter>} search */
-function zones(nodes, { active, matches }) {
+/** @param {ClusterNode[]} nodes @param {ReturnType<typeof filter>} search @param {Task[]} [source] */
+function zones(nodes, { active, matches }, source) {
   const expanded = retain("expanded zones", () => new Set());
-  const source = objects("task").data;
   const tasks = (source ?? []).filter(
     (task) => isActive(task) && (!active || matches(`${taskName(task)} ${task.node ?? ""}`)),
   );
@@ -80,9 +79,10 @@ function zones(nodes, { active, matches }) {
 
 export function topologyPage() {
   const search = filter("Filter by job or node");
+  const tasks = objects("task").data;
   return [
     heading("Topology", { tools: [legend(), search.input] }),
     card("Managers", h("ul.boxes", {}, managers().map(managerBox)), muted("Lag is in Raft log entries")),
-    loaded(objects("node"), (nodes) => zones(nodes, search)),
+    loaded(objects("node"), (nodes) => zones(nodes, search, tasks)),
   ];
 }

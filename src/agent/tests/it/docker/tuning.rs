@@ -48,3 +48,30 @@ async fn a_copy_is_updated_until_the_container_changes_it() {
         assert_eq!(outcome(&engine(), &work).await.1, expected);
     }
 }
+
+#[tokio::test]
+async fn a_new_volume_gets_the_owner_of_its_copied_files() {
+    use std::os::unix::fs::{MetadataExt as _, chown};
+
+    let (file, cluster) = (tempfile::NamedTempFile::new().unwrap(), Cluster::new());
+    let owner = || file.as_file().metadata().unwrap().uid();
+    if owner() == 0 {
+        chown(file.path(), Some(1234), None).unwrap();
+    }
+    let (source, mut seen) = (format!("quorate-test-{}", cluster.0.to_lowercase()), Vec::new());
+    // The second task gets the file again, but keeps the owner that the first one chose.
+    for task in [1, 2] {
+        let mut work = cluster.shell(task, "stat -c '%u %a' /data; chown 77 /data; rm /data/a");
+        mount(&mut work, "data", Volume::Named { source: source.clone(), options: Default::default() });
+        work.spec.options = from_value(json!({
+            "configs": [{"name": "a", "target": "/data/a", "copy": true}],
+            "mountOptions": [{"target": "/data", "noCopy": true}],
+        }))
+        .unwrap();
+        work.secrets.mounts.push((file.path().to_owned(), "/data/a".to_owned()));
+        seen.push(outcome(&engine(), &work).await.1);
+    }
+    drop(cluster);
+    docker(&["volume", "rm", &source]);
+    assert_eq!(seen, [format!("{} 755", owner()), "77 755".to_owned()]);
+}

@@ -445,6 +445,7 @@ pub(crate) fn assignment(id: u64, container: common::ContainerSpec) -> Assignmen
         observed_seq: 0,
         restarts_asked: 0,
         traceparent: String::new(),
+        same_spec: false,
     }
 }
 

@@ -89,7 +89,7 @@ services:
         max_replicas_per_node: 2
       resources:
         limits: {cpus: "1", memory: 1G, pids: 10}
-        reservations: {cpus: "0.25", memory: 20M, devices: *devices}
+        reservations: {cpus: "0.25", memory: 20M, devices: *devices, generic_resources: [{discrete_resource_spec: {kind: a, value: 1}}]}
       restart_policy: {condition: on-failure, delay: 5s, max_attempts: 3, window: 120s}
       update_config: &update
         {parallelism: 2, delay: 1s, failure_action: continue, monitor: 2s, max_failure_ratio: 0.3, order: start-first}

@@ -25,7 +25,8 @@ fn good(method: &str, field: &str) -> Option<Value> {
         "action" if method == "ControlDeployment" => json!("DEPLOYMENT_ACTION_PAUSE"),
         "role" => json!("CERTIFICATE_ROLE_AGENT"),
         "set" => json!({"a": "b"}),
-        "autolock" => json!(false),
+        "limits" => json!({"tasks": 1}),
+        "autolock" | "enabled" => json!(false),
         "csr" => json!(quorate_pki::PrivateKey::generate().unwrap().csr().unwrap()),
         "policies" => json!(["reader"]),
         "policy" => json!({"name": "web", "rules": [{"verbs": ["read"], "resources": ["job"]}]}),
@@ -53,16 +54,28 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
         ("CreateNetwork" | "CreateToken" | "CreateSecret" | "CreateConfig" | "IssueCertificate", "name") => {
             required
         }
+        ("UpdatePreemption", "enabled") => vec![(Value::Null, InvalidArgument)],
         ("UpdateNetworkSettings", "settings") => {
             vec![(json!({"taskRange": "10.224.0.0/24"}), InvalidArgument)]
         }
         ("CreateVolume", "name") | (_, "reference") => required,
         ("CreateVolume", "size_bytes") => all(&["1", "18446744073709551615"], InvalidArgument),
+        ("SetQuota", "limits") => {
+            [json!({}), json!({"disk": 1}), json!({"device/": 1})].map(|one| (one, InvalidArgument)).to_vec()
+        }
+        ("SetQuota", "remove") => vec![(json!(["tasks"]), InvalidArgument), (json!([long]), InvalidArgument)],
         ("CreateVolume", "storage_class") => malformed,
         ("UploadImageBlob", "blob") => {
             vec![(json!({"digest": "../header", "sizeBytes": 1}), InvalidArgument)]
         }
         ("UploadImageBlob", "data") => all(&["eQ==", "eXk="], InvalidArgument),
+        ("PlanRebalance" | "ControlRebalance" | "ListRebalances", "job") => {
+            [malformed, all(&["gone"], NotFound)].concat()
+        }
+        ("ExplainTask", "task") => [required, all(&["t999", "gone[0]"], NotFound)].concat(),
+        ("PlanOutage", "nodes" | "zones") => vec![(json!([]), InvalidArgument), (json!(["gone"]), NotFound)],
+        ("DispatchJob", "payload") => all(&[&"A".repeat(100_000)], InvalidArgument),
+        ("DispatchJob", "parameters") => vec![(json!({"a": long.repeat(4)}), InvalidArgument)],
         ("ListDeployments", "job") => malformed,
         (_, "name" | "job") => [required, all(&["gone"], NotFound)].concat(),
         (_, "namespace" | "selector" | "page_token" | "etag" | "node" | "manager") => malformed,

@@ -4,5 +4,6 @@ mod audit;
 mod bad_fields;
 mod harness;
 mod matrix;
+mod quotas;
 mod scopes;
 mod stacks;

@@ -55,6 +55,8 @@ async fn a_root_equivalent_job_cannot_be_made_or_controlled_indirectly() {
         ("ApplyJob", json!({"spec": {"name": "web", "priority": 9}, "updateMask": "priority"})),
         ("ScaleJob", json!({"name": "web", "replicas": 2})),
         ("RestartJob", json!({"name": "web"})),
+        ("DispatchJob", json!({"name": "web"})),
+        ("PauseJob", json!({"name": "web"})),
         ("RestartTask", json!({"id": task})),
         ("Exec", json!({"start": {"task": "web[0]", "command": ["sh"]}})),
         ("RotateConfig", json!({"name": "script", "value": "eQ=="})),

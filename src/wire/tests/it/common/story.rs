@@ -116,6 +116,8 @@ pub(crate) fn facts(zone: &str) -> NodeFacts {
         conditions: BTreeMap::new(),
         max_tasks: 0,
         capabilities: [].into(),
+        devices: Vec::new(),
+        kernel: String::new(),
     }
 }
 
@@ -306,6 +308,8 @@ fn operations() -> Vec<Command> {
     vec![
         pb::rollout_operation::Kind::Drain(drain).into(),
         pb::rollout_operation::Kind::Restart(restart).into(),
+        pb::rollout_operation::Kind::Rebalance(pb::RebalanceControl { jobs: vec![0, 1], cancel: false })
+            .into(),
         pb::CaOperation { kind: Some(pb::ca_operation::Kind::Import(import)) }.into(),
         pb::SecretOperation { action: Some(pb::secret_operation::Action::Create(config)) }.into(),
         pb::volume_operation::Action::Create(pb::VolumeCreate {
@@ -321,12 +325,38 @@ fn operations() -> Vec<Command> {
         })
         .into(),
         pb::acme_operation::Action::Renew("shop.example.com".into()).into(),
+        quorate_state::preemption::configure(true),
+        pb::quota_operation::Action::Set(pb::QuotaSet {
+            namespace: "default".into(),
+            limits: [("tasks".into(), 1000)].into(),
+            remove: vec!["cpu".into()],
+        })
+        .into(),
+    ]
+}
+
+/// A parameterized job and a run of it.
+fn runs() -> [Command; 2] {
+    use quorate_state::pb;
+    let options =
+        serde_json::json!({"deadline": "1h", "parameters": [{"name": "a"}], "payload": {"maxSize": 8}});
+    let spec = JobSpec { job_options: serde_json::from_value(options).unwrap(), ..plain_batch("resize") };
+    let dispatch = pb::BatchDispatch {
+        namespace: "default".into(),
+        job: "resize".into(),
+        parameters: [("a".into(), "1".into())].into(),
+        payload: "data".into(),
+        ..Default::default()
+    };
+    [
+        Command::ApplyJob { spec: Arc::new(spec), expect: None },
+        pb::batch_operation::Action::Dispatch(dispatch).into(),
     ]
 }
 
 /// Every kind of command, some from users with a request id, some from controllers with a fence.
 pub(crate) fn story() -> Vec<Envelope> {
-    let commands = members().into_iter().chain(work()).chain(version_2()).chain(operations());
+    let commands = members().into_iter().chain(work()).chain(version_2()).chain(operations()).chain(runs());
     commands
         .enumerate()
         .map(|(i, command)| {

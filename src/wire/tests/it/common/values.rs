@@ -138,8 +138,18 @@ fn constraint() -> impl Strategy<Value = Constraint> {
 }
 
 fn placement() -> impl Strategy<Value = Placement> {
-    (vec(constraint(), 0..4), any::<u32>(), option::of(of(&[Spreading::Spread, Spreading::Binpack])))
-        .prop_map(|(constraints, max_per_node, strategy)| Placement { constraints, max_per_node, strategy })
+    let newer = of(&["node.zone == a", "node.name =~ /^a/", "node.labels.a not in [b, c]", "distinct_hosts"])
+        .prop_map(|text| Constraint::parse("constraint", text).unwrap());
+    (
+        vec(prop_oneof![constraint(), newer], 0..4),
+        any::<u32>(),
+        option::of(of(&[Spreading::Spread, Spreading::Binpack])),
+    )
+        .prop_map(|(constraints, max_per_node, strategy)| Placement {
+            constraints,
+            max_per_node,
+            strategy,
+        })
 }
 
 fn restart() -> impl Strategy<Value = RestartPolicy> {
@@ -285,7 +295,28 @@ fn explanation() -> impl Strategy<Value = Explanation> {
 fn tracking() -> impl Strategy<Value = Tracking> {
     let node = || any::<u32>().prop_map(NodeId);
     let hints = (option::of(node()), option::of(node()), vec(node(), 0..3)).prop_map(
-        |(volume_node, claim, failed_on)| Arc::new(PlacementHints { volume_node, claim, failed_on }),
+        |(volume_node, claim, failed_on)| {
+            Arc::new(PlacementHints {
+                devices: failed_on
+                    .iter()
+                    .map(|id| quorate_model::device::AssignedDevice {
+                        id: id.0.to_string(),
+                        ..Default::default()
+                    })
+                    .collect(),
+                nominated: failed_on.first().copied(),
+                preempted_by: claim.map(|id| {
+                    Arc::new(quorate_model::preemption::Preemptor {
+                        task: TaskId(id.0.into()),
+                        job: "a/b".into(),
+                        priority: 70,
+                    })
+                }),
+                volume_node,
+                claim,
+                failed_on,
+            })
+        },
     );
     let role = of(&[SlotRole::Primary, SlotRole::Surge, SlotRole::Retired]);
     (role, moment(), moment(), any::<u64>().prop_map(Revision), option::of(hints))
@@ -342,6 +373,7 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
         |(words, labels, runtimes, room, conditions, capabilities)| {
             let ((hostname, os, arch, agent_version), (capacity, reserved, max_tasks)) = (words, room);
             NodeFacts {
+                kernel: os.chars().rev().collect(),
                 hostname,
                 os,
                 arch,
@@ -353,6 +385,13 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
                 conditions,
                 max_tasks,
                 capabilities,
+                devices: (0..max_tasks % 3)
+                    .map(|id| quorate_model::device::Device {
+                        kind: "gpu".into(),
+                        id: id.to_string(),
+                        ..Default::default()
+                    })
+                    .collect(),
             }
         },
     )

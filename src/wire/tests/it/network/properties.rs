@@ -112,7 +112,7 @@ fn restored(state: &State) -> State {
 
 #[test]
 fn nothing_is_held_twice_or_leaked_and_updates_add_up_to_the_map() {
-    let mut most_endpoints = BTreeMap::<_, usize>::new();
+    let mut max_endpoints = BTreeMap::<_, usize>::new();
     for (seed, mode) in (0..40).zip(["overlay", "bridge"].into_iter().cycle()) {
         let lab = &mut cluster(json!({
             "mode": mode, "taskRange": "10.1.0.0/28", "nodePrefix": 29, "serviceRange": "10.2.0.0/30", "dynamicPorts": "3000-3007",
@@ -126,8 +126,8 @@ fn nothing_is_held_twice_or_leaked_and_updates_add_up_to_the_map() {
             assert_eq!(map, network_map(&lab.state), "seed {seed}");
             let (held, one_owner) = holdings(&map);
             assert!(one_owner && BTreeSet::from_iter(&held).len() == held.len(), "seed {seed}: {held:?}");
-            let most = most_endpoints.entry(mode).or_default();
-            *most = map.endpoints.len().max(*most);
+            let max = max_endpoints.entry(mode).or_default();
+            *max = map.endpoints.len().max(*max);
         }
         let copy = restored(&lab.state);
         assert_eq!((digest(&copy), network_map(&copy)), (digest(&lab.state), map), "seed {seed}");
@@ -142,5 +142,5 @@ fn nothing_is_held_twice_or_leaked_and_updates_add_up_to_the_map() {
         ];
         assert_eq!(left, [0; 3], "seed {seed}");
     }
-    assert!(most_endpoints.values().all(|most| *most >= 5), "{most_endpoints:?}");
+    assert!(max_endpoints.values().all(|max| *max >= 5), "{max_endpoints:?}");
 }

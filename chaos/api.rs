@@ -167,7 +167,7 @@ impl Api {
             let response = client.apply_job(with_deadline(request, deadline)).await?.into_inner();
             Ok(self.ack(response.meta, response.revision))
         };
-        bounded(deadline, call).await
+        bounded(deadline, Box::pin(call)).await
     }
 
     /// Stops and purges a job.

@@ -73,6 +73,9 @@ pub(crate) enum Command {
     /// Delay and drop packets in one network namespace (internal).
     #[command(hide = true)]
     Queue(Impairment),
+    /// Send the HTTPS load that standard input describes (internal).
+    #[command(hide = true)]
+    HttpsLoad,
     /// Run the benchmarks.
     Bench(BenchArgs),
 }
@@ -322,6 +325,12 @@ pub(crate) struct BenchArgs {
     /// Number of tasks (keys, for etcd) in the restart benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
+    /// An optimized executable of an earlier release, which the scale benchmark measures in alternating rounds.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) baseline: Option<PathBuf>,
+    /// Tasks in the scale benchmark's last round, as a multiple of --tasks; 1 omits that round.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) growth: u32,
     /// Fake agents in the fleet benchmark; each needs a file descriptor in two processes (ulimit -n).
     #[arg(long, default_value_t = 5_000)]
     pub(crate) fleet: u32,

@@ -11,6 +11,7 @@ case $1 in
     foreign | upgrade) exec "$ROOT/chaos/$1.sh" "${@:2}" ;;
     install) exec "$ROOT/chaos/install/run.sh" "${@:2}" ;;
     application | gateway | gateway-bench) exec "$ROOT/chaos/application/run.sh" "$@" ;;
+    scheduling | soak) exec "$ROOT/chaos/scheduling/run.sh" "$@" ;;
     ui) exec "$ROOT/chaos/ui.sh" drill "${@:2}" ;;
     network | network-bench) exec "$ROOT/chaos/application/network.sh" "$@" ;;
     balance) need_balancers ;;

@@ -24,8 +24,8 @@ use quorate_chaos::{all, bench, demo, drills, namespaces};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{
-    BalanceArgs, BedArgs, Cli, Command, DemoArgs, DeployArgs, FaultArgs, ForeignArgs, KillAgentsArgs,
-    KillLeaderArgs, RecoverArgs, SecureArgs, UpgradeArgs, WatchArgs,
+    BalanceArgs, BedArgs, BenchArgs, Cli, Command, DemoArgs, DeployArgs, FaultArgs, ForeignArgs,
+    KillAgentsArgs, KillLeaderArgs, RecoverArgs, SecureArgs, UpgradeArgs, WatchArgs,
 };
 
 /// How a command ended.
@@ -50,6 +50,9 @@ fn main() -> ExitCode {
 fn begin(cli: Cli) -> Result<Verdict> {
     if let Command::Queue(impairment) = cli.command {
         return queue::serve(impairment).map(|()| Verdict::Passed);
+    }
+    if matches!(cli.command, Command::HttpsLoad) {
+        return bench::https_load::run().map(|()| Verdict::Passed);
     }
     if cli.command.needs_namespaces() {
         namespaces::enter()?;
@@ -91,7 +94,7 @@ async fn run(cli: Cli) -> Result<Verdict> {
             }))
             .await
         }
-        Command::Queue(_) => bail!("this command is internal"),
+        Command::Queue(_) | Command::HttpsLoad => bail!("this command is internal"),
         Command::Demo(args) => run_demo(quorate, root, args, &term).await,
         Command::KillLeader(args) => Box::pin(run_kill_leader(quorate, args, &term)).await,
         Command::KillAgents(args) => Box::pin(run_kill_agents(quorate, args, &term)).await,
@@ -108,26 +111,30 @@ async fn run(cli: Cli) -> Result<Verdict> {
         Command::Secure(args) => Box::pin(run_secure(quorate, root, args, &term)).await,
         Command::Foreign(args) => Box::pin(run_foreign(quorate, root, args, &term)).await,
         Command::Balance(args) => Box::pin(run_balance(quorate, root, args, &term)).await,
-        Command::Bench(args) => {
-            let plan = bench::Plan {
-                quorate,
-                rounds: args.rounds,
-                replicas: args.replicas,
-                agents: args.agents,
-                clients: args.clients,
-                span: Duration::from_secs(args.seconds),
-                watchers: args.watchers,
-                kills: args.kills,
-                objects: args.objects,
-                fleet: args.fleet,
-                tasks: args.tasks,
-                window: Duration::from_secs(args.window),
-                busy: Duration::from_secs(args.busy),
-                parts: args.parts,
-            };
-            guarded(Box::pin(async { bench::print(&plan, &term).await.map(|()| Verdict::Passed) })).await
-        }
+        Command::Bench(args) => run_bench(quorate, args, &term).await,
     }
+}
+
+async fn run_bench(quorate: PathBuf, args: BenchArgs, term: &Term) -> Result<Verdict> {
+    let plan = bench::Plan {
+        quorate,
+        rounds: args.rounds,
+        replicas: args.replicas,
+        agents: args.agents,
+        clients: args.clients,
+        span: Duration::from_secs(args.seconds),
+        watchers: args.watchers,
+        kills: args.kills,
+        objects: args.objects,
+        fleet: args.fleet,
+        baseline: args.baseline,
+        growth: args.growth,
+        tasks: args.tasks,
+        window: Duration::from_secs(args.window),
+        busy: Duration::from_secs(args.busy),
+        parts: args.parts,
+    };
+    guarded(Box::pin(async { bench::print(&plan, term).await.map(|()| Verdict::Passed) })).await
 }
 
 async fn run_demo(quorate: PathBuf, root: PathBuf, args: DemoArgs, term: &Term) -> Result<Verdict> {

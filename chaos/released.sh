@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
 # Prints the path of the last release's executable, building it from git history on first use.
-# QUORATE_RELEASED names a prebuilt executable to use instead.
+# With --optimized it is a release build, for benchmarks. QUORATE_RELEASED names a prebuilt executable to use instead.
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 version=0.1.0
 commit=acb9814f1a4cd48729f33ee7ab018ae58711d179
-cache=$TARGET/released/$commit
+case "$*" in
+"") profile=dev output=debug cache=$TARGET/released/$commit ;;
+--optimized) profile=release output=release cache=$TARGET/released/$commit-optimized ;;
+*) fail "usage: chaos/released.sh [--optimized]" ;;
+esac
 binary=${QUORATE_RELEASED:-$cache/quorate}
 
 if [[ -z ${QUORATE_RELEASED:-} && ! -x $binary ]]; then
@@ -21,9 +25,10 @@ if [[ -z ${QUORATE_RELEASED:-} && ! -x $binary ]]; then
     git -C "$ROOT" archive "$commit" | tar -x -C "$cache/source"
     (
         cd "$cache/source"
-        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked -p quorate --target-dir target >&2
+        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+            cargo build --locked --profile "$profile" -p quorate --target-dir target >&2
     )
-    mv "$cache/source/target/debug/quorate" "$binary"
+    mv "$cache/source/target/$output/quorate" "$binary"
     rm -rf "$cache/source"
 fi
 found=$("$binary" --version) || fail "cannot run $binary"

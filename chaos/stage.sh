@@ -42,6 +42,7 @@ lint_python() {
     "$VENV/bin/ruff" format --check --no-cache --config .config/ruff.toml "${files[@]}"
     # The protobuf modules are generated when the drill runs.
     "$VENV/bin/mypy" --strict --ignore-missing-imports --follow-imports=skip --cache-dir "$TARGET/mypy" "${files[@]}"
+    "$VENV/bin/python" -B -m doctest chaos/scheduling/soak_rule.py
 }
 
 # Sets QUORATE and CHAOS to the release build, unless they name prebuilt executables.
@@ -114,7 +115,7 @@ case ${1:-} in
         released=$(within 40m chaos/released.sh)
         drill upgrade --from "$released"
         ;;
-    foreign | balance | network | application | gateway | deploy | engine) drill_with_tools "$1" ;;
+    foreign | balance | scheduling | network | application | gateway | deploy | engine) drill_with_tools "$1" ;;
     compose) drill_with_tools compose ;;
     compose-samples)
         use_release

@@ -32,13 +32,13 @@ const STANDBYS: &str = "quorate_agent_standbys";
 /// Scrape interval. Each scrape costs the manager a few milliseconds.
 const SCRAPES: Duration = Duration::from_millis(100);
 /// How long sessions may settle before what they cost is measured.
-const SETTLE: Duration = Duration::from_secs(3);
+pub(super) const SETTLE: Duration = Duration::from_secs(3);
 
 /// A cluster of managers, and one process that simulates all agents.
-struct Bench {
-    cluster: Cluster,
-    leader: usize,
-    fleet: Process,
+pub(super) struct Bench {
+    pub(super) cluster: Cluster,
+    pub(super) leader: usize,
+    pub(super) fleet: Process,
     agents: u32,
     rows: Vec<Vec<String>>,
 }
@@ -48,24 +48,8 @@ struct Bench {
 /// # Errors
 /// The cluster fails or times out.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
-    let mut cluster = Cluster::configure(ClusterPlan {
-        quorate: plan.quorate.clone(),
-        managers: 3,
-        agents: 0,
-        runtimes: Vec::new(),
-        lease: LEASE,
-        documented_ports: false,
-        proxied: false,
-    })?;
-    let run = Run::begin(&cluster)?;
-    let leader = term
-        .step("Starting 3 managers without agents", async |note| {
-            cluster.start()?;
-            Ok((cluster.ready(LIMIT, &note).await?, String::new()))
-        })
-        .await?;
-    let fleet = Process::new(program(plan.fleet, &cluster));
-    let mut bench = Bench { cluster, leader: leader.index, fleet, agents: plan.fleet, rows: Vec::new() };
+    let mut bench = Bench::start(plan, term).await?;
+    let run = Run::begin(&bench.cluster)?;
     let without = bench.heartbeats(plan, "no agents", term).await?;
     bench.connect(term).await?;
     let with = bench.heartbeats(plan, &format!("{} agents", plan.fleet), term).await?;
@@ -95,7 +79,28 @@ pub(super) fn program(agents: u32, cluster: &Cluster) -> Program {
 }
 
 impl Bench {
-    fn api(&self) -> Result<Api> {
+    /// Starts the managers.
+    pub(super) async fn start(plan: &Plan, term: &Term) -> Result<Self> {
+        let mut cluster = Cluster::configure(ClusterPlan {
+            quorate: plan.quorate.clone(),
+            managers: 3,
+            agents: 0,
+            runtimes: Vec::new(),
+            lease: LEASE,
+            documented_ports: false,
+            proxied: false,
+        })?;
+        let leader = term
+            .step("Starting 3 managers without agents", async |note| {
+                cluster.start()?;
+                Ok((cluster.ready(LIMIT, &note).await?, String::new()))
+            })
+            .await?;
+        let fleet = Process::new(program(plan.fleet, &cluster));
+        Ok(Self { cluster, leader: leader.index, fleet, agents: plan.fleet, rows: Vec::new() })
+    }
+
+    pub(super) fn api(&self) -> Result<Api> {
         self.cluster.apis().into_iter().nth(self.leader).context("the leader is not a known manager")
     }
 
@@ -140,7 +145,7 @@ impl Bench {
     }
 
     /// Starts the fleet.
-    async fn connect(&mut self, term: &Term) -> Result<()> {
+    pub(super) async fn connect(&mut self, term: &Term) -> Result<()> {
         let title = format!("Starting {} fake agents", self.agents);
         let (clock, api) = (Clock::system(), self.api()?);
         let took = term
@@ -204,8 +209,8 @@ impl Bench {
         .await
     }
 
-    /// Tasks for the whole fleet.
-    async fn place(&mut self, plan: &Plan, run: &Run, term: &Term) -> Result<()> {
+    /// Submits one service, and returns the time until all its tasks run.
+    pub(super) async fn place(&mut self, plan: &Plan, run: &Run, term: &Term) -> Result<Duration> {
         let (clock, api) = (Clock::system(), self.api()?);
         let title = format!("Running {} fake tasks on the fleet", plan.tasks);
         let took = term
@@ -215,7 +220,7 @@ impl Bench {
                 api.create(spec, &run.ids.generate(), Duration::from_secs(30))
                     .await
                     .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
-                until("all tasks to run", LIMIT, async || {
+                until("all tasks to run", LIMIT + Duration::from_millis(1) * plan.tasks, async || {
                     // A machine without a core to spare may have no quorum for a moment.
                     let job = match api.job(NAMESPACE, "fleet").await {
                         Ok(job) => job,
@@ -224,8 +229,8 @@ impl Bench {
                     let counts = job.counts.unwrap_or_default();
                     let look = format!("{} of {} run", counts.running, plan.tasks);
                     if counts.running < plan.tasks {
-                        // Counting costs the manager some milliseconds, too.
-                        clock.sleep(SCRAPES).await;
+                        // Counting costs the manager time for each task.
+                        clock.sleep(SCRAPES.max(Duration::from_micros(2) * plan.tasks)).await;
                     }
                     Ok(if counts.running >= plan.tasks { Poll::Done(()) } else { Poll::NotYet(look) }
                         .noted(&note))
@@ -240,7 +245,7 @@ impl Bench {
             .await?;
         let summary = format!("{} ({})", millis(took), rate(plan.tasks as usize, took));
         self.row(&format!("create → {} tasks running", plan.tasks), summary);
-        Ok(())
+        Ok(took)
     }
 
     /// All tasks by pages, at the leader and elsewhere.

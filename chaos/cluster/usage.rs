@@ -45,6 +45,15 @@ impl Usage {
         Ok(field(&status, "RssAnon:").context("cannot parse /proc/PID/status")? << 10)
     }
 
+    /// The highest resident memory of a process so far, in bytes.
+    ///
+    /// # Errors
+    /// The process does not exist.
+    pub fn peak_memory(pid: u32) -> Result<u64> {
+        let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+        Ok(field(&status, "VmHWM:").context("cannot parse /proc/PID/status")? << 10)
+    }
+
     /// Share of one core since `before`, in percent.
     #[must_use]
     pub fn percent_since(&self, before: &Self, span: Duration) -> f64 {

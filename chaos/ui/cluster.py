@@ -89,6 +89,9 @@ class Cluster:
         assert process.poll() is None, f"{name} exited"
         return json.loads(out.read_text())
 
+    def join_address(self) -> str:
+        return self.address("m1", "agents")
+
     def add_node(self, name: str, role: str, flags: str) -> None:
         """Runs `cluster init` for m1, and `cluster join` for the others."""
         flags += f" --foreground --name {name} --data-dir {name} --advertise 127.0.0.1"
@@ -98,7 +101,7 @@ class Cluster:
             self.start(name, f"cluster init {flags}")
         else:
             token = self.run(f"cluster token create --role {role} -q")
-            self.start(name, f"cluster join --token {token} {self.address('m1', 'agents')} {flags}")
+            self.start(name, f"cluster join --token {token} {self.join_address()} {flags}")
 
     def leader(self) -> str:
         return str(self.json("job ls")["meta"]["leader"])

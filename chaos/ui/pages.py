@@ -2,6 +2,7 @@
 
 from playwright.sync_api import Route, expect
 
+import scheduling_pages
 from browser import Tab
 from cluster import Cluster
 from workload import MARKUP, SECRET, deploy_web, populate, write_log
@@ -232,5 +233,6 @@ STEPS = (
     a_lost_response_is_retried_and_a_concurrent_edit_is_refused,
     invalid_files,
     plan_and_apply,
+    *scheduling_pages.STEPS,
     confined_reader,
 )

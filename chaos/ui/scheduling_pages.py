@@ -2,7 +2,6 @@
 
 from browser import Tab
 from cluster import Cluster
-from workload import MARKUP
 
 
 def devices_and_placement(cluster: Cluster, tab: Tab) -> None:
@@ -29,8 +28,8 @@ def runs(cluster: Cluster, tab: Tab) -> None:
     tab.go("jobs/lab/report")
     tab.sees("Europe/Berlin", "Next run", "No runs")
     tab.act("Run now", "job dispatch lab/report -p region=eu")
-    cluster.run(f"job dispatch lab/report -d -p 'region={MARKUP}'")
-    tab.sees("region=eu", MARKUP, within="Runs")
+    cluster.run("job dispatch lab/report -d -p region=<b>us</b>")
+    tab.sees("region=eu", "region=<b>us</b>", within="Runs")
     tab.act("Pause", "job pause lab/report")
     tab.sees("paused")
     tab.act("Resume", "job resume lab/report")

@@ -1,0 +1,94 @@
+//! The time, CPU and memory that it takes to run a large service on a fleet, at two sizes and beside a baseline.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use nix::sys::signal::Signal;
+use quorate_base::Clock;
+
+use crate::bench::comparison::Median;
+use crate::bench::fleet::{Bench, SETTLE};
+use crate::bench::machine::{cores, load_average, version};
+use crate::bench::{LIMIT, Plan, rate};
+use crate::cluster::usage::Usage;
+use crate::drills::Run;
+use crate::report::columns;
+use crate::term::Term;
+
+const HEAD: [&str; 9] =
+    ["", "TASKS", "TIME", "RATE", "CPU µs PER TASK", "PEAK MB", "STEADY MB", "ENTRIES", "NEW TERMS"];
+
+/// Measures and prints.
+///
+/// # Errors
+/// A cluster fails or times out.
+pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
+    term.say(&format!("{} cores, load average {}", cores(), load_average()));
+    let baseline = plan.baseline.clone().map(|quorate| Plan { quorate, ..plan.clone() });
+    let (mut rows, mut ratios) = (vec![HEAD.map(ToOwned::to_owned).to_vec()], Vec::new());
+    for _ in 0..plan.rounds {
+        let ours = Box::pin(round(plan, &mut rows, term)).await?;
+        if let Some(baseline) = &baseline {
+            ratios.push(Box::pin(round(baseline, &mut rows, term)).await?.div_duration_f64(ours));
+        }
+    }
+    if plan.growth > 1 {
+        let large = Plan { tasks: plan.tasks.saturating_mul(plan.growth), ..plan.clone() };
+        Box::pin(round(&large, &mut rows, term)).await?;
+    }
+    term.heading(&format!("Submission of one service until all tasks run on {} fake agents", plan.fleet));
+    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.quote(&format!(
+        "CPU and resident memory: first leader / follower / follower / all agents. Steady is {} s after the last start.",
+        plan.window.as_secs()
+    ));
+    if ratios.is_empty() {
+        term.quote("No baseline was measured; pass --baseline.");
+    } else {
+        let ratio = Median::of(ratios.into_iter());
+        term.quote(&format!("Rate relative to the baseline: {} {}", ratio.fine(), ratio.spread(2)));
+    }
+    Ok(())
+}
+
+/// Measures a new cluster, adds its row and returns the time until all tasks ran.
+async fn round(plan: &Plan, rows: &mut Vec<Vec<String>>, term: &Term) -> Result<Duration> {
+    let (clock, version) = (Clock::system(), version(&plan.quorate)?);
+    term.say(&version);
+    let mut bench = Bench::start(plan, term).await?;
+    let (run, api) = (Run::begin(&bench.cluster)?, bench.api()?);
+    bench.connect(term).await?;
+    clock.sleep(SETTLE).await;
+    let processes = bench.cluster.managers.iter().map(|manager| &manager.process).chain([&bench.fleet]);
+    let mut pids: Vec<u32> =
+        processes.map(|process| process.pid().context("a process has exited")).collect::<Result<_>>()?;
+    pids.swap(0, bench.leader);
+    let usage = || pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>();
+    let (first, before) = (api.status().await?, usage()?);
+    let took = bench.place(plan, &run, term).await?;
+    let after = usage()?;
+    clock.sleep(plan.window).await;
+    let (steady, last) = (usage()?, api.status().await?);
+    let peaks = pids.iter().map(|pid| Usage::peak_memory(*pid)).collect::<Result<Vec<_>>>()?;
+    let cpu = after.iter().zip(&before).map(|(after, before)| after.cpu.saturating_sub(before.cpu));
+    rows.push(vec![
+        version,
+        plan.tasks.to_string(),
+        format!("{:.1} s", took.as_secs_f64()),
+        rate(plan.tasks as usize, took),
+        each(cpu.map(|cpu| (cpu / plan.tasks.max(1)).as_micros())),
+        each(peaks.iter().map(|bytes| bytes / 1_000_000)),
+        each(steady.iter().map(|usage| usage.memory / 1_000_000)),
+        last.last_log.saturating_sub(first.last_log).to_string(),
+        (last.term - first.term).to_string(),
+    ]);
+    // The fleet stores nothing, and stopping its tasks one by one is slow.
+    bench.fleet.signal(Signal::SIGKILL)?;
+    bench.fleet.stopped(LIMIT).await?;
+    bench.cluster.stop().await?;
+    Ok(took)
+}
+
+fn each<T: ToString>(values: impl Iterator<Item = T>) -> String {
+    values.map(|value| value.to_string()).collect::<Vec<_>>().join(" / ")
+}

@@ -111,15 +111,8 @@ async fn relay(
     desired: watch::Receiver<Desired>,
     status: &watch::Sender<Status>,
 ) -> io::Result<()> {
-    let ((mut reader, mut writer), mut changes) = (stream.into_split(), desired.clone());
-    let send = async {
-        loop {
-            let current = changes.borrow_and_update().clone();
-            protocol::write(&mut writer, &protocol::encode(&current)).await?;
-            drop(current);
-            changes.changed().await.map_err(io::Error::other)?;
-        }
-    };
+    let (mut reader, mut writer) = stream.into_split();
+    let send = protocol::send_changes(&mut writer, desired.clone());
     let receive = async {
         loop {
             let next: Status =

@@ -4,15 +4,19 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prost::Message as _;
 use quorate_proto::agent::{GatewayTls, NetworkMap};
-use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::unix::OwnedReadHalf;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::watch;
 
 use crate::Desired;
 
 const MAX_FRAME: u32 = 256 << 20;
+/// Decoding and planning an input take time in proportion to its size, and so does the pause that follows it.
+const PAUSE_PER_BYTE: Duration = Duration::from_nanos(250);
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(prost::Message)]
 #[prost(skip_debug)]
@@ -41,14 +45,67 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<Desired> {
     })
 }
 
+/// Sends the current input and every later one. Changes during the pause after a frame share the next frame.
+pub(super) async fn send_changes(
+    stream: &mut (impl AsyncWrite + Unpin),
+    mut desired: watch::Receiver<Desired>,
+) -> io::Result<()> {
+    loop {
+        let current = desired.borrow_and_update().clone();
+        let frame = encode(&current);
+        // While the map is shared, an update has to copy it.
+        drop(current);
+        write(stream, &frame).await?;
+        let pause = PAUSE_PER_BYTE.saturating_mul(u32::try_from(frame.len()).unwrap_or(u32::MAX));
+        drop(frame);
+        tokio::time::sleep(pause.min(MAX_PAUSE)).await;
+        desired.changed().await.map_err(io::Error::other)?;
+    }
+}
+
 pub(super) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> io::Result<()> {
     stream.write_u32(u32::try_from(frame.len()).map_err(io::Error::other)?).await?;
     stream.write_all(frame).await
 }
 
-pub(super) async fn read(stream: &mut OwnedReadHalf) -> io::Result<Vec<u8>> {
+pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = Some(stream.read_u32().await?).filter(|length| *length <= MAX_FRAME);
     let mut frame = vec![0; length.ok_or(io::ErrorKind::InvalidData)? as usize];
     stream.read_exact(&mut frame).await?;
     Ok(frame)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The revisions that the daemon receives of a map of `size` bytes that changes every 10 ms, 20 times.
+    async fn received(size: usize) -> Vec<u64> {
+        let map = Arc::new(NetworkMap { cluster_id: "x".repeat(size), ..NetworkMap::default() });
+        let desired = watch::Sender::new(Desired { map, ..Desired::default() });
+        let (mut agent, mut daemon) = tokio::io::duplex(2 << 20);
+        let change = async {
+            for revision in 1..=20 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+                desired.send_modify(|desired| Arc::make_mut(&mut desired.map).revision = revision);
+            }
+        };
+        let receive = async {
+            let mut revisions = Vec::new();
+            while revisions.last() != Some(&20) {
+                revisions.push(decode(&read(&mut daemon).await.unwrap()).unwrap().map.revision);
+            }
+            revisions
+        };
+        tokio::select! {
+            result = send_changes(&mut agent, desired.subscribe()) => panic!("{result:?}"),
+            ((), revisions) = futures::future::join(change, receive) => revisions,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_changes_of_a_large_map_are_coalesced() {
+        assert_eq!(received(10_000).await, Vec::from_iter(0..=20));
+        assert_eq!(received(1_000_000).await, [0, 20]);
+    }
 }

@@ -26,6 +26,8 @@ def drill() -> None:
         c.run("cluster preemption on")
         until("the explanation", lambda: "best free" in c.run("ps high"))
         assert "preempted: 2 of default/low" in c.run("plan -", job_file("high", priority=90, resources=cpu("1")))
+        foreign = c.run("plan -", job_file("high", namespace="shop", priority=90, resources=cpu("1")))
+        assert "preempted: 2 in other namespaces" in foreign and "low" not in foreign, foreign
         assert not victims(c)
         passed("preemption is off at first; neither a gap of 9 nor a plan stops anything")
 

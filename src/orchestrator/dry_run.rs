@@ -46,6 +46,8 @@ pub struct DryRun {
     pub unchanged: bool,
     /// The slots that have or would have a task, in order.
     pub slots: Vec<SlotPlan>,
+    /// How many tasks of each other job it would preempt.
+    pub preempted: BTreeMap<JobId, u32>,
     /// Whether the state converged within the round limit.
     pub settled: bool,
 }
@@ -71,7 +73,22 @@ pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRu
     }
     simulation.state.set_job_options(id, stored);
     let slots = slots(view, &simulation.state, id);
-    Ok(DryRun { state: simulation.state, job: id, unchanged, slots, settled })
+    let preempted = preempted(view, &simulation.state, id);
+    Ok(DryRun { state: simulation.state, job: id, unchanged, slots, preempted, settled })
+}
+
+/// Counts the tasks that were stopped for `job` between the two states.
+fn preempted(before: &State, after: &State, job: JobId) -> BTreeMap<JobId, u32> {
+    let key = after.job(job).map(|job| job.key().to_string());
+    let mut counts = BTreeMap::new();
+    for task in after.tasks_changed_since(before).filter_map(|id| after.task(id)) {
+        if task.tracking.preempted_by().is_some_and(|by| Some(&by.job) == key.as_ref())
+            && before.task(task.id).is_some_and(|old| old.tracking.preempted_by().is_none())
+        {
+            *counts.entry(task.job).or_default() += 1;
+        }
+    }
+    counts
 }
 
 /// The copied state and its log position.

@@ -145,8 +145,24 @@ fn warnings(view: &State, spec: &JobSpec, outcome: &DryRun) -> Vec<String> {
     if replaces && policy.has_canaries() && !policy.auto_promote {
         warnings.push("the deployment would wait for promotion after its canaries".to_owned());
     }
+    warnings.extend(preemption_warning(view, spec, outcome));
     if !outcome.settled {
         warnings.push("the plan is incomplete: the dry run reached its round limit".to_owned());
     }
     warnings
+}
+
+/// Names only the jobs of the same namespace, because the caller may not be allowed to read others.
+fn preemption_warning(view: &State, spec: &JobSpec, outcome: &DryRun) -> Option<String> {
+    let (mut parts, mut elsewhere) = (Vec::new(), 0);
+    for (job, count) in &outcome.preempted {
+        match view.job(*job).filter(|job| job.namespace == spec.namespace) {
+            Some(job) => parts.push(format!("{count} of {}", job.key())),
+            None => elsewhere += count,
+        }
+    }
+    if elsewhere > 0 {
+        parts.push(format!("{elsewhere} in other namespaces"));
+    }
+    (!parts.is_empty()).then(|| format!("tasks would be preempted: {}", parts.join(", ")))
 }

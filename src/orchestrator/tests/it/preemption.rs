@@ -137,3 +137,17 @@ fn a_stale_plan_stops_nothing() {
         assert_eq!(result(&mut cluster, high), (0, vec![]));
     }
 }
+
+#[test]
+fn a_dry_run_counts_only_the_victims_that_it_adds() {
+    let mut cluster = running(1, &[job(20, 4, 250)]);
+    let low = cluster.lab.state.jobs().next().unwrap().id;
+    let planned = |cluster: &Cluster, spec: JobSpec| {
+        let outcome = quorate_orchestrator::dry_run(&cluster.lab.state, spec.into(), cluster.lab.now);
+        Vec::from_iter(outcome.unwrap().preempted)
+    };
+    assert_eq!(planned(&cluster, job(29, 2, 250)), []);
+    assert_eq!(planned(&cluster, job(90, 2, 250)), [(low, 2)]);
+    contend(&mut cluster, job(90, 2, 250));
+    assert_eq!(planned(&cluster, job(90, 3, 250)), [(low, 1)]);
+}

@@ -52,6 +52,9 @@ def dispatch(cluster: LocalCluster, name: str, runtime: dict[str, Any]) -> None:
         command=["sh", "-c", 'echo "$1|$2|$(cat "$QUORATE_PAYLOAD_FILE")"', "sh", "${param.text}", "${param.width}"],
         **runtime,
     )
+    cluster.refused(f"ps {name} -a", 0, f"quorate job runs {name}")
+    assert "desired=1" not in cluster.refused(f"job wait {name}", 0)
+    cluster.run(f"job trigger {name} -p text=a --dry-run")
     cluster.refused(f"job dispatch {name} -p txet=a", 5, 'unknown parameter "txet"', "text=VALUE")
     cluster.refused(f"job dispatch {name} -p text=a --payload -", 5, "maxSize", stdin="x" * 20_000)
     text = "a b=c; $(date) ${task.id} $$ 'é'"

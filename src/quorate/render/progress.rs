@@ -212,6 +212,7 @@ pub(crate) fn document(observed: &Observation, verifying: bool) -> Value {
 fn progress(job: &Job) -> (u32, u32) {
     let counts = job.counts.unwrap_or_default();
     match completions(job) {
+        _ if super::run::template_options(job).is_some() => (0, 0),
         Some(completions) => (counts.succeeded, completions),
         None => (counts.running + counts.outdated, counts.desired),
     }

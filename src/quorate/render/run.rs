@@ -70,7 +70,7 @@ fn problems(template: &TemplateStatus) -> String {
     out
 }
 
-fn template_options(job: &Job) -> Option<&JobOptions> {
+pub(super) fn template_options(job: &Job) -> Option<&JobOptions> {
     job.spec.as_ref()?.job_options.as_ref().filter(|options| is_template(options))
 }
 

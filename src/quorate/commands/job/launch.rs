@@ -30,34 +30,22 @@ Examples:
   quorate job trigger nightly-report";
 
 #[derive(Debug, Args)]
-pub(crate) struct TriggerArgs {
+pub(crate) struct LaunchArgs {
     /// Job, as NAME or NAMESPACE/NAME
     #[arg(add = ArgValueCandidates::new(complete::jobs))]
     job: String,
-    /// Validate the request on the cluster without applying it
-    #[arg(long)]
-    dry_run: bool,
-    /// Return without waiting for the run; use quorate job wait to wait later
-    #[arg(short, long)]
-    detach: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DispatchArgs {
     /// Set a parameter; repeatable
     #[arg(short, long = "param", value_name = "NAME=VALUE", value_parser = parameter)]
     parameters: Vec<(String, String)>,
     /// File to give to the run, or - for standard input
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
     payload: Option<PathBuf>,
-    #[command(flatten)]
-    start: TriggerArgs,
-}
-
-impl From<TriggerArgs> for DispatchArgs {
-    fn from(start: TriggerArgs) -> Self {
-        Self { parameters: Vec::new(), payload: None, start }
-    }
+    /// Validate the request on the cluster without applying it
+    #[arg(long)]
+    dry_run: bool,
+    /// Return without waiting for the run; use quorate job wait to wait later
+    #[arg(short, long)]
+    detach: bool,
 }
 
 fn parameter(text: &str) -> Result<(String, String), String> {
@@ -79,8 +67,8 @@ fn read_payload(path: &Path) -> Result<Vec<u8>, Failure> {
     })
 }
 
-pub(super) async fn run(context: &Context, args: DispatchArgs) -> Result<(), Failure> {
-    let TriggerArgs { job, dry_run, detach } = args.start;
+pub(super) async fn run(context: &Context, args: LaunchArgs) -> Result<(), Failure> {
+    let LaunchArgs { job, dry_run, detach, .. } = args;
     let JobKey { namespace, name } = context.job(&job)?;
     let mut parameters = BTreeMap::new();
     for (name, value) in args.parameters {

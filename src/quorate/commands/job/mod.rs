@@ -73,10 +73,10 @@ pub(crate) enum JobCommand {
     Restart(redeploy::RestartArgs),
     /// Start a run of a parameterized job
     #[command(after_help = launch::DISPATCH_EXAMPLES)]
-    Dispatch(launch::DispatchArgs),
+    Dispatch(launch::LaunchArgs),
     /// Start a run of a periodic job now
     #[command(after_help = launch::TRIGGER_EXAMPLES)]
-    Trigger(launch::TriggerArgs),
+    Trigger(launch::LaunchArgs),
     /// List the runs of a periodic or parameterized job
     Runs(runs::RunsArgs),
     /// Pause the schedule of a periodic job
@@ -105,8 +105,7 @@ pub(super) fn dispatch(global: Global, command: JobCommand) -> Result<(), Failur
         JobCommand::Diff(args) => with_client(global, args, history::diff),
         JobCommand::Revert(args) => with_client(global, args, redeploy::revert),
         JobCommand::Restart(args) => with_client(global, args, redeploy::restart),
-        JobCommand::Dispatch(args) => with_client(global, args, launch::run),
-        JobCommand::Trigger(args) => with_client(global, args.into(), launch::run),
+        JobCommand::Dispatch(args) | JobCommand::Trigger(args) => with_client(global, args, launch::run),
         JobCommand::Runs(args) => with_client(global, args, runs::run),
         JobCommand::Pause(args) => with_client(global, args, pause::pause),
         JobCommand::Resume(args) => with_client(global, args, pause::resume),

@@ -53,8 +53,12 @@ pub(crate) async fn run(context: &Context, args: PsArgs) -> Result<(), Failure> 
     if let Some(job) = args.job.as_deref().filter(|_| idle)
         && let Ok(found) = context.client.get_job(get_request(context, context.job(job)?)).await
     {
-        for dependency in found.job.unwrap_or_default().waiting_for {
+        let found = found.job.unwrap_or_default();
+        for dependency in found.waiting_for {
             say(&format!("waiting for {dependency}"));
+        }
+        if found.template.is_some() {
+            say(&format!("its tasks belong to its runs: quorate job runs {job}"));
         }
     }
     Ok(())

@@ -116,7 +116,8 @@ def main() -> None:
         parser.error(f"cannot write {path}: {error.strerror}")
     # Unwind on SIGTERM, so that the cluster is removed.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with output, local_cluster(3, {"raft.snapshot_every": SNAPSHOT_EVERY}) as cluster:
+    settings = {"raft.snapshot_every": SNAPSHOT_EVERY, "watches.history_size": "1MiB"}
+    with output, local_cluster(3, settings) as cluster:
         print(f"the cluster is in {cluster.home}; samples go to {path}", flush=True)
         if not args.no_warm_up:
             start = time.monotonic()

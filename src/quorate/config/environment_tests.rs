@@ -78,6 +78,7 @@ fn every_manager_key_works_from_the_environment() {
         backup.dir = "/other"
         backup.every = "2h"
         backup.keep = 3
+        watches.history_size = "8MiB"
         tasks.history = 0"#;
     let base =
         "node = {name = 'm1', data_dir = 'd'}\ntls = {api_cert = 'c', api_key = 'k'}\nbackup.dir = '/b'";

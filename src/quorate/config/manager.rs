@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_jobfile::document::Problems;
 use quorate_jobfile::document::fields;
-use quorate_manager::{Address, ManagerConfig};
+use quorate_manager::{Address, ManagerConfig, WatchLimits};
 use quorate_model::{Name, Settings, Strategy};
 use quorate_pki::Mode;
 use quorate_raft::{RaftConfig, TimerError, Timers};
@@ -45,6 +45,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "nodes.lease",
         "nodes.orphan_after",
         "tasks.history",
+        "watches.history_size",
         LOG_KEYS[0],
         LOG_KEYS[1],
         "backup.dir",
@@ -109,6 +110,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     let admin = Address::at(layers.get("admin.listen", socket).unwrap_or_else(|| loopback(7480)));
     let consensus = consensus(layers);
     let settings = settings(layers);
+    let watches = watches(layers);
     let backup = super::backup::read(layers, data_dir.as_deref());
     let tls = TlsSettings::read(layers, data_dir.as_deref());
     let security = plaintext(tls.mode).unwrap_or_default();
@@ -135,7 +137,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         settings,
         resync: quorate_manager::RESYNC,
         compare: quorate_manager::COMPARE,
-        watches: quorate_manager::WatchLimits::DEFAULT,
+        watches,
         backup,
         version,
         log: None,
@@ -227,6 +229,15 @@ fn consensus(layers: &mut Layers) -> RaftConfig {
     let every = layers.get("raft.snapshot_every", |node| number(node, 100, 100_000_000));
     out.snapshot_every = every.unwrap_or(out.snapshot_every);
     out
+}
+
+fn watches(layers: &mut Layers) -> WatchLimits {
+    let bytes = layers.get("watches.history_size", |node| {
+        let bytes =
+            usize::try_from(fields::memory(node)?).ok().filter(|bytes| (1 << 20..=1 << 30).contains(bytes));
+        bytes.ok_or_else(|| "out of range: use 1MiB to 1GiB".to_owned())
+    });
+    WatchLimits { bytes: bytes.unwrap_or(WatchLimits::DEFAULT.bytes), ..WatchLimits::DEFAULT }
 }
 
 fn settings(layers: &mut Layers) -> Settings {

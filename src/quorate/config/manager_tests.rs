@@ -286,3 +286,15 @@ fn backups_need_a_directory_outside_the_data() {
         assert!(error.contains(expected), "{table}: {error}");
     }
 }
+
+#[test]
+fn the_watch_history_size_is_bounded() {
+    let size = |text| {
+        let environment = [("QUORATE_MANAGER_WATCHES__HISTORY_SIZE", text)];
+        load_all(None, &environment, "--name m1 --data-dir d").map(|loaded| loaded.config.watches.bytes)
+    };
+    assert_eq!(size("8MiB"), Ok(8 << 20));
+    for text in ["64KiB", "2GiB"] {
+        assert!(size(text).unwrap_err().contains("use 1MiB to 1GiB"), "{text}");
+    }
+}

@@ -32,12 +32,20 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
             ratios.push(Box::pin(round(baseline, &mut rows, term)).await?.div_duration_f64(ours));
         }
     }
+    print_rows(plan, &rows, ratios, term);
+    // This round can overload a small machine, so the other results are printed first.
     if plan.growth > 1 {
         let large = Plan { tasks: plan.tasks.saturating_mul(plan.growth), ..plan.clone() };
+        rows.truncate(1);
         Box::pin(round(&large, &mut rows, term)).await?;
+        columns(&rows).iter().for_each(|line| term.quote(line));
     }
+    Ok(())
+}
+
+fn print_rows(plan: &Plan, rows: &[Vec<String>], ratios: Vec<f64>, term: &Term) {
     term.heading(&format!("Submission of one service until all tasks run on {} fake agents", plan.fleet));
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    columns(rows).iter().for_each(|line| term.quote(line));
     term.quote(&format!(
         "CPU and resident memory: first leader / follower / follower / all agents. Steady is {} s after the last start.",
         plan.window.as_secs()
@@ -48,7 +56,6 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         let ratio = Median::of(ratios.into_iter());
         term.quote(&format!("Rate relative to the baseline: {} {}", ratio.fine(), ratio.spread(2)));
     }
-    Ok(())
 }
 
 /// Measures a new cluster, adds its row and returns the time until all tasks ran.

@@ -157,9 +157,9 @@ async fn a_manager_that_remembers_another_cluster_is_refused_with_both_names() {
 
 #[tokio::test]
 async fn a_list_that_names_the_wrong_manager_is_an_error() {
-    let mut cluster = Cluster::three(5).await;
-    cluster.power_cut(2);
-    cluster.memory(2).wipe();
+    // Without m1 there is no leader. One that reached m3 first would let it join without reading its list.
+    let mut cluster = Cluster::new(3, true, 5, config());
+    cluster.start(1).await;
     let (m1, m2) = (cluster.listed["m1"].clone(), cluster.listed["m2"].clone());
     cluster.listed.insert("m1".to_owned(), m2);
     cluster.listed.insert("m2".to_owned(), m1);

@@ -11,7 +11,7 @@ fn spec_capability(version: u32) -> String {
 /// The capabilities of this build's agent.
 #[must_use]
 pub fn supported() -> BTreeSet<String> {
-    (ClusterVersion::V2.0..=ClusterVersion::NEWEST.0).map(spec_capability).collect()
+    (ClusterVersion::V2.0..=quorate_proto::fields::NEWEST_VERSION).map(spec_capability).collect()
 }
 
 impl NodeFacts {

@@ -34,8 +34,10 @@ impl ClusterVersion {
     pub const V1: Self = Self(1);
     /// Adds the shared spec fields and agent capabilities.
     pub const V2: Self = Self(2);
+    /// Adds the records that keep serving tasks from being stopped: displaced tasks, refreshes and crash streaks.
+    pub const V3: Self = Self(3);
     /// The newest version that this binary supports.
-    pub const NEWEST: Self = Self::V2;
+    pub const NEWEST: Self = Self::V3;
 }
 
 const _: () = assert!(

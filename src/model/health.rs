@@ -24,6 +24,10 @@ pub fn instance_lease(node_lease: Duration) -> Duration {
     node_lease.saturating_mul(3)
 }
 
+/// The reason with which an agent ends a single-instance task that has lost its lease. Managers recognise it, so it cannot be
+/// reworded.
+pub const LEASE_LAPSED: &str = "stopped because the agent's lease lapsed (onNodeLoss.singleInstance)";
+
 /// How long after its node was marked down a working agent has stopped a single-instance task. A node is marked down
 /// no sooner than one node lease after its last heartbeat.
 #[must_use]

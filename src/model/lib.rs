@@ -57,4 +57,4 @@ pub use quantity::{Limits, Resources};
 pub use selector::Selector;
 pub use task::{HealthState, Task, TaskEdit, TaskEvent, TaskEventKind, TaskHealth, TaskState, TaskStatus};
 pub use trace::TraceContext;
-pub use tracking::{PlacementHints, SlotRole, Tracking};
+pub use tracking::{CrashStreak, PROVEN_RUN, PlacementHints, SlotRole, Tracking};

@@ -12,6 +12,11 @@ use crate::{
 
 /// How long a replacement must stay ready, unless the job says otherwise.
 pub const MIN_HEALTHY: Duration = Duration::from_secs(10);
+/// How long the tasks of a new job must stay ready, unless the job says otherwise. A program that fails at startup often
+/// runs for a moment first.
+pub const FIRST_MIN_HEALTHY: Duration = Duration::from_secs(4);
+/// How long the tasks of a new job may keep crashing, if nothing suggests that they wait for something.
+const CRASH_PATIENCE: Duration = Duration::from_secs(20);
 const HEALTHY_DEADLINE: Duration = Duration::from_secs(300);
 const PROGRESS_DEADLINE: Duration = Duration::from_secs(600);
 
@@ -144,6 +149,16 @@ impl JobSpec {
             },
             ..update
         }
+    }
+
+    /// How long the tasks of a new job may keep crashing before its deployment counts as failed.
+    #[must_use]
+    pub fn crash_patience(&self) -> Duration {
+        let options = &self.job_options;
+        // Many programs exit until the services that they use are up.
+        let needs_other_jobs = !options.depends_on.is_empty() || !options.stack.is_empty();
+        let sets_deadline = options.update.as_ref().is_some_and(|update| !update.healthy_deadline.is_empty());
+        if needs_other_jobs || sets_deadline { self.update_policy().healthy_deadline } else { CRASH_PATIENCE }
     }
 
     /// The `migrate` section.

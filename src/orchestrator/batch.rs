@@ -6,7 +6,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobKind, JobSpec, JobStatus, Slot, TaskId, TaskState};
+use quorate_model::{Job, JobKind, JobSpec, JobStatus, Slot, Task, TaskId, TaskState};
+use quorate_scheduler::Relocation;
 use quorate_state::{Command, State};
 
 use crate::{
@@ -14,6 +15,7 @@ use crate::{
     bounds::{self, NewTask},
     restart::{self, Next},
     slot::{self, SlotTasks, abandon_at, ends_at_once, is_current, is_evicted},
+    successors::{RECHECK_INTERVAL, can_run_elsewhere},
     victims::victims,
 };
 
@@ -47,14 +49,41 @@ impl Reconciler for Batch {
             let wanted = parallelism.min(completions - job.succeeded) as usize;
             let tasks = slot::tasks(view, job.id);
             let slots: Vec<SlotTasks<'_>> = slot::slots(&tasks).collect();
-            let batch = BatchPlan { view, job, spec, now: tick.moment(view), width: spec.batch_slots() };
+            let abandoned = abandoned(view, tick, spec, &tasks, &mut outcome);
+            let batch = BatchPlan { view, tick, job, spec, now: tick.moment(view), width: spec.batch_slots(), abandoned };
             outcome.commands.extend(batch.plan(&slots, wanted));
-            let waits =
-                tasks.iter().filter(|task| task.is_live()).filter_map(|task| abandon_at(view, spec, task));
-            waits.filter(|at| *at > batch.now).for_each(|at| outcome.wake_job(job.id, at));
         }
         outcome
     }
+}
+
+/// The tasks of down nodes that are given up now. One may still be working, so it is given up only for a replacement that
+/// can start, or because its node is being drained.
+fn abandoned(view: &State, tick: &Tick<'_>, spec: &JobSpec, tasks: &[&Task], outcome: &mut Outcome) -> BTreeSet<TaskId> {
+    let now = tick.moment(view);
+    let mut relocation = Relocation::new(view);
+    let mut has_room = true;
+    let mut found = BTreeSet::new();
+    for task in tasks.iter().filter(|task| task.is_live()) {
+        let Some(mut due) = abandon_at(view, spec, task) else { continue };
+        let draining = view.node_of(task).is_some_and(|node| node.drain.is_some());
+        if view.has_deployments() && !draining && due <= now {
+            if let Some(fenced) = tick.fenced_at(view, task) {
+                due = fenced;
+            } else if view.is_bound_to_node(task) {
+                continue;
+            } else if !has_room || !can_run_elsewhere(view, &mut relocation, task) {
+                has_room = false;
+                due = now.saturating_add(RECHECK_INTERVAL);
+            }
+        }
+        if due <= now {
+            found.insert(task.id);
+        } else {
+            outcome.wake_job(task.job, due);
+        }
+    }
+    found
 }
 
 /// Whether a batch may have tasks now. Fails it at its deadline.
@@ -89,10 +118,12 @@ pub(crate) fn ended(job: &Job, status: JobStatus) -> Command {
 
 struct BatchPlan<'a> {
     view: &'a State,
+    tick: &'a Tick<'a>,
     job: &'a Job,
     spec: &'a JobSpec,
     now: Timestamp,
     width: u32,
+    abandoned: BTreeSet<TaskId>,
 }
 
 impl BatchPlan<'_> {
@@ -103,7 +134,7 @@ impl BatchPlan<'_> {
         // Tasks of an old version or on a lost node do not count. Any others beyond `wanted` are surplus.
         let (useful, useless): (Vec<_>, Vec<_>) =
             inside.iter().copied().filter(|s| s.live().is_some()).partition(|s| self.is_useful(s));
-        let surplus = victims(self.view, &useful, useful.len().saturating_sub(wanted), false);
+        let surplus = victims(self.view, self.tick, &useful, useful.len().saturating_sub(wanted), false);
         let kept = useful.len() - surplus.len();
         let stopped = useless.iter().chain(useful.iter().filter(|s| surplus.contains(&s.id)));
         let stop = live_tasks(stopped);
@@ -119,7 +150,7 @@ impl BatchPlan<'_> {
 
     fn is_useful(&self, slot: &SlotTasks<'_>) -> bool {
         slot.live().is_some_and(|live| {
-            let abandoned = abandon_at(self.view, self.spec, live).is_some_and(|at| at <= self.now);
+            let abandoned = self.abandoned.contains(&live.id);
             is_current(self.job, live) && !is_evicted(self.view, live) && (!abandoned || self.at_most_once())
         })
     }

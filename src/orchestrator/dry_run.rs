@@ -11,7 +11,7 @@ use std::{
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus, Term,
+    Explanation, JobId, JobOptions, JobSpec, NodeStatus, Slot, Task, TaskId, TaskState, TaskStatus, Term,
     update::MIN_HEALTHY,
 };
 use quorate_state::{
@@ -19,7 +19,7 @@ use quorate_state::{
     pb::{self, rollout_operation::Kind},
 };
 
-use crate::{Tick, bounds::MAX_TASKS, reconcile};
+use crate::{Tick, bounds::MAX_TASKS, reconcile, successors};
 
 /// More rounds than any rollout needs.
 const MAX_ROUNDS: usize = 4096;
@@ -48,6 +48,8 @@ pub struct DryRun {
     pub slots: Vec<SlotPlan>,
     /// How many tasks of each other job it would preempt.
     pub preempted: BTreeMap<JobId, u32>,
+    /// The tasks that would keep running because their successors fit on no node, and why.
+    pub blocked: Option<(Vec<TaskId>, Arc<Explanation>)>,
     /// Whether the state converged within the round limit.
     pub settled: bool,
 }
@@ -74,7 +76,23 @@ pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRu
     simulation.state.set_job_options(id, stored);
     let slots = slots(view, &simulation.state, id);
     let preempted = preempted(view, &simulation.state, id);
-    Ok(DryRun { state: simulation.state, job: id, unchanged, slots, preempted, settled })
+    let blocked = blocked(&simulation.state, id, &slots, simulation.now);
+    Ok(DryRun { state: simulation.state, job: id, unchanged, slots, preempted, blocked, settled })
+}
+
+/// The tasks that the update should have replaced, if the first one's successor does not fit.
+fn blocked(after: &State, job: JobId, slots: &[SlotPlan], now: Timestamp) -> Option<(Vec<TaskId>, Arc<Explanation>)> {
+    let job = after.job(job)?;
+    let spec = job.spec().filter(|spec| !spec.kind.is_batch() && after.has_deployments())?;
+    let must_go = |task: &&Arc<Task>| {
+        after.node_of(task).is_some_and(|node| !job.is_current(task.version) || spec.placement.violated_by(node).is_some())
+    };
+    let left = slots.iter().filter_map(|slot| after.task(slot.after?));
+    let tasks: Vec<TaskId> = left.filter(must_go).map(|task| task.id).collect();
+    let action = pb::SlotAction::Replace.into();
+    let change = pb::SlotChange { action, task: tasks.first()?.0, version: job.version.0, ..Default::default() };
+    let (_, why) = successors::unplaceable(after, &Tick::full(now), job.id, &[change]).pop_first()?;
+    Some((tasks, why))
 }
 
 /// Counts the tasks that were stopped for `job` between the two states.
@@ -104,11 +122,11 @@ impl Simulation {
         Self { state: view.clone(), at: view.applied(), now: now.max(view.now()), moved: false }
     }
 
-    /// Applies the commands of a pass, except for rebalancing, which is no effect of what is being planned. Returns
+    /// Applies the commands of a pass, except for those that [`is_beside_the_plan`]. Returns
     /// whether anything changed.
     pub(crate) fn run_pass(&mut self, commands: Vec<Command>) -> bool {
         self.moved = false;
-        for command in commands.into_iter().filter(|command| !is_rebalancing(command)) {
+        for command in commands.into_iter().filter(|command| !is_beside_the_plan(command)) {
             // A command invalidated earlier in this pass is replanned in the next.
             let _refused = self.run(command);
         }
@@ -211,12 +229,17 @@ impl Simulation {
     }
 }
 
-fn is_rebalancing(command: &Command) -> bool {
+/// Rebalancing is no effect of what is being planned, and the rollback of a failed deployment would hide why it failed.
+fn is_beside_the_plan(command: &Command) -> bool {
     let Command::Operation(operation) = command else { return false };
-    matches!(
-        operation.area(),
-        pb::operation::Area::Rollout(pb::RolloutOperation { kind: Some(Kind::RebalanceStep(_)) })
-    )
+    let pb::operation::Area::Rollout(pb::RolloutOperation { kind: Some(kind) }) = operation.area() else {
+        return false;
+    };
+    match kind {
+        Kind::RebalanceStep(_) => true,
+        Kind::Assessment(assessment) => assessment.status() == pb::DeploymentStatus::Failed,
+        _ => false,
+    }
 }
 
 /// The slots before and after.

@@ -20,7 +20,11 @@ impl Reconciler for Ended {
             match job.status {
                 JobStatus::Active => {}
                 JobStatus::Complete | JobStatus::Failed | JobStatus::Stopped => {
-                    stop.extend(view.tasks_of(job.id).filter(|t| t.is_live()).map(|t| t.id));
+                    // A global batch ends without its down nodes, and is reopened for a task that returns with one.
+                    let reopens = job.status != JobStatus::Stopped
+                        && job.spec().is_some_and(|spec| spec.kind.is_global())
+                        && !view.is_final(job);
+                    stop.extend(view.tasks_of(job.id).filter(|t| t.is_live() && !reopens).map(|t| t.id));
                 }
                 JobStatus::Purging if view.tasks_of(job.id).next().is_none() && !view.has_runs(job.id) => {
                     outcome.commands.push(Command::ForgetJob { job: job.id });

@@ -29,6 +29,7 @@ mod restart;
 mod retention;
 mod service;
 mod slot;
+mod successors;
 mod victims;
 
 use std::{
@@ -37,7 +38,7 @@ use std::{
 };
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobId, NodeId, Revision};
+use quorate_model::{Job, JobId, NodeId, Revision, Task};
 use quorate_state::{Command, State};
 
 pub use balance::{Move, Suggestion, suggest_moves};
@@ -55,6 +56,9 @@ pub struct Tick<'a> {
     pub now: Timestamp,
     /// Ready nodes whose lease has expired on this leader's monotonic clock.
     pub overdue: &'a [NodeId],
+    /// Ready nodes that are silent, but whose verdict the leader holds back. What they last reported may no longer be true.
+    /// Sorted.
+    pub suspected: &'a [NodeId],
     /// The jobs to reconcile. `None` means all.
     pub jobs: Option<&'a BTreeSet<JobId>>,
     /// Whether to place the pending tasks of other jobs too.
@@ -76,13 +80,24 @@ impl Tick<'_> {
     /// A pass over everything, by a long-standing leader.
     #[must_use]
     pub fn full(now: Timestamp) -> Self {
-        Self { now, overdue: &[], jobs: None, backlog: true, takeover: Takeover::default() }
+        Self { now, overdue: &[], suspected: &[], jobs: None, backlog: true, takeover: Takeover::default() }
     }
 
     /// The later of the leader's clock and replicated time, so that setting a clock back cannot extend a backoff.
     #[must_use]
     pub fn moment(&self, view: &State) -> Timestamp {
         self.now.max(view.now())
+    }
+
+    /// Whether the task is on a suspected node.
+    pub(crate) fn suspects(&self, task: &Task) -> bool {
+        task.node.is_some_and(|node| self.suspected.binary_search(&node).is_ok())
+    }
+
+    /// When a single-instance task of a down node has certainly stopped. A new leader waits the whole delay, because its
+    /// clock may be ahead of its predecessor's.
+    pub(crate) fn fenced_at(&self, view: &State, task: &Task) -> Option<Timestamp> {
+        Some(view.lost_since(task)?.max(self.takeover.at).saturating_add(view.fencing_delay(task)?))
     }
 
     /// The jobs to reconcile, in ID order.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{JobStatus, Node, NodeId, NodeStatus, Task, TaskId};
+use quorate_base::time::format_duration;
+use quorate_model::{JobStatus, Node, NodeId, NodeStatus, TaskId};
 use quorate_state::{
     Command, State,
     pb::{self, rollout_operation::Kind},
@@ -70,7 +70,7 @@ fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -
         return found;
     }
     for task in view.tasks_on(node.id).filter(|task| task.holds_resources()) {
-        match fenced_at(view, tick, task).filter(|at| *at > now) {
+        match tick.fenced_at(view, task).filter(|at| *at > now) {
             Some(at) => outcome.wake(at),
             None => found.push(task.id),
         }
@@ -83,7 +83,7 @@ fn abandoned(view: &State, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId
     let mut found = Vec::new();
     for job in tick.jobs(view) {
         for task in view.tasks_of(job.id).filter(|t| t.holds_resources() && !t.is_live() && view.is_lost(t)) {
-            match fenced_at(view, tick, task) {
+            match tick.fenced_at(view, task) {
                 Some(at) if at > tick.moment(view) => outcome.wake_job(job.id, at),
                 None if job.status != JobStatus::Purging => {}
                 Some(_) | None => found.push(task.id),
@@ -91,10 +91,4 @@ fn abandoned(view: &State, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId
         }
     }
     found
-}
-
-/// When a single-instance task of a down node has certainly stopped. A new leader waits the whole delay, because its
-/// clock may be ahead of its predecessor's.
-fn fenced_at(view: &State, tick: &Tick<'_>, task: &Task) -> Option<Timestamp> {
-    Some(view.lost_since(task)?.max(tick.takeover.at).saturating_add(view.fencing_delay(task)?))
 }

@@ -25,6 +25,8 @@ const SMALL_BACKLOG: usize = 200;
 #[derive(Debug, Default)]
 pub struct Passes {
     takeover: Option<Takeover>,
+    /// See [`Tick::suspected`].
+    suspected: Vec<NodeId>,
     last: Option<Last>,
     timers: BTreeMap<JobId, Timestamp>,
     timers_by_time: BTreeSet<(Timestamp, JobId)>,
@@ -58,11 +60,13 @@ impl Passes {
         if jobs.is_none() {
             *self = Self {
                 takeover: self.takeover,
+                suspected: std::mem::take(&mut self.suspected),
                 sweep_at: moment.saturating_add(SWEEP_INTERVAL),
                 ..Self::default()
             };
         }
-        let tick = Tick { now, overdue, jobs: jobs.as_ref(), backlog, takeover };
+        let suspected = &self.suspected.clone();
+        let tick = Tick { now, overdue, suspected, jobs: jobs.as_ref(), backlog, takeover };
         let mut outcome = reconcile(view, &tick);
         tick.jobs(view).for_each(|job| self.subscribe(job));
         for job in jobs.iter().flatten() {
@@ -77,6 +81,16 @@ impl Passes {
         let repeat = outcome.commands.iter().map(placements).sum::<usize>() >= MAX_PASS;
         self.last = Some(Last { view: view.clone(), jobs, backlog, repeat });
         outcome
+    }
+
+    /// Sets [`Tick::suspected`] for the following passes. After a change, the next one covers all jobs.
+    pub fn suspect(&mut self, nodes: &[NodeId]) {
+        let mut nodes = nodes.to_vec();
+        nodes.sort_unstable();
+        if nodes != self.suspected {
+            self.suspected = nodes;
+            self.last = None;
+        }
     }
 
     /// Makes the next pass cover everything that the last one did.

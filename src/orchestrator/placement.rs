@@ -36,13 +36,13 @@ impl Reconciler for Placement {
             return outcome;
         }
         let vacated = vacated(view, tick);
-        let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated);
+        let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated, tick.suspected);
         plan.placed.truncate(MAX_PASS);
         crate::locality::group_by_node(view, &mut plan.placed);
         let placements = plan.placed.chunks(MAX_TASKS);
         outcome.commands.extend(placements.map(|p| Command::AssignTasks { placements: p.to_vec() }));
-        // A full pass has left placements out, and is repeated.
-        if plan.placed.len() < MAX_PASS {
+        // A full pass has left placements out, and is repeated. Suspected nodes may return with the room that is missing.
+        if plan.placed.len() < MAX_PASS && tick.suspected.is_empty() {
             let preemptions = quorate_scheduler::preempt(view, &plan, now, &vacated, tick.jobs);
             preemptions.deferred.into_iter().for_each(|job| outcome.wake_job(job, now));
             if !preemptions.nominations.is_empty() {

@@ -27,7 +27,7 @@ pub(crate) struct SlotTasks<'a> {
 
 impl<'a> SlotTasks<'a> {
     pub(crate) fn heads(&self) -> SlotHeads<'a> {
-        SlotHeads::of(self.tasks).unwrap_or(SlotHeads { primary: self.newest, surge: None })
+        SlotHeads::of(self.tasks).unwrap_or(SlotHeads { primary: self.newest, surge: None, displaced: None })
     }
 
     /// The slot's live task.

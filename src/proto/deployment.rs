@@ -1,6 +1,6 @@
 //! Methods of the stored deployment record.
 
-use crate::state::{Deployment, DeploymentStatus};
+use crate::state::{Deployment, DeploymentStatus, Refresh};
 
 impl DeploymentStatus {
     /// The lower-case display name.
@@ -31,5 +31,11 @@ impl Deployment {
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.in_progress() || self.status() == DeploymentStatus::Failed
+    }
+
+    /// The refresh that must finish before the deployment itself goes on.
+    #[must_use]
+    pub fn unfinished_refresh(&self) -> Option<&Refresh> {
+        self.refresh.as_ref().filter(|refresh| !refresh.finished && self.is_open())
     }
 }

@@ -21,6 +21,7 @@ struct Tally {
     /// Nodes other than the one that the task is pinned to.
     elsewhere: u32,
     down: u32,
+    suspected: u32,
     not_eligible: u32,
     pressed: u32,
     /// Their conditions, each with one node's description.
@@ -90,6 +91,8 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, at: u32, tally: &m
         tally.elsewhere += 1;
     } else if node.status == NodeStatus::Down {
         tally.down += 1;
+    } else if ledger.suspected.contains(&node.id) {
+        tally.suspected += 1;
     } else if node.is_healthy() && !scope.admits(node) {
         tally.not_eligible += 1;
     } else if !node.is_healthy() {
@@ -142,6 +145,7 @@ impl Tally {
         let reserve = need.reserve();
         let all = [
             (Filter::Ready, self.down + self.not_eligible, self.ready()),
+            (Filter::Ready, self.suspected, "is silent, and may be down".to_owned()),
             (Filter::Pressure, self.pressed, self.pressures()),
             (
                 Filter::Runtime,

@@ -34,6 +34,8 @@ pub(crate) struct Ledger<'a> {
     pub(crate) topology: Topology,
     pub(crate) occupants: Occupants,
     pub(crate) nodes: Vec<&'a Node>,
+    /// The nodes that take no task because they are silent.
+    pub(crate) suspected: BTreeSet<NodeId>,
     pub(crate) free: Vec<Resources>,
     capacity: Vec<Resources>,
     /// The higher of CPU and memory utilisation, as a fraction of [`FULL`].
@@ -85,6 +87,7 @@ impl<'a> Ledger<'a> {
             occupants,
             volumes,
             nodes,
+            suspected: BTreeSet::new(),
             free,
             capacity,
             load,
@@ -109,6 +112,7 @@ impl<'a> Ledger<'a> {
         }
         let passes = |node: &Node| {
             class.scope.admits(node)
+                && !self.suspected.contains(&node.id)
                 && class.runtimes.iter().all(|kind| node.facts.runtimes.contains_key(kind))
                 && class.constraints.iter().all(|c| c.holds(node))
                 && node.facts.supports(class.version)
@@ -137,7 +141,8 @@ impl<'a> Ledger<'a> {
                 let Some(at) = task.node.and_then(|node| self.position(node)) else { continue };
                 let copies = found.entry(at).or_default();
                 copies.holding += 1;
-                let leaving = task.tracking.role == SlotRole::Primary && replaced.contains(&task.slot);
+                let leaving = task.tracking.role == SlotRole::Displaced
+                    || (task.tracking.role == SlotRole::Primary && replaced.contains(&task.slot));
                 copies.wanted += u32::from(task.is_live() && !leaving);
             }
             self.copies.insert(job, found);

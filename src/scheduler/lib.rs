@@ -57,17 +57,19 @@ pub struct Scheduled {
 /// in a deployment go first, then higher priority, then the older group.
 #[must_use]
 pub fn schedule(view: &State, pending: &[TaskId], now: Timestamp) -> Scheduled {
-    schedule_around(view, pending, now, &[])
+    schedule_around(view, pending, now, &[], &[])
 }
 
 /// Like [`schedule`], and also keeps the capacity of `vacated`: ended tasks of a deployment that have no successor yet.
+/// Nothing is placed on the `suspected` nodes, which are silent but not down yet.
 #[must_use]
-pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated: &[TaskId]) -> Scheduled {
+pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated: &[TaskId], suspected: &[NodeId]) -> Scheduled {
     let groups = group::collect(view, pending, now);
     if groups.is_empty() {
         return Scheduled::default();
     }
     let mut ledger = Ledger::new(view);
+    ledger.suspected.extend(suspected);
     let (mut placed, mut unplaced) = (Vec::new(), Vec::new());
     let mut claims = Claims::new(view);
     claims.hold_nominated(&mut ledger, view.nominees().map(|task| task.id));

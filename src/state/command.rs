@@ -375,6 +375,7 @@ impl Command {
             Self::ReportStatuses { reports, .. } => {
                 reports.iter().map(|report| report.status.required_version()).max().unwrap_or_default()
             }
+            Self::Operation(operation) => operation.since(),
             _ => ClusterVersion::V1,
         })
     }

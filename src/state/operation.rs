@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use quorate_model::ClusterVersion;
 use quorate_proto::state::{self as pb, operation::Area};
 
 use crate::{Command, Receipt, Rejection, apply::Transaction, resource::Kind};
@@ -19,6 +20,14 @@ impl Operation {
     #[must_use]
     pub fn area(&self) -> &Area {
         &self.0
+    }
+
+    /// The cluster version from which it may be proposed.
+    pub(crate) fn since(&self) -> ClusterVersion {
+        match self.area() {
+            Area::Rollout(operation) => crate::rollout::since(operation),
+            _ => ClusterVersion::V2,
+        }
     }
 
     /// The length of [`Self::encode`]'s result.

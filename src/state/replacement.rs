@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use quorate_model::{Job, JobKind, JobSpec, Task, TaskState};
+use quorate_model::{Job, JobKind, JobSpec, Task, TaskState, TaskStatus, health::LEASE_LAPSED};
 
 use crate::{State, rollout::SlotHeads};
 
@@ -99,8 +99,14 @@ impl State {
         !retried && self.sequel(job, spec, primary) == Replacement::GivenUp
     }
 
+    /// Whether the agent ended a single-instance task because it had lost the leader, which is no fault of the task.
+    pub(crate) fn was_fenced(&self, status: &TaskStatus) -> bool {
+        self.has_safeguards() && status.state == TaskState::Failed && status.reason.starts_with(LEASE_LAPSED)
+    }
+
     fn is_lost_work(&self, task: &Task) -> bool {
         match task.status.state {
+            _ if self.was_fenced(&task.status) => true,
             TaskState::Orphaned => true,
             state => !state.is_terminal() && self.is_lost(task),
         }

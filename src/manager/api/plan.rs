@@ -102,6 +102,10 @@ pub(super) fn response(
             out.tasks.push(pb::TaskPlan { slot: slot.slot.0, action: action.into(), task, node });
         }
     }
+    if let Some((tasks, why)) = outcome.blocked.as_ref().filter(|_| out.unplaced == 0) {
+        out.unplaced = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
+        failures.push(why.clone());
+    }
     out.nodes = nodes.into_values().collect();
     out.failures = failures.iter().map(|why| pb::failure(why)).collect();
     out.warnings = warnings(view, spec, outcome);

@@ -2,15 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_base::time::{Timestamp, format_duration};
-use quorate_model::{Task, TaskState, explain::abbreviate, update::OnFailure};
-use quorate_state::pb::{Deployment, DeploymentProgress, DeploymentStatus as Status, RolloutAssessment};
+use quorate_base::time::Timestamp;
+use quorate_model::{TaskState, explain::abbreviate};
+use quorate_state::pb::{DeploymentProgress, DeploymentStatus as Status, RolloutAssessment};
 
-use super::{
-    Context,
-    replica::{Failure, Replica},
-    turns,
-};
+use super::{Context, failure::failure, replica::Replica, scale::Roster, turns::Obstacle, updates};
 
 /// The counts of a job with more slots than this are written at most once per [`PROGRESS_INTERVAL`].
 const LARGE_JOB: u32 = 100;
@@ -20,25 +16,37 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) fn assess(
     cx: &Context<'_>,
     replicas: &[Replica<'_>],
-    waiting: Option<String>,
+    roster: &Roster<'_>,
+    obstacle: Option<Obstacle>,
 ) -> Option<RolloutAssessment> {
     let deployment = cx.deployment?;
-    let progress = progress(cx, replicas, waiting);
+    // With all its nodes down, a global job has no replica that could show whether the version works.
+    let is_untested = cx.desired == 0 && roster.away > 0;
+    let mut progress = progress(cx, replicas, roster, obstacle);
+    if is_untested && progress.waiting.is_empty() {
+        "waiting for its nodes, which are down".clone_into(&mut progress.waiting);
+    }
+    // A refresh leaves the removals to the deployment that it holds back.
+    let has_removals = progress.leaving > 0 && cx.refresh.is_none();
+    let is_complete = !is_untested && !has_removals && all_replicas_done(cx, replicas, &progress);
     let watched = matches!(deployment.status(), Status::Running | Status::AwaitingPromotion);
-    let was_blocked = deployment.progress.as_ref().is_some_and(|old| old.blocked);
     let mut new = RolloutAssessment {
         job: cx.job.id.0,
         seen: cx.view.applied().index.0,
         status: deployment.status,
         ..Default::default()
     };
-    let judged = watched && !progress.blocked && !was_blocked;
-    if let Some((task, reason)) = judged.then(|| failure(cx, deployment, replicas, &progress)).flatten() {
+    let failed = if watched { failure(cx, deployment, replicas, &progress, is_complete) } else { None };
+    if let Some((task, reason)) = failed {
         new.set_status(Status::Failed);
-        (new.failed_task, new.reason) = (task.map(|task| task.id.0), reason);
+        new.failed_task = task.map(|task| task.id.0);
+        new.reason = reason;
     } else if !cx.min_healthy.is_zero() && !cx.confirmed() {
-        return None;
-    } else if (watched || cx.advances()) && is_complete(cx, replicas, &progress) {
+        // The counts cannot be trusted, but users should see what the deployment waits for.
+        let recorded = deployment.progress.clone().filter(|old| cx.has_suspects && old.waiting != progress.waiting)?;
+        let progress = DeploymentProgress { waiting: progress.waiting, unplaceable: false, ..recorded };
+        return Some(RolloutAssessment { progress: Some(progress), ..new });
+    } else if (watched || cx.advances()) && is_complete {
         new.set_status(Status::Successful);
     } else if cx.advances() && !deployment.promoted && progress.healthy_canaries >= progress.canaries {
         new.set_status(Status::AwaitingPromotion);
@@ -50,17 +58,25 @@ pub(super) fn assess(
     changed.then_some(RolloutAssessment { progress: Some(progress), ..new })
 }
 
-fn progress(cx: &Context<'_>, replicas: &[Replica<'_>], waiting: Option<String>) -> DeploymentProgress {
+fn progress(
+    cx: &Context<'_>,
+    replicas: &[Replica<'_>],
+    roster: &Roster<'_>,
+    obstacle: Option<Obstacle>,
+) -> DeploymentProgress {
     let blocked = !cx.unmet.is_empty();
+    let obstacle = obstacle.filter(|_| !blocked);
     let mut progress = DeploymentProgress {
         desired: cx.desired,
-        canaries: u32::try_from(turns::canaries(cx, replicas)).unwrap_or(u32::MAX),
-        waiting: if blocked {
-            format!("waiting for {}", abbreviate(&cx.unmet))
-        } else {
-            waiting.unwrap_or_default()
-        },
+        canaries: u32::try_from(updates::canaries(cx, replicas)).unwrap_or(u32::MAX),
+        leaving: u32::try_from(roster.leaving.len()).unwrap_or(u32::MAX),
         blocked,
+        unplaceable: cx.view.has_safeguards() && obstacle.as_ref().is_some_and(|one| one.unplaceable),
+        waiting: match obstacle {
+            Some(obstacle) => obstacle.reason,
+            None if blocked => format!("waiting for {}", abbreviate(&cx.unmet)),
+            None => String::new(),
+        },
         ..DeploymentProgress::default()
     };
     for replica in replicas {
@@ -74,65 +90,14 @@ fn progress(cx: &Context<'_>, replicas: &[Replica<'_>], waiting: Option<String>)
     progress
 }
 
-fn is_complete(cx: &Context<'_>, replicas: &[Replica<'_>], progress: &DeploymentProgress) -> bool {
+/// Whether every replica exists and is updated, and is healthy or need not be.
+pub(super) fn all_replicas_done(cx: &Context<'_>, replicas: &[Replica<'_>], progress: &DeploymentProgress) -> bool {
     let lenient = progress.healthy > 0 && cx.update.tolerates(progress.failed, cx.desired);
-    let done =
-        |r: &Replica<'_>| r.is_updated(cx) && (r.is_healthy(cx) || (lenient && r.failure(cx).is_some()));
-    replicas.len() == cx.desired as usize && replicas.iter().all(done)
-}
-
-/// Why the deployment has failed, and the task that shows it.
-fn failure<'a>(
-    cx: &Context<'_>,
-    deployment: &Deployment,
-    replicas: &[Replica<'a>],
-    progress: &DeploymentProgress,
-) -> Option<(Option<&'a Task>, String)> {
-    if cx.update.on_failure != OnFailure::Continue && !cx.update.tolerates(progress.failed, cx.desired) {
-        // A new job may crash until what it needs is up, unless it asks to be watched.
-        let patient = deployment.initial && cx.min_healthy.is_zero();
-        let first = replicas
-            .iter()
-            .find_map(|r| if patient { r.overdue(cx).map(Failure::Overdue) } else { r.failure(cx) });
-        match first {
-            Some(Failure::Crashed(task)) => return Some((Some(task), describe(cx, task, "failed"))),
-            Some(Failure::Overdue(task)) => {
-                let what = format!("was not healthy within {}", format_duration(cx.update.healthy_deadline));
-                return Some((Some(task), describe(cx, task, &what)));
-            }
-            None => {}
-        }
-    }
-    let progressed = Timestamp::from_millis(deployment.progressed_ms).max(cx.deadlines_from);
-    let due = progressed.saturating_add(cx.update.delay + cx.update.progress_deadline);
-    let stalled = deployment.status() == Status::Running && progress.healthy <= deployment.peak_healthy;
-    if !stalled || is_complete(cx, replicas, progress) || !cx.reached(due) || !cx.confirmed() {
-        return None;
-    }
-    let task =
-        replicas.iter().filter(|replica| !replica.is_healthy(cx)).find_map(|replica| replica.candidate(cx));
-    let detail = task.map_or_else(|| progress.waiting.clone(), |task| describe(cx, task, "is not healthy"));
-    Some((
-        task,
-        with_detail(format!("no progress for {}", format_duration(cx.update.progress_deadline)), &detail),
-    ))
-}
-
-fn describe(cx: &Context<'_>, task: &Task, what: &str) -> String {
-    let status = &task.status;
-    let output = status.health.as_ref().map(|health| health.output.trim()).filter(|text| !text.is_empty());
-    let detail = match (&task.explanation, output, status.exit_code) {
-        (Some(why), ..) => why.to_string(),
-        _ if !status.reason.is_empty() => status.reason.to_string(),
-        (_, Some(output), _) => output.to_owned(),
-        (.., Some(code)) => format!("exit code {code}"),
-        _ if status.state == TaskState::Running => String::new(),
-        _ => cx.view.waiting_reason(task).unwrap_or_else(|| format!("it is {}", status.state)),
+    let may_exit = cx.tolerates_crashes() && !cx.spec.restart.covers(false);
+    let is_done = |replica: &Replica<'_>| {
+        let is_tolerated = || lenient && replica.failure(cx).is_some();
+        let has_exited = may_exit && replica.primary.status.state == TaskState::Complete;
+        replica.is_updated(cx) && (replica.is_healthy(cx) || replica.is_excused(cx) || has_exited || is_tolerated())
     };
-    let node = cx.view.node_of(task).map(|node| format!(" on {}", node.name)).unwrap_or_default();
-    with_detail(format!("task {}{node} {what}", task.id), &detail)
-}
-
-fn with_detail(text: String, detail: &str) -> String {
-    if detail.is_empty() { text } else { format!("{text}: {detail}") }
+    replicas.len() == cx.desired as usize && replicas.iter().all(is_done)
 }

@@ -1,16 +1,22 @@
 //! Reconciles services and global jobs.
 //!
-//! A pass makes at most one change per slot. `scale` decides which slots exist, `repair` looks after each on its own,
-//! `assess` judges the deployment, and `turns` spends the job's disruption budget on updates and moves. `rebalance` gets the
-//! budget when nothing else uses it.
+//! A pass makes at most one change per slot. `scale` decides which slots exist, `repair` looks after each on its own, with
+//! `node_loss` for those on down nodes, and `turns` spends the job's disruption budget on updates and moves. `removals` paces
+//! the tasks that a global job's update takes away. `assess` and `failure` judge the deployment. `rebalance` gets the budget
+//! when nothing else uses it.
 
 mod assess;
 mod context;
+mod failure;
+mod moves;
+mod node_loss;
 mod rebalance;
+mod removals;
 mod repair;
 mod replica;
 mod scale;
 mod turns;
+mod updates;
 mod v1;
 
 use quorate_state::{
@@ -49,13 +55,19 @@ impl Reconciler for Service {
 fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
     let tasks = slot::tasks(cx.view, cx.job.id);
     let slots: Vec<_> = slot::slots(&tasks).collect();
-    let (kept, mut changes) = scale::close(cx, &slots);
-    let mut replicas = replica::survey(cx, &kept);
+    let roster = scale::roster(cx, &slots);
+    let mut replicas = replica::survey(cx, &roster.kept);
     for replica in &mut replicas {
         replica.change = repair::repair(cx, replica);
     }
-    let waiting = turns::take(cx, &mut replicas);
-    let assessment = assess::assess(cx, &replicas, waiting);
+    let obstacle = turns::take(cx, &mut replicas);
+    let mut changes = scale::close(&roster.surplus);
+    changes.extend(scale::close(removals::due(cx, &replicas, &roster.leaving)));
+    // This has the least claim to a slot's one change.
+    for replica in replicas.iter_mut().filter(|replica| replica.change.is_none()) {
+        replica.change = repair::confirm_stable(cx, replica);
+    }
+    let assessment = assess::assess(cx, &replicas, &roster, obstacle);
     let mut commands = Vec::new();
     // A change of status overrules what was planned under the old one.
     if assessment.as_ref().zip(cx.deployment).is_none_or(|(new, old)| new.status == old.status) {
@@ -64,7 +76,7 @@ fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
         let steps =
             changes.chunks(MAX_TASKS).map(|some| pb::RolloutStep { job, seen, changes: some.to_vec() });
         commands.extend(steps.map(|step| Command::from(Kind::Step(step))));
-        commands.extend(scale::open(cx, &slots, kept.len()));
+        commands.extend(scale::open(cx, &slots, &replicas));
     }
     commands.extend(
         rebalance::plan(cx, &replicas, balancer).map(|step| Command::from(Kind::RebalanceStep(step))),

@@ -1,6 +1,7 @@
 //! The changes that need no turn: replacing ended and lost tasks, and concluding what a surge task began.
 
 use quorate_model::Task;
+use quorate_scheduler::Relocation;
 use quorate_state::{
     Replacement,
     pb::{DeploymentStatus, SlotAction, SlotChange},
@@ -8,60 +9,75 @@ use quorate_state::{
 
 use super::{
     Context,
+    node_loss::{self, awaits_return},
     replica::{Replica, breaks_constraint, change},
 };
-use crate::slot::{abandon_at, is_evicted, is_pinned};
+use crate::{
+    slot::{is_evicted, is_pinned},
+    successors::{RECHECK_INTERVAL, can_run_elsewhere},
+};
 
 pub(super) fn repair(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
+    if let Some(change) = replica.displaced.and_then(|task| node_loss::conclude(cx, replica, task)) {
+        return Some(change);
+    }
+    // A lost task is not ready either, but it may be serving.
+    let is_idle = !replica.ready && !replica.is_lost(cx);
     if cx.is_initial() && !cx.unmet.is_empty() {
-        return replica
-            .primary
-            .is_live()
-            .then(|| change(SlotAction::Close, replica.primary))
-            .filter(|_| !replica.ready);
+        let closes = is_idle && replica.primary.is_live() && replica.displaced.is_none();
+        return closes.then(|| change(SlotAction::Close, replica.primary));
     }
     // In these deployments the slot's own version is no better than the new one.
     let urgent = cx.deployment.is_some_and(|d| d.initial || d.rollback_of != 0)
         && !cx.has_status(DeploymentStatus::Paused);
-    if urgent && !replica.ready && !cx.is_current(replica.primary) {
+    if urgent && is_idle && !cx.is_current(replica.primary) {
         return Some(match replica.incoming(cx).filter(|surge| surge.is_live()) {
             Some(surge) => change(SlotAction::Promote, surge),
             None => replica.start(SlotAction::Replace, cx.job.version),
         });
     }
     let concluded = replica.surge.and_then(|surge| {
-        let specs = cx.view.spec_of(surge).zip(cx.view.spec_of(replica.primary));
-        match (cx.is_current(replica.primary), cx.is_current(surge)) {
-            (false, true) => update(cx, replica, surge),
-            (true, true) => relocation(cx, replica, surge),
-            (false, false) if specs.is_some_and(|(a, b)| a.runs_like(b)) => relocation(cx, replica, surge),
-            (_, false) => Some(discard(cx, replica, surge)),
+        if replica.incoming(cx).is_some() {
+            update(cx, replica, surge)
+        } else if is_copy(cx, replica.primary, surge) {
+            relocation(cx, replica, surge)
+        } else {
+            Some(discard(cx, replica, surge))
         }
     });
     concluded.or_else(|| primary(cx, replica))
 }
 
-fn primary(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
+/// Ends the crash streak of a primary task that has been ready for long enough.
+pub(super) fn confirm_stable(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
     let task = replica.primary;
-    let start = |action| SlotChange { attempt: task.attempt, ..replica.start(action, cx.same_version(task)) };
-    if !task.is_live() || skips_backoff(cx, task) {
-        reschedule(cx, SlotAction::Refill, task)
-    } else if replica.draining && !cx.spec.kind.is_global() && is_evicted(cx.view, task) {
-        Some(start(SlotAction::Evict))
-    } else if !cx.reached(abandon_at(cx.view, cx.spec, task)?) {
-        None
-    } else if awaits_return(cx, replica) {
-        replica.surge.is_none().then(|| start(SlotAction::Surge))
-    } else {
-        Some(start(SlotAction::Refill))
+    let streak = task.tracking.crash_streak()?;
+    (cx.is_ready_for(task, streak.stable_after()) && cx.confirmed()).then(|| change(SlotAction::ConfirmStable, task))
+}
+
+/// Whether a surge task runs the same as the primary one, and so belongs to a move.
+fn is_copy(cx: &Context<'_>, primary: &Task, surge: &Task) -> bool {
+    let runs_alike = || {
+        let specs = cx.view.spec_of(surge).zip(cx.view.spec_of(primary));
+        specs.is_some_and(|(one, other)| one.runs_like(other))
+    };
+    match (cx.is_current(primary), cx.is_current(surge)) {
+        // During a refresh, tasks of different versions are current.
+        (true, true) => cx.refresh.is_none() || runs_alike(),
+        (false, false) => runs_alike(),
+        (true, false) | (false, true) => false,
     }
 }
 
-/// Whether a lost primary task is kept, with a surge task standing in for it.
-fn awaits_return(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
+fn primary(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
     let task = replica.primary;
-    let wanted = task.is_live() && !replica.draining && cx.is_current(task) && cx.deployment.is_none();
-    cx.spec.keeps_returning_task() && wanted && cx.view.is_lost(task)
+    if !task.is_live() || skips_backoff(cx, task) {
+        reschedule(cx, SlotAction::Refill, task)
+    } else if replica.draining && !cx.spec.kind.is_global() && is_evicted(cx.view, task) {
+        Some(SlotChange { attempt: task.attempt, ..replica.start(SlotAction::Evict, cx.same_version(task)) })
+    } else {
+        node_loss::replace(cx, replica)
+    }
 }
 
 /// Whether a deployment has started or resumed since the slot failed, which gives it a fresh attempt.
@@ -90,7 +106,17 @@ fn is_viable(cx: &Context<'_>, surge: &Task) -> bool {
     let draining = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
     let moves = (draining || breaks_constraint(cx, surge)) && !is_pinned(cx.view, cx.spec, surge);
     let evicted = is_evicted(cx.view, surge) && !cx.spec.kind.is_global();
-    surge.is_live() && !cx.view.is_lost(surge) && !moves && !evicted
+    surge.is_live() && !moves && !evicted && !is_abandoned(cx, surge)
+}
+
+/// Whether a surge task's node is down and another can take its place. Otherwise it would only be replaced by itself.
+fn is_abandoned(cx: &Context<'_>, surge: &Task) -> bool {
+    if !cx.view.is_lost(surge) {
+        return false;
+    }
+    let is_drained = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
+    cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
+    is_drained || can_run_elsewhere(cx.view, &mut Relocation::new(cx.view), surge)
 }
 
 /// Cancels a surge task. If it alone is ready, it becomes primary instead, and is then replaced within the budget.
@@ -111,26 +137,42 @@ fn update(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<SlotC
         return reschedule(cx, SlotAction::Surge, surge).filter(|_| retries);
     }
     // An old task that serves nobody must not keep its successor from fitting.
-    let crowded_out = !replica.ready && surge.explanation.is_some() && replica.primary.holds_resources();
+    let is_idle = !replica.ready && !replica.is_lost(cx);
+    let crowded_out = is_idle && surge.explanation.is_some() && replica.primary.holds_resources();
     let due = || crowded_out || (cx.is_ready_for(surge, cx.min_healthy) && cx.confirmed());
     (cx.advances() && cx.is_promoted() && due()).then(|| change(SlotAction::Promote, surge))
 }
 
 /// Looks after a copy of the primary task on another node.
 fn relocation(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<SlotChange> {
-    let (old, stands_in, moves) = (replica.primary, awaits_return(cx, replica), replica.must_move(cx));
-    let settled = |task: &Task| cx.is_ready_for(task, cx.migrate.min_healthy) && cx.confirmed();
-    let gone = !old.is_live() || cx.view.is_lost(old) || (moves && is_evicted(cx.view, old));
-    let wanted = moves || (cx.rebalances_to(surge) && surge.tracking.crashed <= surge.created);
-    if !surge.is_live() && (moves || stands_in) {
-        reschedule(cx, SlotAction::Surge, surge)
-    } else if !is_viable(cx, surge) {
-        Some(discard(cx, replica, surge))
-    } else if stands_in {
-        None
-    } else if gone || (!cx.is_ready(old) && surge.is_up()) || (wanted && settled(surge)) {
-        Some(change(SlotAction::Promote, surge))
-    } else {
-        (!wanted && (!cx.is_ready(surge) || settled(old))).then(|| change(SlotAction::Cancel, surge))
+    let old = replica.primary;
+    let stands_in = awaits_return(cx, replica);
+    // A move that only a halted deployment asks for is abandoned unless it has found a node, or it would block a drain.
+    let is_halted = cx.view.halted_deployment(cx.job).is_some() && cx.is_new(surge) && !cx.is_new(old);
+    if is_halted && !surge.holds_resources() {
+        return Some(change(SlotAction::Cancel, surge));
     }
+    let moves = replica.must_move(cx);
+    if !surge.is_live() && (moves || stands_in) {
+        return reschedule(cx, SlotAction::Surge, surge);
+    }
+    if !is_viable(cx, surge) {
+        return Some(discard(cx, replica, surge));
+    }
+    if stands_in {
+        return None;
+    }
+    let is_settled = |task: &Task| cx.is_ready_for(task, cx.migrate.min_healthy) && cx.confirmed();
+    let is_wanted = moves || (cx.rebalances_to(surge) && surge.tracking.crashed <= surge.created);
+    let old_is_gone = !old.is_live() || (moves && is_evicted(cx.view, old));
+    let surge_is_ahead = if replica.is_lost(cx) {
+        replica.draining || cx.is_ready(surge)
+    } else {
+        !cx.is_ready(old) && cx.view.is_available(surge, false)
+    };
+    if old_is_gone || surge_is_ahead || (is_wanted && is_settled(surge)) {
+        return Some(change(SlotAction::Promote, surge));
+    }
+    let is_redundant = !is_wanted && (!cx.is_ready(surge) || is_settled(old));
+    is_redundant.then(|| change(SlotAction::Cancel, surge))
 }

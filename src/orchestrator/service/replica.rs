@@ -12,7 +12,8 @@ pub(super) struct Replica<'a> {
     pub(super) slot: SlotTasks<'a>,
     pub(super) primary: &'a Task,
     pub(super) surge: Option<&'a Task>,
-    /// Whether either task is ready.
+    pub(super) displaced: Option<&'a Task>,
+    /// Whether the primary or the surge task is ready.
     pub(super) ready: bool,
     /// Whether the primary task's node is being drained.
     pub(super) draining: bool,
@@ -26,6 +27,7 @@ pub(super) struct Replica<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Failure<'a> {
     Crashed(&'a Task),
+    CrashLoop(&'a Task),
     Overdue(&'a Task),
 }
 
@@ -49,21 +51,25 @@ pub(super) fn survey<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Vec<Repli
             slot: *slot,
             primary,
             surge,
+            displaced: heads.displaced,
             ready: cx.is_ready(primary) || surge.is_some_and(|surge| cx.is_ready(surge)),
             draining: node.is_some_and(|node| node.drain.is_some()),
-            misplaced: crowded || node.is_some_and(|node| breaks_rule(node)),
+            // A refresh imposes no new rules.
+            misplaced: cx.refresh.is_none() && (crowded || node.is_some_and(|node| breaks_rule(node))),
             change: None,
         }
     };
     slots.iter().map(replica).collect()
 }
 
+/// Whether the task's node breaks the constraints by which the task was or would be placed.
 pub(super) fn breaks_constraint(cx: &Context<'_>, task: &Task) -> bool {
-    cx.view.node_of(task).is_some_and(|node| violates(cx, task, node))
+    let placement = cx.view.placement_spec(task).zip(cx.view.node_of(task));
+    placement.is_some_and(|(spec, node)| spec.placement.violated_by(node).is_some())
 }
 
 fn violates(cx: &Context<'_>, task: &Task, node: &quorate_model::Node) -> bool {
-    cx.job.rules_for(task.version).is_some_and(|spec| spec.placement.violated_by(node).is_some())
+    if cx.is_current(task) { cx.spec.placement.violated_by(node).is_some() } else { breaks_constraint(cx, task) }
 }
 
 /// A change that creates no task.
@@ -85,7 +91,25 @@ impl<'a> Replica<'a> {
 
     /// The surge task, if it is a canary or a start-first successor.
     pub(super) fn incoming(&self, cx: &Context<'_>) -> Option<&'a Task> {
-        self.surge.filter(|surge| cx.is_current(surge) && !cx.is_current(self.primary))
+        let is_successor = |surge: &&Task| match cx.refresh {
+            // A canary of the held version is not what a refresh is for.
+            Some(_) => surge.version == cx.next_version(self.primary),
+            None => cx.is_current(surge),
+        };
+        self.surge.filter(|surge| !cx.is_current(self.primary) && is_successor(surge))
+    }
+
+    /// Whether the primary task should run, but its node is down.
+    pub(super) fn is_lost(&self, cx: &Context<'_>) -> bool {
+        self.primary.is_live() && cx.view.is_lost(self.primary)
+    }
+
+    /// Whether the slot says nothing about a refresh, because it was failing before or is not affected.
+    pub(super) fn is_excused(&self, cx: &Context<'_>) -> bool {
+        cx.refresh.is_some_and(|refresh| {
+            let is_unaffected = cx.is_current(self.primary) && !cx.is_new(self.primary);
+            is_unaffected || refresh.broken_slots.binary_search(&self.slot.id.0).is_ok()
+        })
     }
 
     /// Whether the primary task is what the newest version asks for.
@@ -95,23 +119,38 @@ impl<'a> Replica<'a> {
 
     /// The task by which the deployment judges the slot.
     pub(super) fn candidate(&self, cx: &Context<'_>) -> Option<&'a Task> {
-        if self.is_updated(cx) { Some(self.primary) } else { self.surge.filter(|surge| cx.is_current(surge)) }
+        if self.is_updated(cx) {
+            Some(self.primary)
+        } else if cx.refresh.is_some() {
+            self.incoming(cx)
+        } else {
+            self.surge.filter(|surge| cx.is_current(surge))
+        }
     }
 
     pub(super) fn is_healthy(&self, cx: &Context<'_>) -> bool {
-        self.candidate(cx).is_some_and(|task| cx.is_ready_for(task, cx.min_healthy))
+        self.candidate(cx).is_some_and(|task| cx.is_healthy(task))
     }
 
     pub(super) fn failure(&self, cx: &Context<'_>) -> Option<Failure<'a>> {
-        let since = cx.deployment?.attempt_revision;
+        let since = cx.deployment.filter(|_| !self.is_excused(cx))?.attempt_revision;
         let crashed = self.slot.tasks.iter().find(|t| cx.is_new(t) && t.tracking.crashed.0 > since);
         crashed.copied().map(Failure::Crashed).or_else(|| self.overdue(cx).map(Failure::Overdue))
+    }
+
+    /// The new task, if it still crashes although the job has had time to find what it needs.
+    pub(super) fn crash_loop(&self, cx: &Context<'_>) -> Option<&'a Task> {
+        let task = self.candidate(cx).filter(|task| cx.is_new(task))?;
+        let streak = task.tracking.crash_streak().filter(|streak| streak.is_loop())?;
+        // Judging by the time of a crash, not by the clock, lets the attempt after a long backoff take place.
+        (streak.at >= cx.deadlines_from.saturating_add(cx.spec.crash_patience())).then_some(task)
     }
 
     /// The new task, if it has missed the healthy deadline through its own fault.
     pub(super) fn overdue(&self, cx: &Context<'_>) -> Option<&'a Task> {
         let task = self.candidate(cx).filter(|task| cx.is_new(task) && !cx.is_ready(task))?;
-        let tried = task.explanation.is_some() || (task.node.is_some() && !cx.view.is_lost(task));
+        let is_reachable = task.node.is_some() && !cx.view.is_lost(task) && !cx.tick.suspects(task);
+        let tried = task.explanation.is_some() || is_reachable;
         let due =
             cx.readiness_changed(task).max(cx.deadlines_from).saturating_add(cx.update.healthy_deadline);
         (tried && !task.status.unknown && cx.reached(due)).then_some(task)

@@ -1,46 +1,85 @@
 //! Closes surplus slots and opens missing ones.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{JobVersion, NodeId, Slot, TaskState};
+use quorate_model::{JobSpec, JobVersion, Node, NodeId, NodeStatus, Slot, Task, TaskState};
 use quorate_state::{
     Command,
-    pb::{SlotAction, SlotChange},
+    pb::{Deployment, DeploymentStatus, SlotAction, SlotChange},
 };
 
-use super::{Context, replica::change};
+use super::{
+    Context,
+    replica::{Replica, change},
+};
 use crate::{
     bounds::{self, MAX_PASS, NewTask},
-    slot::{SlotTasks, abandon_at},
+    slot::SlotTasks,
     victims::victims,
 };
+
+/// A job's open slots, by what becomes of them.
+#[derive(Default)]
+pub(super) struct Roster<'a> {
+    /// The replicas.
+    pub(super) kept: Vec<SlotTasks<'a>>,
+    /// To be closed now.
+    pub(super) surplus: Vec<SlotTasks<'a>>,
+    /// Slots of a global job that only the constraints of its open deployment exclude. They are closed in turns.
+    pub(super) leaving: Vec<SlotTasks<'a>>,
+    /// The number of a global job's slots that wait for their node to return.
+    pub(super) away: usize,
+}
 
 fn is_open(slot: &SlotTasks<'_>) -> bool {
     slot.heads().primary.desired < TaskState::Remove
 }
 
-/// Returns the slots that count as replicas, and the changes that close the others.
-pub(super) fn close<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> (Vec<SlotTasks<'a>>, Vec<SlotChange>) {
-    let mut kept: Vec<SlotTasks<'a>> = slots.iter().copied().filter(is_open).collect();
-    let closed: Vec<_> = if cx.spec.kind.is_global() {
-        let hosted =
-            |slot: Slot| cx.view.node(NodeId(slot.0)).is_some_and(|node| cx.view.hosts(cx.job, node));
-        let left = kept.extract_if(.., |slot| !hosted(slot.id));
-        left.filter(|slot| abandon_at(cx.view, cx.spec, slot.heads().primary).is_none_or(|at| cx.reached(at)))
-            .collect()
-    } else {
-        let surplus =
-            victims(cx.view, &kept, kept.len().saturating_sub(cx.desired as usize), cx.update.checks);
-        kept.extract_if(.., |slot| surplus.contains(&slot.id)).collect()
-    };
-    (kept, closed.iter().map(|slot| change(SlotAction::Close, slot.heads().primary)).collect())
+pub(super) fn roster<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'a> {
+    let mut open: Vec<SlotTasks<'a>> = slots.iter().copied().filter(is_open).collect();
+    if !cx.spec.kind.is_global() {
+        let count = open.len().saturating_sub(cx.desired as usize);
+        let chosen = victims(cx.view, cx.tick, &open, count, cx.update.checks);
+        let surplus = open.extract_if(.., |slot| chosen.contains(&slot.id)).collect();
+        return Roster { kept: open, surplus, ..Roster::default() };
+    }
+    let mut roster = Roster::default();
+    for slot in open {
+        match cx.view.node(NodeId(slot.id.0)) {
+            Some(node) if cx.view.hosts(cx.job, node) => roster.kept.push(slot),
+            // The task can run nowhere else, so closing its slot would only restart it when the node returns.
+            Some(node) if node.status == NodeStatus::Down && node.drain.is_none() && slot.live().is_some() => {
+                roster.away += 1;
+            }
+            Some(node) if is_excluded_by_update(cx, &slot, node) => roster.leaving.push(slot),
+            Some(_) | None => roster.surplus.push(slot),
+        }
+    }
+    roster
+}
+
+/// Whether the job's constraints changed against the node, rather than the node against the constraints.
+fn is_excluded_by_update(cx: &Context<'_>, slot: &SlotTasks<'_>, node: &Node) -> bool {
+    let update = cx.deployment.filter(|deployment| !deployment.initial && cx.view.has_safeguards());
+    let Some(update) = update else { return false };
+    let suits = |spec: &JobSpec| spec.placement.violated_by(node).is_none();
+    let earlier = [JobVersion(update.from_version), slot.heads().primary.version];
+    let suited_before = earlier.iter().filter_map(|version| cx.job.specs.get(version)).any(|spec| suits(spec));
+    node.status == NodeStatus::Ready && !node.evicts_global_tasks() && suited_before && !suits(cx.spec)
+}
+
+pub(super) fn close(slots: &[SlotTasks<'_>]) -> Vec<SlotChange> {
+    slots.iter().map(|slot| change(SlotAction::Close, slot.heads().primary)).collect()
 }
 
 /// Creates the first task of each missing slot.
-pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], kept: usize) -> Vec<Command> {
-    let missing = (cx.desired as usize).saturating_sub(kept).min(MAX_PASS);
-    let Some(version) = version(cx).filter(|_| missing > 0) else { return Vec::new() };
+pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], replicas: &[Replica<'_>]) -> Vec<Command> {
+    let missing = (cx.desired as usize).saturating_sub(replicas.len()).min(MAX_PASS);
+    if missing == 0 {
+        return Vec::new();
+    }
+    let Some(version) = version(cx, replicas) else { return Vec::new() };
     // Where a slot's identity matters, its new task waits for the old one instead of taking another number.
     let reuse = cx.spec.kind.is_global() || cx.spec.has_local_volume() || cx.spec.single_instance();
     let used: BTreeSet<Slot> =
@@ -55,9 +94,32 @@ pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], kept: usize) -> Ve
     bounds::create(cx.job.id, version, new_tasks.collect()).collect()
 }
 
-/// New slots get the previous version while the newest may not spread.
-fn version(cx: &Context<'_>) -> Option<JobVersion> {
-    let held_back = cx.deployment.filter(|d| !(d.initial || (cx.advances() && d.promoted)));
-    let previous = held_back.map(|d| JobVersion(d.from_version)).filter(|v| cx.job.specs.contains_key(v));
-    previous.or(cx.unmet.is_empty().then_some(cx.job.version))
+/// The version of new slots. It is the newest unless that is being held back or has failed.
+fn version(cx: &Context<'_>, replicas: &[Replica<'_>]) -> Option<JobVersion> {
+    let spreads = cx.advances() && cx.is_promoted() && cx.refresh.is_none() && !cx.has_status(DeploymentStatus::Failed);
+    let held_back = cx.deployment.filter(|deployment| !deployment.initial && !spreads);
+    let proven = held_back.and_then(|deployment| proven_version(cx, deployment, replicas));
+    proven.or(cx.unmet.is_empty().then_some(cx.job.version))
+}
+
+/// The last stable version, unless another one has a better record right now.
+fn proven_version(cx: &Context<'_>, deployment: &Deployment, replicas: &[Replica<'_>]) -> Option<JobVersion> {
+    let stable = JobVersion(cx.refresh.map_or(deployment.from_version, |refresh| refresh.from_version));
+    let stable_spec = cx.job.specs.get(&stable)?;
+    let runs_stable = |task: &Task| cx.view.spec_of(task).is_some_and(|spec| spec.runs_like(stable_spec));
+    let is_steady = |task: &Task| cx.is_ready_for(task, cx.min_healthy) && task.tracking.crash_streak().is_none();
+    let primaries = || replicas.iter().map(|replica| replica.primary);
+    let stable_works = primaries().any(|task| runs_stable(task) && is_steady(task));
+    let is_failing = |task: &Task| task.tracking.crash_streak().is_some() || (task.is_up() && !task.status.is_ready());
+    let stable_fails = primaries().any(|task| runs_stable(task) && is_failing(task));
+    // After a failure, a stable version that runs nowhere has only its past to show. A pause is an order not to spread.
+    let stable_is_gone = cx.has_status(DeploymentStatus::Failed) && !primaries().any(runs_stable);
+    if cx.refresh.is_some() || stable_works || !(stable_fails || stable_is_gone) {
+        return Some(stable);
+    }
+    let mut steady: BTreeMap<JobVersion, usize> = BTreeMap::new();
+    for task in primaries().filter(|task| is_steady(task)) {
+        *steady.entry(cx.same_version(task)).or_default() += 1;
+    }
+    Some(steady.into_iter().max_by_key(|(_, replicas)| *replicas).map_or(stable, |(version, _)| version))
 }

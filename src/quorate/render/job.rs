@@ -39,7 +39,7 @@ pub(super) fn tint(job: &Job) -> Tint {
     let counts = job.counts.unwrap_or_default();
     match job.status() {
         JobStatus::Failed => Tint::Bad,
-        _ if counts.given_up > 0 || status(job) == "deploy-failed" => Tint::Bad,
+        _ if counts.given_up + counts.crash_looping > 0 || status(job) == "deploy-failed" => Tint::Bad,
         JobStatus::Active if status(job) == "active" => Tint::Good,
         JobStatus::Active | JobStatus::Purging => Tint::Warn,
         _ => Tint::None,
@@ -115,16 +115,19 @@ pub(crate) fn status(job: &Job) -> String {
     if job.status() == JobStatus::Active && job.template.as_ref().is_some_and(|template| template.paused) {
         return "paused".to_owned();
     }
-    if job.status() != JobStatus::Active || job.converged {
+    // A crash loop converges during each of its short runs.
+    let crash_loops = job.counts.is_some_and(|counts| counts.crash_looping > 0);
+    if job.status() != JobStatus::Active || (job.converged && !crash_loops) {
         return word(job.status().as_str_name(), "JOB_STATUS");
     }
     let status = match job.deployment.as_ref().map(|deployment| deployment.status()) {
         _ if !job.waiting_for.is_empty() => "waiting",
         _ if completions(job).is_some() => "active",
-        _ if job.settled => "rolled-back",
+        _ if job.settled && !crash_loops => "rolled-back",
         Some(DeploymentStatus::AwaitingPromotion) => "awaiting-promotion",
         Some(DeploymentStatus::Paused) => "paused",
         Some(DeploymentStatus::Failed) => "deploy-failed",
+        _ if crash_loops => "failing",
         _ => "converging",
     };
     status.to_owned()
@@ -157,6 +160,7 @@ pub(crate) fn others(counts: &TaskCounts) -> impl Iterator<Item = (u32, &'static
         (counts.outdated, "outdated"),
         (counts.unready, "not ready"),
         (counts.unknown, "unknown"),
+        (counts.crash_looping, "crash-looping"),
         (counts.given_up, "gave up"),
     ]
     .into_iter()

@@ -69,6 +69,11 @@ impl Observation {
         self.unsettled().into_iter().filter(|task| task.placement_failure.is_some()).collect()
     }
 
+    /// Whether a task, or the successor of one that keeps running, fits on no node.
+    pub(crate) fn lacks_room(&self) -> bool {
+        !self.unplaced().is_empty() || self.update().is_some_and(|update| update.unplaceable)
+    }
+
     /// Whether any replica has exhausted its retries.
     pub(crate) fn gave_up(&self) -> bool {
         self.job.counts.is_some_and(|counts| counts.given_up > 0)
@@ -91,7 +96,8 @@ impl Observation {
         let up = |task: &&Task| task.state() == TaskState::Running && !is_restarting(task);
         let slots: Vec<u32> = self.tasks.iter().filter(wanted).filter(up).map(|task| task.slot).collect();
         let failed = |task: &Task| ended_badly(task) && !slots.contains(&task.slot);
-        self.tasks.iter().filter(wanted).any(failed) && self.unplaced().is_empty()
+        let crash_loops = self.job.counts.is_some_and(|counts| counts.crash_looping > 0);
+        (crash_loops || self.tasks.iter().filter(wanted).any(failed)) && self.unplaced().is_empty()
     }
 
     /// The most recently failed task, not counting versions before the latest deployment.

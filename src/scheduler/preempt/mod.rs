@@ -89,7 +89,9 @@ fn contenders(view: &State, scheduled: &Scheduled, changed: Option<&BTreeSet<Job
     });
     let unplaced = scheduled.unplaced.iter().flat_map(|(_, tasks)| tasks).filter_map(|id| view.task(*id));
     let new = unplaced.filter(|task| {
-        changed.is_none_or(|jobs| jobs.contains(&task.job)) && outranks(view.priority_of(task), *lowest)
+        changed.is_none_or(|jobs| jobs.contains(&task.job))
+            && outranks(view.priority_of(task), *lowest)
+            && view.may_take_victims(task)
     });
     new.chain(view.nominees()).map(|task| task.id).collect()
 }

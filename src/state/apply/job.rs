@@ -9,7 +9,7 @@ use crate::{
     apply::{Edit, Transaction},
     network::service,
     rollout::{
-        deployment,
+        dependencies, deployment,
         version::{self, Cause},
     },
     tables::event,
@@ -125,6 +125,9 @@ pub(crate) fn with_spec(
 ) -> Job {
     let mut used: BTreeSet<JobVersion> = state.tasks_of(old.id).map(|t| t.version).collect();
     used.extend(state.deployment(old).map(|deployment| JobVersion(deployment.from_version)));
+    if let Some(refresh) = state.deployment(old).and_then(|deployment| deployment.unfinished_refresh()) {
+        used.extend(refresh.successors.values().map(|copy| JobVersion(*copy)));
+    }
     let oldest = version.0.saturating_sub(KEPT_VERSIONS);
     let mut specs = old.specs.clone();
     specs.retain(|v, _| v.0 > oldest || used.contains(v));
@@ -186,6 +189,9 @@ pub(crate) fn delete(
         if purge || old.status == JobStatus::Purging { JobStatus::Purging } else { JobStatus::Stopped };
     if old.status == status {
         return Ok(receipt(&old, false, true));
+    }
+    if status == JobStatus::Purging {
+        dependencies::record_purge(state, &old);
     }
     let edited = edit.stamp(state, (*old).clone());
     let job = put_status(state, edit.at, &edited, status, events);
@@ -250,6 +256,7 @@ pub(super) fn forget(
     crate::rollout::rebalance::forget(&mut Transaction { state, edit, events }, old.id);
     service::forget(&mut Transaction { state, edit, events }, &old);
     crate::batch::forget(state, &old);
+    dependencies::forget(state, &old);
     state.drop_job(&old);
     events.push(event(edit.at, Change::Deleted, Object::Job(old)));
     Ok(Receipt::Done)

@@ -10,7 +10,7 @@ use quorate_model::{
 use crate::{
     Change, Event, NewTasks, Object, Receipt, Rejection, Report, SeenTask, State, TaskOrder,
     apply::Edit,
-    rollout::{SlotHeads, tracking},
+    rollout::{SlotHeads, dependencies, tracking},
     tables::event,
 };
 
@@ -51,6 +51,9 @@ pub(super) fn create(
             events.push(event(at, Change::Created, Object::Task(task)));
             count += 1;
         }
+    }
+    if count > 0 {
+        dependencies::record_start(state, job, version);
     }
     Ok(Receipt::Tasks { first, count })
 }

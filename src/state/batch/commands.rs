@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use quorate_model::{Job, JobId, Name, task::cut};
 
-use super::launch::{launch, wrong_state};
+use super::{launch::{launch, wrong_state}, stuck::stop_obsolete_runs};
 use crate::{
     ErrorKind, Receipt, Rejection, State,
     apply::{Transaction, job},
@@ -66,7 +66,10 @@ pub(super) fn tick(tx: &mut Transaction<'_>, tick: &BatchTick) -> Result<Receipt
         Some(tick.skip_reason.clone())
     } else {
         let input = BatchRun { scheduled: true, time_ms: tick.time_ms, ..BatchRun::default() };
-        launch(tx, &job, input, &tick.times).err().map(|rejection| rejection.to_string())
+        let launched = launch(tx, &job, input, &tick.times);
+        // After the launch, because a run that forbids overlap must record which runs it waits for.
+        stop_obsolete_runs(tx, &job);
+        launched.err().map(|rejection| rejection.to_string())
     };
     let mut template = tx.state.template(id).cloned().unwrap_or_default();
     template.cursor_ms = tick.time_ms;

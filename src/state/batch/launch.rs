@@ -45,7 +45,8 @@ pub(super) fn launch(
     tx.events.append(&mut events);
 
     let (template, payload) = (job.id.0, spec.job_options.payload.map(|_| payload));
-    tx.put(BatchRun { job: id, template, number, parameters, payload, replaces, ..input });
+    let template_version = if tx.state.has_safeguards() { job.version.0 } else { 0 };
+    tx.put(BatchRun { job: id, template, template_version, number, parameters, payload, replaces, ..input });
     tx.put(BatchRunLink { template, job: id });
     tx.put(BatchTemplate {
         last_number: number,
@@ -83,13 +84,14 @@ fn ready_template<'a>(state: &State, job: &'a Job) -> Result<(&'a JobSpec, Batch
 }
 
 fn replaced_runs(state: &State, job: &Job, spec: &JobSpec) -> Result<Vec<u32>, Rejection> {
-    let mut unfinished = state.unfinished_runs(job.id);
+    let unfinished = || state.unfinished_runs(job.id);
+    let blocking = || unfinished().find(|run| !state.is_obsolete_run(job, run));
     match spec.run_policy().overlap {
         Overlap::Allow => Ok(Vec::new()),
-        Overlap::Replace => Ok(unfinished.map(|run| run.id.0).collect()),
-        Overlap::Forbid => unfinished.next().map_or(Ok(Vec::new()), |run| {
+        Overlap::Forbid if let Some(run) = blocking() => {
             Err(wrong_state(job, &format!("forbids overlap, and {} has not finished", run.name)))
-        }),
+        }
+        Overlap::Replace | Overlap::Forbid => Ok(unfinished().map(|run| run.id.0).collect()),
     }
 }
 

@@ -7,6 +7,7 @@ mod indexes;
 mod launch;
 mod lifecycle;
 mod records;
+mod stuck;
 
 pub(crate) use indexes::count_success;
 pub(crate) use lifecycle::{end_runs, forget, refuse_run, sync};

@@ -70,6 +70,13 @@ impl State {
             && spec.is_some_and(|spec| outranks(priority, spec.priority) && !spec.runs_at_most_once())
     }
 
+    /// Whether tasks may be stopped for a pending one. A slot that failed after its last preemption may not, nor may the next
+    /// run of a template whose run did, because each retry would stop a healthy task for nothing.
+    #[must_use]
+    pub fn may_take_victims(&self, task: &Task) -> bool {
+        !task.tracking.has_preempted() && !self.earlier_run_preempted_in_vain(task.job)
+    }
+
     /// Updates the index of nominees before `task` is written.
     pub(crate) fn index_nominee(&mut self, task: &Task) {
         if task.tracking.nominated().is_some() && task.is_unplaced() {

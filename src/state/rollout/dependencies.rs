@@ -2,9 +2,81 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use quorate_model::{Invalid, Job, JobSpec, JobStatus, Name, Task, TaskState, options::Dependency};
+use quorate_model::{
+    Invalid, Job, JobId, JobSpec, JobStatus, JobVersion, Name, Task, TaskState, options::Dependency,
+};
 
-use crate::{Rejection, State};
+use crate::{
+    Rejection, Resource, State,
+    pb::{DependencyProgress, DeploymentStatus},
+};
+
+impl Resource for DependencyProgress {
+    const KIND: u32 = 2;
+
+    fn key(&self) -> String {
+        key(&self.namespace, &self.job)
+    }
+}
+
+fn key(namespace: &str, job: &str) -> String {
+    [namespace, "/", job].concat()
+}
+
+fn has_dependencies(job: &Job) -> bool {
+    job.spec().is_some_and(|spec| !spec.job_options.depends_on.is_empty())
+}
+
+/// The job's record, or an empty one.
+fn progress_of(state: &State, job: &Job) -> DependencyProgress {
+    state.dependency_progress(job).cloned().unwrap_or_else(|| DependencyProgress {
+        namespace: job.namespace.to_string(),
+        job: job.name.to_string(),
+        ..DependencyProgress::default()
+    })
+}
+
+/// Records that a version of a job is past its dependencies. Its tasks cannot show that, because they may all be removed.
+pub(crate) fn record_start(state: &mut State, job: JobId, version: JobVersion) {
+    let Some(job) = state.job(job).filter(|job| state.has_safeguards() && has_dependencies(job)) else { return };
+    let progress = progress_of(state, job);
+    if progress.started_version < version.0 {
+        state.put_unwatched(DependencyProgress { started_version: version.0, ..progress });
+    }
+}
+
+/// Records in the dependents of a job that is being purged whether it had completed.
+pub(crate) fn record_purge(state: &mut State, purged: &Job) {
+    // Runs come and go by the thousand, and their names are not meant to be depended on.
+    if !state.has_safeguards() || state.run(purged.id).is_some() {
+        return;
+    }
+    let name = purged.name.to_string();
+    let mut changed = Vec::new();
+    if purged.status == JobStatus::Complete {
+        for job in state.jobs_by_name(Some(&purged.namespace), None) {
+            let Some(spec) = job.spec() else { continue };
+            let depends_on = |name: &String| spec.job_options.depends_on.iter().any(|one| one.job == *name);
+            if depends_on(&name) {
+                let mut progress = progress_of(state, job);
+                progress.completed.retain(|other| *other != name && depends_on(other));
+                progress.completed.push(name.clone());
+                progress.completed.sort_unstable();
+                changed.push(progress);
+            }
+        }
+    } else {
+        let records = state.list::<DependencyProgress>(&key(purged.namespace.as_str(), ""));
+        changed.extend(records.filter(|progress| progress.completed.contains(&name)).cloned());
+        changed.iter_mut().for_each(|progress| progress.completed.retain(|other| *other != name));
+    }
+    changed.into_iter().for_each(|progress| state.put_unwatched(progress));
+}
+
+/// Deletes the job's record.
+pub(crate) fn forget(state: &mut State, job: &Job) {
+    state.delete_unwatched::<DependencyProgress>(&key(job.namespace.as_str(), job.name.as_str()));
+}
 
 impl State {
     /// What the job waits for, such as `db to be healthy`. Dependencies delay only the first task of a run or an update.
@@ -13,20 +85,31 @@ impl State {
         if let Some(run) = self.awaited_run(job) {
             return vec![format!("{} to stop", run.name)];
         }
-        let spec = job.spec().filter(|spec| !spec.job_options.depends_on.is_empty() && !spec.is_template());
+        let spec = job.spec().filter(|spec| has_dependencies(job) && !spec.is_template());
         let Some(spec) = spec.filter(|spec| job.status.wants_tasks() && !self.has_started(job, spec)) else {
             return Vec::new();
         };
-        spec.job_options.depends_on.iter().filter_map(|one| self.unmet(&job.namespace, one)).collect()
+        if self.deployment(job).is_some_and(|deployment| deployment.unfinished_refresh().is_some()) {
+            return Vec::new();
+        }
+        spec.job_options.depends_on.iter().filter_map(|one| self.unmet(job, one)).collect()
     }
 
-    fn has_started(&self, job: &Job, spec: &JobSpec) -> bool {
+    fn dependency_progress(&self, job: &Job) -> Option<&DependencyProgress> {
+        self.get(&key(job.namespace.as_str(), job.name.as_str()))
+    }
+
+    /// Whether the job's current run or update has had a task.
+    pub(super) fn has_started(&self, job: &Job, spec: &JobSpec) -> bool {
         let first = match self.deployment(job) {
             _ if spec.kind.is_batch() => job.same_since.0,
             Some(deployment) if deployment.is_open() && deployment.rollback_of == 0 => deployment.version,
-            _ => 0,
+            // This covers jobs that started before cluster version 3, and so have no record.
+            Some(deployment) if deployment.peak_healthy > 0 => return true,
+            _ => 1,
         };
         job.succeeded > 0
+            || self.dependency_progress(job).is_some_and(|progress| progress.started_version >= first)
             || self.tasks_of(job.id).any(|t| t.version.0 >= first && t.desired < TaskState::Remove)
     }
 
@@ -34,20 +117,23 @@ impl State {
         self.job_named(namespace, &name.parse().ok()?)
     }
 
-    fn unmet(&self, namespace: &Name, dependency: &Dependency) -> Option<String> {
-        let (name, condition) = (&dependency.job, dependency.condition.as_str());
-        let note = match self.dependency(namespace, name) {
+    fn unmet(&self, job: &Job, dependency: &Dependency) -> Option<String> {
+        let name = &dependency.job;
+        let condition = dependency.condition.as_str();
+        let other = self.dependency(&job.namespace, name);
+        let is_purged = other.is_none_or(|other| other.status == JobStatus::Purging);
+        if is_purged && self.dependency_progress(job).is_some_and(|progress| progress.completed.contains(name)) {
+            return None;
+        }
+        let note = match other {
             None => " (there is no such job)",
             Some(other) => match other.status {
                 JobStatus::Complete => return None,
                 JobStatus::Failed => " (it has failed)",
                 JobStatus::Stopped | JobStatus::Purging => " (it is stopped)",
-                JobStatus::Active
-                    if condition != "completed" && self.is_up(other, condition == "healthy") =>
-                {
-                    return None;
-                }
-                JobStatus::Active => "",
+                JobStatus::Active if condition == "completed" || !self.is_up(other, condition == "healthy") => "",
+                JobStatus::Active if self.updates_first(other, job) => " (it is being updated)",
+                JobStatus::Active => return None,
             },
         };
         let goal = match condition {
@@ -58,18 +144,36 @@ impl State {
         Some(format!("{name} to {goal}{note}"))
     }
 
-    /// Whether a job has replicas, and all of them are available at its newest version.
+    /// Whether a job has replicas, and all of them are available. A service's may be of any version.
     fn is_up(&self, job: &Job, checks: bool) -> bool {
+        let Some(spec) = job.spec() else { return false };
         let desired = self.desired_count(job).max(1) as usize;
-        // A service that is not restarted after a clean exit has run, however briefly.
-        let ran = |t: &Task| {
-            !checks
-                && t.status.state == TaskState::Complete
-                && job.spec().is_some_and(|spec| !spec.kind.is_batch() && !spec.restart.covers(false))
+        let counts = |task: &Task| {
+            let is_current = job.is_current(task.version);
+            if !checks && task.status.state == TaskState::Complete {
+                // A service that is not restarted after a clean exit has run, however briefly.
+                return is_current && !spec.kind.is_batch() && !spec.restart.covers(false);
+            }
+            let is_failing = checks && task.tracking.is_crash_looping();
+            self.is_available(task, checks) && !is_failing && (is_current || !spec.kind.is_batch())
         };
-        self.count_slots(job, desired, |t| {
-            job.is_current(t.version) && (self.is_available(t, checks) || ran(t))
-        }) == desired
+        self.count_slots(job, desired, counts) == desired
+    }
+
+    /// Whether the running update of `dependency` must reach all its replicas before `dependent` goes on: because it is about
+    /// to stop some of them, or because the jobs of a stack update in order. An update that cannot advance holds up nobody.
+    fn updates_first(&self, dependency: &Job, dependent: &Job) -> bool {
+        let (Some(spec), Some(deployment)) = (dependency.spec(), self.deployment(dependency)) else { return false };
+        let is_stuck = deployment.progress.as_ref().is_some_and(|progress| progress.unplaceable);
+        if deployment.status() != DeploymentStatus::Running || deployment.refresh.is_some() || is_stuck {
+            return false;
+        }
+        let stack = &spec.job_options.stack;
+        let same_stack = !stack.is_empty() && dependent.spec().is_some_and(|own| own.job_options.stack == *stack);
+        let is_blocked = deployment.progress.as_ref().is_some_and(|progress| progress.blocked);
+        let stops_first = deployment.promoted && !is_blocked && !self.update_policy(dependency, spec).start_first;
+        let is_outdated = |task: &Arc<Task>| self.is_available(task, false) && !dependency.is_current(task.version);
+        (same_stack || stops_first) && self.tasks_of(dependency.id).any(is_outdated)
     }
 
     /// Refuses dependencies that can never be met. A job that does not exist yet is allowed.

@@ -16,7 +16,7 @@ use crate::{
     ErrorKind, Receipt, Rejection, Resource, State, Stored,
     apply::{Transaction, job::receipt},
     pb::{
-        Deployment, DeploymentProgress, DeploymentStatus as Status, RolloutAssessment, RolloutControl,
+        Deployment, DeploymentProgress, DeploymentStatus as Status, Refresh, RolloutAssessment, RolloutControl,
         RolloutVerb,
     },
 };
@@ -96,6 +96,30 @@ pub(crate) fn start(tx: &mut Transaction<'_>, job: &Job, start: Start) {
     let idle = job.spec().is_some_and(|spec| spec.kind == JobKind::Service { replicas: 0 });
     let status = if idle && job.version == JobVersion(1) { Status::Successful } else { Status::Running };
     write(tx, deployment, status);
+}
+
+/// Starts a deployment that begins with a refresh. Until that has finished, a rollback restores `from_version`.
+pub(super) fn start_refresh(tx: &mut Transaction<'_>, job: &Job, from_version: u32, refresh: Refresh) {
+    cancel(tx, job, &format!("superseded by version {}", job.version));
+    prune(tx, job, KEPT - 1);
+    let start = Start { from: Some(JobVersion(from_version)), initial: false, ..Start::INITIAL };
+    let deployment = Deployment { refresh: Some(refresh), ..new(tx, job, start) };
+    write(tx, deployment, Status::Running);
+}
+
+/// Ends the refresh, and holds the deployment back like the one that it took over from.
+fn finish_refresh(tx: &mut Transaction<'_>, deployment: Deployment, refresh: Refresh) {
+    let held = Deployment {
+        from_version: refresh.from_version,
+        reason: refresh.reason.clone(),
+        failed_task: refresh.failed_task,
+        promoted: refresh.promoted,
+        peak_healthy: 0,
+        resumed_ms: tx.state.now().as_millis(),
+        refresh: Some(Refresh { finished: true, ..Refresh::default() }),
+        ..deployment
+    };
+    write(tx, held, refresh.status());
 }
 
 fn new(tx: &Transaction<'_>, job: &Job, start: Start) -> Deployment {
@@ -181,7 +205,16 @@ pub(super) fn control(tx: &mut Transaction<'_>, control: &RolloutControl) -> Res
     if !job.status.wants_tasks() {
         return Err(refuse(&format!("the job is {}", job.status.as_str())));
     }
+    let is_refreshing = deployment.unfinished_refresh().is_some();
     let status = match (control.verb(), deployment.status()) {
+        (RolloutVerb::Promote, _) if is_refreshing => {
+            return Err(refuse("its tasks are being replaced for a rotation or restart; retry afterwards"));
+        }
+        // The refresh is running already, so the user means the deployment that is held back behind it.
+        (RolloutVerb::Resume, Status::Running) if is_refreshing => {
+            deployment.refresh.iter_mut().for_each(|refresh| refresh.set_status(Status::Running));
+            Status::Running
+        }
         (RolloutVerb::Rollback, status) => {
             if status != Status::Failed {
                 deployment.reason = format!("rolled back by {}", tx.edit.by);
@@ -254,19 +287,36 @@ fn roll_back(tx: &mut Transaction<'_>, job: &Job, deployment: Deployment, spec: 
     receipt
 }
 
+/// Stores the counts, and the times from which the deadlines run.
+fn record_progress(state: &State, deployment: &mut Deployment, progress: DeploymentProgress) {
+    let now = state.now().as_millis();
+    let old = deployment.progress.take().unwrap_or_default();
+    if progress.healthy > deployment.peak_healthy {
+        deployment.peak_healthy = progress.healthy;
+        deployment.progressed_ms = now;
+    }
+    if progress.leaving < old.leaving {
+        deployment.progressed_ms = now;
+    }
+    // Before cluster version 3, the wait for a dependency had no deadline.
+    let still_waits = progress.blocked && state.has_safeguards();
+    if old.blocked && !still_waits {
+        deployment.resumed_ms = now;
+    }
+    if progress.unplaceable != old.unplaceable {
+        deployment.unplaceable_since_ms = if progress.unplaceable { now } else { 0 };
+    }
+    deployment.progress = Some(progress);
+}
+
 /// Records the leader's assessment, and promotes or rolls back if the job asks for that.
 pub(super) fn assess(tx: &mut Transaction<'_>, assessment: &RolloutAssessment) -> Result<Receipt, Rejection> {
     let job = job_as_seen(tx.state, assessment.job, assessment.seen)?;
     let policy = tx.state.update_policy(&job, job.spec().ok_or_else(stale_plan)?);
     let mut deployment = tx.state.deployment(&job).filter(|d| d.is_open()).cloned().ok_or_else(stale_plan)?;
-    let (now, progress) = (tx.state.now().as_millis(), assessment.progress.clone().unwrap_or_default());
+    let progress = assessment.progress.clone().unwrap_or_default();
     let (desired, failed) = (progress.desired, progress.failed);
-    if progress.healthy > deployment.peak_healthy {
-        (deployment.peak_healthy, deployment.progressed_ms) = (progress.healthy, now);
-    }
-    if deployment.progress.replace(progress).is_some_and(|old| old.blocked) {
-        deployment.resumed_ms = now;
-    }
+    record_progress(tx.state, &mut deployment, progress);
     let crashed = |task: &Arc<Task>| {
         task.tracking.crashed.0 > assessment.seen
             && job.is_current(task.version)
@@ -277,6 +327,10 @@ pub(super) fn assess(tx: &mut Transaction<'_>, assessment: &RolloutAssessment) -
         _ if status == deployment.status() => {}
         Status::Successful | Status::AwaitingPromotion if tx.state.tasks_of(job.id).any(crashed) => {
             return Err(stale_plan());
+        }
+        Status::Successful if let Some(refresh) = deployment.unfinished_refresh().cloned() => {
+            finish_refresh(tx, deployment, refresh);
+            return Ok(Receipt::Done);
         }
         Status::Successful => {
             deployment.promoted = true;

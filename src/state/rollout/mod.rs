@@ -1,10 +1,12 @@
 //! Deployments, job versions and node maintenance. None of it applies at cluster version 1.
 
-mod dependencies;
+pub(crate) mod dependencies;
 pub(crate) mod deployment;
 mod node;
 mod overlap;
 pub(crate) mod rebalance;
+pub(crate) mod refresh;
+mod rules;
 mod slot;
 mod step;
 pub(crate) mod tracking;
@@ -17,18 +19,17 @@ use quorate_model::{ClusterVersion, Job, Name};
 pub use deployment::deployment_key;
 pub(crate) use node::refresh_roles;
 pub use slot::SlotHeads;
-pub(crate) use version::redeploy;
 
 use crate::{
     Command, ErrorKind, Receipt, Rejection, State,
     apply::{Transaction, job},
-    pb::{Deployment, RolloutOperation, RolloutVerb, rollout_operation::Kind},
+    pb::{Deployment, RolloutOperation, RolloutVerb, SlotAction, rollout_operation::Kind},
     resource,
 };
 
 /// The stored kinds of this module.
 pub(crate) const KINDS: &[resource::Kind] =
-    &[resource::Kind::of::<Deployment>(), resource::Kind::of::<crate::pb::Rebalance>()];
+    &[resource::Kind::of::<Deployment>(), resource::Kind::of::<crate::pb::Rebalance>(), resource::Kind::of::<crate::pb::DependencyProgress>()];
 
 impl From<Kind> for Command {
     fn from(kind: Kind) -> Self {
@@ -42,6 +43,29 @@ impl State {
     pub fn has_deployments(&self) -> bool {
         self.settings().version >= ClusterVersion::V2
     }
+
+    /// Whether the cluster version allows the records that protect serving tasks: displaced tasks, refreshes, crash streaks
+    /// and the progress of dependencies.
+    #[must_use]
+    pub fn has_safeguards(&self) -> bool {
+        self.settings().version >= ClusterVersion::V3
+    }
+}
+
+/// The cluster version that an operation needs, given the actions and fields that it uses.
+pub(crate) fn since(operation: &RolloutOperation) -> ClusterVersion {
+    use SlotAction::{Adopt, ConfirmStable, Displace, Release};
+    let uses_safeguards = match &operation.kind {
+        Some(Kind::Step(step)) => step
+            .changes
+            .iter()
+            .any(|change| matches!(change.action(), Displace | Adopt | Release | ConfirmStable)),
+        Some(Kind::Assessment(assessment)) => {
+            assessment.progress.as_ref().is_some_and(|progress| progress.unplaceable || progress.leaving > 0)
+        }
+        _ => false,
+    };
+    if uses_safeguards { ClusterVersion::V3 } else { ClusterVersion::V2 }
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &RolloutOperation) -> Result<Receipt, Rejection> {

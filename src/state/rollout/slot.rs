@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
-    Job, JobKind, JobSpec, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState, health::fencing_delay,
+    Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState, health::fencing_delay,
 };
 
 use crate::State;
@@ -16,6 +16,8 @@ pub struct SlotHeads<'a> {
     pub primary: &'a Task,
     /// Its canary or replacement.
     pub surge: Option<&'a Task>,
+    /// The former primary task whose node went down, while it is still wanted.
+    pub displaced: Option<&'a Task>,
 }
 
 impl<'a> SlotHeads<'a> {
@@ -25,7 +27,9 @@ impl<'a> SlotHeads<'a> {
         let newest = |role| tasks.iter().rev().copied().find(|task| task.tracking.role == role);
         // The history of a stopped job may have lost its primary task.
         let primary = newest(SlotRole::Primary).or(tasks.last().copied())?;
-        Some(Self { primary, surge: newest(SlotRole::Surge).filter(|task| task.id != primary.id) })
+        let surge = newest(SlotRole::Surge).filter(|task| task.id != primary.id);
+        let displaced = newest(SlotRole::Displaced).filter(|task| task.is_live() && task.id != primary.id);
+        Some(Self { primary, surge, displaced })
     }
 }
 
@@ -98,16 +102,17 @@ impl State {
                 t.desired < TaskState::Remove && (!spec.kind.is_batch() || job.is_current(t.version))
             })
         };
+        let suits_newest = spec.placement.violated_by(node).is_none();
+        let stable = self.halted_deployment(job).and_then(|halted| job.specs.get(&JobVersion(halted.from_version)));
+        // While a deployment is halted, its constraints neither add nor remove a task.
+        let suits = match stable.map(|stable| stable.placement.violated_by(node).is_none()) {
+            Some(suits_stable) if suits_stable != suits_newest => present(),
+            _ => suits_newest,
+        };
         node.status == NodeStatus::Ready
             && !node.evicts_global_tasks()
-            && spec.placement.violated_by(node).is_none()
+            && suits
             && ((node.takes_tasks() && runtimes) || present())
-    }
-
-    /// The spec by which a task is placed.
-    #[must_use]
-    pub fn placement_spec(&self, task: &Task) -> Option<&Arc<JobSpec>> {
-        if self.has_deployments() { self.job(task.job)?.rules_for(task.version) } else { self.spec_of(task) }
     }
 
     /// The only node that may run a task: that of its slot in a global job, or the one with its volume.
@@ -129,13 +134,23 @@ impl State {
         self.spec_of(task)?.has_engine_volume().then_some(node.id)
     }
 
-    /// The task that must stop before an unplaced one may be placed.
+    /// Whether a placed task's successor could only run on the same node.
+    #[must_use]
+    pub fn is_bound_to_node(&self, task: &Task) -> bool {
+        let Some(newest) = self.job(task.job).and_then(|job| job.spec()) else { return false };
+        let has_local_volume = self.spec_of(task).is_some_and(|own| own.has_local_volume());
+        (has_local_volume && !newest.allows_fresh_volume()) || self.pinned_node(task).is_some()
+    }
+
+    /// The task that must stop, or take its slot back, before an unplaced one may be placed.
     #[must_use]
     pub fn awaited_predecessor(&self, task: &Task) -> Option<&Arc<Task>> {
         if !self.has_deployments() || task.tracking.role == SlotRole::Surge {
             return None;
         }
-        self.tasks_of_slot(task.job, task.slot).find(|other| self.is_stopping([other.as_ref()]))
+        let has_returned =
+            |other: &Task| other.tracking.role == SlotRole::Displaced && other.is_live() && !self.is_lost(other);
+        self.tasks_of_slot(task.job, task.slot).find(|other| self.is_stopping([other.as_ref()]) || has_returned(other))
     }
 
     /// When a task's node went down, if it is down.
@@ -158,7 +173,10 @@ impl State {
             if let Some(node) = task.tracking.nominated().and_then(|id| self.node(id)) {
                 return Some(format!("preempting: waiting for tasks on {} to stop", node.name));
             }
-            let other = self.awaited_predecessor(task)?;
+            if !self.may_take_victims(task) && task.explanation.is_some() && self.preemption_enabled() {
+                return Some("it does not preempt again, because it failed after the last time".to_owned());
+            }
+            let other = self.awaited_predecessor(task).filter(|other| !other.is_live())?;
             let why = if self.is_lost(other) {
                 ": its node is down, and the job allows a single instance"
             } else {
@@ -169,6 +187,17 @@ impl State {
         let spec = self.job(task.job)?.spec().filter(|_| task.is_live() && self.is_lost(task))?;
         if spec.runs_at_most_once() {
             return Some("waiting for its node to return, because the job allows no second run".to_owned());
+        }
+        if task.tracking.role == SlotRole::Displaced {
+            return Some("its node is down; it stays wanted until its replacement is ready".to_owned());
+        }
+        if let Some(delay) = self.fencing_delay(task) {
+            let wait = format_duration(delay.max(spec.replace_after()));
+            return Some(format!("its node is down, and the job allows a single instance: replaced after {wait}"));
+        }
+        if self.has_deployments() && self.is_bound_to_node(task) {
+            let bound = if spec.kind.is_global() { "it belongs there" } else { "its volume is there" };
+            return Some(format!("waiting for its node to return, because {bound}"));
         }
         let wait = Some(spec.replace_after()).filter(|wait| !wait.is_zero())?;
         Some(format!("its node is down, and has {} to return", format_duration(wait)))

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Job, JobSpec, JobVersion, NodeId, SlotRole, Task, TaskId, TaskState, update::UpdatePolicy,
+    Job, JobId, JobSpec, JobVersion, NodeId, SlotRole, Task, TaskId, TaskState, TaskStatus, update::UpdatePolicy,
 };
 
-use super::{SlotHeads, deployment, stale_plan, tracking};
+use super::{SlotHeads, dependencies, deployment, stale_plan, tracking};
 use crate::{
     Change, NewTasks, Object, Receipt, Rejection, State,
-    apply::{Transaction, task},
+    apply::{Edit, Transaction, task},
     pb::{RolloutStep, SlotAction, SlotChange},
     tables::event,
 };
@@ -39,12 +39,44 @@ pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Rece
     Ok(Receipt::Changed { changed, refused })
 }
 
+impl State {
+    /// A copy of the state after `changes`, in which the job's stopping tasks have ended. It shows what room the successors
+    /// will find, so the disruption budget is not checked.
+    #[must_use]
+    pub fn after_slot_changes(&self, job: JobId, changes: &[SlotChange]) -> Self {
+        let mut state = self.clone();
+        let edit = &Edit { at: self.applied().index, by: "".into(), trace: None };
+        let tx = &mut Transaction { state: &mut state, edit, events: &mut Vec::new() };
+        for change in changes {
+            let Some(task) = self.task(TaskId(change.task)) else { continue };
+            let tasks: Vec<&Task> = self.tasks_of_slot(job, task.slot).map(AsRef::as_ref).collect();
+            if let Some(heads) = SlotHeads::of(&tasks) {
+                write(tx, &tasks, heads, change);
+            }
+        }
+        let stopping: Vec<_> = state.tasks_of(job).filter(|task| state.is_stopping([task.as_ref()])).cloned().collect();
+        for task in stopping {
+            let status = TaskStatus::by_manager(TaskState::Shutdown, state.now());
+            state.put_task(Task { status, ..Task::clone(&task) });
+        }
+        state
+    }
+}
+
 /// The role of the task that an action creates.
 fn creates(action: SlotAction) -> Option<SlotRole> {
     match action {
-        SlotAction::Refill | SlotAction::Replace | SlotAction::Evict => Some(SlotRole::Primary),
+        SlotAction::Refill | SlotAction::Replace | SlotAction::Evict | SlotAction::Displace => {
+            Some(SlotRole::Primary)
+        }
         SlotAction::Surge => Some(SlotRole::Surge),
-        SlotAction::Promote | SlotAction::Cancel | SlotAction::Close | SlotAction::Unspecified => None,
+        SlotAction::Promote
+        | SlotAction::Cancel
+        | SlotAction::Close
+        | SlotAction::Adopt
+        | SlotAction::Release
+        | SlotAction::ConfirmStable
+        | SlotAction::Unspecified => None,
     }
 }
 
@@ -54,9 +86,13 @@ fn is_valid(job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
         SlotAction::Unspecified => None,
         SlotAction::Surge => heads.surge.or(Some(heads.primary)),
         SlotAction::Promote | SlotAction::Cancel => heads.surge,
-        SlotAction::Refill | SlotAction::Replace | SlotAction::Evict | SlotAction::Close => {
-            Some(heads.primary)
-        }
+        SlotAction::Adopt | SlotAction::Release => heads.displaced,
+        SlotAction::Refill
+        | SlotAction::Replace
+        | SlotAction::Evict
+        | SlotAction::Close
+        | SlotAction::Displace
+        | SlotAction::ConfirmStable => Some(heads.primary),
     };
     expected.is_some_and(|task| task.id.0 == change.task)
         && heads.primary.desired < TaskState::Remove
@@ -85,6 +121,10 @@ impl Budget<'_> {
         let minimum = match action {
             SlotAction::Unspecified => return false,
             SlotAction::Refill => return !primary,
+            SlotAction::Displace => return heads.primary.is_live() && state.is_lost(heads.primary),
+            SlotAction::Adopt => return !primary && heads.displaced.is_some_and(|old| !state.is_lost(old)),
+            SlotAction::Release => return primary || !heads.displaced.is_some_and(available),
+            SlotAction::ConfirmStable => return primary,
             SlotAction::Evict | SlotAction::Promote if forced => {
                 self.ready = None;
                 return true;
@@ -117,21 +157,47 @@ impl Budget<'_> {
     }
 }
 
+/// What a change does to one of the slot's existing tasks.
+#[derive(Clone, Copy)]
+struct Effect {
+    stops: bool,
+    role: SlotRole,
+}
+
+fn effect(change: &SlotChange, task: &Task) -> Effect {
+    use SlotRole::{Displaced, Primary, Retired, Surge};
+    let role = task.tracking.role;
+    let is_named = task.id.0 == change.task;
+    let keep = Effect { stops: false, role };
+    let stop = Effect { stops: true, role };
+    let retire = Effect { stops: true, role: Retired };
+    match (change.action(), role) {
+        (SlotAction::Promote | SlotAction::Adopt, _) if is_named => Effect { stops: false, role: Primary },
+        (SlotAction::Displace, _) if is_named => Effect { stops: false, role: Displaced },
+        (SlotAction::Displace | SlotAction::Release, Displaced) | (SlotAction::Adopt, Primary) => retire,
+        (SlotAction::Displace | SlotAction::Adopt | SlotAction::Release | SlotAction::ConfirmStable, _) => keep,
+        // Whatever happens to its replacement, a displaced task stays until that is ready.
+        (_, Displaced) => keep,
+        (SlotAction::Refill | SlotAction::Evict, Surge) => keep,
+        (SlotAction::Refill | SlotAction::Evict, _) | (SlotAction::Surge, Surge) => stop,
+        (SlotAction::Surge, _) => keep,
+        (SlotAction::Promote, _) | (_, Surge) => retire,
+        (SlotAction::Cancel, _) => keep,
+        (SlotAction::Replace | SlotAction::Close | SlotAction::Unspecified, _) => stop,
+    }
+}
+
 fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change: &SlotChange) {
     let (at, edit, action) = (tx.edit.at, tx.edit.of_tasks(tx.state), change.action());
+    if action == SlotAction::ConfirmStable {
+        let task = Task { tracking: tracking::proven(&heads.primary.tracking), changed: at, ..heads.primary.clone() };
+        tx.events.push(event(at, Change::Updated, Object::Task(tx.state.put_task(task))));
+    }
     for old in tasks {
-        let (role, surge) = (old.tracking.role, old.tracking.role == SlotRole::Surge);
-        let (stop, role) = match action {
-            SlotAction::Refill | SlotAction::Evict => (!surge, role),
-            SlotAction::Surge => (surge, role),
-            SlotAction::Promote if old.id.0 == change.task => (false, SlotRole::Primary),
-            SlotAction::Promote => (true, SlotRole::Retired),
-            _ if surge => (true, SlotRole::Retired),
-            _ => (action != SlotAction::Cancel, role),
-        };
+        let Effect { stops, role } = effect(change, old);
         let mut task = if action == SlotAction::Close && old.desired < TaskState::Remove {
             task::with_desired(old, TaskState::Remove, &edit)
-        } else if stop && old.is_live() {
+        } else if stops && old.is_live() {
             task::with_desired(old, TaskState::Shutdown, &edit)
         } else if role != old.tracking.role {
             Task { changed: at, ..Task::clone(old) }
@@ -148,4 +214,5 @@ fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change
     let tracking = tracking::inherit(tx.state, heads, role, version, attempt);
     let task = Task { tracking, ..task::new_task(tx.state, at, heads.primary.job, version, slot, &group) };
     tx.events.push(event(at, Change::Created, Object::Task(tx.state.put_task(task))));
+    dependencies::record_start(tx.state, heads.primary.job, version);
 }

@@ -1,8 +1,8 @@
 //! Maintains each task's [`Tracking`].
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use quorate_model::{JobVersion, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus, Tracking};
+use quorate_model::{CrashStreak, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus, Tracking};
 
 use super::SlotHeads;
 use crate::State;
@@ -18,6 +18,9 @@ pub(crate) fn observe(state: &State, at: Revision, task: &Task, new: &TaskStatus
     }
     let lapses = |status: &TaskStatus| status.health.as_ref().map_or(0, |health| health.lapses);
     let assigned = new.state == TaskState::Assigned;
+    if assigned && tracking.nominated().is_some() && state.has_safeguards() {
+        tracking = tracking.with_hints(|hints| hints.has_preempted = true);
+    }
     // Only the newest status is reported, so the counters reveal what happened in between.
     let restarted = new.restarts > old.restarts || new.running_since != old.running_since;
     if assigned || old.is_running() != new.is_running() || (restarted && new.is_running()) {
@@ -28,11 +31,36 @@ pub(crate) fn observe(state: &State, at: Revision, task: &Task, new: &TaskStatus
         tracking.ready_changed = state.now();
     }
     // A lost node or runtime says nothing about the task's version.
-    let ended = new.state.is_terminal() && new.state != TaskState::Orphaned && !old.unknown;
-    if task.is_live() && (ended || new.restarts > old.restarts.max(task.restarts_asked)) {
-        tracking.crashed = at;
+    let was_lost = new.state == TaskState::Orphaned || old.unknown || state.was_fenced(new);
+    let ended = new.state.is_terminal() && !was_lost;
+    let unasked_restarts = new.restarts.saturating_sub(old.restarts.max(task.restarts_asked));
+    if !task.is_live() || (!ended && unasked_restarts == 0) {
+        return tracking;
+    }
+    tracking.crashed = at;
+    if state.has_safeguards() {
+        return with_crashes(state, task, tracking, unasked_restarts.saturating_add(u32::from(ended)));
     }
     tracking
+}
+
+/// Counts the crashes that ended the current run of `task`.
+fn with_crashes(state: &State, task: &Task, tracking: Tracking, crashes: u32) -> Tracking {
+    let now = state.now();
+    let run = if task.is_up() { now.since(task.tracking.running_changed) } else { Duration::ZERO };
+    let is_service = state.spec_of(task).is_some_and(|spec| !spec.kind.is_batch());
+    tracking.with_hints(|hints| {
+        hints.has_preempted &= run < PROVEN_RUN;
+        hints.crash_streak = is_service.then(|| CrashStreak::extended(hints.crash_streak, crashes, run, now));
+    })
+}
+
+/// The tracking of a task that has stayed ready since its last crash.
+pub(super) fn proven(tracking: &Tracking) -> Tracking {
+    tracking.clone().with_hints(|hints| {
+        hints.has_preempted = false;
+        hints.crash_streak = None;
+    })
 }
 
 /// The tracking of a new task in a slot that has had tasks before.
@@ -59,13 +87,16 @@ pub(crate) fn inherit(
         failed_on.push(node);
         failed_on.drain(..failed_on.len().saturating_sub(MAX_FAILED_NODES));
     }
+    let same = previous.version == version || job.is_some_and(|job| previous.version >= job.same_since);
+    let follows_failure = same && attempt > 0 && !previous.status.is_ready();
     let hints = PlacementHints {
         volume_node: primary.node.filter(|_| mounted).or(primary.tracking.volume_node()),
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),
         failed_on,
+        has_preempted: follows_failure && previous.tracking.has_preempted(),
+        crash_streak: previous.tracking.crash_streak().filter(|_| same && previous.desired < TaskState::Remove),
         ..PlacementHints::default()
     };
-    let same = previous.version == version || job.is_some_and(|job| previous.version >= job.same_since);
     Tracking {
         role,
         crashed: if same { previous.tracking.crashed } else { Revision(0) },

@@ -8,7 +8,7 @@ use quorate_model::{
 
 use super::{
     deployment::{self, Start},
-    find_job, overlap, stale_plan,
+    find_job, overlap, refresh, stale_plan,
 };
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
@@ -71,7 +71,7 @@ pub(crate) fn keep_digests(spec: &Arc<JobSpec>, stored: &JobSpec) -> Arc<JobSpec
 }
 
 /// Whether tasks of `running` may stay under `spec`. Pinning an image that had no digest affects only new tasks.
-fn satisfies(running: &JobSpec, spec: &JobSpec) -> bool {
+pub(super) fn satisfies(running: &JobSpec, spec: &JobSpec) -> bool {
     let mut pinned = running.clone();
     for (name, container) in &mut pinned.containers {
         if container.digest.is_none() && container.pull != ImagePull::Always {
@@ -98,11 +98,6 @@ pub(crate) fn submit(
         overlap::check(tx.state, old, spec, all, has_canaries(old, spec, cause))?;
     }
     crate::quota::guard(tx, spec, |tx| Ok(commit(tx, old, spec, cause)))
-}
-
-/// Makes a version that replaces every task.
-pub(crate) fn redeploy(tx: &mut Transaction<'_>, old: &Job, spec: Arc<JobSpec>, reason: &str) {
-    commit(tx, old, &spec, Cause::Redeploy(reason));
 }
 
 /// A version that has proved itself needs no canaries.
@@ -214,6 +209,16 @@ pub(super) fn revert(tx: &mut Transaction<'_>, revert: &RolloutRevert) -> Result
 
 pub(super) fn restart(tx: &mut Transaction<'_>, restart: &RolloutRestart) -> Result<Receipt, Rejection> {
     let old = editable(tx.state, &restart.namespace, &restart.job, restart.expect)?;
+    // A restart is the usual way to retry a failed version, and new digests are a new version.
+    let has_failed = tx.state.deployment(&old).is_some_and(|one| one.status() == DeploymentStatus::Failed);
+    if !has_failed
+        && restart.digests.is_empty()
+        && let Some(plan) = refresh::Plan::new(tx.state, &old, &|spec| Some(spec.clone()))
+        && plan.keeps_versions()
+    {
+        let job = plan.commit(tx, &old, "restarted").ok_or_else(stale_plan)?;
+        return Ok(job::receipt(&job, false, false));
+    }
     let mut spec = JobSpec::clone(old.spec().ok_or_else(stale_plan)?);
     for (name, digest) in &restart.digests {
         let Some(container) = spec.containers.get_mut(name.as_str()) else {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorate_model::{
-    Job, JobStatus, Name,
+    Job, JobSpec, JobStatus, Name,
     secret::{DataKind, check_object},
 };
 
@@ -15,7 +15,7 @@ use crate::{
     ErrorKind, Receipt, Rejection, Resource as _, State,
     apply::Transaction,
     pb::{SecretContent, SecretRecord, SecretVersion, SecretWrite},
-    rollout::redeploy,
+    rollout::refresh,
 };
 
 /// Versions kept per object, besides those that a retained job version pins.
@@ -116,25 +116,28 @@ fn update_jobs(
     let key = id.kind.pin_key(id.name);
     let mut jobs: Vec<Arc<Job>> = tx.state.jobs_by_name(Some(namespace), None).cloned().collect();
     jobs.retain(|job| !skip.iter().any(|name| name == job.name.as_str()));
-    let mut updated = BTreeMap::new();
-    for job in jobs.iter().filter(|job| job.status == JobStatus::Active) {
-        let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };
-        if !spec.containers.values().any(|one| one.options.pinned_versions.contains_key(&key)) {
-            continue;
-        }
-        // Its other pins stay: they may be the result of a rollback.
-        let mut spec = (**spec).clone();
+    // A spec's other pins stay: they may be the result of a rollback.
+    let repin = |spec: &JobSpec| {
+        let follows = spec.containers.values().any(|one| one.options.pinned_versions.contains_key(&key));
+        let mut spec = follows.then(|| spec.clone())?;
         for pin in spec.containers.values_mut().filter_map(|one| one.options.pinned_versions.get_mut(&key)) {
             *pin = version.to_string();
         }
-        pins::check_pins(tx.state, &spec).map_err(|rejection| {
+        Some(spec)
+    };
+    let is_running_service =
+        |job: &&Arc<Job>| job.status == JobStatus::Active && job.spec().is_some_and(|spec| !spec.kind.is_batch());
+    let reason = format!("{} {} rotated to version {version}", id.kind, id.name);
+    let mut updated = BTreeMap::new();
+    for job in jobs.iter().filter(is_running_service) {
+        let Some(plan) = refresh::Plan::new(tx.state, job, &repin) else { continue };
+        plan.specs().try_for_each(|spec| pins::check_pins(tx.state, spec)).map_err(|rejection| {
             Rejection::new(
                 ErrorKind::Invalid,
                 format!("job {} cannot take the new value: {rejection}", job.name),
             )
         })?;
-        redeploy(tx, job, Arc::new(spec), &format!("{} {} rotated to version {version}", id.kind, id.name));
-        updated.insert(job.name.to_string(), job.version.next().0);
+        updated.extend(plan.commit(tx, job, &reason).map(|job| (job.name.to_string(), job.version.0)));
     }
     Ok(updated)
 }

@@ -36,6 +36,13 @@ pub fn deployment(stored: &Stored) -> Option<pb::Deployment> {
         revision: stored.changed.0,
         // The author is an `Actor::display_name`, whose wording is fixed.
         automatic: record.rollback_of > 0 && record.author.starts_with("manager "),
+        unplaceable: progress.unplaceable,
+        refresh: match &record.refresh {
+            None => pb::RefreshPhase::Unspecified,
+            Some(refresh) if refresh.finished => pb::RefreshPhase::Finished,
+            Some(_) => pb::RefreshPhase::Replacing,
+        }
+        .into(),
     })
 }
 

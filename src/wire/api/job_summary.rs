@@ -44,6 +44,9 @@ impl JobSummary {
 
 /// Whether the deployment asks for nothing more than ready tasks.
 fn is_verified(job: &Job, deployment: &Deployment) -> bool {
+    let sets_min_healthy = job.spec().is_none_or(|spec| spec.update_policy().min_healthy.is_some());
+    // A task in a crash loop is ready during each of its short runs.
+    let has_crashed = deployment.progress.as_ref().is_some_and(|progress| progress.failed > 0);
     deployment.status() == DeploymentStatus::Successful
-        || (deployment.initial && job.spec().is_some_and(|spec| spec.update_policy().min_healthy.is_none()))
+        || (deployment.initial && !sets_min_healthy && !has_crashed)
 }

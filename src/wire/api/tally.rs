@@ -2,7 +2,7 @@
 
 use std::{iter, sync::Arc};
 
-use quorate_model::{Job, JobStatus, Slot, Task, TaskId, TaskState};
+use quorate_model::{Job, JobStatus, Slot, SlotRole, Task, TaskId, TaskState};
 use quorate_state::State;
 
 use crate::generated::api as pb;
@@ -19,6 +19,8 @@ enum Sum {
     /// Running and outdated tasks that are not ready.
     Unready,
     GivenUp,
+    /// Slots that have crashed repeatedly and are still being retried.
+    CrashLooping,
     /// Slots with exactly one active task, which is ready and up to date.
     Filled,
     /// Other slots with tasks alive.
@@ -29,7 +31,7 @@ enum Sum {
 ///
 /// Slots are counted independently, so a tally can be updated from the changed slots alone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally([u32; 10]);
+pub struct Tally([u32; 11]);
 
 impl Tally {
     /// Counts all tasks of a job.
@@ -69,8 +71,11 @@ impl Tally {
         let mut sums = Self::default();
         let (mut alive, mut good) = (0, 0);
         let (mut live, mut open, mut newest) = (false, false, None);
+        let mut crash_looping = false;
         for task in tasks {
-            live |= task.is_live();
+            let fills_slot = task.is_live() && task.tracking.role != SlotRole::Displaced;
+            live |= fills_slot;
+            crash_looping |= fills_slot && task.tracking.is_crash_looping();
             open |= task.desired < TaskState::Remove;
             newest = Some(task);
             if task.status.state.is_terminal() {
@@ -91,6 +96,9 @@ impl Tally {
         }
         if open && !live && newest.is_some_and(|newest| state.gives_up(job, newest)) {
             sums.add(Sum::GivenUp);
+        }
+        if crash_looping {
+            sums.add(Sum::CrashLooping);
         }
         match (alive, good) {
             (0, _) => {}
@@ -123,6 +131,7 @@ impl Tally {
             ready: (self.get(Sum::Running) + self.get(Sum::Outdated)).saturating_sub(self.get(Sum::Unready)),
             unready: self.get(Sum::Unready),
             unknown: self.get(Sum::Unknown),
+            crash_looping: self.get(Sum::CrashLooping),
         }
     }
 

@@ -35,7 +35,7 @@ same!("pull policy", ImagePull = model::ImagePull { IfMissing, Always, Never });
 same!("restart condition", RestartCondition = model::RestartCondition { Any, OnFailure, Never });
 same!("strategy", Strategy = model::Strategy { Spread, Binpack });
 same!("job status", JobStatus = model::JobStatus { Active, Complete, Failed, Stopped, Purging });
-same!("slot role", SlotRole = model::SlotRole { Primary, Surge, Retired });
+same!("slot role", SlotRole = model::SlotRole { Primary, Surge, Retired, Displaced });
 same!("node status", NodeStatus = model::NodeStatus { Ready, Down });
 same!(
     "filter",

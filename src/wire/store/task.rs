@@ -204,6 +204,12 @@ impl From<&Tracking> for pb::Tracking {
                     job: by.job.clone(),
                     priority: by.priority.into(),
                 }),
+                has_preempted: hints.has_preempted,
+                crash_streak: hints.crash_streak.map(|streak| pb::CrashStreak {
+                    count: streak.count,
+                    at_ms: streak.at.as_millis(),
+                    last_run_ms: u64::try_from(streak.last_run.as_millis()).unwrap_or(u64::MAX),
+                }),
             }),
         }
     }
@@ -222,6 +228,12 @@ impl TryFrom<pb::Tracking> for Tracking {
             preempted_by: hints.preempted_by.map(|by| {
                 let priority = u8::try_from(by.priority).unwrap_or(u8::MAX);
                 Arc::new(Preemptor { task: TaskId(by.task), job: by.job, priority })
+            }),
+            has_preempted: hints.has_preempted,
+            crash_streak: hints.crash_streak.map(|streak| quorate_model::CrashStreak {
+                count: streak.count,
+                at: moment(streak.at_ms),
+                last_run: std::time::Duration::from_millis(streak.last_run_ms),
             }),
         });
         Ok(Self {

@@ -150,7 +150,7 @@ fn progress(view: &State, one: &RebalanceMove) -> Option<pb::TaskMove> {
         SlotRole::Primary => "stopping the old task",
         SlotRole::Surge if view.is_ready(new) => "ready, waiting for minHealthy",
         SlotRole::Surge => "starting",
-        SlotRole::Retired => return None,
+        SlotRole::Retired | SlotRole::Displaced => return None,
     };
     task_move(view, old, new.node, detail.to_owned())
 }

@@ -12,6 +12,7 @@ use self::rollout::RolloutProgress;
 use crate::{
     Outcome,
     bounds::{self, MAX_PASS, NewTask},
+    Tick,
     restart::{self, Next},
     slot::{self, SlotTasks, ends_at_once, is_current, is_lost},
     victims::victims,
@@ -47,7 +48,7 @@ impl<'a> Plan<'a> {
     fn make(&mut self, slots: &[SlotTasks<'_>], replicas: u32) {
         let open: Vec<SlotTasks<'_>> = slots.iter().filter(|s| s.is_open()).copied().collect();
         let surplus = open.len().saturating_sub(replicas as usize);
-        let closing = victims(self.view, &open, surplus, true);
+        let closing = victims(self.view, &Tick::full(self.now), &open, surplus, true);
         let (closed, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|s| closing.contains(&s.id));
         for slot in closed {
             self.close.extend(slot.tasks.iter().filter(|t| t.desired < TaskState::Remove).map(|t| t.id));

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use quorate_client::LogEvent;
-use quorate_wire::api::{Deployment, DeploymentStatus, GetDeploymentRequest, Job, ReadLogsRequest};
+use quorate_wire::api::{Deployment, DeploymentStatus, GetDeploymentRequest, Job, ReadLogsRequest, RefreshPhase};
 
 use super::display::Display;
 use super::{FAILED, Goal, Waiting};
 use crate::cli::context::Context;
 use crate::failure::Failure;
-use crate::render::deployment::{name, next_steps, reason, strategy};
+use crate::render::deployment::{name, next_steps, reason, status, strategy};
 use crate::render::job::tasks;
 use crate::render::progress::Observation;
 use crate::render::words::{printable, shortened};
@@ -22,7 +22,7 @@ const LOG_WIDTH: usize = 300;
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Follower {
-    enabled: bool,
+    goal: Goal,
     /// Deployments of later versions are not the command's own.
     version: Option<u32>,
     /// Whether the command only waits, and so may have missed the failure.
@@ -34,8 +34,15 @@ pub(super) struct Follower {
 
 impl Follower {
     pub(super) fn new(waiting: &Waiting<'_>) -> Self {
-        let (enabled, version) = (waiting.goal == Goal::Settled, waiting.version);
-        Self { enabled, version, joined_late: version.is_none(), announced: false, rolled_back: None }
+        let Waiting { goal, version, .. } = *waiting;
+        Self { goal, version, joined_late: version.is_none(), announced: false, rolled_back: None }
+    }
+
+    /// What to say if the command's rotation or restart is done, and has left a deployment held back.
+    pub(super) fn refreshed(&self, observed: &Observation) -> Option<String> {
+        let own = observed.deployment().filter(|latest| Some(latest.version) == self.version)?;
+        let is_done = self.goal == Goal::Refreshed && own.refresh() == RefreshPhase::Finished;
+        is_done.then(|| format!("every replica kept its version; deployment {} is {}", name(own), status(own)))
     }
 
     /// Fails if the deployment has ended badly and there is no rollback to wait for.
@@ -45,7 +52,7 @@ impl Follower {
         observed: &Observation,
         display: &mut Display,
     ) -> Result<(), Failure> {
-        let Some(latest) = observed.deployment().filter(|_| self.enabled) else { return Ok(()) };
+        let Some(latest) = observed.deployment().filter(|_| self.goal.follows_deployment()) else { return Ok(()) };
         let job = &observed.job;
         let own = *self.version.get_or_insert(latest.version);
         let missed = self.joined_late && latest.automatic && latest.version == job.version;

@@ -3,7 +3,6 @@
 use quorate_base::Timestamp;
 use quorate_wire::api::Task;
 
-use super::verdict::STABLE;
 use super::{Goal, Waiting};
 use crate::cli::context::Context;
 use crate::failure::Failure;
@@ -69,9 +68,8 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
     let mut failure = if waiting.goal == Goal::Purged {
         Failure::new(TIMED_OUT, format!("job {key} has not been purged yet; the operation continues"))
     } else if observed.job.converged && unplaced.is_empty() {
-        let window = STABLE.as_secs();
         let message = format!(
-            "job {key} is running, but its tasks have not stayed up for {window}s yet; the operation continues"
+            "job {key} is running, but its tasks have not stayed up long enough yet; the operation continues"
         );
         Failure::new(TIMED_OUT, message)
     } else if observed.keeps_failing() {
@@ -80,6 +78,9 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
             FAILED,
             format!("job {key} has not converged yet: its tasks keep failing; the operation continues"),
         )
+    } else if let Some(update) = observed.update().filter(|update| update.unplaceable) {
+        Failure::new(UNPLACED, format!("job {key}: accepted, but its new tasks cannot be placed"))
+            .detail(crate::render::deployment::reason(update))
     } else if unplaced.is_empty() {
         Failure::new(TIMED_OUT, format!("job {key} has not converged yet; the operation continues"))
     } else {
@@ -97,7 +98,7 @@ pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&
         failure = failure.detail(last).hint(logs(failed));
     }
     failure = failure.hint(format!("quorate ps {key} -a    list all tasks"));
-    if unplaced.is_empty() { failure } else { failure.hint("quorate node ls    check available capacity") }
+    if observed.lacks_room() { failure.hint("quorate node ls    check available capacity") } else { failure }
 }
 
 pub(super) fn interrupted(waiting: &Waiting<'_>) -> Failure {

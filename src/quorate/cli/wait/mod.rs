@@ -45,8 +45,17 @@ pub(crate) enum Goal {
     Settled,
     /// The job has its number of replicas, whatever becomes of its deployment.
     Scaled,
+    /// A rotation or restart has replaced the job's tasks. Like `Settled`, unless it left a deployment held back.
+    Refreshed,
     /// The job has been purged.
     Purged,
+}
+
+impl Goal {
+    /// Whether the outcome of the job's deployment decides the wait.
+    fn follows_deployment(self) -> bool {
+        matches!(self, Self::Settled | Self::Refreshed)
+    }
 }
 
 /// Parameters of a wait.
@@ -117,6 +126,10 @@ async fn watch(
             }
             Seen::Nothing => {}
             Seen::Observation(observed) if judge.has_exited(&observed) => return Ok(Some(observed.job)),
+            Seen::Observation(observed) if let Some(note) = follower.refreshed(&observed) => {
+                display.note(context, &note);
+                return Ok(Some(observed.job));
+            }
             Seen::Observation(observed) => {
                 Box::pin(follower.observe(context, &observed, display)).await?;
                 pause = if last.as_ref() == Some(&observed) {

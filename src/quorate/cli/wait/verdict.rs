@@ -92,11 +92,14 @@ impl Judge {
             && observed
                 .deployment()
                 .is_some_and(|one| one.status() == DeploymentStatus::Successful && one.failed > 0);
+        let awaits_leader = self.goal.follows_deployment()
+            && !self.stable.is_zero()
+            && deployment == Some(DeploymentStatus::Running);
         match job.status() {
             _ if self.goal == Goal::Purged => Verdict::Pending,
             JobStatus::Failed => Verdict::Failed,
             JobStatus::Stopped if wanted => Verdict::Stopped,
-            _ if self.goal == Goal::Settled && deployment == Some(DeploymentStatus::AwaitingPromotion) => {
+            _ if self.goal.follows_deployment() && deployment == Some(DeploymentStatus::AwaitingPromotion) => {
                 Verdict::Done
             }
             _ if tolerated => Verdict::Done,
@@ -106,13 +109,15 @@ impl Judge {
                         Verdict::Pending
                     }
                     Some(left) if !left.is_zero() && observed.wants_tasks() => Verdict::Verifying(left),
+                    // The leader watches a new job for longer, to catch a program that fails after a moment.
+                    _ if awaits_leader && observed.wants_tasks() => Verdict::Verifying(self.stable),
                     _ => Verdict::Done,
                 }
             }
             _ if job.converged => Verdict::Done,
             _ if moving(observed) || leader_decides(observed) => Verdict::Pending,
             _ if observed.gave_up() && unmoved >= STABLE => Verdict::GivenUp,
-            _ if !observed.gave_up() && !observed.unplaced().is_empty() && unmoved >= UNPLACEABLE => {
+            _ if !observed.gave_up() && observed.lacks_room() && unmoved >= UNPLACEABLE => {
                 Verdict::Unplaced
             }
             _ => Verdict::Pending,
@@ -139,7 +144,7 @@ fn leader_decides(observed: &Observation) -> bool {
     observed.update().is_some_and(|update| {
         let rolls_back = policy(&observed.job).is_some_and(|policy| policy.on_failure == OnFailure::Rollback);
         update.status() == DeploymentStatus::Running
-            && (running > update.healthy || rolls_back || observed.gave_up())
+            && ((running > update.healthy && !update.unplaceable) || rolls_back || observed.gave_up())
     })
 }
 

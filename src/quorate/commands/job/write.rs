@@ -48,6 +48,11 @@ impl Accepted {
     pub(crate) fn deploying(key: JobKey, revision: u64, version: Option<u32>) -> Self {
         Self { version, ..Self::new(key, revision, Goal::Settled) }
     }
+
+    /// A rotation or restart, which made the deployment of `version`.
+    pub(crate) fn refreshing(key: JobKey, revision: u64, version: Option<u32>) -> Self {
+        Self { version, ..Self::new(key, revision, Goal::Refreshed) }
+    }
 }
 
 /// The version of the deployment that a written job depends on. A change of metadata has none of its own.

@@ -121,7 +121,7 @@ async fn rotate(context: &Context, (kind, args): (DataKind, RotateArgs)) -> Resu
         return Ok(());
     }
     let deploying = |(name, version)| {
-        Accepted::deploying(JobKey { namespace: namespace.clone(), name }, revision, Some(version))
+        Accepted::refreshing(JobKey { namespace: namespace.clone(), name }, revision, Some(version))
     };
     settle(context, jobs.into_iter().map(deploying).collect(), start).await
 }

@@ -305,6 +305,12 @@ fn tracking() -> impl Strategy<Value = Tracking> {
                     })
                     .collect(),
                 nominated: failed_on.first().copied(),
+                has_preempted: volume_node.is_some(),
+                crash_streak: failed_on.last().map(|id| quorate_model::CrashStreak {
+                    count: id.0,
+                    at: quorate_base::Timestamp::from_millis(u64::from(id.0) + 1),
+                    last_run: std::time::Duration::from_millis(u64::from(id.0) + 2),
+                }),
                 preempted_by: claim.map(|id| {
                     Arc::new(quorate_model::preemption::Preemptor {
                         task: TaskId(id.0.into()),

@@ -69,6 +69,9 @@ fn released_golden_files_are_unchanged() {
         ("0.1.0/data.tar.zst", 3624, 0xa067_6137),
         ("0.1.0/image.hex", 5262, 0xc455_7150),
         ("0.1.0/log.hex", 6076, 0x4529_3ce1),
+        ("0.2.0/data.tar.zst", 4704, 0xefef_8a29),
+        ("0.2.0/image.hex", 10_964, 0x1a60_5663),
+        ("0.2.0/log.hex", 9419, 0x8e1d_19b7),
     ] {
         let bytes = fs::read(directory().join(file)).unwrap();
         assert_eq!((bytes.len(), crc32fast::hash(&bytes)), (len, crc), "{file} must never be regenerated");

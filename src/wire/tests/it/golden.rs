@@ -49,6 +49,16 @@ mod tests {
         releases
     }
 
+    /// The highest cluster version of a release, which selects the formats that it writes.
+    fn cluster_version(release: &str) -> ClusterVersion {
+        match release {
+            "0.1.0" => ClusterVersion(1),
+            "0.2.0" => ClusterVersion(2),
+            RELEASE => ClusterVersion::NEWEST,
+            _ => panic!("add the cluster version of release {release} here"),
+        }
+    }
+
     /// Parses sections: a title after `##`, then hexadecimal digits. Other lines starting with `#` are comments.
     fn read(path: &Path) -> Vec<Section> {
         let text = fs::read_to_string(path).unwrap_or_else(|e| {
@@ -171,7 +181,7 @@ mod tests {
                     .unwrap_or_else(|halt| panic!("{release}/{LOG}, {:?}: {halt}", section.title));
                 written.push(Section {
                     title: section.title.clone(),
-                    bytes: encode_batch(&batch, ClusterVersion::NEWEST).to_vec(),
+                    bytes: encode_batch(&batch, cluster_version(release)).to_vec(),
                 });
                 for envelope in &batch {
                     apply(&mut state, at, envelope).outcome.unwrap();

@@ -11,8 +11,6 @@ pub struct Memory {
     pub vote: Option<(u64, bool)>,
     /// The last entry in its newest snapshot.
     pub snapshot: Option<u64>,
-    /// The last entry that it purged from its log.
-    pub purged: Option<u64>,
 }
 
 /// R3: state that a member has reported is durable and never regresses.
@@ -34,11 +32,8 @@ impl Durable {
             return Err(format!("R3: {id:016x} voted for {first:016x} and then for {then:016x} in one term"));
         }
         before.vote = now.vote.or(before.vote);
-        let watermarks = [
-            ("term", &mut before.term, now.term),
-            ("snapshot", &mut before.snapshot, now.snapshot),
-            ("purged part of the log", &mut before.purged, now.purged),
-        ];
+        let watermarks =
+            [("term", &mut before.term, now.term), ("snapshot", &mut before.snapshot, now.snapshot)];
         for (what, before, now) in watermarks {
             if now.is_some() && now < *before {
                 let (from, to) = (before.unwrap_or(0), now.unwrap_or(0));
@@ -57,7 +52,7 @@ mod tests {
     #[test]
     fn a_forgotten_vote_is_found() {
         let mut durable = Durable::default();
-        let voted = Memory { term: Some(3), vote: Some((1, false)), snapshot: Some(10), purged: None };
+        let voted = Memory { term: Some(3), vote: Some((1, false)), snapshot: Some(10) };
         assert_eq!(durable.knows(7, voted), Ok(()));
         assert_eq!(durable.knows(7, Memory { term: Some(4), ..voted }), Ok(()));
         assert_eq!(durable.knows(7, Memory::default()), Ok(()), "it has just started");

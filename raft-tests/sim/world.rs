@@ -219,12 +219,7 @@ impl World {
         self.judge(watermarks.in_order().map_err(|how| format!("{how} on {id:016x}")));
         let known = |mark: u64| Some(mark).filter(|mark| *mark > 0);
         let vote = Some((status.vote.0.0, status.vote.1)).filter(|_| term > 0);
-        let memory = Memory {
-            term: known(term),
-            vote,
-            snapshot: known(watermarks.snapshot),
-            purged: known(watermarks.purged),
-        };
+        let memory = Memory { term: known(term), vote, snapshot: known(watermarks.snapshot) };
         if rules
             .ends
             .insert(id, watermarks.last)

@@ -112,7 +112,7 @@ impl Core {
     async fn within(&self, min_revision: Revision, staleness: Option<Duration>) -> Result<State, ApiError> {
         if let Some(limit) = staleness {
             let read = self.node.read_within(limit);
-            let Ok(Ok(_)) = tokio::time::timeout(self.at_most(BOUND_DEADLINE), read).await else {
+            let Ok(Ok(_)) = tokio::time::timeout(self.cluster_wait(BOUND_DEADLINE), read).await else {
                 return Err(
                     self.stale("no quorum has confirmed its state within max_staleness", min_revision)
                 );
@@ -128,7 +128,7 @@ impl Core {
                 newest = self.before(min_revision) => Err(self.in_future(min_revision, newest)),
             }
         };
-        let arrived = tokio::time::timeout(self.at_most(BOUND_DEADLINE), arrival).await;
+        let arrived = tokio::time::timeout(self.cluster_wait(BOUND_DEADLINE), arrival).await;
         arrived.unwrap_or_else(|_| {
             Err(self.stale("the requested revision was not applied in time", min_revision))
         })
@@ -182,8 +182,21 @@ impl Core {
         deadline::at_most(&self.clock, limit)
     }
 
+    /// Like [`Self::at_most`], for a wait that involves other managers and so takes longer in a slow cluster.
+    pub(crate) fn cluster_wait(&self, limit: Duration) -> Duration {
+        self.at_most(self.node.extend_deadline(limit))
+    }
+
+    /// Describes slow disks, slow links and starved CPUs, if there are any.
+    pub(crate) fn slowness(&self) -> Option<String> {
+        let notices = self.node.slowness().into_iter();
+        let causes: Vec<String> =
+            notices.map(|notice| format!("{}: {}", notice.manager, notice.message)).collect();
+        (!causes.is_empty()).then(|| causes.join("; "))
+    }
+
     async fn linearize(&self) -> Result<(), ApiError> {
-        let wait = self.at_most(READ_DEADLINE);
+        let wait = self.cluster_wait(READ_DEADLINE);
         let read = tokio::time::timeout(wait, self.node.read_index()).await;
         // The leader may have stepped down while the read waited for a quorum.
         let is_led = self.node.leadership().borrow().leader.is_some();
@@ -211,12 +224,13 @@ impl Core {
     /// The error of a manager that knows no leader.
     #[must_use]
     pub fn no_leader(&self) -> ApiError {
-        ApiError::new(
-            Reason::NoLeader,
-            "no leader is known: an election is in progress, or a majority of the managers is unreachable",
-        )
-        .after(RETRY_AFTER)
-        .with("manager", self.name.as_str())
+        let mut text =
+            "no leader is known: an election is in progress, or a majority of the managers is unreachable"
+                .to_owned();
+        if let Some(causes) = self.slowness() {
+            text = format!("{text} ({causes})");
+        }
+        ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER).with("manager", self.name.as_str())
     }
 
     /// Converts a write failure into an API error.

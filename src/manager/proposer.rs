@@ -289,7 +289,8 @@ impl Proposer {
             mpsc::error::TrySendError::Full(_) => WriteError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => WriteError::Stopped,
         })?;
-        match tokio::time::timeout(crate::deadline::at_most(&self.clock, DEADLINE), receiver).await {
+        let wait = crate::deadline::at_most(&self.clock, self.node.extend_deadline(DEADLINE));
+        match tokio::time::timeout(wait, receiver).await {
             Ok(Ok(result)) => result,
             // The proposer stopped or the wait timed out. The command may still commit.
             Ok(Err(_)) | Err(_) => Err(WriteError::Unknown),

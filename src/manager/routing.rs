@@ -184,7 +184,7 @@ impl Router {
     {
         let forwarded = request.metadata().contains_key(FORWARDED_BY);
         let body = request.into_inner();
-        let give_up = self.core.clock.monotonic().saturating_add(self.core.at_most(RETRY_WINDOW));
+        let give_up = self.core.clock.monotonic().saturating_add(self.core.cluster_wait(RETRY_WINDOW));
         let mut leadership = self.core.node.leadership();
         // An unknown outcome must still be reported when later attempts have no effect.
         let mut unknown = None;
@@ -226,7 +226,7 @@ impl Router {
     /// [`Reason::NoLeader`], or [`Reason::NotLeader`] if the request was already forwarded.
     pub(crate) async fn leader<Q>(&self, request: &Request<Q>) -> Result<Option<LeaderConnection>, Status> {
         let forwarded = request.metadata().contains_key(FORWARDED_BY);
-        let give_up = self.core.clock.monotonic().saturating_add(self.core.at_most(RETRY_WINDOW));
+        let give_up = self.core.clock.monotonic().saturating_add(self.core.cluster_wait(RETRY_WINDOW));
         match self.route(&mut self.core.node.leadership(), give_up).await? {
             Route::Local => Ok(None),
             Route::Remote { name, .. } if forwarded => Err(self.second_hop(&name).into()),
@@ -310,7 +310,7 @@ impl Router {
         })?;
         let may_depose = body.may_depose();
         let mut request = self.forwarded(body);
-        let wait = self.core.at_most(FORWARD_DEADLINE);
+        let wait = self.core.cluster_wait(FORWARD_DEADLINE);
         request.set_timeout(wait);
         let call = tokio::time::timeout(wait, forward(channel, request))
             .map(|response| response.unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out"))));
@@ -360,7 +360,7 @@ impl Router {
 
     async fn connect(&self, address: &str) -> Result<Channel, String> {
         let dialer = self.core.security.dialer(Profile::Api, address).map_err(|e| e.to_string())?;
-        match tokio::time::timeout(CONNECT_DEADLINE, dialer.connect()).await {
+        match tokio::time::timeout(self.core.node.extend_deadline(CONNECT_DEADLINE), dialer.connect()).await {
             Ok(connected) => connected.map_err(|error| error.to_string()),
             Err(_) => Err("connection timed out".to_owned()),
         }

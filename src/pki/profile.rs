@@ -70,7 +70,8 @@ impl Profile {
             },
             // A peer behind a healed partition must catch up at once; snapshots must not starve appends.
             Self::Peer => Tuning {
-                connect_timeout: Duration::from_secs(1),
+                // TCP and TLS take a round trip each.
+                connect_timeout: Duration::from_secs(2),
                 ping_interval: Duration::from_secs(1),
                 ping_timeout: Duration::from_secs(2),
                 max_streams: 1_024,

@@ -10,8 +10,8 @@ use crate::StartError;
 
 /// Failure detection timers.
 ///
-/// A heartbeat must complete before the next one, and a vote within the minimum election timeout. Both must
-/// be well above worst-case network and disk latency; see [`Node::latency`](crate::Node::latency).
+/// The election timeouts are lower bounds, unless [`RaftConfig::adaptive_timers`] is off; see
+/// [`Node::timers`](crate::Node::timers).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timers {
     /// The heartbeat interval.
@@ -60,10 +60,9 @@ impl Timers {
 
 /// Shorter intervals would saturate the managers.
 const MIN_HEARTBEAT: Duration = Duration::from_millis(5);
-/// A leader without a quorum alternately pauses and resumes heartbeats for this many maximum election
-/// timeouts. Otherwise a follower that still hears it would refuse to vote and could block a new majority.
-/// The pause must cover the lease and one election.
-const QUIET: u64 = 3;
+/// Added to the election timeouts that openraft is given. It uses them as the deadline of a vote, and its own
+/// election timer must not fire before [`ElectionTimer`](crate::election::timer::ElectionTimer) does.
+const OPENRAFT_MARGIN: Duration = Duration::from_secs(30);
 /// Upper bound of the election timeout.
 const MAX_ELECTION: Duration = Duration::from_secs(3600);
 
@@ -117,6 +116,8 @@ impl Default for Timers {
 pub struct RaftConfig {
     /// Heartbeat and election times.
     pub timers: Timers,
+    /// Whether the election timeouts grow with the measured network and scheduling delay.
+    pub adaptive_timers: bool,
     /// Entries between snapshots. Each node adds up to 20 %, based on its id, to stagger them.
     pub snapshot_every: u64,
     /// Minimum state changes between snapshots. One entry can make thousands, and a restart replays them. The
@@ -138,7 +139,7 @@ pub struct RaftConfig {
     /// Timeout for a replication or snapshot stream that makes no progress.
     pub stall_timeout: Duration,
     /// A leader that cannot flush or apply for this long transfers leadership. Its heartbeats continue, so
-    /// followers cannot detect the fault.
+    /// followers cannot detect the fault. Like the timeouts above, it is extended on a slow disk.
     pub stuck_after: Duration,
     /// The same limit for stalled API threads. It is much longer because on an overloaded machine a leader
     /// change adds load: every agent reconnects.
@@ -154,6 +155,7 @@ impl Default for RaftConfig {
     fn default() -> Self {
         RaftConfig {
             timers: Timers::LAN,
+            adaptive_timers: true,
             snapshot_every: 50_000,
             snapshot_changes: 50_000,
             keep_logs: 5_000,
@@ -163,7 +165,7 @@ impl Default for RaftConfig {
             propose_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(2),
             stall_timeout: Duration::from_secs(5),
-            stuck_after: Duration::from_secs(2),
+            stuck_after: Duration::from_secs(3),
             stalled_after: Duration::from_secs(10),
             update_queue: 256,
             leader_restore: false,
@@ -188,8 +190,8 @@ impl RaftConfig {
         let config = Config {
             cluster_name: "quorate".to_owned(),
             heartbeat_interval: millis(self.timers.heartbeat),
-            election_timeout_min: millis(self.timers.election_min),
-            election_timeout_max: millis(self.timers.election_max),
+            election_timeout_min: millis(self.timers.election_min + OPENRAFT_MARGIN),
+            election_timeout_max: millis(self.timers.election_max + OPENRAFT_MARGIN),
             enable_pre_vote: Some(true),
             enable_leader_restore: Some(self.leader_restore),
             snapshot_policy: SnapshotPolicy::LogsSinceLast(staggered(self.snapshot_every, id)),
@@ -202,7 +204,8 @@ impl RaftConfig {
             api_channel_size: Some(8192),
             notification_channel_size: Some(8192),
             backoff: "50ms 50ms 50ms".to_owned(),
-            quorum_loss_probe_interval: Some(millis(self.timers.election_max).saturating_mul(QUIET)),
+            // `election::quorum_loss` does this, with the timers in effect.
+            quorum_loss_probe_interval: None,
             ..Config::default()
         };
         if config.enable_leader_restore != Some(false) {
@@ -221,15 +224,6 @@ mod tests {
         let config = RaftConfig::default().build(RaftId(u64::MAX)).unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
-    }
-
-    #[test]
-    fn a_leader_without_a_quorum_leaves_its_last_followers_time_to_elect_another() {
-        for timers in [Timers::LAN, Timers::WAN] {
-            let config = RaftConfig { timers, ..RaftConfig::default() }.build(RaftId(1)).unwrap();
-            let (quiet, longest) = (config.quorum_loss_probe_interval, config.election_timeout_max);
-            assert!(quiet.is_some_and(|quiet| quiet > 2 * longest), "{quiet:?}");
-        }
     }
 
     #[test]

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, watch};
 use tonic::Request;
 
 use crate::config::RaftConfig;
+use crate::election::timer::ElectionTimer;
 use crate::election::watchdog::StepDown;
 use crate::error::{FatalError, ReadError};
 use crate::membership::bootstrap::FORMING;
@@ -26,8 +27,9 @@ use crate::read::batch::Rounds;
 use crate::read::confirm::{Confirmed, Probes, Unconfirmed};
 use crate::status::{self, LeaderInfo, Leadership, Metrics};
 use crate::store::state_machine::Published;
+use crate::timing::Timing;
 use crate::transport::peers::Peers;
-use crate::types::{LogId, Peer, Raft};
+use crate::types::{LogId, Peer, Raft, Vote};
 
 /// The shared state of one node.
 pub(crate) struct Core {
@@ -36,6 +38,8 @@ pub(crate) struct Core {
     pub(crate) header: HeaderStore,
     pub(crate) peers: Arc<Peers>,
     pub(crate) config: RaftConfig,
+    pub(crate) timing: Arc<Timing>,
+    pub(crate) election: Arc<Mutex<ElectionTimer>>,
     pub(crate) clock: Clock,
     /// This node's Raft id.
     pub(crate) id: u64,
@@ -63,7 +67,8 @@ pub(crate) struct Core {
     pub(crate) changing: tokio::sync::Mutex<()>,
     confirmations: Rounds<Confirmed>,
     pub(crate) probes: Mutex<Probes>,
-    leader_heard: Mutex<Option<Mono>>,
+    /// The term of the leader that last made contact, and when it did.
+    leader_heard: Mutex<Option<(u64, Mono)>>,
     /// Start time and index of the last successful read index round.
     pub(crate) confirmed: Mutex<Option<(Mono, u64)>>,
     /// Start time and term of the last round that confirmed this node's leadership.
@@ -91,6 +96,8 @@ pub(crate) struct Parts {
     pub(crate) header: HeaderStore,
     pub(crate) peers: Arc<Peers>,
     pub(crate) config: RaftConfig,
+    pub(crate) timing: Arc<Timing>,
+    pub(crate) election: Arc<Mutex<ElectionTimer>>,
     pub(crate) clock: Clock,
     pub(crate) peer: Peer,
     pub(crate) listed: BTreeMap<String, String>,
@@ -100,7 +107,20 @@ pub(crate) struct Parts {
 
 impl Core {
     pub(crate) fn new(parts: Parts) -> Core {
-        let Parts { raft, published, header, peers, config, clock, peer, listed, join, run } = parts;
+        let Parts {
+            raft,
+            published,
+            header,
+            peers,
+            config,
+            timing,
+            election,
+            clock,
+            peer,
+            listed,
+            join,
+            run,
+        } = parts;
         let id = header.get().raft_id;
         let leadership = watch::Sender::new(Leadership::default());
         let started = clock.monotonic();
@@ -110,6 +130,8 @@ impl Core {
             header,
             peers,
             config,
+            timing,
+            election,
             clock,
             id,
             peer,
@@ -147,6 +169,21 @@ impl Core {
         self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()
     }
 
+    /// The current vote and the last log id; `None` once Raft has stopped.
+    pub(crate) async fn vote_and_last_log(&self) -> Option<(Vote, Option<LogId>)> {
+        self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied())).await.ok()
+    }
+
+    /// How long a read, or another call that needs no flush of its own, may take.
+    pub(crate) fn read_timeout(&self) -> Duration {
+        self.timing.extend(self.config.read_timeout)
+    }
+
+    /// How long a commit may take.
+    pub(crate) fn propose_timeout(&self) -> Duration {
+        self.timing.extend(self.config.propose_timeout)
+    }
+
     /// Records whether this manager was removed and returns true if that changed. A removed manager starts no
     /// elections, which would disrupt the cluster.
     pub(crate) fn set_removed(&self, removed: bool) -> bool {
@@ -182,24 +219,24 @@ impl Core {
         header.cluster.is_some() && header.epoch == FORMING
     }
 
-    /// Records contact with the leader, unless its request was rejected.
-    pub(crate) fn heard(&self, response: &pb::AppendResponse) {
-        if !matches!(response.result, Some(pb::append_response::Result::Higher(_)) | None) {
-            *lock(&self.leader_heard) = Some(self.clock.monotonic());
-            if self.leadership.borrow().leader.is_none() {
-                self.heard_again.notify_one();
-            }
+    /// Records contact with the leader of `term`.
+    pub(crate) fn record_leader_contact(&self, term: u64, now: Mono) {
+        let before = lock(&self.leader_heard).replace((term, now));
+        let is_new = before.is_none_or(|(known, _)| known != term);
+        if is_new || self.leadership.borrow().leader.is_none() {
+            self.heard_again.notify_one();
         }
     }
 
     /// Forgets a leader that was found dead.
     pub(crate) fn forget_leader(&self) {
         *lock(&self.leader_heard) = None;
+        lock(&self.election).forget_leader(self.clock.monotonic());
         self.heard_again.notify_one();
     }
 
     pub(crate) fn leader_heard(&self) -> Option<Mono> {
-        *lock(&self.leader_heard)
+        lock(&self.leader_heard).map(|(_, at)| at)
     }
 
     /// Records that the API threads are running.
@@ -245,19 +282,23 @@ impl Core {
         }
     }
 
+    /// Asks leader `id`, and asks again after a failure for as long as that leader makes contact. After a
+    /// partition, its heartbeats can arrive before this node notices that its own connection is dead.
     async fn ask_read_index(&self, id: u64, peer: &Peer) -> Result<u64, ReadError> {
-        let Ok(mut client) = self.peers.member(id, &peer.addr) else {
-            return Err(ReadError::NoLeader);
-        };
-        let call = client.read_index(Request::new(pb::ReadIndexRequest {}));
-        match tokio::time::timeout(self.config.read_timeout, call).await {
-            Ok(Ok(response)) => Ok(response.into_inner().index),
-            Ok(Err(status)) => {
-                tracing::debug!(%status, leader = peer.name, "read index refused");
-                Err(ReadError::NoLeader)
+        let mut client = self.peers.member(id, &peer.addr).map_err(|_| ReadError::NoLeader)?;
+        let attempts = async {
+            loop {
+                match client.read_index(Request::new(pb::ReadIndexRequest {})).await {
+                    Ok(response) => return Ok(response.into_inner().index),
+                    Err(status) => tracing::debug!(%status, leader = peer.name, "read index refused"),
+                }
+                if self.other_leader().is_none_or(|leader| leader.id.0 != id) {
+                    return Err(ReadError::NoLeader);
+                }
+                tokio::time::sleep(self.config.timers.heartbeat).await;
             }
-            Err(_) => Err(ReadError::Timeout),
-        }
+        };
+        tokio::time::timeout(self.read_timeout(), attempts).await.unwrap_or(Err(ReadError::Timeout))
     }
 
     /// The leader, unless that is this node.
@@ -280,7 +321,9 @@ impl Core {
             Some(self.unconfirmed(metrics))
         } else if leadership.leader.is_some() {
             let now = self.clock.monotonic();
-            self.leader_heard().map(|at| now.since(at))
+            // While a newer leader's vote is being stored, the metrics still name the previous one.
+            let heard = lock(&self.leader_heard).filter(|(term, _)| *term == metrics.current_term);
+            heard.map(|(_, at)| now.since(at))
         } else {
             return (leadership, None);
         };
@@ -293,7 +336,10 @@ impl Core {
 
     /// Time since a quorum last responded. openraft keeps an isolated leader in office indefinitely, but
     /// agents and clients must not treat it as one.
-    fn unconfirmed(&self, metrics: &Metrics) -> Duration {
+    pub(crate) fn unconfirmed(&self, metrics: &Metrics) -> Duration {
+        if metrics.membership_config.voter_ids().all(|id| id == self.id) {
+            return Duration::ZERO;
+        }
         let leading_for = self.leading_for(metrics.current_term);
         metrics.last_quorum_acked.as_ref().map_or(leading_for, |at| at.elapsed().min(leading_for))
     }
@@ -328,7 +374,7 @@ impl Core {
 
     /// How long a member may be silent before it counts as gone.
     pub(crate) fn silence(&self) -> Duration {
-        self.config.timers.election_max * 3
+        self.timing.timers().election_max * 3
     }
 }
 

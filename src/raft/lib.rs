@@ -22,6 +22,7 @@ mod read;
 mod recovery;
 mod status;
 mod store;
+mod timing;
 mod transport;
 mod types;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -20,10 +20,12 @@ use quorate_wire::raft::raft_service_server::RaftServiceServer;
 use quorate_wire::store::encode_batch;
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 
-use crate::config::RaftConfig;
+use crate::config::{RaftConfig, Timers};
 use crate::core::{Core, Parts};
+use crate::election::campaign;
 use crate::election::fast_failover;
 use crate::election::leadership;
+use crate::election::timer::ElectionTimer;
 use crate::election::watchdog::{self, StepDown};
 use crate::error::{FatalError, MembershipError, ProposeError, ReadError, StartError};
 use crate::membership::bootstrap;
@@ -31,12 +33,14 @@ use crate::membership::changes::{ChangeOptions, replace_voters};
 use crate::membership::roster::MemberChange;
 use crate::monitor::digests;
 use crate::monitor::peer_status;
+use crate::monitor::sampler;
 use crate::read::batch::{self, Reader};
 use crate::recovery::backup::Backup;
 use crate::status::{self, Leadership, PeerCalls, RaftStatus};
 use crate::store::log::Log;
 use crate::store::retention;
 use crate::store::state_machine::{Baseline, StateMachine, Update};
+use crate::timing::Timing;
 use crate::transport::network::Network;
 use crate::transport::peers::{MESSAGE_BYTES, Peers};
 use crate::transport::service::Service;
@@ -166,20 +170,41 @@ impl Node {
         let settings = Arc::new(config.build(RaftId(header.raft_id))?);
         let failed = |e: std::io::Error| StartError::Core { reason: e.to_string() };
         let log = Log::new(storage.log.clone(), &recovered, config.batch_bytes).map_err(failed)?;
+        let election = Arc::new(Mutex::new(ElectionTimer::new(header.raft_id, clock.monotonic())));
+        let log = log.reporting_to(election.clone(), clock.clone());
+        let timing = Arc::new(Timing::new(&config));
         let (snapshots, queue) = (storage.snapshots.clone(), config.update_queue);
         let machine = blocking("quorate-snap", move || StateMachine::open(snapshots, queue)).await?;
         let published = machine.published();
         let watching = watch(published.baseline());
         let peers = Arc::new(Peers::new(security, storage.header.clone(), peer.addr.clone()));
-        let (stall, entries) = (config.stall_timeout, storage.log.clone());
-        let voters = Arc::default();
-        let network = Network { peers: peers.clone(), me: header.raft_id, stall, log: entries, voters };
+        let network = Network {
+            peers: peers.clone(),
+            me: header.raft_id,
+            stall: config.stall_timeout,
+            timing: timing.clone(),
+            log: storage.log.clone(),
+            voters: Arc::default(),
+        };
         let raft = seeded(rng.next_u64(), Raft::new(header.raft_id, settings, network, log, machine)).await;
         let raft = raft.map_err(|e| StartError::Core { reason: e.to_string() })?;
         let header = storage.header.clone();
         let listed = if join.is_empty() { managers } else { BTreeMap::new() };
         let run = rng.next_u64();
-        let parts = Parts { raft, published, header, peers, config, clock, peer, listed, join, run };
+        let parts = Parts {
+            raft,
+            published,
+            header,
+            peers,
+            config,
+            timing,
+            election,
+            clock,
+            peer,
+            listed,
+            join,
+            run,
+        };
         let core = Arc::new(Core::new(parts));
         let (reads, queue) = mpsc::channel(batch::MAX_BATCH);
         let (broken, streams) = mpsc::channel(BROKEN_QUEUE);
@@ -191,7 +216,12 @@ impl Node {
         Ok((node, watching))
     }
 
-    fn spawn_tasks(&self, group: &TaskGroup, queue: mpsc::Receiver<Reader>, rng: Rng) {
+    fn spawn_tasks(&self, group: &TaskGroup, queue: mpsc::Receiver<Reader>, mut rng: Rng) {
+        group.spawn(TaskKind::critical("raft-sampler"), sampler::run(self.clone()));
+        group.spawn(
+            TaskKind::critical("raft-campaign"),
+            campaign::run(self.core.clone(), rng.fork("campaign")),
+        );
         let core = self.core.clone();
         group.spawn(TaskKind::critical("raft-leadership"), async move { leadership::watch(&core).await });
         let core = self.core.clone();
@@ -271,8 +301,12 @@ impl Node {
         if bytes.len() > limit {
             return Err(ProposeError::TooLarge { bytes: bytes.len(), limit });
         }
+        // openraft would accept it long after the quorum is lost, and the outcome would be unknown.
+        if !self.core.leadership.borrow().me {
+            return Err(ProposeError::NotLeader { leader: self.core.other_leader() });
+        }
         let write = self.core.raft.client_write(Commands(bytes));
-        match tokio::time::timeout(self.core.config.propose_timeout, write).await {
+        match tokio::time::timeout(self.core.propose_timeout(), write).await {
             Ok(Ok(response)) => Ok(response.data.0),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 let metrics = self.core.metrics();
@@ -309,9 +343,7 @@ impl Node {
     async fn reach(&self, index: u64) -> Result<Revision, ReadError> {
         let revision = Revision(index);
         let applied = self.wait_applied(revision);
-        tokio::time::timeout(self.core.config.read_timeout, applied)
-            .await
-            .map_err(|_| ReadError::Timeout)??;
+        tokio::time::timeout(self.core.read_timeout(), applied).await.map_err(|_| ReadError::Timeout)??;
         Ok(revision)
     }
 
@@ -368,6 +400,16 @@ impl Node {
     pub fn status(&self) -> RaftStatus {
         let core = &self.core;
         status::status(&core.metrics(), core.clock.monotonic(), core.leader_heard(), self.is_removed())
+    }
+
+    /// The timers in effect, which may exceed the configured ones.
+    pub fn timers(&self) -> Timers {
+        self.core.timing.timers()
+    }
+
+    /// Extends a deadline that suits a healthy cluster by the measured flush times and delays.
+    pub fn extend_deadline(&self, deadline: Duration) -> Duration {
+        self.core.timing.extend(deadline)
     }
 
     /// Whether the cluster has removed this node.

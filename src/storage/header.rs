@@ -92,11 +92,13 @@ impl Header {
 pub struct HeaderStore {
     files: Arc<dyn Files>,
     header: Arc<Mutex<Header>>,
+    /// Serializes changes. `header` is never locked across a flush, because async workers read it.
+    changing: Arc<Mutex<()>>,
 }
 
 impl HeaderStore {
     pub(crate) fn new(files: Arc<dyn Files>, header: Header) -> HeaderStore {
-        HeaderStore { files, header: Arc::new(Mutex::new(header)) }
+        HeaderStore { files, header: Arc::new(Mutex::new(header)), changing: Arc::default() }
     }
 
     /// The header as stored.
@@ -120,6 +122,7 @@ impl HeaderStore {
     /// # Errors
     /// If the header names another cluster, or writing fails.
     pub fn join_cluster(&self, cluster: ClusterId, epoch: u64) -> Result<(), StorageError> {
+        let _changing = lock(&self.changing);
         let current = self.get();
         if current.cluster == Some(cluster) && current.epoch == epoch {
             return Ok(());
@@ -136,14 +139,15 @@ impl HeaderStore {
     /// # Errors
     /// If writing fails.
     pub fn retire(&self, epoch: u64) -> Result<(), StorageError> {
+        let _changing = lock(&self.changing);
         self.write(Header { retired: Some(epoch), ..self.get() })
     }
 
+    /// Replaces the header. Once the store is open, the caller must hold `changing`.
     pub(crate) fn write(&self, header: Header) -> Result<(), StorageError> {
-        let mut current = lock(&self.header);
         replace(&*self.files, HEADER, header.encode().as_bytes())
             .map_err(|e| StorageError::io_at("writing the header", self.files.path(HEADER), e))?;
-        *current = header;
+        *lock(&self.header) = header;
         Ok(())
     }
 }

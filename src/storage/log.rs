@@ -252,16 +252,21 @@ impl LogStore {
     /// the log begins. `start` may lie past the end (after a snapshot was
     /// installed). The caller has a snapshot that covers them, durably.
     pub async fn purge(&self, start: u64, marker: Bytes) -> Result<Durable, StorageError> {
-        let slot = self.slot().await?;
         let (done, durable) = waiter();
-        {
-            let mut tail = lock(&self.shared.tail);
-            // An older purge keeps the newer marker; it only waits for its turn.
-            let marker = (start > tail.start).then_some(marker);
-            let trash = tail.purge(start);
-            slot.send(Request::Purge { start: tail.start, marker, trash, done });
-        }
+        self.queue_purge(start, marker, done).await?;
         finish(durable).await
+    }
+
+    /// Like [`LogStore::purge`], but returns once the entries can no longer be read. Until `done` is called, a
+    /// crash may bring them back.
+    pub async fn queue_purge(&self, start: u64, marker: Bytes, done: OnDurable) -> Result<(), StorageError> {
+        let slot = self.slot().await?;
+        let mut tail = lock(&self.shared.tail);
+        // An older purge keeps the newer marker; it only waits for its turn.
+        let marker = (start > tail.start).then_some(marker);
+        let trash = tail.purge(start);
+        slot.send(Request::Purge { start: tail.start, marker, trash, done });
+        Ok(())
     }
 
     /// Stores the vote.

@@ -68,6 +68,8 @@ struct Running {
 pub(crate) struct Member {
     pub(crate) name: String,
     pub(crate) addr: SocketAddr,
+    /// Where it listens, if a proxy is at `addr`.
+    pub(crate) listen: Option<SocketAddr>,
     pub(crate) disk: Disk,
     /// Whose cluster it joins instead of forming one.
     pub(crate) join: Vec<String>,
@@ -91,6 +93,7 @@ impl Cluster {
         let member = |n: usize| Member {
             name: format!("m{}", n + 1),
             addr: reserved_addr(),
+            listen: None,
             disk: if memory {
                 Disk::Memory(MemoryDisk::new())
             } else {
@@ -189,7 +192,7 @@ impl Cluster {
         };
         let (stop, stopped) = oneshot::channel();
         let (started, ready) = oneshot::channel();
-        let addr = member.addr;
+        let addr = member.listen.unwrap_or(member.addr);
         let thread = std::thread::Builder::new().name(member.name.clone());
         let thread = thread.spawn(move || serve(setup, addr, started, stopped)).unwrap();
         match ready.await.unwrap() {

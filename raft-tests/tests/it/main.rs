@@ -19,10 +19,14 @@ mod join;
 #[cfg(test)]
 mod members;
 #[cfg(test)]
+mod proxy;
+#[cfg(test)]
 mod read;
 #[cfg(test)]
 mod recovery;
 #[cfg(test)]
 mod replication;
+#[cfg(test)]
+mod slow;
 #[cfg(test)]
 mod versions;

@@ -212,7 +212,7 @@ impl Guard {
 
     async fn catch_up(&self) -> bool {
         let read = Box::pin(self.core.node.read_index());
-        matches!(tokio::time::timeout(self.core.at_most(CATCH_UP_DEADLINE), read).await, Ok(Ok(_)))
+        matches!(tokio::time::timeout(self.core.cluster_wait(CATCH_UP_DEADLINE), read).await, Ok(Ok(_)))
     }
 
     /// Whether an authorized request is still allowed.

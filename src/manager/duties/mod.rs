@@ -183,7 +183,13 @@ impl LeaderLog {
         silent.sort_unstable();
         let silent = Some(silent.join(", ")).filter(|names| !names.is_empty());
         let needed = voters.count() / 2 + 1;
-        warn!(silent, needed, "no leader: writes are unavailable until a quorum of managers is connected");
+        match core.slowness() {
+            Some(causes) => warn!(silent, needed, causes, "no leader yet: slow managers delay the election"),
+            None => warn!(
+                silent,
+                needed, "no leader: writes are unavailable until a quorum of managers is connected"
+            ),
+        }
     }
 }
 

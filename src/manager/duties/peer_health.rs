@@ -27,7 +27,8 @@ async fn follow(core: Core) -> Result<(), Infallible> {
     loop {
         core.clock.sleep(POLL_INTERVAL).await;
         let (status, led) = (core.node.status(), core.clock.monotonic().since(begin));
-        for transitions in poll(&status.members, status.id, led, &mut missing) {
+        let limit = core.node.extend_deadline(UNREACHABLE_AFTER);
+        for transitions in poll(&status.members, status.id, led, limit, &mut missing) {
             match transitions {
                 Transition::Missing { peer, silent, spare: 0 } => warn!(
                     peer,
@@ -57,15 +58,17 @@ enum Transition<'a> {
     Recovered(&'a str),
 }
 
-/// Returns the transitions since the last poll. `led` is how long this manager has been the leader.
+/// Returns the transitions since the last poll. `led` is how long this manager has been the leader, and
+/// `limit` how long a member may be silent.
 fn poll<'a>(
     members: &'a [MemberStatus],
     me: RaftId,
     led: Duration,
+    limit: Duration,
     missing: &mut BTreeSet<RaftId>,
 ) -> Vec<Transition<'a>> {
     let silence = |member: &MemberStatus| member.last_answer.unwrap_or(led).min(led);
-    let gone = |member: &MemberStatus| member.id != me && silence(member) >= UNREACHABLE_AFTER;
+    let gone = |member: &MemberStatus| member.id != me && silence(member) >= limit;
     let voters = members.iter().filter(|member| member.voter);
     let answering = voters.clone().filter(|member| !gone(member)).count();
     let spare = answering.saturating_sub(voters.count() / 2 + 1);
@@ -99,7 +102,7 @@ mod tests {
         let (mut missing, me) = (BTreeSet::new(), RaftId(1));
         let secs = Duration::from_secs;
         let mut reported = |led, members: &[MemberStatus]| -> Vec<String> {
-            let transitions = poll(members, me, secs(led), &mut missing);
+            let transitions = poll(members, me, secs(led), UNREACHABLE_AFTER, &mut missing);
             transitions.iter().map(|transitions| format!("{transitions:?}")).collect()
         };
         let all = |two, three| [member(1, None), member(2, two), member(3, three)];
@@ -118,7 +121,8 @@ mod tests {
     #[test]
     fn a_group_of_five_can_spare_another() {
         let members = [1, 2, 3, 4, 5].map(|id| member(id, Some(if id == 5 { 7 } else { 0 })));
-        let transitions = poll(&members, RaftId(1), Duration::from_secs(60), &mut BTreeSet::new());
+        let transitions =
+            poll(&members, RaftId(1), Duration::from_secs(60), UNREACHABLE_AFTER, &mut BTreeSet::new());
         assert_eq!(
             transitions,
             [Transition::Missing { peer: "m5", silent: Duration::from_secs(7), spare: 1 }]

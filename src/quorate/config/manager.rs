@@ -226,6 +226,8 @@ fn consensus(layers: &mut Layers) -> RaftConfig {
         layers.refuse(path, &wrong.to_string());
     }
     out.timers = timers;
+    // A profile is a starting point, but a timeout that was spelled out is kept exactly.
+    out.adaptive_timers = election.is_none();
     let every = layers.get("raft.snapshot_every", |node| number(node, 100, 100_000_000));
     out.snapshot_every = every.unwrap_or(out.snapshot_every);
     out

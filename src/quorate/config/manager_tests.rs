@@ -120,6 +120,23 @@ fn the_environment_overrides_the_file_and_flags_override_both() {
 }
 
 #[test]
+fn only_an_explicit_election_timeout_stops_the_timers_from_adapting() {
+    for (raft, adapts) in [
+        ("", true),
+        ("profile = \"wan\"", true),
+        ("heartbeat = \"20ms\"", true),
+        ("election_timeout = [\"100ms\", \"200ms\"]", false),
+    ] {
+        let file = format!("node = {{name = \"m1\", data_dir = \"d\"}}\nraft = {{{raft}}}\n");
+        assert_eq!(
+            load_all(Some(&file), &[], "").unwrap().config.consensus.adaptive_timers,
+            adapts,
+            "{raft}"
+        );
+    }
+}
+
+#[test]
 fn a_profile_sets_all_timers_and_single_ones_override_it() {
     let timers = |raft: &str| {
         let file = format!("node = {{name = \"m1\", data_dir = \"d\"}}\nraft = {{{raft}}}\n");

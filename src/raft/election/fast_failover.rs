@@ -26,13 +26,13 @@ use crate::read::confirm::is_quorum;
 use crate::status::{self, Metrics};
 use crate::types::{LogId, TypeConfig, Vote};
 
-/// How long to probe on another follower's request; at least two heartbeats.
+/// How long to probe on another follower's request, on a fast network; at least two heartbeats.
 const PROBE_DURATION: Duration = Duration::from_millis(200);
 /// Interval between probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(5);
 /// Consecutive refused connections after which the port counts as closed.
 const REFUSALS: u32 = 2;
-/// Timeout for another voter's probe; at least four heartbeats.
+/// Timeout for another voter's probe, on a fast network; at least four heartbeats.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// Waits for streams that break, and acts if their leader is gone.
@@ -79,7 +79,7 @@ async fn is_gone(core: &Core, metrics: &Metrics, id: u64, limit: Duration) -> bo
 /// Who should lead next: the voter with the longest log among those that see
 /// the leader gone, if they are a majority.
 async fn successor(core: &Core, metrics: &Metrics, leader: u64) -> Option<u64> {
-    if !is_gone(core, metrics, leader, core.config.timers.election_max).await {
+    if !is_gone(core, metrics, leader, core.timing.timers().election_max).await {
         return None;
     }
     let mine = (core.last_log().await?, core.id);
@@ -98,7 +98,7 @@ async fn successor(core: &Core, metrics: &Metrics, leader: u64) -> Option<u64> {
 }
 
 fn response_timeout(core: &Core) -> Duration {
-    RESPONSE_TIMEOUT.max(core.config.timers.heartbeat * 4)
+    RESPONSE_TIMEOUT.max(core.config.timers.heartbeat * 4) + core.timing.delay() * (REFUSALS + 3)
 }
 
 async fn agrees(core: &Core, metrics: &Metrics, id: u64) -> Option<(Option<LogId>, u64)> {
@@ -133,7 +133,8 @@ impl Core {
         let gone = if leader == self.id {
             !same || metrics.state != ServerState::Leader
         } else {
-            let limit = PROBE_DURATION.max(self.config.timers.heartbeat * 2);
+            let limit =
+                PROBE_DURATION.max(self.config.timers.heartbeat * 2) + self.timing.delay() * (REFUSALS + 1);
             same && is_gone(self, &metrics, leader, limit).await
         };
         if !gone {

@@ -1,6 +1,10 @@
-//! Leadership tracking, transfer and failover.
+//! Elections, leadership tracking, transfer and failover.
 
+pub(crate) mod campaign;
 pub(crate) mod fast_failover;
 pub(crate) mod leadership;
+pub(crate) mod quorum_loss;
+pub(crate) mod timer;
 pub(crate) mod transfer;
+pub(crate) mod voter;
 pub(crate) mod watchdog;

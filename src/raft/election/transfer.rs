@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use quorate_base::sync::lock;
+
 use crate::core::Core;
 use crate::membership::roster::Roster;
 
-/// Attempts per transfer. Each waits for `TRY` or two heartbeats, whichever is longer.
+/// Attempts per transfer. Each waits for `TRY` or two heartbeats, whichever is longer, and more in a slow cluster.
 const TRIES: u32 = 6;
 const TRY: Duration = Duration::from_millis(150);
 
@@ -14,12 +16,17 @@ impl Core {
     /// leads.
     pub(crate) async fn hand_over(&self, successor: impl Fn() -> Option<u64>) -> bool {
         let mut leadership = self.leadership.subscribe();
-        let patience = TRY.max(self.config.timers.heartbeat * 2);
+        // The successor flushes its log and its vote before this node can flush its own vote.
+        let patience = self.timing.extend(TRY.max(self.config.timers.heartbeat * 2) * TRIES) / TRIES;
         for _ in 0..TRIES {
             if !leadership.borrow().me {
                 return true;
             }
             let Some(successor) = successor() else { return false };
+            let vote = self.metrics().vote;
+            if vote.leader_id.voted_for == self.id {
+                lock(&self.election).release(vote);
+            }
             // Retry if the request is lost or arrives before the successor is ready.
             if self.raft.trigger().transfer_leader(successor).await.is_err() {
                 return false;

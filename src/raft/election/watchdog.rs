@@ -138,6 +138,7 @@ pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
         let due = clock.monotonic().saturating_add(limits.interval());
         tokio::time::sleep(limits.interval()).await;
         let (now, term) = (clock.monotonic(), node.leadership().borrow().term);
+        watchdog.limits.work = node.core.timing.stuck_after();
         let Some(reason) = watchdog.evaluate(now, Vitals { late: now.since(due), ..vitals(&node) }) else {
             continue;
         };
@@ -160,7 +161,7 @@ pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
 /// the quorum acknowledgement expires.
 async fn step_down(node: &Node) -> bool {
     let mut leadership = node.leadership();
-    let limit = node.core.silence() + node.core.config.timers.election_max;
+    let limit = node.core.silence() + node.timers().election_max;
     node.hand_over().await
         || tokio::time::timeout(limit, leadership.wait_for(|now| !now.me)).await.is_ok_and(|now| now.is_ok())
 }

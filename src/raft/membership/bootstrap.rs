@@ -331,7 +331,7 @@ async fn join(core: &Core) -> Result<JoinOutcome, FatalError> {
 async fn ask(core: &Core, addr: &str, request: pb::JoinRequest) -> Result<pb::JoinResponse, Status> {
     let mut client = core.peers.non_member(addr).map_err(|e| Status::unavailable(e.to_string()))?;
     let call = client.join(Request::new(request));
-    let deadline = core.config.propose_timeout * 2;
+    let deadline = core.propose_timeout() * 2;
     let response = tokio::time::timeout(deadline, call).await;
     response.map_err(|_| Status::deadline_exceeded("timed out"))?.map(tonic::Response::into_inner)
 }

@@ -5,6 +5,7 @@
 //! leader keeps no state.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, ServerState};
@@ -12,6 +13,7 @@ use quorate_base::Timestamp;
 use quorate_base::sync::lock;
 use quorate_model::RaftId;
 use quorate_wire::raft as pb;
+use tokio::sync::MutexGuard;
 use tonic::{Code, Request, Status};
 
 use crate::codec::get_member;
@@ -23,6 +25,11 @@ use crate::status::{Metrics, leader_info};
 use crate::transport::peers::{epoch_of, outdated};
 use crate::transport::service::{get_cluster, put_cluster};
 use crate::types::{DesiredRole, Peer, TypeConfig};
+
+/// How long an operator's request waits for a member that it names to respond.
+const RESPONSE_PATIENCE: Duration = Duration::from_secs(3);
+/// How often the request is evaluated meanwhile.
+const RESPONSE_POLL: Duration = Duration::from_millis(20);
 
 /// Options for a membership change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -176,6 +183,10 @@ impl Core {
             // It leads only until its own removal is committed; the next leader makes the change.
             return Err(MembershipError::NotLeader { leader: None });
         }
+        if metrics.state == ServerState::Leader && self.unconfirmed(&metrics) >= self.silence() {
+            // Without a quorum the change would stay in the log with an unknown outcome.
+            return Err(MembershipError::NotLeader { leader: None });
+        }
         tracing::debug!(?change, "changing membership");
         let changed = async {
             let done = self.raft.change_membership(change, retain).await?;
@@ -186,7 +197,8 @@ impl Core {
             tracing::info!(voters, others, "the managers have changed");
             Ok(())
         };
-        match tokio::time::timeout(self.config.propose_timeout, changed).await {
+        // A change of voters is two commits, so the deadline is extended twice.
+        match tokio::time::timeout(self.timing.extend(self.propose_timeout()), changed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(e)) => Err(refusal(&self.metrics(), e)),
             Err(_) => Err(MembershipError::Unknown("timed out".to_owned())),
@@ -232,7 +244,7 @@ impl Core {
         let mut client = self.peers.non_member(addr).map_err(|e| e.to_string())?;
         let call = client.identify(Request::new(pb::IdentifyRequest { name: self.peer.name.clone() }));
         let (asked, begun) = (self.clock.now(), self.clock.monotonic());
-        let response = tokio::time::timeout(self.config.read_timeout, call).await;
+        let response = tokio::time::timeout(self.read_timeout(), call).await;
         let response = response.map_err(|_| "timed out".to_owned())?;
         let response = response.map_err(|status| match status.code() {
             Code::Unimplemented => {
@@ -304,19 +316,43 @@ impl Core {
         names: &[String],
         options: ChangeOptions,
     ) -> Result<(), MembershipError> {
-        let _one = self.changing.lock().await;
-        let roster = self.roster().await?;
-        let is_done = |name: &&String| {
-            change == MemberChange::Remove
-                && roster.named(name).is_err()
-                && lock(&self.completed_removals).contains(*name)
+        let plan = |roster: &Roster| {
+            let is_done = |name: &&String| {
+                change == MemberChange::Remove
+                    && roster.named(name).is_err()
+                    && lock(&self.completed_removals).contains(*name)
+            };
+            let names: Vec<String> = names.iter().filter(|name| !is_done(name)).cloned().collect();
+            (!names.is_empty()).then(|| roster.plan(change, &names, options.allow_even)).transpose()
         };
-        let names: Vec<String> = names.iter().filter(|name| !is_done(name)).cloned().collect();
-        if names.is_empty() {
-            return Ok(());
+        let (_one, plan) = self.when_members_respond(plan).await?;
+        match plan {
+            Some(plan) => self.unless_dry(plan, options).await,
+            None => Ok(()),
         }
-        let plan = roster.plan(change, &names, options.allow_even)?;
-        self.unless_dry(plan, options).await
+    }
+
+    /// Evaluates `decide`, and returns its result with the right to change the membership.
+    ///
+    /// A member that was just added must store its cluster and a vote before it first responds, and a busy one
+    /// may miss a few heartbeats. A refusal for such a reason is final only after [`RESPONSE_PATIENCE`].
+    async fn when_members_respond<T>(
+        &self,
+        decide: impl Fn(&Roster) -> Result<T, MembershipError>,
+    ) -> Result<(MutexGuard<'_, ()>, T), MembershipError> {
+        let begun = self.clock.monotonic();
+        loop {
+            let one = self.changing.lock().await;
+            let is_patient = self.clock.monotonic().since(begun) < self.timing.extend(RESPONSE_PATIENCE);
+            match decide(&self.roster().await?) {
+                Err(MembershipError::Unreachable { .. } | MembershipError::Lagging { behind: None, .. })
+                    if is_patient => {}
+                decided => return decided.map(|decision| (one, decision)),
+            }
+            // The member's own join request needs the lock.
+            drop(one);
+            tokio::time::sleep(RESPONSE_POLL).await;
+        }
     }
 
     /// Transfers leadership to the named or most up-to-date voter. This node cannot know who wins, so with a
@@ -326,8 +362,8 @@ impl Core {
         to: Option<&str>,
         options: ChangeOptions,
     ) -> Result<(), MembershipError> {
-        let _one = self.changing.lock().await;
-        let Some(successor) = self.roster().await?.transfer_target(to)? else { return Ok(()) };
+        let (_one, successor) = self.when_members_respond(|roster| roster.transfer_target(to)).await?;
+        let Some(successor) = successor else { return Ok(()) };
         if options.dry_run {
             return Ok(());
         }

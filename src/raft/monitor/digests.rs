@@ -197,8 +197,7 @@ impl Core {
         let asked = others.map(|(id, peer)| async move {
             let mut client = self.peers.member(*id, &peer.addr).ok()?;
             let call = client.compare_state(Request::new(request));
-            let response =
-                tokio::time::timeout(self.config.read_timeout, call).await.ok()?.ok()?.into_inner();
+            let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?.ok()?.into_inner();
             self.record_peer_digest(
                 *id,
                 revision,

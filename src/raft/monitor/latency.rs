@@ -48,7 +48,7 @@ pub struct Latency {
     pub farthest: String,
 }
 
-/// Latency as a fraction of each timer's budget. Values above 1 cause spurious elections.
+/// Latency as a fraction of each timer's budget. Above 1, elections take longer than the timers suggest.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TimerUsage {
     /// Round trip relative to the heartbeat interval.
@@ -109,7 +109,7 @@ impl Latency {
         } else {
             format!("flushes of its log take up to {}, {way}", precise(self.flush))
         };
-        Some(format!("{slow}: too slow for {setting}, which causes unnecessary elections; {advice}"))
+        Some(format!("{slow}: too slow for {setting}, which can cause unnecessary elections; {advice}"))
     }
 
     fn fits(&self, timers: &Timers) -> bool {

@@ -1,7 +1,7 @@
 //! Peer status exchange (the `Greet` RPC).
 //!
-//! Once a second, managers exchange their wall clock and last step-down reason, and measure the round trip.
-//! No disk is involved, so a manager with a hung disk still reports.
+//! Once a second, managers exchange their wall clock, conditions and last step-down reason, and measure the
+//! round trip. No disk is involved, so a manager with a hung disk still reports.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,14 +20,21 @@ use tonic::Request;
 use crate::core::Core;
 use crate::election::watchdog::{StepDown, StepDownReason};
 use crate::monitor::clocks::{ClockOffset, median};
+use crate::monitor::conditions::{Conditions, Delays, network_problem, relevant_delay};
 use crate::monitor::latency::{Latency, Samples, TimerUsage};
 use crate::node::Node;
+use crate::status::Metrics;
+use crate::timing::Measured;
 use crate::types::Peer;
 
 /// Interval between exchanges.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How long a clock reading remains valid.
 const CURRENT: Duration = Duration::from_secs(60);
+/// How long a peer's conditions remain valid.
+const CONDITIONS_CURRENT: Duration = Duration::from_secs(10);
+/// Minimum interval at which a warning is logged again after its cause went away and returned.
+const REMIND_RETURNED: Duration = Duration::from_secs(60);
 /// Interval at which a persistent warning is logged again.
 const REMIND: Duration = Duration::from_secs(3600);
 /// How long a step-down is reported.
@@ -36,6 +43,8 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 /// Local measurements and the status of each peer.
 #[derive(Debug, Default)]
 pub(crate) struct PeerStatuses {
+    /// This machine's conditions, from the sampler.
+    pub(crate) own: Conditions,
     flushes: Samples,
     /// The group commit count at the last sample.
     flushed: u64,
@@ -47,9 +56,24 @@ pub(crate) struct PeerStatuses {
 #[derive(Debug, Default)]
 struct PeerStatus {
     trips: Samples,
+    recent_trips: Delays,
+    /// What the peer reported about its machine, and when.
+    conditions: Option<(Conditions, Mono)>,
     /// The peer's clock offset and when it was measured.
     clock: Option<(ClockOffset, Mono)>,
     step_down: Option<StepDown>,
+}
+
+impl PeerStatus {
+    fn conditions(&self, now: Mono) -> Conditions {
+        let current = self.conditions.filter(|(_, at)| now.since(*at) < CONDITIONS_CURRENT);
+        current.map(|(conditions, _)| conditions).unwrap_or_default()
+    }
+
+    /// How late a message from the peer can be.
+    fn delay(&self, now: Mono) -> Duration {
+        self.recent_trips.recurring(now).max(self.conditions(now).scheduling_delay)
+    }
 }
 
 /// What a notice is about.
@@ -57,7 +81,7 @@ struct PeerStatus {
 pub enum Topic {
     /// Excessive clock skew.
     Clock,
-    /// Timers too short for the measured latency.
+    /// A slow disk or network, a starved CPU, or fixed timers that are too short for them.
     Timers,
     /// The watchdog made a leader step down.
     StepDown,
@@ -79,6 +103,31 @@ pub struct Notice {
 }
 
 impl PeerStatuses {
+    /// The measurements that timers follow.
+    pub(crate) fn measured(&self, metrics: &Metrics, now: Mono) -> Measured {
+        let delay_of = |id: u64| self.others.get(&id).map(|other| other.delay(now)).unwrap_or_default();
+        let other_voters = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id).map(delay_of);
+        let leader = delay_of(metrics.vote.leader_id.voted_for);
+        let flushes = self.others.values().map(|other| other.conditions(now).flush);
+        Measured {
+            delay: relevant_delay(self.own.scheduling_delay, leader, other_voters.collect()),
+            own_flush: self.own.flush,
+            slowest_flush: flushes.fold(self.own.flush, Duration::max),
+        }
+    }
+
+    /// Describes what is slow about member `id`. Slow links are reported for this node, which measured them.
+    fn problems(&self, id: u64, metrics: &Metrics, now: Mono) -> Vec<String> {
+        if id != metrics.id {
+            return self.others.get(&id).map(|other| other.conditions(now).problems()).unwrap_or_default();
+        }
+        let links = self.others.iter().filter_map(|(id, other)| {
+            let name = &metrics.membership_config.get_node(id)?.name;
+            network_problem(name, other.recent_trips.recurring(now), [self.own, other.conditions(now)])
+        });
+        self.own.problems().into_iter().chain(links).collect()
+    }
+
     /// Samples the flush latency. A hung flush is counted each time, because it would delay a vote.
     fn sample_flush(&mut self, log: &LogStats) {
         if log.groups != self.flushed || !log.flushing_for.is_zero() {
@@ -121,6 +170,18 @@ fn put_step_down(last: StepDown, now: Mono) -> pb::StepDown {
     }
 }
 
+fn put_millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
+}
+
+fn get_conditions(reported: &pb::Greeting) -> Conditions {
+    Conditions {
+        flush: Duration::from_millis(reported.flush_ms.into()),
+        flushing_for: Duration::from_millis(reported.flushing_ms.into()),
+        scheduling_delay: Duration::from_millis(reported.scheduling_delay_ms.into()),
+    }
+}
+
 /// Returns `None` for an unknown reason or an unrepresentable time.
 fn get_step_down(reported: pb::StepDown, now: Mono) -> Option<StepDown> {
     let reason = match reported.trouble() {
@@ -138,7 +199,11 @@ impl Core {
     fn own_status(&self) -> pb::Greeting {
         let now = self.clock.monotonic();
         let step_down = *self.step_down.borrow();
+        let own = lock(&self.peer_statuses).own;
         pb::Greeting {
+            flush_ms: put_millis(own.flush),
+            flushing_ms: put_millis(own.flushing_for),
+            scheduling_delay_ms: put_millis(own.scheduling_delay),
             clock_ms: self.clock.now().as_millis(),
             step_down: step_down.map(|last| put_step_down(last, now)),
         }
@@ -172,12 +237,14 @@ impl Core {
         let mut client = self.peers.member(id, &peer.addr).ok()?;
         let (asked, begun) = (self.clock.now(), self.clock.monotonic());
         let call = client.greet(Request::new(pb::GreetRequest { greeting: Some(self.own_status()) }));
-        let response = tokio::time::timeout(self.config.read_timeout, call).await.ok()?.ok()?.into_inner();
+        let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?.ok()?.into_inner();
         let now = self.clock.monotonic();
         let (reported, took) = (response.greeting?, now.since(begun));
         let mut peer_statuses = lock(&self.peer_statuses);
         let known = peer_statuses.others.entry(id).or_default();
         known.trips.add(took);
+        known.recent_trips.add(now, took);
+        known.conditions = Some((get_conditions(&reported), now));
         known.clock = Some((ClockOffset::found(asked, took, Timestamp::from_millis(reported.clock_ms)), now));
         if let Some(last) = reported.step_down.and_then(|last| get_step_down(last, now)) {
             known.step_down = Some(last);
@@ -201,7 +268,10 @@ impl Core {
         let now = self.clock.monotonic();
         let mut peer_statuses = lock(&self.peer_statuses);
         let logged = &mut peer_statuses.logged;
-        logged.retain(|_, at| now.since(*at) < REMIND);
+        logged.retain(|(manager, topic), at| {
+            let persists = notices.iter().any(|notice| notice.manager == *manager && notice.topic == *topic);
+            now.since(*at) < if persists { REMIND } else { REMIND_RETURNED }
+        });
         // The watchdog logs step-downs.
         for notice in notices.into_iter().filter(|notice| notice.topic != Topic::StepDown) {
             let Notice { manager, topic, message, .. } = notice;
@@ -235,7 +305,7 @@ impl Node {
 
     /// The fraction of each timer that the measured latency uses.
     pub fn timer_usage(&self) -> Option<TimerUsage> {
-        Some(self.latency()?.timer_usage(&self.core.config.timers))
+        Some(self.latency()?.timer_usage(&self.timers()))
     }
 
     /// The last known watchdog step-down of each member.
@@ -247,21 +317,32 @@ impl Node {
         theirs.chain(own).collect()
     }
 
-    /// Current warnings: clock skew, timers that are too short, address conflicts, and step-downs in the last
+    /// What is slow on each manager: its disk, its CPU or, on this one, the network.
+    pub fn slowness(&self) -> Vec<Notice> {
+        let core = &self.core;
+        let metrics = core.metrics();
+        let now = core.clock.monotonic();
+        // Timers that adapt are never too short.
+        let fixed = self.latency().filter(|_| !core.config.adaptive_timers);
+        let too_short = fixed.and_then(|latency| latency.warning(&core.config.timers));
+        let statuses = lock(&core.peer_statuses);
+        let notice = |(id, peer): (&u64, &Peer)| {
+            let mut problems = statuses.problems(*id, &metrics, now);
+            if *id == core.id {
+                problems.extend(too_short.clone());
+            }
+            let message = (!problems.is_empty()).then(|| problems.join("; "))?;
+            Some(Notice { manager: peer.name.clone(), topic: Topic::Timers, message, ago: None })
+        };
+        metrics.membership_config.nodes().filter_map(notice).collect()
+    }
+
+    /// Current warnings: [slowness](Node::slowness), clock skew, address conflicts, and step-downs in the last
     /// day.
     pub fn notices(&self) -> Vec<Notice> {
         let core = &self.core;
         let (metrics, now) = (core.metrics(), core.clock.monotonic());
-        let warning = self.latency().and_then(|latency| latency.warning(&core.config.timers));
-        let mut notices: Vec<Notice> = warning
-            .map(|message| Notice {
-                manager: core.peer.name.clone(),
-                topic: Topic::Timers,
-                message,
-                ago: None,
-            })
-            .into_iter()
-            .collect();
+        let mut notices = self.slowness();
         notices.extend(core.claim_warning().map(|message| Notice {
             manager: core.peer.name.clone(),
             topic: Topic::Claimed,

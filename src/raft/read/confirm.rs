@@ -100,7 +100,7 @@ impl Core {
         let mut probes = std::mem::take(&mut *lock(&self.probes));
         probes.round += 1;
         let asked = self.confirm(&mut probes, led.term, &membership);
-        let confirmed = tokio::time::timeout(self.config.read_timeout, asked).await;
+        let confirmed = tokio::time::timeout(self.read_timeout(), asked).await;
         *lock(&self.probes) = probes;
         confirmed.unwrap_or(Err(Unconfirmed::NoQuorum))?;
         *lock(&self.led_at) = Some((begun, led.term));
@@ -187,7 +187,7 @@ impl Core {
         pause: Duration,
     ) -> impl Future<Output = Option<u64>> + Send + 'static + use<> {
         let client = self.peers.member(id, &peer.addr);
-        let (limit, clock) = (self.config.read_timeout, self.clock.clone());
+        let (limit, clock) = (self.read_timeout(), self.clock.clone());
         async move {
             if !pause.is_zero() {
                 clock.sleep(pause).await;

@@ -11,11 +11,14 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use prost::Message;
+use quorate_base::Clock;
 use quorate_base::sync::lock;
+use quorate_base::time::Mono;
 use quorate_storage::{LogStore, Recovered};
 use quorate_wire::raft as pb;
 
 use crate::codec::{decode_entry, encode_entry, get_log_id, get_vote, put_log_id, put_vote};
+use crate::election::timer::ElectionTimer;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The log, vote and metadata. Clones share the log and serve as readers.
@@ -28,6 +31,8 @@ pub(crate) struct Log {
     voted: Option<Vote>,
     /// Maximum bytes of entries in one message to a follower, and in one step of apply.
     batch_bytes: usize,
+    /// The election timer, which must know of a vote while it is being flushed, and its clock.
+    election: Option<(Arc<Mutex<ElectionTimer>>, Clock)>,
 }
 
 impl Log {
@@ -37,7 +42,18 @@ impl Log {
         let marker = recovered.purged.as_ref().filter(|marker| !marker.is_empty());
         let purged = Arc::new(Mutex::new(marker.map(id).transpose()?));
         let committed = recovered.committed.as_ref().map(id).transpose()?;
-        Ok(Log { store, purged, committed, voted: None, batch_bytes })
+        Ok(Log { store, purged, committed, voted: None, batch_bytes, election: None })
+    }
+
+    /// Reports votes to `timer`.
+    pub(crate) fn reporting_to(self, timer: Arc<Mutex<ElectionTimer>>, clock: Clock) -> Log {
+        Log { election: Some((timer, clock)), ..self }
+    }
+
+    fn report(&self, event: impl FnOnce(&mut ElectionTimer, Mono)) {
+        if let Some((timer, clock)) = &self.election {
+            event(&mut lock(timer), clock.monotonic());
+        }
     }
 
     async fn read(&self, start: u64, end: u64, limit: usize) -> io::Result<Vec<Entry>> {
@@ -125,7 +141,9 @@ impl RaftLogReader<TypeConfig> for Log {
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         let Some(bytes) = self.store.vote() else { return Ok(None) };
         let vote = pb::Vote::decode(bytes).map_err(io::Error::other)?;
-        Ok(Some(get_vote(Some(vote))?))
+        let vote = get_vote(Some(vote))?;
+        self.report(|timer, _| timer.loaded(vote));
+        Ok(Some(vote))
     }
 }
 
@@ -146,12 +164,14 @@ impl RaftLogStorage<TypeConfig> for Log {
     /// leader's first commit.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let bytes = put_vote(vote).encode_to_vec().into();
+        self.report(|timer, now| timer.saving(*vote, now));
         if vote.committed && self.voted.is_some_and(|voted| voted.leader_id == vote.leader_id) {
             self.store.note_vote(bytes).await?;
         } else {
             let _proof = self.store.save_vote(bytes).await?;
         }
         self.voted = Some(*vote);
+        self.report(ElectionTimer::saved);
         Ok(())
     }
 
@@ -198,8 +218,12 @@ impl RaftLogStorage<TypeConfig> for Log {
         Ok(())
     }
 
+    /// Does not wait for the flush, during which the Raft core could send no heartbeats. A purge that is lost in
+    /// a crash only leaves entries that a durable snapshot covers.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let _proof = self.store.purge(upto.index + 1, put_log_id(&upto).encode_to_vec().into()).await?;
+        let marker = put_log_id(&upto).encode_to_vec().into();
+        // A failed flush fails the whole store, which stops the node.
+        self.store.queue_purge(upto.index + 1, marker, Box::new(drop)).await?;
         let mut purged = lock(&self.purged);
         *purged = (*purged).max(Some(upto));
         Ok(())

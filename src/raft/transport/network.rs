@@ -25,6 +25,8 @@ use crate::codec::{
     Malformed, decode_entry, get_append_result, get_log_id, get_transfer_response, get_vote,
     get_vote_response, put_append, put_transfer, put_vote, put_vote_request,
 };
+use crate::timing::Timing;
+use crate::transport::heartbeats::{Heartbeats, MAX_INTERVALS};
 use crate::transport::peers::{Client, Lane, Peers};
 use crate::transport::snapshot;
 use crate::types::{LogId, Peer, Snapshot, TypeConfig, Vote};
@@ -38,6 +40,7 @@ pub(crate) struct Network {
     pub(crate) me: u64,
     /// Timeout for a stream that makes no progress.
     pub(crate) stall: Duration,
+    pub(crate) timing: Arc<Timing>,
     /// The local log.
     pub(crate) log: LogStore,
     /// Last log ids of the members that voted for this node.
@@ -71,7 +74,19 @@ impl Voters {
 impl Network {
     fn link(&self, target: u64, peer: &Peer, lane: Lane) -> Link {
         self.peers.is_listed_at(target, &peer.addr);
-        Link { network: self.clone(), target, addr: peer.addr.clone(), lane, shared: Mutex::default() }
+        Link {
+            network: self.clone(),
+            target,
+            addr: peer.addr.clone(),
+            lane,
+            shared: Mutex::default(),
+            heartbeats: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Timeout for a stream that makes no progress, at the cluster's current speed.
+    fn stall(&self) -> Duration {
+        self.timing.extend(self.stall)
     }
 }
 
@@ -100,6 +115,7 @@ pub(crate) struct Link {
     lane: Lane,
     /// The last entry that its log is known to share with this one.
     shared: Mutex<Option<LogId>>,
+    heartbeats: tokio::sync::Mutex<Heartbeats>,
 }
 
 impl Link {
@@ -114,25 +130,62 @@ impl Link {
         Timeout { action, id: self.network.me, target: self.target, timeout }
     }
 
-    /// Makes a unary call with openraft's deadline.
+    /// Makes a unary call.
     async fn call<T>(
         &self,
         action: RPCTypes,
-        option: &RPCOption,
+        deadline: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Result<T, RpcError> {
-        let (clock, peers) = (Clock::system(), &self.network.peers);
-        let started = clock.monotonic();
-        match tokio::time::timeout(option.hard_ttl(), call).await {
-            Ok(Ok(response)) => {
-                // Unlike votes, heartbeats involve no disk, so this is the network round trip.
-                if matches!(action, RPCTypes::AppendEntries) && self.lane == Lane::Control {
-                    peers.answered(self.target, clock.monotonic().since(started));
-                }
-                Ok(response.into_inner())
-            }
+        match tokio::time::timeout(deadline, call).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.failed(self.rpc_error(&status))),
-            Err(_) => Err(self.failed(RPCError::Timeout(self.timeout(action, option.hard_ttl())))),
+            Err(_) => Err(self.failed(RPCError::Timeout(self.timeout(action, deadline)))),
+        }
+    }
+
+    /// Sends one append request and waits for its response.
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        deadline: Duration,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
+        let mut client = self.client(self.lane)?;
+        let response =
+            self.call(RPCTypes::AppendEntries, deadline, client.append(put_append(request))).await?;
+        Ok(match get_append_result(response).map_err(bad_response)? {
+            Ok(accepted) if accepted == last => AppendEntriesResponse::Success,
+            Ok(accepted) => AppendEntriesResponse::PartialSuccess(accepted),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
+    }
+
+    /// A heartbeat call that does not borrow this link, so that it can stay in flight.
+    fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+        deadline: Duration,
+    ) -> impl Future<Output = Result<AppendEntriesResponse<TypeConfig>, RpcError>> + Send + use<> {
+        let link = Link {
+            network: self.network.clone(),
+            addr: self.addr.clone(),
+            shared: Mutex::default(),
+            heartbeats: tokio::sync::Mutex::default(),
+            ..*self
+        };
+        async move {
+            let clock = Clock::system();
+            let started = clock.monotonic();
+            let response = link.append(request, deadline).await?;
+            let took = clock.monotonic().since(started);
+            // A response that waited out a pause of this process says nothing about the present.
+            if took > deadline {
+                return Err(RPCError::Timeout(link.timeout(RPCTypes::AppendEntries, deadline)));
+            }
+            link.network.peers.answered(link.target, took);
+            Ok(response)
         }
     }
 
@@ -164,16 +217,15 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let last = request.entries.last().map(RaftEntry::log_id).or(request.prev_log_id);
-        let mut client = self.client(self.lane)?;
-        let call = client.append(put_append(request));
-        let response = self.call(RPCTypes::AppendEntries, &option, call).await?;
-        Ok(match get_append_result(response).map_err(bad_response)? {
-            Ok(accepted) if accepted == last => AppendEntriesResponse::Success,
-            Ok(accepted) => AppendEntriesResponse::PartialSuccess(accepted),
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        let interval = option.hard_ttl();
+        if self.lane != Lane::Control || !request.entries.is_empty() {
+            return self.append(request, interval).await;
+        }
+        let previous = request.prev_log_id;
+        let call = self.heartbeat(request, interval.saturating_mul(MAX_INTERVALS));
+        // Return before openraft abandons this heartbeat.
+        let outcome = self.heartbeats.get_mut().send(previous, call, option.soft_ttl()).await;
+        outcome.unwrap_or_else(|| Err(RPCError::Timeout(self.timeout(RPCTypes::AppendEntries, interval))))
     }
 
     fn stream_append<'s, S>(
@@ -197,7 +249,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Lane::Control)?;
         let call = client.vote(put_vote_request(&request));
-        let response = self.call(RPCTypes::Vote, &option, call).await?;
+        let response = self.call(RPCTypes::Vote, option.hard_ttl(), call).await?;
         let response = get_vote_response(response).map_err(bad_response)?;
         if response.vote_granted
             && let Some(end) = response.last_log_id
@@ -214,7 +266,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Lane::Control)?;
         let call = client.pre_vote(put_vote_request(&request));
-        get_vote_response(self.call(RPCTypes::Vote, &option, call).await?).map_err(bad_response)
+        get_vote_response(self.call(RPCTypes::Vote, option.hard_ttl(), call).await?).map_err(bad_response)
     }
 
     async fn full_snapshot(
@@ -228,12 +280,12 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let _sending = self.network.peers.sends_snapshot(self.target, snapshot.meta.last_log_id);
         let head =
             pb::snapshot_chunk::Head { vote: Some(put_vote(&vote)), bytes: snapshot.snapshot.file_len() };
-        let (chunks, stalled) = snapshot::send(head, snapshot.snapshot, self.network.stall);
+        let (chunks, stalled) = snapshot::send(head, snapshot.snapshot, self.network.stall());
         let call = client.install_snapshot(Request::new(chunks));
         let response = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             () = stalled => {
-                let timeout = self.timeout(RPCTypes::InstallSnapshot, self.network.stall);
+                let timeout = self.timeout(RPCTypes::InstallSnapshot, self.network.stall());
                 return Err(StreamingError::Timeout(timeout));
             }
             response = call => response,
@@ -250,7 +302,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let mut client = self.client(Lane::Control)?;
         let call = client.transfer_leader(put_transfer(&request));
-        let response = self.call(RPCTypes::TransferLeader, &option, call).await?;
+        let response = self.call(RPCTypes::TransferLeader, option.hard_ttl(), call).await?;
         get_transfer_response(&request, response).map_err(bad_response)
     }
 }
@@ -333,7 +385,7 @@ impl Link {
             sent.fetch_add(1, Ordering::Relaxed);
             put_append(request)
         });
-        let stall = self.network.stall;
+        let stall = self.network.stall();
         let timeout = move |link: &Link| RPCError::Timeout(link.timeout(RPCTypes::AppendEntries, stall));
         let responses = match tokio::time::timeout(stall, client.stream_append(requests)).await {
             Ok(Ok(response)) => response.into_inner(),
@@ -395,7 +447,8 @@ mod tests {
         let storage = Storage::open_memory(&disk, "m1", options, &mut Rng::seeded(1)).unwrap().storage;
         let peers = Arc::new(Peers::new(Security::PlaintextLoopback, storage.header, String::new()));
         let (stall, voters) = (Duration::from_secs(5), Arc::default());
-        Network { peers, me: 1, stall, log: storage.log, voters }
+        let timing = Arc::new(Timing::new(&crate::RaftConfig::default()));
+        Network { peers, me: 1, stall, timing, log: storage.log, voters }
     }
 
     #[tokio::test]

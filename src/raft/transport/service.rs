@@ -6,8 +6,10 @@ use std::time::Duration;
 use futures::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::errors::Fatal;
+use openraft::raft::AppendEntriesResponse;
 use prost::Message as _;
 use quorate_base::ClusterId;
+use quorate_base::sync::lock;
 use quorate_storage::{HeaderStore, LogStore, SnapshotStore};
 use quorate_wire::raft as pb;
 use quorate_wire::raft::raft_service_server::RaftService;
@@ -64,11 +66,23 @@ fn malformed(e: Malformed) -> Status {
     Status::invalid_argument(e.to_string())
 }
 
-fn stopped<E: std::fmt::Display>(e: E) -> Status {
+pub(crate) fn stopped<E: std::fmt::Display>(e: E) -> Status {
     Status::unavailable(format!("this manager is stopping: {e}"))
 }
 
 impl Service {
+    /// Resolves when a heartbeat has waited long enough for a flush to be answered without it.
+    ///
+    /// openraft responds only after all earlier entries are flushed, so a slow disk would look like a lost
+    /// quorum. The leader takes the response as a sign of life, never as progress of the log. A disk that is
+    /// stuck still silences the member, so that it is not counted on.
+    async fn disk_is_slow(&self) {
+        tokio::time::sleep(self.core.config.timers.heartbeat / 4).await;
+        if self.log.stats().flushing_for >= self.core.timing.stuck_after() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Rejects calls for another member, cluster or epoch. A manager without a cluster adopts that of the
     /// first caller that uses its Raft id.
     async fn admit(&self, metadata: &MetadataMap) -> Result<CallMetadata, Status> {
@@ -128,10 +142,14 @@ impl RaftService for Service {
         let request = get_append(request.into_inner()).map_err(malformed)?;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(RaftEntry::log_id).or(previous);
-        let response = self.core.raft.append_entries(request).await.map_err(stopped)?;
-        let response = put_append_response(response, previous, last);
-        self.core.heard(&response);
-        Ok(Response::new(response))
+        let is_current = self.core.heard(request.vote);
+        let is_heartbeat = request.entries.is_empty();
+        let response = tokio::select! {
+            biased;
+            response = self.core.raft.append_entries(request) => response.map_err(stopped)?,
+            () = self.disk_is_slow(), if is_current && is_heartbeat => AppendEntriesResponse::Success,
+        };
+        Ok(Response::new(put_append_response(response, previous, last)))
     }
 
     async fn stream_append(
@@ -144,27 +162,28 @@ impl RaftService for Service {
             Err(status) => Err(status),
         });
         // The stream ends at the first request that can't be read.
-        let requests = requests.scan((), |(), request| {
+        let requests = requests.scan(self.core.clone(), |core, request| {
             let request =
                 request.inspect_err(|status| tracing::debug!(%status, "replication stream ended")).ok();
+            if let Some(request) = &request {
+                core.heard(request.vote);
+            }
             std::future::ready(request)
         });
-        let core = self.core.clone();
         let end = EndOfStream { from, broken: self.broken.clone() };
         let raft = &self.core.raft;
         // Read this first: entries from the stream may be appended but unflushed at the first success.
-        let before = core.last_log().await.flatten();
+        let before = self.core.last_log().await.flatten();
         let results = seeded(from, async { raft.stream_append(requests) }).await;
         let mut reported = false;
         let responses = results.then(move |result| {
-            let (_held, core) = (&end, core.clone());
+            let _held = &end;
             // A success implies that the earlier entries are flushed. After it, only this leader or a later
             // one changes the log.
             let report = !reported && matches!(result, Ok(Ok(_)));
             reported |= report;
             async move {
                 let mut response = put_append_result(&result.map_err(stopped)?);
-                core.heard(&response);
                 if report {
                     response.end = before.as_ref().map(put_log_id);
                 }
@@ -177,7 +196,7 @@ impl RaftService for Service {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         self.admit(request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
-        let response = self.core.raft.vote(request).await.map_err(stopped)?;
+        let response = self.core.on_vote(request).await?;
         Ok(Response::new(put_vote_response(&response)))
     }
 
@@ -187,7 +206,7 @@ impl RaftService for Service {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         self.admit(request.metadata()).await?;
         let request = get_vote_request(request.into_inner()).map_err(malformed)?;
-        let response = self.core.raft.pre_vote(request).await.map_err(stopped)?;
+        let response = self.core.on_pre_vote(request).await?;
         Ok(Response::new(put_vote_response(&response)))
     }
 
@@ -199,8 +218,8 @@ impl RaftService for Service {
         let Ok(_turn) = self.receiving.try_acquire() else {
             return Err(Status::unavailable("another snapshot is being received"));
         };
-        let (head, snapshot) =
-            snapshot::receive(self.snapshots.clone(), request.into_inner(), self.stall).await?;
+        let stall = self.core.timing.extend(self.stall);
+        let (head, snapshot) = snapshot::receive(self.snapshots.clone(), request.into_inner(), stall).await?;
         let vote = get_vote(head.vote).map_err(malformed)?;
         let meta = get_meta(snapshot.meta()).map_err(malformed)?;
         let installed = self.core.raft.install_full_snapshot(vote, Snapshot { meta, snapshot }).await;
@@ -214,6 +233,7 @@ impl RaftService for Service {
     ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
         self.admit(request.metadata()).await?;
         let request = get_transfer(request.into_inner()).map_err(malformed)?;
+        lock(&self.core.election).release(*request.from_leader());
         let response = self.core.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(Response::new(put_transfer_response(&response)))
     }

@@ -1,0 +1,129 @@
+//! Drives the election timer: starts pre-votes, and an election once one succeeds.
+//!
+//! openraft's timers are fixed at startup and also limit how long a vote may take. They are therefore set far
+//! out of the way, and this task decides instead.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use openraft::ServerState;
+use openraft::raft::{VoteRequest, VoteResponse};
+use quorate_base::Rng;
+use quorate_base::sync::lock;
+
+use crate::codec::{get_vote_response, put_vote_request};
+use crate::core::Core;
+use crate::election::quorum_loss::QuorumLoss;
+use crate::error::FatalError;
+use crate::read::confirm::is_quorum;
+use crate::status::Metrics;
+use crate::types::{TypeConfig, Vote};
+
+/// How long a pre-vote waits for responses. Later ones start meanwhile, so this delays nothing.
+const PRE_VOTE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Runs until the node stops.
+pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError> {
+    let mut draw_timeout = move || rng.below(1000) as f64 / 1000.0;
+    let mut draw = draw_timeout();
+    let mut pre_votes = FuturesUnordered::new();
+    let mut quorum_loss = QuorumLoss::default();
+    let mut ran = Duration::ZERO;
+    loop {
+        let timers = core.timing.timers();
+        let metrics = core.metrics();
+        let now = core.clock.monotonic();
+
+        let leads = metrics.state == ServerState::Leader;
+        let unconfirmed = if leads { core.unconfirmed(&metrics) } else { Duration::ZERO };
+        core.raft.runtime_config().heartbeat(quorum_loss.sends_heartbeats(unconfirmed, ran, &timers));
+
+        let mut nap = timers.heartbeat;
+        let due = lock(&core.election).due(&timers, draw).filter(|_| !leads && may_campaign(&core, &metrics));
+        match due {
+            Some(due) if due <= now => {
+                let mut timer = lock(&core.election);
+                timer.polling(now);
+                pre_votes.push(pre_vote(&core, metrics, timer.generation()));
+                draw = draw_timeout();
+            }
+            Some(due) => nap = nap.min(due.since(now)),
+            None => {}
+        }
+
+        tokio::select! {
+            biased;
+            Some(()) = pre_votes.next() => {}
+            () = tokio::time::sleep(nap) => {}
+        }
+        let woke = core.clock.monotonic();
+        ran = woke.since(now).min(nap);
+        let late = woke.since(now).saturating_sub(nap);
+        if late > timers.heartbeat {
+            lock(&core.election).postpone(late, woke);
+        }
+    }
+}
+
+/// Whether this node is a voter that needs the votes of others. openraft elects a sole voter by itself.
+fn may_campaign(core: &Core, metrics: &Metrics) -> bool {
+    // A voter whose removal is not yet committed may be the only one with a log that can win.
+    let mut voters =
+        metrics.membership_config.voter_ids().chain(metrics.committed_membership_config.voter_ids());
+    let is_voter = voters.any(|id| id == core.id);
+    let has_peers = metrics.membership_config.voter_ids().any(|id| id != core.id);
+    is_voter && has_peers && !core.removed.load(Ordering::Relaxed)
+}
+
+/// Runs one pre-vote, and starts an election if it succeeds and the timer is still in `generation`.
+async fn pre_vote(core: &Core, metrics: Metrics, generation: u64) {
+    let deadline = core.timing.extend(PRE_VOTE_DEADLINE);
+    let Ok(Some(())) = tokio::time::timeout(deadline, win_pre_vote(core, &metrics)).await else { return };
+    let stands = lock(&core.election).may_stand(generation, &core.timing.timers(), core.clock.monotonic());
+    if stands {
+        // An error means that the core has stopped, which others report.
+        let _ = core.raft.trigger().elect(false).await;
+    }
+}
+
+/// Asks the voters whether they would elect this node; `None` unless a quorum would.
+async fn win_pre_vote(core: &Core, metrics: &Metrics) -> Option<()> {
+    let (own, last_log) = core.vote_and_last_log().await?;
+    let request = VoteRequest::new(Vote::new(own.leader_id.term + 1, core.id), last_log);
+    let others = metrics.membership_config.voter_ids().filter(|id| *id != core.id);
+    let mut responses: FuturesUnordered<_> = others.map(|id| ask(core, metrics, id, &request)).collect();
+    let mut granted = BTreeSet::from([core.id]);
+    while !is_quorum(metrics.membership_config.get_joint_config(), &granted) {
+        let Some((id, response)) = responses.next().await? else { continue };
+        let theirs = response.vote.leader_id;
+        if response.vote_granted {
+            granted.insert(id);
+        } else if theirs.term > own.leader_id.term && theirs.voted_for != core.id {
+            // Catch up with that term, or this voter would refuse every later pre-vote too.
+            let vote = Vote::new(theirs.term, theirs.voted_for);
+            let adopt = VoteRequest { vote, last_log_id: last_log, leadership_transfer: true };
+            core.raft.vote(adopt).await.ok()?;
+            return None;
+        }
+    }
+    Some(())
+}
+
+async fn ask(
+    core: &Core,
+    metrics: &Metrics,
+    id: u64,
+    request: &VoteRequest<TypeConfig>,
+) -> Option<(u64, VoteResponse<TypeConfig>)> {
+    let peer = metrics.membership_config.get_node(&id)?;
+    let mut client = core.peers.member(id, &peer.addr).ok()?;
+    let response = client.pre_vote(put_vote_request(request)).await.inspect_err(|status| {
+        // The rejection may report a later epoch.
+        core.peers.refused(status);
+    });
+    Some((id, get_vote_response(response.ok()?.into_inner()).ok()?))
+}

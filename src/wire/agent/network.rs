@@ -1,5 +1,7 @@
 //! The network map, and the network part of an assignment.
 
+mod last_known;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{JobId, NodeId, NodeStatus, SlotRole, Task, TaskId, options::if_set, template};
@@ -9,6 +11,7 @@ use quorate_state::{
     pb::{NetworkPeer, ServiceRecord},
 };
 
+use self::last_known::MapEndpoints;
 use crate::{common::PublishOptions, generated::agent as pb};
 
 /// Adds a task's networks to its spec, and replaces its ports by what the runtime must publish.
@@ -63,7 +66,19 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
     })
 }
 
-/// A task as an endpoint; `None` unless it is assigned, has not ended and belongs to a service.
+/// A container from before its job joined a network cannot be reached at its node's address.
+fn is_reachable(state: &State, task: &Task) -> bool {
+    state.attachment(task).is_some_and(|attachment| !attachment.networks.is_empty())
+        || state.spec_of(task).is_some_and(|spec| spec.shares_node_network())
+}
+
+/// Whether the task could take traffic when its node last reported, and is not being stopped.
+fn was_serving(state: &State, task: &Task) -> bool {
+    task.is_live() && task.status.is_ready() && is_reachable(state, task)
+}
+
+/// A task as an endpoint; `None` unless it is assigned, has not ended and belongs to a service. It is not ready if its
+/// node is down, though the map may keep it as one of the service's last known endpoints.
 #[must_use]
 pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     let task = state.task(TaskId(id)).filter(|task| task.holds_resources())?;
@@ -71,8 +86,6 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     let attachment = state.attachment(task);
     let networks = attachment.map_or(&[][..], |attachment| &attachment.networks);
     let (spec, address) = (state.spec_of(task)?, attachment.map_or(0, |attachment| attachment.address));
-    // A container from before its job joined a network cannot be reached at its node's address.
-    let reachable = !networks.is_empty() || spec.shares_node_network();
     let context = template::Context {
         namespace: &spec.namespace,
         job: &spec.name,
@@ -92,9 +105,9 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
         address: address_text(address),
         networks: networks.iter().map(|network| network.id).collect(),
         internal: !networks.is_empty() && networks.iter().all(|network| network.internal),
-        ready: reachable && task.is_live() && node.status == NodeStatus::Ready && task.status.is_ready(),
+        ready: node.status == NodeStatus::Ready && was_serving(state, task),
         ports: attachment.map_or_else(|| declared_ports(spec), |attachment| attachment.ports.clone()),
-        primary: reachable && task.is_live() && task.tracking.role == SlotRole::Primary,
+        primary: is_reachable(state, task) && task.is_live() && task.tracking.role == SlotRole::Primary,
     })
 }
 
@@ -103,6 +116,7 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
 pub fn network_map(state: &State) -> pb::NetworkMap {
     let jobs = || state.list::<ServiceRecord>("").map(|service| service.job);
     let tasks = jobs().flat_map(|job| state.tasks_of(JobId(job)));
+    let mut endpoints = MapEndpoints::of(state);
     pb::NetworkMap {
         epoch: state.epoch().0,
         revision: state.applied().index.0,
@@ -112,13 +126,13 @@ pub fn network_map(state: &State) -> pb::NetworkMap {
             .filter_map(|one| Some((one.node, peer(state, one.node)?)))
             .collect(),
         services: jobs().filter_map(|id| Some((id, service(state, id)?))).collect(),
-        endpoints: tasks.filter_map(|task| Some((task.id.0, endpoint(state, task.id.0)?))).collect(),
+        endpoints: tasks.filter_map(|task| Some((task.id.0, endpoints.get(task.id.0)?))).collect(),
         cluster_id: state.cluster().map(|id| id.to_string()).unwrap_or_default(),
     }
 }
 
 /// How the map changed between two states with equal network settings; `None` if it did not. The cost is proportional
-/// to the change.
+/// to the change, plus a scan of the nodes and of the tasks on down ones.
 #[must_use]
 pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdate> {
     if !now.network_settings().is_enabled() {
@@ -137,24 +151,38 @@ pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdat
     for job in jobs.iter().filter(|job| service(before, **job).is_none() || service(now, **job).is_none()) {
         tasks.extend(now.tasks_of(JobId(*job)).map(|task| task.id.0));
     }
+    tasks.extend(lost_siblings(before, now, &tasks));
+    let mut old_endpoints = MapEndpoints::of(before);
+    let mut new_endpoints = MapEndpoints::of(now);
     let mut update = pb::NetworkMapUpdate::default();
-    (update.peers, update.removed_peers) = compare(before, now, nodes, peer);
-    (update.services, update.removed_services) = compare(before, now, jobs, service);
-    (update.endpoints, update.removed_endpoints) = compare(before, now, tasks, endpoint);
+    (update.peers, update.removed_peers) = compare(nodes, |id| peer(before, id), |id| peer(now, id));
+    (update.services, update.removed_services) =
+        compare(jobs, |id| service(before, id), |id| service(now, id));
+    (update.endpoints, update.removed_endpoints) =
+        compare(tasks, |id| old_endpoints.get(id), |id| new_endpoints.get(id));
     (update != pb::NetworkMapUpdate::default())
         .then(|| pb::NetworkMapUpdate { revision: now.applied().index.0, ..update })
 }
 
+/// The tasks on down nodes that share a job with a `changed` task. They may have become its last known endpoints, or
+/// ceased to be.
+fn lost_siblings(before: &State, now: &State, changed: &BTreeSet<u64>) -> Vec<u64> {
+    let job_of = |id: &u64| Some(now.task(TaskId(*id)).or_else(|| before.task(TaskId(*id)))?.job);
+    let jobs: BTreeSet<JobId> = changed.iter().filter_map(job_of).collect();
+    let down = now.nodes().filter(|node| node.status == NodeStatus::Down);
+    let lost = down.flat_map(|node| now.tasks_on(node.id));
+    lost.filter(|task| task.is_live() && jobs.contains(&task.job)).map(|task| task.id.0).collect()
+}
+
 /// The entries among `ids` that changed, and those that were removed.
 fn compare<K: Ord + Copy, V: PartialEq>(
-    before: &State,
-    now: &State,
     ids: BTreeSet<K>,
-    entry: fn(&State, K) -> Option<V>,
+    mut before: impl FnMut(K) -> Option<V>,
+    mut now: impl FnMut(K) -> Option<V>,
 ) -> (BTreeMap<K, V>, Vec<K>) {
     let (mut changed, mut removed) = (BTreeMap::new(), Vec::new());
     for id in ids {
-        match (entry(before, id), entry(now, id)) {
+        match (before(id), now(id)) {
             (Some(_), None) => removed.push(id),
             (old, Some(new)) if old.as_ref() != Some(&new) => {
                 changed.insert(id, new);

@@ -2,6 +2,7 @@
 
 mod allocation;
 mod claims;
+mod last_known;
 mod properties;
 
 use quorate_model::{JobKind, JobSpec, NodeFacts, NodeId, Port, Resources, Slot, TaskId, capability};

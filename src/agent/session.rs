@@ -2,6 +2,7 @@
 
 mod exchange;
 mod link;
+mod redial;
 mod set;
 mod silence;
 mod standby;
@@ -27,17 +28,17 @@ use tokio::sync::watch;
 use crate::config::AgentConfig;
 use crate::data_dir::Identity;
 use crate::facts;
+use crate::ledger::Change;
 use crate::machine::Machine;
 use crate::relay::Relays;
 use crate::runner::Core;
 use crate::worker::Worker;
 use link::Link;
+use redial::Redial;
 use set::Set;
 use standby::Standbys;
 use target::Targets;
 
-/// Reconnect backoff. It starts short because an election takes under a second.
-const RETRY: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(3));
 /// A session must last this long to reset the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(2);
 /// Backoff after a refusal, which needs an operator to resolve.
@@ -146,7 +147,7 @@ impl Session {
 
     /// Maintains a session until cancelled.
     pub(crate) async fn run(&self) {
-        let mut retry = RETRY.delays(self.core.fork("retry"));
+        let mut retry = Redial::new(self.core.fork("retry"));
         let mut refused = REFUSED.delays(self.core.fork("refused"));
         let (mut redirects, mut known) = (0, BTreeSet::new());
         let (mut standbys, mut handover) = (Standbys::new(self), None);
@@ -159,11 +160,13 @@ impl Session {
             let (end, welcomed);
             (end, welcomed, handover) = self.run_once(&address, opened, &mut standbys).await;
             self.core.reporter.rewind();
-            if welcomed.is_some() {
+            if let Some(Welcomed { lease, .. }) = welcomed {
+                retry.set_lease(lease);
                 known.clear();
             }
             self.record_end(&address, &end, &mut known);
-            let stable = welcomed.is_some_and(|at| self.core.clock.monotonic().since(at) >= STABLE_AFTER);
+            let stable = welcomed
+                .is_some_and(|welcomed| self.core.clock.monotonic().since(welcomed.at) >= STABLE_AFTER);
             if stable {
                 retry.reset();
                 refused.reset();
@@ -191,7 +194,8 @@ impl Session {
                     // repeated failure.
                     if stable { standbys.welcome_wait(None) } else { retry.next_delay() }
                 }
-                End::Redirected(None) | End::Broken(_) => retry.next_delay(),
+                End::Broken(_) => retry.after_unreachable(self.known_managers()),
+                End::Redirected(None) => retry.next_delay(),
             };
         }
     }
@@ -219,14 +223,14 @@ impl Session {
         }
     }
 
-    /// Runs a session until it ends or a new leader takes over. Returns the reason, the time of the welcome and
+    /// Runs a session until it ends or a new leader takes over. Returns the reason, the welcome and
     /// the new leader's stream.
     async fn run_once(
         &self,
         address: &str,
         opened: Result<Opened, End>,
         standbys: &mut Standbys<'_>,
-    ) -> (End, Option<Mono>, Option<Handover>) {
+    ) -> (End, Option<Welcomed>, Option<Handover>) {
         let mut welcomed = None;
         standbys.session_started(address);
         let ended = {
@@ -253,6 +257,12 @@ impl Session {
     fn is_valid_welcome(&self, (_, first): &Opened) -> bool {
         let session_response::Body::Welcome(welcome) = first else { return false };
         self.check_fence(welcome.fence.unwrap_or_default()).is_ok()
+    }
+
+    /// The number of distinct manager addresses.
+    fn known_managers(&self) -> usize {
+        let contents = self.core.ledger.read();
+        contents.managers.iter().chain(&self.config.managers).collect::<BTreeSet<_>>().len()
     }
 
     fn next_target(&self) -> String {
@@ -331,11 +341,11 @@ impl Session {
         &self,
         address: &str,
         opened: Result<Opened, End>,
-        welcomed: &mut Option<Mono>,
+        welcomed: &mut Option<Welcomed>,
     ) -> Result<Handover, End> {
         let (link, first) = opened?;
         let welcome = self.welcome(address, first).await?;
-        *welcomed = Some(self.core.clock.monotonic());
+        *welcomed = Some(Welcomed { at: self.core.clock.monotonic(), lease: welcome.lease });
         self.exchange(address, link, welcome).await
     }
 
@@ -390,7 +400,7 @@ impl Session {
         }
     }
 
-    /// Validates a manager's first message and persists its cluster information.
+    /// Validates a manager's first message and records its cluster information.
     async fn welcome(&self, address: &str, first: session_response::Body) -> Result<Welcome, End> {
         let welcome = match first {
             session_response::Body::Welcome(welcome) => welcome,
@@ -435,8 +445,7 @@ impl Session {
                 contents.managers = welcome.managers;
             }
         });
-        self.core.ledger.durable(change).await;
-        Ok(Welcome { leader: welcome.leader, heartbeat, lease })
+        Ok(Welcome { leader: welcome.leader, heartbeat, lease, recorded: change })
     }
 
     /// Rejects a fence older than the newest accepted one.
@@ -475,10 +484,19 @@ type Opened = (Link, session_response::Body);
 type Handover = (String, Opened);
 
 /// A validated welcome.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 struct Welcome {
     leader: String,
     heartbeat: Duration,
+    lease: Duration,
+    /// The ledger change with its cluster and fence.
+    recorded: Change,
+}
+
+/// The start of a session.
+#[derive(Debug, Clone, Copy)]
+struct Welcomed {
+    at: Mono,
     lease: Duration,
 }
 

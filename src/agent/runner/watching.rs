@@ -84,6 +84,9 @@ impl Runner {
         if action != Action::BackOff {
             self.unavailable = None;
         }
+        let backoff = (action == Action::BackOff)
+            .then(|| if core.runtimes.is_down(kind) { OUTAGE_POLL } else { self.backoff.next_delay() });
+        let retry_at = backoff.map(|span| core.clock.monotonic().saturating_add(span));
         let sleep = |span| core.clock.sleep(span).map(|()| None).boxed();
         let (runtime, unit) = (&self.runtime, &self.unit);
         let expired = self.time_limit().map_or_else(|| pending().boxed(), |(_, left)| sleep(left));
@@ -97,9 +100,7 @@ impl Runner {
             }
             .boxed(),
             Action::Wait(span) => sleep(span),
-            Action::BackOff if core.runtimes.is_down(kind) => sleep(OUTAGE_POLL),
-            Action::BackOff => sleep(self.backoff.next_delay()),
-            _ => pending().boxed(),
+            _ => backoff.map_or_else(|| pending().boxed(), sleep),
         };
         let (changes, checks) = (self.changes.as_mut(), self.checks.as_mut());
         let ended = tokio::select! {
@@ -110,6 +111,10 @@ impl Runner {
             Some(()) = async move { changes?.changed().await.ok() } => None,
             Some(()) = async move { checks?.monitor.changed().map(Some).await } => None,
         };
+        // Waking late means that the agent was paused, which must not use up the grace period of an outage.
+        if let (Some(since), Some(retry_at)) = (&mut self.unavailable, retry_at) {
+            *since = since.saturating_add(core.clock.monotonic().since(retry_at));
+        }
         match ended {
             // A failed wait must not use up the restart policy, however the runtime classifies it.
             Some(seen) => self.record_result("wait", seen.map_err(|fault| Fault::unavailable(fault.message))),

@@ -10,6 +10,7 @@ mod sandbox;
 pub(crate) mod set;
 pub mod shim;
 pub mod streams;
+mod timeout;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +21,6 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
-use quorate_base::Clock;
 use quorate_model::{
     ContainerSpec, Epoch, JobVersion, Name, NodeFacts, Port, RuntimeKind, Slot, StopPolicy, TaskId,
     TaskOptions, Volume, template,
@@ -29,6 +29,7 @@ use quorate_wire::agent::Workload;
 use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
 
+pub(crate) use self::timeout::within;
 use crate::config::OUTAGE_GRACE;
 use crate::secrets::{Delivered, RegistrySecret};
 use crate::step::{Cause, Exit, Fault, Observed};
@@ -333,15 +334,6 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// The runtime's own data directory, if any, to monitor for disk pressure.
     fn data_root(&self) -> Option<PathBuf> {
         None
-    }
-}
-
-/// Awaits `future` for at most `span`; `None` when it takes longer.
-pub(crate) async fn within<T>(clock: &Clock, span: Duration, future: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        biased;
-        done = future => Some(done),
-        () = clock.sleep(span) => None,
     }
 }
 

@@ -32,7 +32,7 @@ use super::shim::cgroup::{Cgroup, Limits};
 use super::shim::reaper::{KILL_ATTEMPTS, KILL_INTERVAL};
 use super::shim::{ALIVE, Process, Run, State};
 use super::streams::{Exec, LogItem, LogRead};
-use super::{Counters, Owner, Runtime, Unit, Work, by_signal};
+use super::{Counters, Owner, Runtime, Unit, Work, by_signal, within};
 use crate::config::{LogLimits, ShimCommand};
 use crate::durable;
 use crate::machine::group_usage;
@@ -123,10 +123,10 @@ impl ProcessRuntime {
         let Some(stdout) = stdout else { return observe(&dir) };
         let mut line = String::new();
         let mut reader = BufReader::new(stdout);
-        let read = tokio::time::timeout(START_DEADLINE, reader.read_line(&mut line)).await;
+        let read = within(&self.clock, START_DEADLINE, reader.read_line(&mut line)).await;
         match (read, serde_json::from_str(&line)) {
-            (Ok(Ok(_)), Ok(State::Running(process))) => Ok(running(&process)),
-            (Ok(Ok(_)), Ok(State::Failed { message, transient })) => {
+            (Some(Ok(_)), Ok(State::Running(process))) => Ok(running(&process)),
+            (Some(Ok(_)), Ok(State::Failed { message, transient })) => {
                 // Wait for the shim to release the directory, or it would block the next attempt.
                 let _ = tokio::time::timeout(START_DEADLINE, shim_ended(&dir)).await;
                 Err(if transient { Fault::transient(message) } else { Fault::permanent(message) })

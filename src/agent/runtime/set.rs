@@ -9,7 +9,7 @@ use quorate_base::{Backoff, Clock, Rng};
 use quorate_model::RuntimeKind;
 use tokio::sync::watch;
 
-use super::{Owner, Runtime, Unit};
+use super::{Owner, Runtime, Unit, within};
 use crate::step::Fault;
 
 /// Timeout of a probe.
@@ -87,8 +87,8 @@ impl Runtimes {
     pub(crate) async fn list(&self, owner: &Owner) -> Vec<(Arc<dyn Runtime>, Unit)> {
         let lists =
             self.all.values().filter(|runtime| !self.is_down(runtime.kind())).map(|runtime| async move {
-                let listed = tokio::time::timeout(LIST, runtime.list(owner)).await;
-                match listed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
+                let listed = within(&self.clock, LIST, runtime.list(owner)).await;
+                match listed.unwrap_or_else(|| Err(Fault::unavailable("timed out"))) {
                     Ok(units) => units.into_iter().map(|unit| (Arc::clone(runtime), unit)).collect(),
                     Err(fault) => {
                         tracing::warn!(runtime = runtime.kind().as_str(), %fault, "cannot list containers");
@@ -129,7 +129,7 @@ impl Runtimes {
     async fn watch(&self, runtime: &dyn Runtime, rng: Rng) {
         let mut delays = PROBE.delays(rng);
         loop {
-            let response = tokio::time::timeout(PROBE_TIMEOUT, runtime.probe()).await.unwrap_or_else(|_| {
+            let response = within(&self.clock, PROBE_TIMEOUT, runtime.probe()).await.unwrap_or_else(|| {
                 Err(Fault::unavailable(format!("the {} runtime does not respond", runtime.kind().as_str())))
             });
             self.record(runtime.kind(), response);

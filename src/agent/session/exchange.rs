@@ -46,6 +46,14 @@ enum Effect {
     Differs,
 }
 
+/// What has been put into effect.
+enum Done {
+    /// The welcome is on disk.
+    Welcome,
+    /// A set, or an increment to it, is applied.
+    Set { applied: Applied, complete: bool },
+}
+
 /// The set identity reported in heartbeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Applied {
@@ -55,8 +63,8 @@ struct Applied {
 
 /// The state of the message loop.
 struct Exchange<'a> {
-    /// The set being applied. Reading pauses meanwhile, but heartbeats continue.
-    applying: Option<BoxFuture<'a, (Applied, bool)>>,
+    /// The message being put into effect. Reading pauses meanwhile, but heartbeats continue.
+    applying: Option<BoxFuture<'a, Done>>,
     /// The newest set that is applied.
     applied: Applied,
     /// Whether a complete set was applied.
@@ -108,6 +116,7 @@ impl Session {
         offer.mark_unchanged();
         let mut shape = self.shape(&mut link);
         let mut exchange = Exchange::new(clock.monotonic(), &welcome);
+        exchange.applying = Some(Box::pin(self.persist(&welcome)));
         lock(&self.set).begin();
         loop {
             let timeout =
@@ -135,12 +144,8 @@ impl Session {
                         }
                     }
                 }
-                (applied, complete) = pending_or(exchange.applying.as_mut()) => {
-                    exchange.applying = None;
-                    lock(&self.set).applied();
-                    // Time spent not reading does not count as leader silence.
-                    exchange.silence.reset(clock.monotonic());
-                    self.applied(&mut exchange, applied, complete, (address, &welcome.leader));
+                done = pending_or(exchange.applying.as_mut()) => {
+                    self.resume_reading(&mut exchange, &done, (address, &welcome.leader));
                     continue;
                 }
                 () = clock.sleep_until(exchange.beat) => {
@@ -174,6 +179,23 @@ impl Session {
         }
     }
 
+    /// Waits until the leader's fence is on disk. Its assignments must wait for that, but on a slow disk the lease would
+    /// expire if heartbeats did.
+    async fn persist(&self, welcome: &Welcome) -> Done {
+        self.core.ledger.durable(welcome.recorded).await;
+        Done::Welcome
+    }
+
+    fn resume_reading(&self, exchange: &mut Exchange<'_>, done: &Done, leader: (&str, &str)) {
+        exchange.applying = None;
+        // Time spent not reading does not count as leader silence.
+        exchange.silence.reset(self.core.clock.monotonic());
+        if let Done::Set { applied, complete } = *done {
+            lock(&self.set).applied();
+            self.applied(exchange, applied, complete, leader);
+        }
+    }
+
     /// Subscribes to machine changes, firing immediately if the facts changed since the hello.
     fn shape(&self, link: &mut Link) -> watch::Receiver<MachineState> {
         let mut shape = self.machine.shape();
@@ -204,7 +226,7 @@ impl Session {
                 let complete = changes.complete;
                 exchange.applying = Some(Box::pin(async move {
                     self.worker.apply(changes).await;
-                    (applied, complete)
+                    Done::Set { applied, complete }
                 }));
             }
         }

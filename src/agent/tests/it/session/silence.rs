@@ -8,7 +8,7 @@ use quorate_agent::{Agent, SessionState};
 use quorate_wire::agent::{Heard, session_request, session_response};
 use quorate_wire::common::duration;
 
-use super::{config, start};
+use super::{config, in_dir, start};
 use crate::support::manager::{Conn, Manager};
 use crate::support::{soon, until};
 
@@ -130,4 +130,23 @@ async fn managers_that_came_during_a_session_are_dialled_when_its_leader_is_gone
     old.kill().await;
     drop(conn);
     new.accept().await;
+}
+
+#[tokio::test]
+async fn a_slow_disk_delays_assignments_but_not_heartbeats() {
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = FakeStore::new();
+    let (_agent, _) = start(config(in_dir(dir.path()), &store, &[&manager.address])).await;
+    // The ledger's next write blocks until this pipe is read.
+    let pipe = dir.path().join("ledger.tmp");
+    nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let mut conn = manager.accept().await;
+    conn.welcome(&[]).await;
+    conn.complete(Vec::new()).await;
+    for _ in 0..3 {
+        assert_eq!(conn.heartbeat(|_| true).await.applied_sequence, 0);
+    }
+    std::fs::read(&pipe).unwrap();
+    conn.applied(1).await;
 }

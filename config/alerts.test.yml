@@ -29,6 +29,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateNodeDown", status="down"}', value: 1 }
 
+  - name: a mass silence alerts while it lasts
+    interval: 1m
+    input_series:
+      - { series: 'quorate_nodes_suspected{instance="m1"}', values: 0 3 3 0 }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - { labels: '{alertname="QuorateNodesSuspected"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+
   - name: deployment alerts clear after a successful deployment
     interval: 1m
     input_series:

@@ -92,6 +92,13 @@ groups:
         annotations:
           summary: "Nodes are down"
           description: "{{ $value }} nodes have been down for 5 minutes. Run 'quorate node ls' to list them."
+      - alert: QuorateNodesSuspected
+        expr: max without (instance) (quorate_nodes_suspected) > 0
+        for: 15s
+        labels: { severity: warning }
+        annotations:
+          summary: "Many nodes are silent"
+          description: "{{ $value }} nodes are past their lease, and the leader is waiting before it replaces their tasks. Run 'quorate cluster status', and check the network between agents and managers."
       - alert: QuorateDeploymentFailed
         expr: max without (instance) (quorate_deployments{status=~"failed|rolled_back"}) > 0
         for: 1m

@@ -97,6 +97,9 @@ pub struct ManagerConfig {
     pub security: Security,
     /// Settings that a new cluster starts with; an existing one keeps its own.
     pub settings: Settings,
+    /// While this manager leads, how long past their leases it waits when most nodes are silent. A third of the nodes
+    /// gets a third of it. `None` is 90 s, or three leases if that is longer.
+    pub suspect_for: Option<Duration>,
     /// Maximum interval between full assignment syncs within an agent session.
     pub resync: Duration,
     /// How often the managers compare their states, while this one leads.
@@ -131,6 +134,7 @@ impl ManagerConfig {
             consensus: RaftConfig::default(),
             security: Security::PlaintextLoopback,
             settings: Settings::default(),
+            suspect_for: None,
             resync: RESYNC,
             compare: COMPARE,
             watches: WatchLimits::DEFAULT,

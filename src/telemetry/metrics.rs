@@ -272,6 +272,8 @@ metrics! {
     TASKS = "quorate_tasks" gauge in Count: tasks(state,; count: usize);
     /// Nodes, by status.
     NODES = "quorate_nodes" gauge in Count: nodes(status,; count: usize);
+    /// Nodes whose lease has expired but that the leader does not mark down yet.
+    NODES_SUSPECTED = "quorate_nodes_suspected" gauge in Count: nodes_suspected(; count: usize);
     /// Allocatable capacity of ready nodes, by resource (cpu_cores, memory_bytes).
     CLUSTER_CAPACITY = "quorate_cluster_capacity" gauge in Count: cluster_capacity(resource,; amount: f64);
     /// Capacity reserved by tasks, by resource (cpu_cores, memory_bytes).
@@ -403,6 +405,7 @@ pub const LEADER_ONLY: &[Metric] = &[
     DEPLOYMENTS,
     TASKS,
     NODES,
+    NODES_SUSPECTED,
     CLUSTER_CAPACITY,
     CLUSTER_ALLOCATED,
     RAFT_REPLICATION_LAG,

@@ -22,6 +22,7 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
         consensus,
         security,
         settings,
+        suspect_for,
         resync,
         compare,
         watches,
@@ -55,6 +56,9 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
     });
     if let Some(zone) = zone {
         all["node"]["zone"] = zone.as_str().into();
+    }
+    if let Some(wait) = suspect_for {
+        all["nodes"]["suspect_for"] = format_duration(*wait).into();
     }
     if let Some(backup) = backup {
         all["backup"] =

@@ -14,13 +14,14 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::{core::Core, routing::Router};
+use crate::{core::Core, dispatcher::Dispatcher, routing::Router};
 
 /// Implements `ClusterService`.
 #[derive(Clone)]
 pub struct ClusterApi {
     pub(super) core: Core,
     router: Router,
+    dispatcher: Dispatcher,
     admin: String,
     /// The configured zone of this manager.
     zone: Option<String>,
@@ -31,8 +32,20 @@ pub struct ClusterApi {
 impl ClusterApi {
     /// The service of a manager whose admin port is at `admin`, `host:port`.
     #[must_use]
-    pub fn new(core: Core, router: Router, admin: String, zone: Option<String>) -> Self {
-        Self { core, router, admin, zone, failed_transfer: Arc::default() }
+    pub fn new(
+        core: Core,
+        router: Router,
+        dispatcher: Dispatcher,
+        admin: String,
+        zone: Option<String>,
+    ) -> Self {
+        Self { core, router, dispatcher, admin, zone, failed_transfer: Arc::default() }
+    }
+
+    /// Says that this leader is waiting out a mass silence, if it is.
+    fn hold_notice(&self) -> Option<pb::ManagerNotice> {
+        let words = self.dispatcher.leading()?.liveness.hold()?.to_string();
+        Some(pb::ManagerNotice { manager: self.core.name.to_string(), words, ..pb::ManagerNotice::default() })
     }
 
     /// The Raft members, merged with their records in the state.
@@ -125,7 +138,7 @@ impl ClusterService for ClusterApi {
             jobs: view.jobs().count() as u32,
             admin_address: self.admin.clone(),
             divergences: super::raft::divergences(&self.core),
-            notices: super::raft::notices(&self.core),
+            notices: super::raft::notices(&self.core).into_iter().chain(self.hold_notice()).collect(),
         }))
     }
 

@@ -44,6 +44,9 @@ impl NodeApi {
             reported.orphans =
                 u32::try_from(self.dispatcher.heartbeats().orphans(node.id)).unwrap_or(u32::MAX);
             reported.warnings = self.dispatcher.heartbeats().warnings(node.id);
+            if leading.liveness.is_suspected(node.id) {
+                reported.warnings.push("suspected: its lease has expired".to_owned());
+            }
         }
         reported
     }

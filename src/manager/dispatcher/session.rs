@@ -252,7 +252,7 @@ impl Session {
         let _full = self.outbox.try_send(Box::new(pb::SessionResponse { body }));
     }
 
-    /// Checks the lease against the liveness tracker, since a CPU-starved leader reads all heartbeats late.
+    /// Checks the lease against the liveness tracker, since a paused or starved leader reads all heartbeats late.
     fn check_lease(&self, state: &SessionState) -> Result<(), SessionError> {
         if self.leading.liveness.quiet(state.node) >= self.lease {
             return Err(SessionError::Silent(state.name.clone()));
@@ -331,15 +331,33 @@ impl Session {
             self.complete(state, "mismatch").await?;
         }
         if request != 0 {
-            let raft = &self.dispatcher.core.node;
-            if !raft.still_leads(self.leading.fence.term).await {
-                return Err(SessionError::Deposed);
-            }
-            if raft.view().node(state.node).is_some_and(|node| node.status == NodeStatus::Ready) {
+            self.confirm_leadership(state.node).await?;
+            if self.may_grant_lease(state.node) {
                 self.ack_heartbeats(state, request);
             }
         }
         Ok(())
+    }
+
+    /// Waits for a quorum to confirm this leader. The node's heartbeats go unread meanwhile.
+    async fn confirm_leadership(&self, node: NodeId) -> Result<(), SessionError> {
+        let _unread = self.leading.liveness.unread(node);
+        let leads = self.dispatcher.core.node.still_leads(self.leading.fence.term).await;
+        if leads { Ok(()) } else { Err(SessionError::Deposed) }
+    }
+
+    /// The successor of a single instance waits from the time at which its node was proposed as down, so no lease may be
+    /// granted after that, however long the commit takes.
+    fn may_grant_lease(&self, node: NodeId) -> bool {
+        // In this order, because a verdict is settled only once the view shows it.
+        !self.leading.liveness.has_verdict(node)
+            && self
+                .dispatcher
+                .core
+                .node
+                .view()
+                .node(node)
+                .is_some_and(|node| node.status == NodeStatus::Ready)
     }
 
     /// Records a heartbeat. Returns whether the agent's set differs from the last one sent.

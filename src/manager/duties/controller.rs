@@ -1,21 +1,28 @@
 //! The controller loop: wait for a change, run the reconcilers on a view, and propose their commands.
 //!
 //! It is level-triggered and runs one pass at a time. Passes repeat until one produces no commands; then it sleeps
-//! until the state changes or a reconciler's timer is due.
+//! until the state changes, a timer is due or a suspected node returns.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use quorate_base::tasks::{TaskGroup, TaskKind, compute};
-use quorate_model::{Name, NodeId, NodeStatus, Revision, Term};
+use quorate_model::{NodeId, NodeStatus, Revision, Term};
 use quorate_orchestrator::Passes;
 use quorate_state::{Command, Receipt, State};
 use quorate_telemetry::metrics;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use crate::{
     core::Core,
-    duties::{actor, liveness::Liveness},
+    duties::{
+        actor,
+        liveness::{Liveness, Silence},
+    },
     proposer::{Committed, WriteError},
 };
 
@@ -25,15 +32,16 @@ const QUIET: Duration = Duration::from_millis(2);
 const MAX_QUIET: Duration = Duration::from_millis(40);
 /// Maximum interval between passes.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Maximum lost nodes named in a log line. `quorate events` lists all of them.
+/// Maximum nodes named in a log line. `quorate node ls` lists all of them.
 const MAX_NAMES: usize = 10;
 /// Pause after a refused or failed proposal, so that a wrong plan cannot spin.
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
 /// Starts the driver in the term's group.
 pub(super) fn start(core: &Core, term: Term, liveness: Arc<Liveness>, group: &TaskGroup) {
+    let previous = core.node.view();
     let driver =
-        Driver { core: core.clone(), term, liveness, passes: Passes::default(), previous: core.node.view() };
+        Driver { core: core.clone(), term, liveness, passes: Passes::default(), previous, holding: false };
     group.spawn(TaskKind::critical("controller"), driver.run());
 }
 
@@ -44,6 +52,8 @@ struct Driver {
     passes: Passes,
     /// The view of the last pass.
     previous: State,
+    /// Whether the last pass found a mass silence.
+    holding: bool,
 }
 
 /// What a pass found.
@@ -64,7 +74,10 @@ impl Driver {
                 let quiet = (pass.took * 9).clamp(QUIET, MAX_QUIET);
                 let change = async {
                     tokio::time::sleep(quiet).await;
-                    applied.wait_for(|now| *now > pass.seen).await.is_ok()
+                    tokio::select! {
+                        changed = applied.wait_for(|now| *now > pass.seen) => changed.is_ok(),
+                        () = self.liveness.returned() => true,
+                    }
                 };
                 if tokio::time::timeout(pass.wake_in, change).await == Ok(false) {
                     return Ok(());
@@ -82,9 +95,13 @@ impl Driver {
         let view = self.core.node.view();
         let started = self.core.clock.monotonic();
         // A pass can see a registration before its session has renewed the lease.
-        newly_ready(&self.previous, &view).for_each(|node| self.liveness.heard(node));
+        for node in newly_ready(&self.previous, &view) {
+            self.liveness.heard(node);
+            self.liveness.settle(node);
+        }
         self.previous = view.clone();
         let silence = self.liveness.silence(&view);
+        self.report(&view, &silence);
         let next_silence = silence.next;
         let leases = self.core.clock.monotonic().since(started);
         let clock_now = self.core.clock.now();
@@ -108,20 +125,54 @@ impl Driver {
         Ok(Pass { commands: outcome.commands, wake_in: wake_in.max(Duration::from_millis(1)), seen, took })
     }
 
+    /// Exports the number of suspected nodes, and logs when a mass silence begins and ends.
+    fn report(&mut self, view: &State, silence: &Silence) {
+        metrics::nodes_suspected(silence.suspected.len());
+        match silence.hold {
+            Some(hold) if !self.holding => warn!(nodes = names(view, &silence.suspected), "{hold}"),
+            None if self.holding => info!("no longer waiting for silent nodes"),
+            Some(_) | None => {}
+        }
+        self.holding = silence.hold.is_some();
+    }
+
+    /// Drops the commands that would mark down a node that is no longer overdue. Planning takes time, and the leader may
+    /// have been paused meanwhile.
+    async fn confirm_verdicts(&self, commands: &mut Vec<Command>) {
+        let planned: BTreeSet<NodeId> = commands.iter().filter_map(marked_down).collect();
+        if planned.is_empty() {
+            return;
+        }
+        // A verdict proposed without a quorum would wait in the log, and commit after the node has returned.
+        let has_quorum = self.core.node.still_leads(self.term).await;
+        let view = self.core.node.view();
+        let confirmed = if has_quorum { self.liveness.confirm(&view, &planned) } else { BTreeSet::new() };
+        commands.retain(|command| marked_down(command).is_none_or(|node| confirmed.contains(&node)));
+        if !confirmed.is_empty() {
+            let nodes = names(&view, &confirmed);
+            warn!(count = confirmed.len(), nodes, "marking nodes down: their leases expired");
+        }
+    }
+
+    async fn write(&self, command: Command) -> Result<Committed, WriteError> {
+        let verdict = marked_down(&command);
+        let committed = self.core.proposer.submit_fenced(actor(&self.core.name), self.term, command).await?;
+        if let Some(node) = verdict {
+            self.liveness.settle(node);
+        }
+        Ok(committed)
+    }
+
     /// Proposes all commands of a pass. `false` = something was refused.
-    async fn propose(&mut self, commands: Vec<Command>) -> Result<bool, WriteError> {
+    async fn propose(&mut self, mut commands: Vec<Command>) -> Result<bool, WriteError> {
+        let planned = commands.len();
+        self.confirm_verdicts(&mut commands).await;
         let kinds = count_kinds(&commands);
         debug!(?kinds, "proposing a plan");
-        let lost = lost(&self.core.node.view(), &commands);
-        if !lost.is_empty() {
-            let some = lost.iter().take(MAX_NAMES).map(Name::as_str).collect::<Vec<_>>().join(", ");
-            warn!(count = lost.len(), nodes = some, "marking nodes down: their leases expired");
-        }
-        let proposer = &self.core.proposer;
         let decisions: Vec<_> = commands.iter().map(decision).collect();
-        let writes =
-            commands.into_iter().map(|c| proposer.submit_fenced(actor(&self.core.name), self.term, c));
-        let (mut clean, mut whole) = (true, true);
+        let mut whole = commands.len() == planned;
+        let mut clean = whole;
+        let writes = commands.into_iter().map(|command| self.write(command));
         for (result, decision) in join_all(writes).await.into_iter().zip(decisions) {
             if let (Some(decision), Ok(Committed { receipt: Receipt::Changed { changed, refused }, .. })) =
                 (decision, &result)
@@ -187,13 +238,18 @@ fn decision(command: &Command) -> Option<&'static str> {
     }
 }
 
-/// The nodes that a plan marks down.
-fn lost(view: &State, commands: &[Command]) -> Vec<Name> {
-    let down = commands.iter().filter_map(|command| match command {
-        Command::SetNodeStatus { node, status: NodeStatus::Down, .. } => view.node(*node),
+/// The node that a command marks down.
+fn marked_down(command: &Command) -> Option<NodeId> {
+    match command {
+        Command::SetNodeStatus { node, status: NodeStatus::Down, .. } => Some(*node),
         _ => None,
-    });
-    down.map(|node| node.name.clone()).collect()
+    }
+}
+
+/// The names of the first few nodes, for a log line.
+fn names<'a>(view: &State, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let known = nodes.into_iter().filter_map(|node| view.node(*node));
+    known.take(MAX_NAMES).map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 fn count_kinds(commands: &[Command]) -> BTreeMap<u16, usize> {

@@ -1,16 +1,21 @@
 //! Agent leases, tracked in the leader's memory and never in the log.
 //!
-//! A new leader gives every node a full lease, so a leader change never moves a task. Thousands of agents may take
-//! longer than that to reconnect, so the grace period extends, up to a limit, while they keep arriving.
+//! A node is marked down when it has been silent for a lease, with these exceptions:
 //!
-//! Time does not count against a lease while the leader is starved of CPU, or while backpressure from the log stops
-//! it from reading the agent's stream.
-//!
-//! Hundreds of simultaneous expiries suggest a problem with the network or the leader, and rescheduling everything
-//! would add load. Only a limited number of nodes expire per lease period, longest silent first.
+//! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it left the node's stream unread.
+//! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
+//!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
+//! - Nodes that fall silent together are only suspected at first (`hold`).
+//! - Only a limited number of nodes are marked down per lease (`limit`).
+
+mod clock;
+mod hold;
+mod limit;
+#[cfg(test)]
+mod tests;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::{Arc, Mutex},
     time::Duration,
@@ -18,79 +23,107 @@ use std::{
 
 use quorate_base::{
     sync::lock,
-    time::{Clock, Mono},
+    time::{Clock, Mono, format_duration},
 };
 use quorate_model::{NodeId, NodeStatus};
 use quorate_state::State;
+use tokio::sync::Notify;
+
+use self::{
+    clock::{ListeningClock, TICK},
+    hold::{Holds, Policy, SilentNode},
+    limit::RateLimit,
+};
 
 /// Maximum grace period of a new leader, in leases.
 const MAX_LEASES: u32 = 6;
-/// Nodes that may be counted as lost within one lease; in a large cluster, one in [`ONE_IN`].
-const MAX_LOST: usize = 25;
-/// See [`MAX_LOST`].
-const ONE_IN: usize = 50;
-/// Interval between checks for scheduling delays.
-const TICK: Duration = Duration::from_millis(100);
-/// Timer lateness that is considered normal.
-const SLACK: Duration = Duration::from_millis(20);
+/// Checks that cannot mark a node down are at least a lease divided by this apart.
+const CHECKS_PER_LEASE: u32 = 20;
+/// How long a former leader remembers silent nodes. They may have reported to other leaders since.
+const REMEMBERED_FOR: Duration = Duration::from_secs(180);
 
 /// The last contact with each agent in this term.
-///
-/// Times are measured from the start of the term and exclude process stalls.
 #[derive(Debug)]
 pub struct Liveness {
     clock: Clock,
-    since: Mono,
-    heard: Mutex<Contacts>,
+    /// See [`crate::ManagerConfig::suspect_for`].
+    suspect_for: Option<Duration>,
+    contacts: Mutex<Contacts>,
+    /// Signals that a suspected node was heard.
+    returned: Notify,
 }
 
-#[derive(Debug, Default)]
+/// All times are readings of `clock`.
+#[derive(Debug)]
 struct Contacts {
+    clock: ListeningClock,
     last: BTreeMap<NodeId, Duration>,
-    /// Nodes whose streams are not being read, with a count of guards.
-    unread: BTreeMap<NodeId, usize>,
-    /// Nodes reported overdue within the last lease period, and when.
-    lost: BTreeMap<NodeId, Duration>,
+    /// Nodes whose streams are not being read.
+    unread: BTreeMap<NodeId, Suspension>,
     /// The most recent first contact from any node in this term.
     arrival: Duration,
-    /// The total duration of process stalls.
-    late: Duration,
+    /// The end of the last interruption that lasted a lease or longer.
+    resumed: Duration,
+    /// For nodes not heard in this term, their silence in this manager's earlier terms.
+    earlier: BTreeMap<NodeId, Duration>,
+    holds: Holds,
+    limit: RateLimit,
+    /// Nodes for which a command that marks them down may still commit.
+    verdicts: BTreeSet<NodeId>,
+    /// The suspected nodes of the last check.
+    suspected: BTreeSet<NodeId>,
+    /// The mass silence of the last check.
+    hold: Option<Hold>,
 }
 
-impl Contacts {
-    /// The start of the node's current silence.
-    fn silent_since(&self, node: NodeId, now: Duration) -> Duration {
-        if self.unread.contains_key(&node) {
-            return now;
-        }
-        self.last.get(&node).copied().unwrap_or_default()
+#[derive(Debug)]
+struct Suspension {
+    guards: usize,
+    since: Duration,
+}
+
+/// The result of checking leases.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Silence {
+    /// Ready nodes whose leases have expired and that may be marked down now.
+    pub overdue: Vec<NodeId>,
+    /// Ready nodes that have been silent for a lease but must not be marked down yet, in order of ID.
+    pub suspected: Vec<NodeId>,
+    /// Set while some of them wait because they fell silent together.
+    pub hold: Option<Hold>,
+    /// How long until the next check is due; `None` = no other node is ready.
+    pub next: Option<Duration>,
+}
+
+/// A mass silence that the leader is waiting out. It prints as a message for operators.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Hold {
+    /// The held nodes whose leases have expired.
+    pub nodes: usize,
+    /// All ready nodes.
+    pub ready: usize,
+    /// The time until the first of them is marked down, unless something changes.
+    pub left: Duration,
+}
+
+impl std::fmt::Display for Hold {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { nodes, ready, left } = self;
+        let left = format_duration(Duration::from_secs(left.as_secs().max(1)));
+        write!(
+            f,
+            "many nodes fell silent together ({nodes} of {ready} past their lease); waiting {left} more before \
+             marking them down and replacing their tasks: check the network between agents and managers"
+        )
     }
 }
 
-impl Contacts {
-    /// Rate-limits `overdue`, which pairs each node with its silence. Returns the nodes to mark lost and the delay
-    /// until more may be.
-    fn lose(
-        &mut self,
-        mut overdue: Vec<(Duration, NodeId)>,
-        now: Duration,
-        lease: Duration,
-        ready: usize,
-    ) -> (Vec<NodeId>, Option<Duration>) {
-        let most = MAX_LOST.max(ready / ONE_IN);
-        self.lost.retain(|_, at| now.saturating_sub(*at) < lease);
-        overdue.sort_unstable_by(|one, other| other.cmp(one));
-        for (_, node) in &overdue {
-            if self.lost.len() < most {
-                self.lost.entry(*node).or_insert(now);
-            }
-        }
-        let all = overdue.len();
-        let lost: Vec<NodeId> =
-            overdue.into_iter().map(|(_, node)| node).filter(|node| self.lost.contains_key(node)).collect();
-        let oldest = self.lost.values().min().filter(|_| lost.len() < all);
-        (lost, oldest.map(|at| lease.saturating_sub(now.saturating_sub(*at))))
-    }
+/// The nodes that were silent when a term ended. Without it, leaders that change faster than a hold lasts would never
+/// replace a lost zone.
+#[derive(Debug)]
+pub(super) struct Unheard {
+    at: Mono,
+    silences: BTreeMap<NodeId, Duration>,
 }
 
 /// Suspends a node's lease until dropped.
@@ -103,192 +136,234 @@ pub struct Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        self.liveness.heard(self.node);
-        let unread = &mut lock(&self.liveness.heard).unread;
-        match unread.get_mut(&self.node) {
-            Some(others) if *others > 1 => *others -= 1,
-            _ => drop(unread.remove(&self.node)),
-        }
+        let mut contacts = lock(&self.liveness.contacts);
+        let now = self.liveness.now(&contacts);
+        contacts.resume(self.node, now);
     }
-}
-
-/// The result of checking leases.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Silence {
-    /// Ready nodes whose leases have expired and that may be marked lost now.
-    pub overdue: Vec<NodeId>,
-    /// How long until the next node may be overdue; `None` = no other node is ready.
-    pub next: Option<Duration>,
 }
 
 impl Liveness {
-    /// Starts tracking a new term.
+    /// Starts tracking a new term. Its time stands still unless [`Self::keep_time`] runs.
     #[must_use]
-    pub fn new(clock: Clock) -> Self {
-        Self { since: clock.monotonic(), clock, heard: Mutex::default() }
+    pub fn new(clock: Clock, suspect_for: Option<Duration>) -> Self {
+        let contacts = Mutex::new(Contacts::new(clock.monotonic()));
+        Self { clock, suspect_for, contacts, returned: Notify::new() }
     }
 
-    /// Measures process stalls for as long as it is polled.
-    pub(super) async fn track_stalls(&self) -> Result<(), Infallible> {
+    /// Ticks the clock for as long as it is polled.
+    pub(super) async fn keep_time(&self, node: &quorate_raft::Node) -> Result<(), Infallible> {
+        let leadership = node.leadership();
         loop {
-            let due = self.clock.monotonic().saturating_add(TICK + SLACK);
             self.clock.sleep(TICK).await;
-            self.record_stall(self.clock.monotonic().since(due));
+            let has_quorum = leadership.borrow().me;
+            self.tick(has_quorum, node.view().settings().node_lease);
         }
     }
 
-    /// Excludes a stall from all leases.
-    fn record_stall(&self, late: Duration) {
-        lock(&self.heard).late += late;
+    fn tick(&self, has_quorum: bool, lease: Duration) {
+        let mut contacts = lock(&self.contacts);
+        let interruption = contacts.clock.tick(self.clock.monotonic(), has_quorum);
+        // After that long, agents have given up their connections.
+        if interruption >= lease {
+            contacts.resumed = self.now(&contacts);
+        }
     }
 
-    /// Time since the term began, excluding stalls.
-    fn now(&self, heard: &Contacts) -> Duration {
-        self.clock.monotonic().since(self.since).saturating_sub(heard.late)
+    fn now(&self, contacts: &Contacts) -> Duration {
+        contacts.clock.read(self.clock.monotonic())
     }
 
     /// Renews the node's lease.
     pub fn heard(&self, node: NodeId) {
-        let mut heard = lock(&self.heard);
-        let now = self.now(&heard);
-        if heard.last.insert(node, now).is_none() {
-            heard.arrival = now;
+        let mut contacts = lock(&self.contacts);
+        let now = self.now(&contacts);
+        if contacts.last.insert(node, now).is_none() {
+            contacts.arrival = now;
+            contacts.earlier.remove(&node);
+        }
+        contacts.holds.heard(node, now);
+        if contacts.suspected.remove(&node) {
+            self.returned.notify_one();
         }
     }
 
-    /// Suspends the node's lease while its stream is not being read. Dropping the guard renews it.
+    /// Completes when a suspected node has been heard.
+    pub(super) async fn returned(&self) {
+        self.returned.notified().await;
+    }
+
+    /// Suspends the node's lease while its stream is not being read.
     pub fn unread(self: &Arc<Self>, node: NodeId) -> Unread {
-        *lock(&self.heard).unread.entry(node).or_default() += 1;
+        let mut contacts = lock(&self.contacts);
+        let since = self.now(&contacts);
+        contacts.unread.entry(node).or_insert(Suspension { guards: 0, since }).guards += 1;
         Unread { liveness: self.clone(), node }
     }
 
     /// Time since the last contact with the node, or since the term began if there was none.
     #[must_use]
     pub fn quiet(&self, node: NodeId) -> Duration {
-        let heard = lock(&self.heard);
-        let now = self.now(&heard);
-        now.saturating_sub(heard.silent_since(node, now))
+        let contacts = lock(&self.contacts);
+        contacts.quiet(node, self.now(&contacts))
     }
 
     /// Checks the lease of every ready node.
     #[must_use]
     pub fn silence(&self, view: &State) -> Silence {
+        let mut contacts = lock(&self.contacts);
+        let now = self.now(&contacts);
+        contacts.check(view, self.suspect_for, now)
+    }
+
+    /// Checks `nodes` again just before they are proposed as down, and returns those that are still overdue. They stay
+    /// overdue until [`Self::settle`], since a proposal cannot be withdrawn.
+    pub(super) fn confirm(&self, view: &State, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut contacts = lock(&self.contacts);
+        let now = self.now(&contacts);
+        let overdue = contacts.check(view, self.suspect_for, now).overdue;
+        let confirmed: BTreeSet<NodeId> = overdue.into_iter().filter(|node| nodes.contains(node)).collect();
+        contacts.verdicts.extend(&confirmed);
+        confirmed
+    }
+
+    /// Records that the command that marks the node down has been applied.
+    pub(super) fn settle(&self, node: NodeId) {
+        lock(&self.contacts).verdicts.remove(&node);
+    }
+
+    /// Whether a command that marks the node down may still commit.
+    #[must_use]
+    pub fn has_verdict(&self, node: NodeId) -> bool {
+        lock(&self.contacts).verdicts.contains(&node)
+    }
+
+    /// Whether the node was suspected at the last check and has not been heard since.
+    #[must_use]
+    pub fn is_suspected(&self, node: NodeId) -> bool {
+        lock(&self.contacts).suspected.contains(&node)
+    }
+
+    /// The mass silence at the last check, if any.
+    #[must_use]
+    pub fn hold(&self) -> Option<Hold> {
+        lock(&self.contacts).hold
+    }
+
+    /// What the next term of this manager inherits.
+    pub(super) fn unheard(&self, view: &State) -> Unheard {
+        let contacts = lock(&self.contacts);
+        let now = self.now(&contacts);
         let lease = view.settings().node_lease;
-        let mut heard = lock(&self.heard);
-        let now = self.now(&heard);
-        let grace_start = heard.arrival.min(lease * (MAX_LEASES - 1));
-        let (mut overdue, mut next, mut ready) = (Vec::new(), None, 0_usize);
-        for node in view.nodes().filter(|n| n.status == NodeStatus::Ready) {
+        let silences = ready_nodes(view)
+            .map(|node| (node, contacts.quiet(node, now) + contacts.earlier(node)))
+            .filter(|(_, silence)| *silence >= lease);
+        Unheard { at: self.clock.monotonic(), silences: silences.collect() }
+    }
+
+    /// Continues the holds of this manager's previous term, if that was recent. Every node still gets a full lease.
+    pub(super) fn inherit(&self, unheard: Unheard) {
+        if self.clock.monotonic().since(unheard.at) <= REMEMBERED_FOR {
+            lock(&self.contacts).earlier = unheard.silences;
+        }
+    }
+}
+
+impl Contacts {
+    fn new(now: Mono) -> Self {
+        Self {
+            clock: ListeningClock::new(now),
+            last: BTreeMap::new(),
+            unread: BTreeMap::new(),
+            arrival: Duration::ZERO,
+            resumed: Duration::ZERO,
+            earlier: BTreeMap::new(),
+            holds: Holds::default(),
+            limit: RateLimit::default(),
+            verdicts: BTreeSet::new(),
+            suspected: BTreeSet::new(),
+            hold: None,
+        }
+    }
+
+    fn quiet(&self, node: NodeId, now: Duration) -> Duration {
+        let until = self.unread.get(&node).map_or(now, |suspension| suspension.since);
+        until.saturating_sub(self.last.get(&node).copied().unwrap_or_default())
+    }
+
+    fn earlier(&self, node: NodeId) -> Duration {
+        self.earlier.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Drops one guard. After the last, the silence continues where it stood: sending to a dead node must not renew it.
+    fn resume(&mut self, node: NodeId, now: Duration) {
+        let Some(suspension) = self.unread.get_mut(&node) else { return };
+        suspension.guards -= 1;
+        if suspension.guards > 0 {
+            return;
+        }
+        let quiet = self.quiet(node, now);
+        self.unread.remove(&node);
+        self.last.entry(node).and_modify(|last| *last = now.saturating_sub(quiet));
+    }
+
+    /// What is left of the lease that a new or resumed leader gives every node.
+    fn grace_left(&self, lease: Duration, now: Duration) -> Duration {
+        let start = self.arrival.min(lease * (MAX_LEASES - 1)).max(self.resumed);
+        (start + lease).saturating_sub(now)
+    }
+
+    fn check(&mut self, view: &State, suspect_for: Option<Duration>, now: Duration) -> Silence {
+        let lease = view.settings().node_lease;
+        let policy = Policy::new(lease, suspect_for);
+        let min_interval = lease / CHECKS_PER_LEASE;
+        let mut next = None;
+        let mut ready = 0;
+        let mut silent = Vec::new();
+        for node in ready_nodes(view) {
             ready += 1;
-            let quiet = now.saturating_sub(heard.silent_since(node.id, now).max(grace_start));
-            if quiet >= lease {
-                overdue.push((quiet, node.id));
+            let quiet = self.quiet(node, now);
+            if quiet >= policy.silent_after() {
+                silent.push(SilentNode { node, quiet, earlier: self.earlier(node) });
             } else {
-                next = sooner(next, Some(lease.saturating_sub(quiet)));
+                next = sooner(next, policy.silent_after().saturating_sub(quiet).max(min_interval));
             }
         }
-        let (overdue, more) = heard.lose(overdue, now, lease, ready);
-        Silence { overdue, next: sooner(next, more) }
+        let held = self.holds.review(policy, ready, &silent, now);
+        let grace_left = self.grace_left(lease, now);
+        let mut expired = Vec::new();
+        for &SilentNode { node, quiet, .. } in &silent {
+            let lease_left = lease.saturating_sub(quiet);
+            let left = lease_left.max(grace_left).max(held.get(&node).copied().unwrap_or_default());
+            if left.is_zero() {
+                expired.push((quiet, node));
+                continue;
+            }
+            next = sooner(next, left);
+            if !lease_left.is_zero() {
+                // It becomes suspected then.
+                next = sooner(next, lease_left.max(min_interval));
+            }
+        }
+        let (admitted, more_in) = self.limit.admit(expired, now, lease, ready);
+        self.verdicts.retain(|node| view.node(*node).is_some_and(|node| node.status == NodeStatus::Ready));
+        let overdue: BTreeSet<NodeId> = admitted.into_iter().chain(self.verdicts.iter().copied()).collect();
+        let past_lease = silent.iter().filter(|one| one.quiet >= lease).map(|one| one.node);
+        self.suspected = past_lease.filter(|node| !overdue.contains(node)).collect();
+        let waits: Vec<Duration> = self.suspected.iter().filter_map(|node| held.get(node).copied()).collect();
+        self.hold = waits.iter().min().map(|&left| Hold { nodes: waits.len(), ready, left });
+        Silence {
+            overdue: overdue.into_iter().collect(),
+            suspected: self.suspected.iter().copied().collect(),
+            hold: self.hold,
+            next: next.into_iter().chain(more_in).min(),
+        }
     }
 }
 
-fn sooner(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
-    one.into_iter().chain(other).min()
+fn ready_nodes(view: &State) -> impl Iterator<Item = NodeId> + '_ {
+    view.nodes().filter(|node| node.status == NodeStatus::Ready).map(|node| node.id)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use quorate_base::Timestamp;
-    use quorate_model::Resources;
-    use quorate_state::lab::Lab;
-
-    #[test]
-    fn no_node_is_judged_while_agents_still_come_to_a_new_leader() {
-        let mut lab = Lab::new();
-        let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
-        let nodes: Vec<NodeId> = (1..=20).map(|n| lab.node(n, capacity).unwrap()).collect();
-        let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));
-        let liveness = Liveness::new(clock.clone());
-        let overdue = nodes.iter().take(19).map(|node| {
-            liveness.heard(*node);
-            assert!(clock.advance(lease / 2));
-            liveness.silence(&lab.state).overdue.len()
-        });
-        let (overdue, most) = (overdue.collect::<Vec<_>>(), 2 * MAX_LEASES as usize - 1);
-        assert!(overdue[..most].iter().all(|count| *count == 0), "{overdue:?}");
-        assert!(overdue[most..].iter().all(|count| *count > 0), "there is an end to it: {overdue:?}");
-        // Once nobody arrives any more, one lease is enough.
-        let liveness = Liveness::new(clock.clone());
-        liveness.heard(nodes[0]);
-        assert!(clock.advance(lease));
-        assert_eq!(liveness.silence(&lab.state).overdue.len(), nodes.len());
-    }
-
-    #[test]
-    fn leader_stalls_do_not_count_against_leases() {
-        let mut lab = Lab::new();
-        let node = lab.node(1, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
-        let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));
-        let liveness = Liveness::new(clock.clone());
-        liveness.heard(node);
-        assert!(clock.advance(lease * 3));
-        liveness.record_stall(lease * 3 - lease / 2);
-        assert_eq!(liveness.quiet(node), lease / 2);
-        assert_eq!(liveness.silence(&lab.state), Silence { overdue: vec![], next: Some(lease / 2) });
-        assert!(clock.advance(lease / 2));
-        assert_eq!(liveness.silence(&lab.state).overdue, [node]);
-    }
-
-    #[test]
-    fn of_very_many_that_fall_silent_together_some_get_another_lease() {
-        let mut lab = Lab::new();
-        let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
-        let nodes: Vec<NodeId> = (1..=3 * MAX_LOST as u32).map(|n| lab.node(n, capacity).unwrap()).collect();
-        let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));
-        let liveness = Liveness::new(clock.clone());
-        let (long, brief) = nodes.split_at(10);
-        nodes.iter().for_each(|node| liveness.heard(*node));
-        assert!(clock.advance(lease / 10));
-        brief.iter().for_each(|node| liveness.heard(*node));
-        assert!(clock.advance(lease * 2));
-        let first = liveness.silence(&lab.state);
-        assert_eq!((first.overdue.len(), first.next), (MAX_LOST, Some(lease)));
-        assert!(long.iter().all(|node| first.overdue.contains(node)), "the longest silent first");
-        assert_eq!(liveness.silence(&lab.state), first, "to look again changes nothing");
-        // All are heard again but one.
-        assert!(clock.advance(lease / 2));
-        nodes.iter().skip(1).for_each(|node| liveness.heard(*node));
-        assert_eq!(liveness.silence(&lab.state).overdue, [nodes[0]]);
-    }
-
-    #[test]
-    fn lease_is_suspended_while_the_stream_is_unread() {
-        let mut lab = Lab::new();
-        let node = lab.node(1, Resources { cpu_millis: 1000, memory_bytes: 1 << 30 }).unwrap();
-        let (lease, clock) = (lab.state.settings().node_lease, Clock::manual(Timestamp::EPOCH));
-        let liveness = Arc::new(Liveness::new(clock.clone()));
-        liveness.heard(node);
-        let (one, other) = (liveness.unread(node), liveness.unread(node));
-        assert!(clock.advance(lease * 3));
-        drop(one);
-        assert!(clock.advance(lease * 3));
-        assert_eq!(liveness.silence(&lab.state), Silence { overdue: vec![], next: Some(lease) });
-        drop(other);
-        assert!(clock.advance(lease / 2));
-        assert_eq!(liveness.quiet(node), lease / 2, "from then on it counts");
-        assert!(clock.advance(lease / 2));
-        assert_eq!(liveness.silence(&lab.state).overdue, [node]);
-    }
-
-    #[test]
-    fn a_node_that_this_term_never_heard_is_unheard_since_the_term_began() {
-        let clock = Clock::manual(Timestamp::EPOCH);
-        let liveness = Liveness::new(clock.clone());
-        assert!(clock.advance(Duration::from_secs(3)));
-        liveness.heard(NodeId(1));
-        assert!(clock.advance(Duration::from_secs(1)));
-        assert_eq!(liveness.quiet(NodeId(1)), Duration::from_secs(1));
-        assert_eq!(liveness.quiet(NodeId(2)), Duration::from_secs(4));
-    }
+fn sooner(known: Option<Duration>, other: Duration) -> Option<Duration> {
+    Some(known.map_or(other, |known| known.min(other)))
 }

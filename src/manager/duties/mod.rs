@@ -22,9 +22,10 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::{
+    ManagerConfig,
     core::{Core, Fence, Leading},
     dispatcher::Dispatcher,
-    duties::liveness::Liveness,
+    duties::liveness::{Liveness, Unheard},
     proposer::WriteError,
 };
 
@@ -44,21 +45,31 @@ pub struct Duties {
     core: Core,
     dispatcher: Dispatcher,
     leading: watch::Sender<Option<Leading>>,
+    /// The settings of a new cluster.
     initial: Settings,
+    /// The interval between consistency checks.
     compare: Duration,
+    /// See [`ManagerConfig::suspect_for`].
+    suspect_for: Option<Duration>,
 }
 
 impl Duties {
-    /// Spawns the supervisor in `group`. `leading` publishes the leader context while duties run. `initial`
-    /// configures a new cluster, and `compare` is the consistency check interval.
+    /// Spawns the supervisor in `group`. `leading` publishes the leader context while duties run.
     pub fn start(
         core: Core,
         dispatcher: Dispatcher,
-        (initial, compare): (Settings, Duration),
+        config: &ManagerConfig,
         leading: watch::Sender<Option<Leading>>,
         group: &TaskGroup,
     ) {
-        let duties = Self { core, dispatcher, leading, initial, compare };
+        let duties = Self {
+            core,
+            dispatcher,
+            leading,
+            initial: config.settings.clone(),
+            compare: config.compare,
+            suspect_for: config.suspect_for,
+        };
         let terms = group.child("duties");
         group.spawn(TaskKind::critical("leadership").drains(), duties.follow(terms));
     }
@@ -66,6 +77,7 @@ impl Duties {
     async fn follow(self, terms: TaskGroup) -> Result<(), std::convert::Infallible> {
         let mut leadership = self.core.node.leadership();
         let mut log = LeaderLog::default();
+        let mut unheard = None;
         loop {
             let now = leadership.borrow_and_update().clone();
             log.follows(&now);
@@ -76,9 +88,11 @@ impl Duties {
                     biased;
                     () = terms.cancelled() => {}
                     () = lost => {}
-                    () = self.lead(now.term, &term) => {}
+                    () = self.lead(now.term, &term, &mut unheard) => {}
                 }
-                self.leading.send_replace(None);
+                if let Some(ended) = self.leading.send_replace(None) {
+                    unheard = Some(ended.liveness.unheard(&self.core.node.view()));
+                }
                 let clean = term.shutdown(STOP_DEADLINE).await.is_clean();
                 info!(term = now.term.0, clean, "leader duties ended");
                 let after = leadership.borrow().clone();
@@ -98,7 +112,7 @@ impl Duties {
     }
 
     /// Runs until the term's group fails; the caller ends it when leadership is lost.
-    async fn lead(&self, term: Term, group: &TaskGroup) {
+    async fn lead(&self, term: Term, group: &TaskGroup, unheard: &mut Option<Unheard>) {
         info!(term = term.0, "elected leader; waiting for earlier entries to be applied");
         while let Err(error) = self.core.node.read_index().await {
             warn!(term = term.0, %error, "read barrier for the new term failed; retrying");
@@ -110,12 +124,16 @@ impl Duties {
         }
         let view = self.core.node.view();
         let fence = Fence { epoch: view.epoch(), term };
-        let liveness = Arc::new(Liveness::new(self.core.clock.clone()));
+        let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.suspect_for));
+        if let Some(unheard) = unheard.take() {
+            liveness.inherit(unheard);
+        }
         let network = crate::network::Feed::start(&self.core.node, group);
         let tls = crate::gateway::TlsFeed::start(&self.core, group);
         let leading = Leading { fence, tls, network, group: group.clone(), liveness: liveness.clone() };
-        let minding = liveness.clone();
-        group.spawn(TaskKind::critical("delays"), async move { minding.track_stalls().await });
+        let timekeeper = liveness.clone();
+        let node = self.core.node.clone();
+        group.spawn(TaskKind::critical("lease clock"), async move { timekeeper.keep_time(&node).await });
         members::start(&self.core, term, group);
         peer_health::start(&self.core, group);
         version::start(&self.core, term, group);

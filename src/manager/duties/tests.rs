@@ -117,7 +117,7 @@ async fn duties_go_on_over_a_moment_in_which_the_leader_may_not_write() {
         let core = Core { proposer: core.proposer.failing_once(error.clone(), &group), ..core.clone() };
         let duties = group.child("duties");
         members::start(&core, term, &duties);
-        controller::start(&core, term, Arc::new(Liveness::new(core.clock.clone())), &duties);
+        controller::start(&core, term, Arc::new(Liveness::new(core.clock.clone(), None)), &duties);
         let done = reached(&core, |state| {
             state.tasks().count() == replicas as usize && state.managers().count() == 1
         });

@@ -70,6 +70,7 @@ fn every_manager_key_works_from_the_environment() {
         scheduler.strategy = "binpack"
         nodes.lease = "9s"
         nodes.orphan_after = "2h"
+        nodes.suspect_for = "5m"
         node.dedicated = true
         node.zone = "a"
         tls.api_names = ["lb.example", "10.0.0.9"]

@@ -44,6 +44,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "scheduler.strategy",
         "nodes.lease",
         "nodes.orphan_after",
+        "nodes.suspect_for",
         "tasks.history",
         "watches.history_size",
         LOG_KEYS[0],
@@ -110,6 +111,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     let admin = Address::at(layers.get("admin.listen", socket).unwrap_or_else(|| loopback(7480)));
     let consensus = consensus(layers);
     let settings = settings(layers);
+    let suspect_for = layers.get("nodes.suspect_for", fields::duration);
     let watches = watches(layers);
     let backup = super::backup::read(layers, data_dir.as_deref());
     let tls = TlsSettings::read(layers, data_dir.as_deref());
@@ -135,6 +137,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         consensus,
         security,
         settings,
+        suspect_for,
         resync: quorate_manager::RESYNC,
         compare: quorate_manager::COMPARE,
         watches,

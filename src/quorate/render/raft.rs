@@ -94,9 +94,11 @@ pub(crate) fn divergences<'a>(
 
 /// Operator notices, deduplicated across managers.
 pub(crate) fn notices<'a>(reported: impl Iterator<Item = &'a ManagerNotice>) -> Vec<String> {
-    let mut known: BTreeMap<(&str, i32), &ManagerNotice> = BTreeMap::new();
+    let mut known: BTreeMap<(&str, i32, &str), &ManagerNotice> = BTreeMap::new();
     for notice in reported {
-        known.entry((&notice.manager, notice.topic)).or_insert(notice);
+        // Notices without a topic differ only in their text.
+        let text = if notice.topic == 0 { notice.words.as_str() } else { "" };
+        known.entry((&notice.manager, notice.topic, text)).or_insert(notice);
     }
     let line = |notice: &ManagerNotice| {
         let ago = notice.ago.as_ref().map(|ago| format!(" ({} ago)", age(span(ago)))).unwrap_or_default();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::rand::Rng;
+use quorate_model::NodeId;
 use quorate_state::State;
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{self as pb, session_response};
@@ -27,7 +28,7 @@ impl Session {
         }
         let (fence, results_in, set_hash) = (Some(self.fence()), state.sequence, state.hash);
         let check = pb::SetCheck { fence, results_in, set_hash };
-        self.send_as_leader("check", session_response::Body::Check(check)).await
+        self.send_as_leader(state.node, "check", session_response::Body::Check(check)).await
     }
 
     /// Sends the changes since the last message.
@@ -52,7 +53,7 @@ impl Session {
         state.assigned = wanted;
         // Sending can wait, and a view keeps replaced tasks in memory.
         drop(view);
-        self.send_as_leader("incremental", session_response::Body::Increment(message)).await
+        self.send_as_leader(state.node, "incremental", session_response::Body::Increment(message)).await
     }
 
     /// Resends the complete set. Tasks that are already correct are unaffected.
@@ -83,19 +84,18 @@ impl Session {
             removals: Vec::new(),
             set_hash: state.hash,
         };
-        self.send_as_leader("complete", session_response::Body::Complete(message)).await
+        self.send_as_leader(state.node, "complete", session_response::Body::Complete(message)).await
     }
 
     /// Sends assignments after confirming leadership, so that a paused or partitioned leader sends none. Agents also
     /// reject those of an older leader.
     async fn send_as_leader(
         &self,
+        node: NodeId,
         form: &'static str,
         body: session_response::Body,
     ) -> Result<(), SessionError> {
-        if !self.dispatcher.core.node.still_leads(self.leading.fence.term).await {
-            return Err(SessionError::Deposed);
-        }
+        self.confirm_leadership(node).await?;
         metrics::agent_assignments_sent(form, 1);
         self.send_body(body).await
     }

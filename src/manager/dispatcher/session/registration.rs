@@ -70,7 +70,10 @@ impl Session {
             return self.refuse(Reason::InvalidFacts, message).await;
         }
         // The lease does not expire during the write. Another agent that claims the name does not renew it.
-        let _unread = known.map(|known| self.leading.liveness.unread(known.id));
+        let _unread = known.map(|known| {
+            self.leading.liveness.heard(known.id);
+            self.leading.liveness.unread(known.id)
+        });
         let command =
             Command::RegisterNode { name: name.clone(), agent: hello.agent_id.clone(), facts: facts.into() };
         let actor = Actor::Agent(name.clone());

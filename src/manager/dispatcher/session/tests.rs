@@ -68,7 +68,7 @@ fn hello() -> pb::Hello {
 /// The shared state and dispatcher of a leader of `term`.
 fn leader(core: &Core, term: Term, group: &TaskGroup) -> (Dispatcher, Leading) {
     let fence = Fence { epoch: Epoch(1), term };
-    let liveness = Arc::new(Liveness::new(core.clock.clone()));
+    let liveness = Arc::new(Liveness::new(core.clock.clone(), None));
     let network = crate::network::Feed::new(quorate_state::State::new()).into();
     let tls = crate::gateway::TlsFeed::start(core, group);
     let leading = Leading { fence, tls, network, group: group.child("term"), liveness };
@@ -223,4 +223,18 @@ async fn capabilities_are_stored_once_the_cluster_version_allows_them() {
         ended = session.run(hello) => panic!("the session ended: {ended:?}"),
         () = upgrade => {}
     }
+}
+
+#[tokio::test]
+async fn no_lease_is_granted_while_a_verdict_waits_to_commit() {
+    let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+    let core = alone(&group).await;
+    let term = core.node.leadership().borrow().term;
+    let (dispatcher, leading) = leader(&core, term, &group);
+    let (outbox, _responses) = mpsc::channel(8);
+    let mut session = Session::new(dispatcher, leading.clone(), outbox, inbound(Vec::new()));
+    let (node, _) = session.register(&hello()).await.unwrap();
+    assert!(session.may_grant_lease(node));
+    leading.liveness.add_verdict(node);
+    assert!(!session.may_grant_lease(node), "the node is still ready, but its successor's wait has begun");
 }

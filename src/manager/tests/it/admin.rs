@@ -126,7 +126,7 @@ async fn admin_serves_probes_settings_and_snapshots() {
 
     let (_, text) = ask(&cluster, "GET", "/config", "").await;
     let settings: serde_json::Value = serde_json::from_str(&text).unwrap();
-    assert_eq!((&settings["node"]["name"], &settings["nodes"]["lease"]), (&"m1".into(), &"3s".into()));
+    assert_eq!((&settings["node"]["name"], &settings["nodes"]["lease"]), (&"m1".into(), &"1m".into()));
     assert_eq!(ask(&cluster, "GET", "/images", "").await, (200, "[]\n".to_owned()));
     cluster.manager(0).node().build_snapshot().await.unwrap();
     until("an image", async || {

@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use crate::{
-    cluster::{Cluster, PATIENCE, channel, until},
+    cluster::{Cluster, PATIENCE, SHORT_LEASE, channel, until},
     writes::{apply, service},
 };
 
@@ -218,7 +218,7 @@ async fn strangers_are_refused_with_a_reason() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_asks_for_a_taken_name_does_not_keep_its_node_alive() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_with(1, |config| config.settings.node_lease = SHORT_LEASE).await;
     let mut silent = Agent::dial(&cluster, 0, hello("n1", "a")).await;
     silent.opened().await;
     until(
@@ -240,7 +240,7 @@ async fn an_agent_that_asks_for_a_taken_name_does_not_keep_its_node_alive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_node_goes_down_and_its_tasks_are_replaced() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_with(1, |config| config.settings.node_lease = SHORT_LEASE).await;
     let mut lost = Agent::dial(&cluster, 0, hello("n1", "a")).await;
     let (_, complete) = lost.opened().await;
     cluster.jobs(0).apply_job(apply(service("web", 1))).await.unwrap();

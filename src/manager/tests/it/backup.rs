@@ -51,8 +51,10 @@ async fn any_manager_sends_a_backup_with_every_write_that_was_acknowledged() {
         assert_eq!(state.jobs().count(), at + 1);
         assert_eq!(state.cluster(), cluster.manager(at).node().view().cluster());
         assert_eq!((backup.manager.as_str(), backup.managers().count()), (meta.manager.as_str(), 3));
-        if state.applied() == cluster.manager(at).node().view().applied() {
-            assert_eq!(digest(state), digest(&cluster.manager(at).node().view()));
+        // The controller keeps writing, so the revision and the digest must come from one view.
+        let view = cluster.manager(at).node().view();
+        if state.applied() == view.applied() {
+            assert_eq!(digest(state), digest(&view));
         }
     }
     // Without a quorum, the last manager still serves a stale backup.

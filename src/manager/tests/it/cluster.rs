@@ -15,6 +15,8 @@ use tonic::transport::Channel;
 
 /// Longest wait for a condition; a test that needs it is broken anyway.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+/// The shortest lease, for tests that wait for one to expire.
+pub(crate) const SHORT_LEASE: Duration = Duration::from_secs(3);
 
 /// One manager with what is needed to start it again.
 pub(crate) struct Member {
@@ -189,7 +191,8 @@ fn config(name: &Name, dir: &Path) -> ManagerConfig {
     consensus.timers.election_max = Duration::from_millis(1000);
     ManagerConfig {
         consensus,
-        settings: Settings { node_lease: Duration::from_secs(3), ..Settings::default() },
+        // Scripted agents send no heartbeats, so a short lease would expire whenever a test runs slowly.
+        settings: Settings { node_lease: PATIENCE, ..Settings::default() },
         ..ManagerConfig::on_loopback(name.clone(), dir.join(name.as_str()))
     }
 }

@@ -24,6 +24,7 @@ mod retries;
 mod secrets;
 mod semantics;
 mod signals;
+mod silence;
 mod slow_watch;
 mod stop;
 mod store;

@@ -77,9 +77,7 @@ pub(crate) struct Stage {
 
 impl Stage {
     pub(crate) async fn set(managers: usize, replicas: u32) -> Self {
-        // These agents have no heartbeat.
-        let lease = |config: &mut quorate_manager::ManagerConfig| config.settings.node_lease = PATIENCE;
-        let cluster = Cluster::start_with(managers, lease).await;
+        let cluster = Cluster::start(managers).await;
         let leader = cluster.leader().await;
         let mut agent = Agent::dial(&cluster, leader, hello("n1", "a")).await;
         let (_, complete) = agent.opened().await;

@@ -22,7 +22,7 @@ use tonic::{Status, transport::Channel};
 
 use crate::{
     agents::{Agent, hello},
-    cluster::{Cluster, PATIENCE, channel, until},
+    cluster::{Cluster, channel, until},
     relays::{Stage, reason},
     writes::{apply, service},
 };
@@ -105,7 +105,7 @@ async fn the_key_outlives_its_leader_and_autolock_keeps_it_off_every_disk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_node_of_a_live_task_gets_its_values() {
-    let cluster = Cluster::start_with(1, |config| config.settings.node_lease = PATIENCE).await;
+    let cluster = Cluster::start(1).await;
     create(&cluster, 0, ["db", "hunter2", ""]).await.unwrap();
     create(&cluster, 0, ["unused", "x", ""]).await.unwrap();
     assert_eq!(reason(create(&cluster, 0, ["big", &"x".repeat(512_001), ""]).await), Reason::ArgumentInvalid);
@@ -178,7 +178,7 @@ async fn an_unprotected_network_carries_configs_but_no_secrets_or_keys() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tag_is_resolved_with_the_jobs_credentials() {
-    let cluster = Cluster::start_with(1, |config| config.settings.node_lease = PATIENCE).await;
+    let cluster = Cluster::start(1).await;
     create(&cluster, 0, ["login", "u:hunter2", ""]).await.unwrap();
     let mut agent = Agent::dial(&cluster, 0, capable()).await;
     agent.opened().await;

@@ -2,6 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use quorate_state::pb::DeploymentStatus;
+
+use crate::world::Workload;
+
 macro_rules! sometimes {
     ($($name:ident: $text:literal,)+) => {
         /// A situation.
@@ -67,7 +71,7 @@ sometimes! {
     DrainExpired: "the deadline of a drain passed",
     NodeRemoved: "a node was removed",
     GlobalUpdated: "a task of a global job was stopped for a new version",
-    // Only seeds with tenants reach the rest.
+    // Only seeds with tenants reach these.
     QuotaRefused: "a quota refused a write",
     QuotaLimitedGlobal: "a quota kept a global job off a node",
     DeviceReused: "a device passed from an ended task to another",
@@ -85,16 +89,98 @@ sometimes! {
     Dispatched: "a run was started on command",
     IndexedCompleted: "an indexed batch completed",
     DeadlineExceeded: "a batch failed at its deadline",
+    // Only seeds of the combined workload reach these.
+    AllCutOff: "every agent was cut off for longer than a lease",
+    LeaderPaused: "the leader was paused",
+    AllPaused: "every machine was paused",
+    ReturnedAndKept: "a node came back and kept a ready task",
+    UpdateFitsNowhere: "a version was too large for every node",
+    GlobalMatchesNoNode: "a version of a global job matched no node",
+    PreemptorNeverStarted: "a task was rejected after others were stopped for its slot",
+    StuckScheduleEdited: "a schedule was edited while its run could not start",
 }
+
+impl Sometimes {
+    /// The workload that must reach it.
+    fn workload(self) -> Workload {
+        if self >= Self::AllCutOff {
+            Workload::Combined
+        } else if self >= Self::QuotaRefused {
+            Workload::Tenants
+        } else {
+            Workload::Basic
+        }
+    }
+}
+
+/// Something that can happen to a job during its deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Operation {
+    /// Another version is submitted.
+    Update,
+    /// All its tasks are to be replaced.
+    Restart,
+    /// It gets more replicas.
+    ScaleUp,
+    /// It gets fewer replicas.
+    ScaleDown,
+    /// A secret that it uses is rotated.
+    SecretRotation,
+    /// A config that it uses is rotated.
+    ConfigRotation,
+    /// A node with one of its tasks is drained.
+    Drain,
+    /// `keepFinished` purges a batch that it depends on.
+    DependencyPurge,
+    /// One of its tasks is preempted.
+    Preemption,
+    /// A schedule starts a run beside it.
+    ScheduledRun,
+    /// Agents are cut off for longer than a lease.
+    Blip,
+    /// The leader or the whole cluster is paused.
+    Pause,
+    /// A leader is elected.
+    LeaderChange,
+}
+
+impl Operation {
+    const ALL: [Self; 13] = [
+        Self::Update,
+        Self::Restart,
+        Self::ScaleUp,
+        Self::ScaleDown,
+        Self::SecretRotation,
+        Self::ConfigRotation,
+        Self::Drain,
+        Self::DependencyPurge,
+        Self::Preemption,
+        Self::ScheduledRun,
+        Self::Blip,
+        Self::Pause,
+        Self::LeaderChange,
+    ];
+}
+
+/// The states of an update in which the combined workload must meet every [`Operation`].
+const OPEN_STATES: [DeploymentStatus; 4] = [
+    DeploymentStatus::Running,
+    DeploymentStatus::Paused,
+    DeploymentStatus::Failed,
+    DeploymentStatus::AwaitingPromotion,
+];
 
 /// How often each situation occurred.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Counters(BTreeMap<Sometimes, u64>);
+pub struct Counters {
+    situations: BTreeMap<Sometimes, u64>,
+    meetings: BTreeMap<(Operation, DeploymentStatus), u64>,
+}
 
 impl Counters {
     /// Counts an occurrence.
     pub fn record(&mut self, what: Sometimes) {
-        *self.0.entry(what).or_default() += 1;
+        *self.situations.entry(what).or_default() += 1;
     }
 
     /// Counts an occurrence if `yes`.
@@ -104,22 +190,36 @@ impl Counters {
         }
     }
 
+    /// Counts an operation on a job whose update has that status.
+    pub fn record_meeting(&mut self, operation: Operation, status: DeploymentStatus) {
+        *self.meetings.entry((operation, status)).or_default() += 1;
+    }
+
     /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Self) {
-        for (what, count) in &other.0 {
-            *self.0.entry(*what).or_default() += count;
+        for (what, count) in &other.situations {
+            *self.situations.entry(*what).or_default() += count;
+        }
+        for (what, count) in &other.meetings {
+            *self.meetings.entry(*what).or_default() += count;
         }
     }
 
-    /// Situations that never occurred: those of the tenants, or all others.
+    /// The count and description of everything that a workload must reach, in order.
     #[must_use]
-    pub fn missing(&self, tenants: bool) -> Vec<&'static str> {
-        let expected = Sometimes::ALL.iter().filter(|what| (**what >= Sometimes::QuotaRefused) == tenants);
-        expected.filter(|what| !self.0.contains_key(what)).map(|what| what.as_str()).collect()
-    }
-
-    /// Count and text of each situation, in order.
-    pub fn lines(&self) -> impl Iterator<Item = (u64, &'static str)> + '_ {
-        Sometimes::ALL.iter().map(|what| (self.0.get(what).copied().unwrap_or(0), what.as_str()))
+    pub fn required(&self, workload: Workload) -> Vec<(u64, String)> {
+        let mut lines = Vec::new();
+        for what in Sometimes::ALL.iter().filter(|what| what.workload() == workload) {
+            lines.push((self.situations.get(what).copied().unwrap_or(0), what.as_str().to_owned()));
+        }
+        if workload == Workload::Combined {
+            for operation in Operation::ALL {
+                for status in OPEN_STATES {
+                    let count = self.meetings.get(&(operation, status)).copied().unwrap_or(0);
+                    lines.push((count, format!("{operation:?} met an update that was {}", status.as_str())));
+                }
+            }
+        }
+        lines
     }
 }

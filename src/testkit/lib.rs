@@ -5,6 +5,7 @@
 //!
 //! [`invariants`] must hold in every history.
 
+mod application;
 pub mod counters;
 pub mod generate;
 pub mod invariants;

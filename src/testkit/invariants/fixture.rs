@@ -149,11 +149,13 @@ impl Case {
         };
         let applied = self.lab.push(&envelope);
         self.journal.record(self.now_ms, &envelope, &applied);
+        self.journal.record_states(self.now_ms, &before.state, &self.lab.state, &envelope.command);
         let mut parts = StepParts { before, after: self.lab.clone(), envelope, applied };
         modify(&mut parts);
         check.unwrap()(&Step {
             before: &parts.before.state,
             after: &parts.after.state,
+            planned_on: &parts.before.state,
             at: parts.after.at,
             envelope: &parts.envelope,
             applied: &parts.applied,

@@ -20,12 +20,16 @@ mod lost_nodes;
 mod monotone_states;
 mod no_orphans;
 mod one_node_per_task;
+mod ordered_releases;
 mod orphans;
 mod preemption;
+mod progress;
 mod purged_jobs;
 mod quiet;
 mod quotas;
 mod rebalances;
+pub(crate) mod room;
+mod serving;
 mod slots;
 mod stated_reasons;
 mod ticks;
@@ -35,10 +39,12 @@ mod untouched;
 #[cfg(test)]
 mod fixture;
 
-use quorate_model::{Task, Term};
+use quorate_model::{ClusterVersion, Task, Term};
 use quorate_state::{Applied, Envelope, Position, State};
 
-use crate::world::{Agent, Journal};
+pub use self::progress::Wait;
+pub(crate) use self::progress::waits;
+use crate::world::{Agent, Container, Journal};
 
 /// `Err` describes the violation.
 pub type Verdict = Result<(), String>;
@@ -49,6 +55,8 @@ pub struct Step<'a> {
     pub before: &'a State,
     /// The state after it.
     pub after: &'a State,
+    /// The view that the leader planned it on, or else `before`.
+    pub planned_on: &'a State,
     /// Its place in the log.
     pub at: Position,
     /// What was applied.
@@ -64,6 +72,16 @@ pub struct Step<'a> {
 }
 
 impl Step<'_> {
+    /// Older cluster versions must behave as their releases did, faults included.
+    fn planned_at_newest_version(&self) -> bool {
+        self.planned_on.settings().version == ClusterVersion::NEWEST
+    }
+
+    /// The container of a task.
+    fn container(&self, task: &Task) -> Option<&Container> {
+        self.agents.iter().find_map(|agent| agent.containers.get(&task.id))
+    }
+
     /// The tasks that the entry created or updated.
     fn changed_tasks(&self) -> impl Iterator<Item = &Task> {
         self.after.tasks_changed_since(self.before).filter_map(|id| self.after.task(id)).map(AsRef::as_ref)
@@ -92,7 +110,7 @@ pub struct Invariant {
     pub source: &'static str,
     /// Checked after every entry.
     pub step: Option<fn(&Step<'_>) -> Verdict>,
-    /// Checked whenever a container starts.
+    /// Checked whenever a container starts, and once a second in the combined workload.
     pub always: Option<fn(&Scene<'_>) -> Verdict>,
     /// Checked after the cluster has had time to converge.
     pub at_rest: Option<fn(&Scene<'_>) -> Verdict>,
@@ -105,7 +123,7 @@ impl Invariant {
 }
 
 /// All of them.
-pub const ALL: [Invariant; 31] = [
+pub const ALL: [Invariant; 34] = [
     availability::INVARIANT,
     acknowledged_jobs::INVARIANT,
     back_off::INVARIANT,
@@ -137,6 +155,9 @@ pub const ALL: [Invariant; 31] = [
     quotas::INVARIANT,
     rebalances::INVARIANT,
     ticks::INVARIANT,
+    serving::INVARIANT,
+    ordered_releases::INVARIANT,
+    progress::INVARIANT,
 ];
 
 /// The name of a violated invariant and a description.

@@ -71,15 +71,33 @@ pub struct Container {
     pub phase: TaskState,
     /// Whether its node was marked down while it existed: a second copy may run elsewhere.
     pub node_lost: bool,
+    /// Whether its image crashes within seconds of each start.
+    pub crashes: bool,
+    /// When it last passed its checks after a start, in milliseconds.
+    pub(super) passed_checks: Option<u64>,
     /// Identifies the pending step. Steps with other tokens are cancelled.
     pub(super) token: u64,
 }
 
 impl Container {
-    /// A running container.
+    /// Since when it runs and passes its checks, in milliseconds.
+    #[must_use]
+    pub fn serving_since(&self) -> Option<u64> {
+        self.passed_checks.filter(|_| self.phase == TaskState::Running)
+    }
+
+    /// A container that has served since the start.
     #[cfg(test)]
     pub(crate) fn running(job: JobId, slot: Slot) -> Self {
-        Self { job, slot, phase: TaskState::Running, node_lost: false, token: 0 }
+        Self {
+            job,
+            slot,
+            phase: TaskState::Running,
+            node_lost: false,
+            crashes: false,
+            passed_checks: Some(0),
+            token: 0,
+        }
     }
 }
 

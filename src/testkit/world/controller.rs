@@ -11,7 +11,10 @@ use super::{
     dispatcher::Link,
     queue::{Event, ReplyTo},
 };
-use crate::{counters::Sometimes, generate};
+use crate::{
+    counters::{Operation, Sometimes},
+    generate,
+};
 
 /// The lease check interval, in milliseconds.
 const LEASE_CHECK_MS: u64 = 250;
@@ -22,7 +25,7 @@ const ORPHAN_AFTER: Duration = Duration::from_secs(10);
 pub struct Leader {
     /// Its term.
     pub term: Term,
-    /// When it was elected.
+    /// When it was elected, or last woke from a pause.
     pub(super) since: u64,
     /// Its last view before it was partitioned. `None` for the real leader.
     pub(super) stale: Option<State>,
@@ -85,6 +88,7 @@ impl World {
         let term = self.term;
         self.torn = false;
         self.observe_election();
+        self.meet_every_job(Operation::LeaderChange);
         self.journal.stable_since = Some(self.now);
         if self.entries == 0 {
             self.choose_settings(term);
@@ -99,7 +103,8 @@ impl World {
         let orphan_after = if self.rng.chance(0.5) { ORPHAN_AFTER } else { Settings::default().orphan_after };
         let task_history = generate::pick(&mut self.rng, &[5, 1, 0], 5);
         let settings = Settings { orphan_after, task_history, ..Settings::default() };
-        self.propose(term, 1, Command::UpdateSettings { settings }, ReplyTo::Controller);
+        let view = Box::new(self.state.clone());
+        self.propose(term, 1, Command::UpdateSettings { settings }, ReplyTo::Controller { view });
     }
 
     /// Kills the leader, or partitions it so that it keeps acting for a while.
@@ -138,7 +143,7 @@ impl World {
     /// Restarts the controller within its term, losing track of commands in flight.
     pub(super) fn forget_plan(&mut self) {
         let Some(term) = self.leader().map(|l| l.term) else { return };
-        self.journal.stable_since = Some(self.now);
+        self.journal.stable_since = self.journal.stable_since.map(|_| self.now);
         let busy = self.leader_of(term).map_or(0, |l| {
             l.passes = Passes::default();
             std::mem::take(&mut l.busy)
@@ -184,7 +189,7 @@ impl World {
         let delay = self.rng.between(2, 40);
         self.line(|| format!("{term:?} plans for in {delay} ms: {commands:?}"));
         for command in commands {
-            self.propose(term, delay, command, ReplyTo::Controller);
+            self.propose(term, delay, command, ReplyTo::Controller { view: Box::new(view.clone()) });
         }
     }
 

@@ -232,7 +232,7 @@ fn wanted(view: &State, node: NodeId) -> BTreeMap<TaskId, TaskState> {
 fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {
     let record = view.task(task)?;
     let spec = view.spec_of(record)?;
-    let defect = match spec.containers.values().next()?.image.as_deref()? {
+    let defect = match spec.containers.values().next()?.image.as_deref()?.split('-').next()? {
         "app:missing" => Some(Defect::Missing),
         "app:crash" => Some(Defect::Crashes),
         "app:unready" => Some(Defect::NeverReady),

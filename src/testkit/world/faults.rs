@@ -39,6 +39,17 @@ impl Profile {
             upgrade_ms: weight(12).saturating_sub(7) * 12_000,
         }
     }
+
+    /// The same mix with fewer faults, at the newest cluster version. Deadlines need undisturbed time to pass.
+    pub(super) fn calmer(self) -> Self {
+        Self {
+            failing: self.failing / 5.0,
+            pause_ms: self.pause_ms * 4,
+            step_kills_leader: self.step_kills_leader / 8.0,
+            upgrade_ms: 0,
+            ..self
+        }
+    }
 }
 
 impl World {

@@ -1,12 +1,19 @@
 //! History that the simulator records for the invariants.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use quorate_base::id::RequestId;
 use quorate_model::{
-    JobId, JobVersion, Name, NodeId, NodeStatus, Slot, SlotRole, Task, TaskId, TaskState, Term,
+    JobId, JobSpec, JobVersion, Name, NodeId, NodeStatus, Revision, Slot, SlotRole, Task, TaskId, TaskState,
+    Term,
 };
 use quorate_state::{Applied, Change, Command, Envelope, Object, Receipt, Rejection, State};
+
+use super::Orders;
+use crate::invariants::Wait;
 
 /// The world's own records.
 #[derive(Debug, Default)]
@@ -41,9 +48,32 @@ pub struct Journal {
     pub surges: BTreeSet<TaskId>,
     /// When an operator last changed a node or the cluster version, in milliseconds.
     pub last_maintenance: Option<u64>,
+    /// What the users have ordered.
+    pub orders: Orders,
+    /// The jobs of which a task has run since they were last stopped.
+    pub started: BTreeSet<JobId>,
+    /// The slots that have preempted other tasks and have not started since.
+    pub preemptors: BTreeMap<(JobId, Slot), Preemptor>,
+    /// When an operator last changed each node's labels.
+    pub relabelled: BTreeMap<NodeId, Revision>,
+    /// Since when each wait has been listed, in milliseconds.
+    pub waits: BTreeMap<Wait, u64>,
+    /// When the waits were listed last, in milliseconds.
+    pub waits_listed_at: u64,
+    /// When the managers last learned that each task had become ready, in milliseconds.
+    reported_ready: BTreeMap<TaskId, u64>,
     purges: BTreeMap<Name, Purges>,
     pub(super) connections: u64,
     pub(super) tokens: u64,
+}
+
+/// A slot for which other tasks were stopped.
+#[derive(Debug)]
+pub struct Preemptor {
+    /// What it was to run.
+    pub spec: Arc<JobSpec>,
+    /// Whether a task of the slot has since failed to start.
+    pub failed: bool,
 }
 
 /// Purges of a job that may still take effect.
@@ -63,6 +93,11 @@ impl Journal {
         }
         if envelope.fence.is_some() && is_plan(&envelope.command) {
             self.last_plan = now;
+        }
+        // The leader purges a finished batch when its user's `keepFinished` has passed.
+        if let (Command::DeleteJob { name, purge: true, .. }, None) = (&envelope.command, &envelope.request) {
+            self.acknowledged.remove(name);
+            self.purge_sent(name, now);
         }
         let by_user = envelope.request.is_some();
         for event in &applied.events {
@@ -90,6 +125,73 @@ impl Journal {
                 Object::Job(_) | Object::Manager(_) | Object::Settings(_) | Object::Resource(_) => {}
             }
         }
+    }
+
+    /// Records what only a comparison of the states shows.
+    pub(crate) fn record_states(&mut self, now: u64, before: &State, after: &State, command: &Command) {
+        self.orders.record(before, after, command);
+        self.started.retain(|job| after.job(*job).is_some_and(|job| job.status.wants_tasks()));
+        for node in after.nodes().filter(|node| node.changed == after.applied().index) {
+            if before.node(node.id).is_some_and(|old| old.labels != node.labels) {
+                self.relabelled.insert(node.id, node.changed);
+            }
+        }
+        for id in after.tasks_changed_since(before) {
+            if let Some((old, new)) = before.task(id).zip(after.task(id)) {
+                self.record_start(now, old, new);
+                self.record_preemption(after, old, new);
+            }
+        }
+    }
+
+    fn record_start(&mut self, now: u64, old: &Task, new: &Task) {
+        if new.is_live() && new.is_up() && !old.is_up() {
+            self.started.insert(new.job);
+        }
+        let restarted = old.status.running_since != new.status.running_since;
+        if new.status.is_ready() && (restarted || !old.status.is_ready()) {
+            self.reported_ready.insert(new.id, now);
+        }
+    }
+
+    fn record_preemption(&mut self, state: &State, old: &Task, new: &Task) {
+        let by = new.tracking.preempted_by().filter(|_| old.is_live()).and_then(|by| state.task(by.task));
+        if let Some((by, spec)) = by.and_then(|by| Some((by, state.spec_of(by)?))) {
+            let fresh = || Preemptor { spec: spec.clone(), failed: false };
+            let known = self.preemptors.entry((by.job, by.slot)).or_insert_with(fresh);
+            if !known.spec.runs_like(spec) {
+                *known = fresh();
+            }
+        }
+        let slot = (new.job, new.slot);
+        let never_ran = new.status.running_since.is_none();
+        if !old.is_live() {
+            return;
+        }
+        if !never_ran || new.desired == TaskState::Remove {
+            self.preemptors.remove(&slot);
+        } else if let Some(preemptor) = self.preemptors.get_mut(&slot) {
+            let same = state.spec_of(new).is_some_and(|spec| spec.runs_like(&preemptor.spec));
+            preemptor.failed |= same && matches!(new.status.state, TaskState::Failed | TaskState::Rejected);
+        }
+    }
+
+    /// Since when the managers have known a task and its node as ready, in milliseconds.
+    #[must_use]
+    pub fn ready_since(&self, state: &State, task: &Task) -> Option<u64> {
+        let task = state.task(task.id).filter(|task| state.is_ready(task))?;
+        let returned = task.node.and_then(|node| self.came_back.get(&node));
+        self.reported_ready.get(&task.id).max(returned).copied()
+    }
+
+    /// Replaces the list of waits. Those that were listed before keep their start.
+    pub(crate) fn record_waits(&mut self, now: u64, waits: Vec<Wait>) {
+        let known = std::mem::take(&mut self.waits);
+        for wait in waits {
+            let since = known.get(&wait).copied().unwrap_or(now);
+            self.waits.insert(wait, since);
+        }
+        self.waits_listed_at = now;
     }
 
     fn record_end(&mut self, now: u64, change: Change, task: &Task) {

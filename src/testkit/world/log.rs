@@ -5,7 +5,7 @@ use quorate_model::{Name, Term};
 use quorate_state::{Actor, Applied, Command, Envelope, Position, apply};
 
 use super::{
-    World,
+    Workload, World,
     queue::{Event, ReplyTo},
 };
 use crate::{
@@ -38,22 +38,22 @@ impl World {
     ///
     /// A dead leader's proposal is lost, committed in its own term, or appended by the new leader, where its fence
     /// must reject it. The log has no gaps: once a proposal is lost, so are all later ones of that term.
-    pub(super) fn commit(&mut self, term: Term, envelope: &Envelope, reply_to: ReplyTo) {
+    pub(super) fn commit(&mut self, term: Term, envelope: &Envelope, reply_to: &ReplyTo) {
         let led = self.leader().is_some();
         if term == self.term && led {
-            self.append(term, envelope, Some(reply_to));
+            self.append(term, envelope, reply_to, true);
         } else if term == self.term {
             self.torn |= self.rng.chance(0.4);
             if !self.torn {
                 self.counters.record(Sometimes::OldTermCommitted);
-                self.append(term, envelope, None);
+                self.append(term, envelope, reply_to, false);
             }
         } else if led && self.rng.chance(0.5) {
-            self.append(self.term, envelope, Some(reply_to));
+            self.append(self.term, envelope, reply_to, true);
         }
     }
 
-    fn append(&mut self, term: Term, envelope: &Envelope, reply_to: Option<ReplyTo>) {
+    fn append(&mut self, term: Term, envelope: &Envelope, reply_to: &ReplyTo, responds: bool) {
         let at = Position { term, index: self.state.applied().index.next() };
         let before = self.state.clone();
         let applied = apply(&mut self.state, at, envelope);
@@ -61,13 +61,17 @@ impl World {
         self.line(|| format!("{at:?} {:?} => {:?}", envelope.command, applied.outcome));
         self.trace.word(at.index.0 << 1 | u64::from(applied.outcome.is_ok()));
         self.observe(&before, envelope, &applied);
-        if self.has_tenants() {
-            self.observe_tenants(&before, envelope, &applied);
+        match self.workload {
+            Workload::Basic => {}
+            Workload::Tenants => self.observe_tenants(&before, envelope, &applied),
+            Workload::Combined => self.observe_combined(&before, envelope, &applied),
         }
         self.journal.record(self.now, envelope, &applied);
+        self.journal.record_states(self.now, &before, &self.state, &envelope.command);
         let step = Step {
             before: &before,
             after: &self.state,
+            planned_on: if let ReplyTo::Controller { view } = reply_to { view } else { &before },
             at,
             envelope,
             applied: &applied,
@@ -78,7 +82,7 @@ impl World {
         let broken = invariants::after_step(&step);
         self.fail(broken);
         // Neither a dead leader nor its clients learn of the commit.
-        if let Some(reply_to) = reply_to {
+        if responds {
             self.answered(term, reply_to, &applied);
         }
         self.wake_leader();
@@ -97,10 +101,10 @@ impl World {
         self.ask_dispatch(term);
     }
 
-    fn answered(&mut self, term: Term, reply_to: ReplyTo, applied: &Applied) {
-        match reply_to {
-            ReplyTo::Controller => self.plan_answered(term, applied),
-            ReplyTo::Reports { agent, marks } => self.acknowledge(term, agent, marks),
+    fn answered(&mut self, term: Term, reply_to: &ReplyTo, applied: &Applied) {
+        match *reply_to {
+            ReplyTo::Controller { .. } => self.plan_answered(term, applied),
+            ReplyTo::Reports { agent, ref marks } => self.acknowledge(term, agent, marks.clone()),
             ReplyTo::Session { agent, conn } => self.session_answered(term, agent, conn, applied),
             ReplyTo::Client { request } => self.client_answered(request, applied),
         }

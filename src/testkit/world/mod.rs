@@ -4,18 +4,23 @@
 //! converge. Invariants are checked after each entry, at each container start and at the end.
 
 mod agent;
+mod combined;
 mod controller;
 mod dispatcher;
 mod faults;
 mod journal;
 mod log;
 mod observe;
+mod observe_combined;
 mod observe_tenants;
 mod operators;
+mod orders;
+mod outages;
 mod queue;
 mod runtime;
 mod tenants;
 mod users;
+mod workload;
 
 use quorate_base::{rand::Rng, time::Timestamp};
 use quorate_model::{Task, Term};
@@ -32,19 +37,22 @@ pub use agent::{Agent, Container, TaskEntry};
 pub use controller::Leader;
 pub use faults::Profile;
 pub use journal::Journal;
+pub use orders::{Order, Orders, Reach, release_of};
+use outages::Pause;
 use queue::{Event, Queue};
 use users::Users;
+pub use workload::Workload;
 
 /// Wall time at the start of every run.
 pub const START: Timestamp = Timestamp::from_millis(1_700_000_000_000);
-/// From this seed on, tenants also use quotas, devices, preemption, rebalancing and schedules.
-pub const TENANT_SEEDS: u64 = 1_000_000_000_000_000;
 /// Length of the phase with faults, in milliseconds.
 const SAFETY_MS: u64 = 60_000;
 /// Time allowed for convergence, in milliseconds. It covers leases, an 8 s backoff and several rollouts.
 const LIVENESS_MS: u64 = 200_000;
 /// A run ends early once nothing was planned for this long, in milliseconds. It outlasts every simulated wait.
 const SETTLED_MS: u64 = 30_000;
+/// How often the combined workload lists what waits, in milliseconds.
+const AUDIT_MS: u64 = 1_000;
 /// Machines of a world.
 const AGENTS: usize = 5;
 
@@ -88,6 +96,7 @@ pub struct Summary {
 /// The simulated cluster.
 pub struct World {
     seed: u64,
+    workload: Workload,
     /// Milliseconds since the start.
     now: u64,
     rng: Rng,
@@ -99,6 +108,7 @@ pub struct World {
     term: Term,
     /// Whether a proposal of this term was lost with its leader.
     torn: bool,
+    pause: Option<Pause>,
     leaders: Vec<Leader>,
     agents: Vec<Agent>,
     users: Users,
@@ -132,6 +142,7 @@ impl World {
         let agents = (0..AGENTS).map(|index| Agent::new(index, &mut rng)).collect();
         let mut world = Self {
             seed,
+            workload: Workload::of(seed),
             now: 0,
             rng,
             profile,
@@ -139,6 +150,7 @@ impl World {
             state: State::new(),
             term: Term(0),
             torn: false,
+            pause: None,
             leaders: Vec::new(),
             agents,
             users: Users::default(),
@@ -156,7 +168,10 @@ impl World {
 
     fn run(mut self) -> (Option<Vec<String>>, Result<Summary, Failure>) {
         while let (Some(event), None) = (self.next_event(), &self.failure) {
-            self.handle(event);
+            match self.pause_delay(&event) {
+                Some(delay) => self.at(delay, event),
+                None => self.handle(event),
+            }
         }
         if self.failure.is_none() {
             self.rest();
@@ -181,22 +196,30 @@ impl World {
             let delay = self.rng.between(10, 2_000);
             self.at(delay, Event::AgentStart { agent });
         }
-        self.at(50, Event::User);
+        if self.workload != Workload::Combined {
+            self.at(50, Event::User);
+        }
         self.at(20, Event::Operator);
         self.at(SAFETY_MS / 20, Event::Fault);
         self.at(SAFETY_MS, Event::Heal);
-        if self.has_tenants() {
-            for agent in &mut self.agents {
-                agent.facts.devices = gpus(self.rng.below(4));
+        match self.workload {
+            Workload::Basic => {}
+            Workload::Tenants => {
+                for agent in &mut self.agents {
+                    agent.facts.devices = gpus(self.rng.below(4));
+                }
+                // Tenants need the newest cluster version.
+                self.profile.upgrade_ms /= 4;
+                self.at(100, Event::Tenant);
             }
-            // Tenants need the newest cluster version.
-            self.profile.upgrade_ms /= 4;
-            self.at(100, Event::Tenant);
+            Workload::Combined => {
+                self.profile = self.profile.calmer();
+                self.at(100, Event::Combined);
+                self.at(AUDIT_MS, Event::Audit);
+                let first_outage = self.rng.between(combined::WARM_UP_MS, SAFETY_MS * 2 / 3);
+                self.at(first_outage, Event::Outage);
+            }
         }
-    }
-
-    fn has_tenants(&self) -> bool {
-        self.seed >= TENANT_SEEDS
     }
 
     fn next_event(&mut self) -> Option<Event> {
@@ -230,7 +253,7 @@ impl World {
             self.line(|| format!("{event:?}"));
         }
         match event {
-            Event::Commit { term, envelope, reply_to } => self.commit(term, &envelope, reply_to),
+            Event::Commit { term, envelope, reply_to } => self.commit(term, &envelope, &reply_to),
             Event::Elect => self.elect(),
             Event::StepDown { term } => self.step_down(term),
             Event::Pass { term } => self.pass(term),
@@ -251,6 +274,10 @@ impl World {
             Event::User => self.user_acts(),
             Event::Operator => self.operator_acts(),
             Event::Tenant => self.tenant_acts(),
+            Event::Combined => self.combined_acts(),
+            Event::Outage => self.outage(),
+            Event::Wake => self.wake(),
+            Event::Audit => self.audit(),
             Event::Send { request } => self.send_request(request),
         }
     }
@@ -259,6 +286,14 @@ impl World {
     fn check_scene(&mut self) {
         let broken = invariants::always(&self.scene());
         self.fail(broken);
+    }
+
+    /// Lists what waits, and checks that nothing has waited too long.
+    fn audit(&mut self) {
+        self.at(AUDIT_MS, Event::Audit);
+        let waits = invariants::waits(&self.scene());
+        self.journal.record_waits(self.now, waits);
+        self.check_scene();
     }
 
     /// Checks what must hold at rest.

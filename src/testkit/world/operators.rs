@@ -8,7 +8,7 @@ use quorate_state::{
     pb::{self, DeploymentStatus, RolloutVerb, rollout_operation::Kind},
 };
 
-use super::{SAFETY_MS, World, queue::Event};
+use super::{SAFETY_MS, Workload, World, queue::Event};
 use crate::generate::{self, GLOBAL, GLOBAL_BATCH, SERVICES, pick};
 
 /// When the operators resume halted deployments: once the cluster has recovered from its last faults.
@@ -26,7 +26,13 @@ impl World {
             }
         } else if self.healed() {
             self.finish_deployments();
-        } else if self.rng.chance(0.3) {
+        } else if self.workload != Workload::Combined {
+            self.operate();
+        }
+    }
+
+    fn operate(&mut self) {
+        if self.rng.chance(0.3) {
             let command = self.maintenance().into();
             self.request(Name::first(), command);
         } else {
@@ -107,7 +113,7 @@ impl World {
     }
 }
 
-fn control(job: &Name, verb: RolloutVerb) -> Command {
+pub(super) fn control(job: &Name, verb: RolloutVerb) -> Command {
     let (namespace, job) = (Name::default_namespace().to_string(), job.to_string());
     Kind::Control(pb::RolloutControl { namespace, job, version: 0, verb: verb.into() }).into()
 }

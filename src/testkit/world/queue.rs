@@ -3,13 +3,13 @@
 use std::{cmp::Ordering, collections::BinaryHeap};
 
 use quorate_model::{JobId, Slot, TaskId, TaskState, Term};
-use quorate_state::{Envelope, Report};
+use quorate_state::{Envelope, Report, State};
 
 /// The recipient of an entry's result.
 #[derive(Debug, Clone)]
 pub(super) enum ReplyTo {
-    /// The controller of the term.
-    Controller,
+    /// The controller of the term, which planned on this view.
+    Controller { view: Box<State> },
     /// The dispatcher, to acknowledge reports.
     Reports { agent: usize, marks: Vec<(TaskId, u64)> },
     /// The dispatcher, to open a session.
@@ -139,6 +139,13 @@ pub(super) enum Event {
     User,
     Operator,
     Tenant,
+    /// An operator of the combined workload acts.
+    Combined,
+    /// A blip or a pause begins.
+    Outage,
+    /// A pause ends.
+    Wake,
+    Audit,
     /// A client sends a request, or sends it again.
     Send {
         request: usize,
@@ -171,6 +178,23 @@ impl Event {
             Self::Send { .. } => 9,
             Self::Operator => 10,
             Self::Tenant => 11,
+            Self::Combined => 12,
+            Self::Outage => 13,
+            Self::Wake => 14,
+            Self::Audit => 15,
+        }
+    }
+
+    /// The term of the leader that has to run for this to happen.
+    pub(super) fn leader(&self) -> Option<Term> {
+        match self {
+            Self::Commit { term, .. }
+            | Self::StepDown { term }
+            | Self::Pass { term }
+            | Self::Lease { term }
+            | Self::Dispatch { term }
+            | Self::ToLeader { term, .. } => Some(*term),
+            _ => None,
         }
     }
 }

@@ -38,8 +38,15 @@ impl World {
             defect: order.defect,
         };
         agent.assigned.insert(order.task, assigned);
-        let container =
-            Container { job: order.job, slot: order.slot, phase: TaskState::Accepted, node_lost, token: 0 };
+        let container = Container {
+            job: order.job,
+            slot: order.slot,
+            phase: TaskState::Accepted,
+            node_lost,
+            crashes: order.defect == Some(Defect::Crashes),
+            passed_checks: None,
+            token: 0,
+        };
         agent.containers.insert(order.task, container);
         self.see(index, order.task, TaskState::Accepted);
         self.schedule(index, order.task, 5, 200);
@@ -145,6 +152,9 @@ impl World {
     }
 
     fn pass_checks(&mut self, index: usize, task: TaskId) {
+        if let Some(container) = self.agents[index].containers.get_mut(&task) {
+            container.passed_checks = Some(self.now);
+        }
         let Some(assigned) = self.agents[index].assigned.get_mut(&task) else { return };
         assigned.status.health = Some(health(HealthState::Healthy).into());
         assigned.status.seq += 1;
@@ -220,6 +230,7 @@ impl World {
     fn set_phase(&mut self, index: usize, task: TaskId, phase: TaskState) {
         if let Some(container) = self.agents[index].containers.get_mut(&task) {
             container.phase = phase;
+            container.passed_checks = None;
         }
     }
 

@@ -23,17 +23,22 @@ impl World {
     pub(super) fn tenant_acts(&mut self) {
         let delay = self.rng.between(200, 2_500);
         self.at(delay, Event::Tenant);
-        if self.now >= PAUSE_MS {
-            if self.state.list::<pb::BatchTemplate>("").any(|template| !template.paused) {
-                self.request_for(PERIODIC, pause(true));
-            }
-        } else if self.state.has_deployments() && !self.healed() {
+        if self.healed() {
+            self.pause_schedules();
+        } else if self.state.has_deployments() {
             let name = pick(&mut self.rng, &tenant_jobs::NAMES, PERIODIC);
             let command =
                 if self.rng.chance(0.25) { Some(policy(&mut self.rng)) } else { self.tenant_command(name) };
             if let Some(command) = command {
                 self.request_for(name, command);
             }
+        }
+    }
+
+    /// Pauses the schedules once that is due.
+    pub(super) fn pause_schedules(&mut self) {
+        if self.now >= PAUSE_MS && self.state.list::<pb::BatchTemplate>("").any(|template| !template.paused) {
+            self.request_for(PERIODIC, pause(true));
         }
     }
 

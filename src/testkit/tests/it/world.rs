@@ -1,7 +1,10 @@
 //! Simulated clusters; see `quorate_testkit::world`.
 
 use quorate_base::Rng;
-use quorate_testkit::{seeds, world};
+use quorate_testkit::{
+    seeds,
+    world::{self, Workload},
+};
 
 /// Fixed seeds in each shard. 64 would miss rare situations. `QUORATE_SEEDS` overrides the count.
 const FIXED_SEEDS: u64 = 256;
@@ -12,40 +15,48 @@ fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
 }
 
-fn shard(number: u64, tenants: bool) {
+fn shard(number: u64, workload: Workload) {
     let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
     let count = if fresh { FRESH_SEEDS } else { FIXED_SEEDS };
     // A run with tenants takes several times as long.
-    let count = setting("QUORATE_SEEDS", if tenants { count / 2 } else { count });
+    let count = setting("QUORATE_SEEDS", if workload == Workload::Tenants { count / 2 } else { count });
     let first = if fresh { Rng::from_entropy().below(1 << 48) } else { number * count };
-    let first = if tenants { world::TENANT_SEEDS + first } else { first };
+    let first = workload.first_seed() + first;
     println!("seeds {first}..{}", first + count);
     let batch = seeds::run(first, count).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{} seeds, {} entries, {} events", batch.seeds, batch.entries, batch.events);
-    for (count, what) in batch.counters.lines() {
+    let mut required = batch.counters.required(workload);
+    for (count, what) in &required {
         println!("{count:>9}  {what}");
     }
-    assert_eq!(batch.counters.missing(tenants), Vec::<&str>::new(), "situations that no seed has reached");
+    required.retain(|(count, _)| *count == 0);
+    assert_eq!(required, [], "situations that no seed has reached");
 }
 
 #[test]
 fn seeds_of_shard_0_keep_every_invariant() {
-    shard(0, false);
+    shard(0, Workload::Basic);
 }
 
 #[test]
 fn seeds_of_shard_1_keep_every_invariant() {
-    shard(1, false);
+    shard(1, Workload::Basic);
 }
 
 #[test]
 fn seeds_with_tenants_keep_every_invariant() {
-    shard(0, true);
+    shard(0, Workload::Tenants);
+}
+
+#[test]
+fn seeds_that_combine_features_keep_every_invariant() {
+    shard(0, Workload::Combined);
 }
 
 #[test]
 fn a_seed_gives_the_same_history_each_time() {
-    for seed in (0..8).chain(world::TENANT_SEEDS..world::TENANT_SEEDS + 4) {
+    let workloads = [Workload::Basic, Workload::Tenants, Workload::Combined];
+    for seed in workloads.into_iter().flat_map(|workload| (workload.first_seed()..).take(4)) {
         let (first, second) = (world::run(seed).unwrap(), world::run(seed).unwrap());
         assert_eq!(first, second, "seed {seed}");
     }

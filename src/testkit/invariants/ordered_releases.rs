@@ -1,0 +1,102 @@
+//! No slot moves to a release that nobody ordered.
+//!
+//! A slot may always go on with the release that it has. It gets another one only as far as the users' standing order
+//! allows, so nothing but their command spreads a release that is paused, has failed or awaits promotion.
+
+use std::collections::BTreeSet;
+
+use quorate_model::{Job, SlotRole, Task, TaskState};
+use quorate_state::State;
+
+use super::{Invariant, Step, Verdict, ensure};
+use crate::world::{Order, Reach, release_of};
+
+pub(super) const INVARIANT: Invariant = Invariant {
+    step: Some(check),
+    ..Invariant::new("only ordered releases spread", "no slot moves to a version that nobody ordered")
+};
+
+fn check(step: &Step<'_>) -> Verdict {
+    if !step.planned_at_newest_version() {
+        return Ok(());
+    }
+    for task in step.changed_tasks().filter(|task| task.is_live() && task.tracking.role != SlotRole::Retired)
+    {
+        let old = step.before.task(task.id);
+        if old.is_some_and(|old| old.tracking.role == task.tracking.role) {
+            continue;
+        }
+        let Some(job) = step.after.job(task.job) else { continue };
+        let allowed_in = |state: &State| {
+            step.journal
+                .orders
+                .at(state, job.id)
+                .is_none_or(|order| is_allowed(step, state, job, task, order))
+        };
+        ensure(allowed_in(step.planned_on) || allowed_in(step.before), || {
+            let order = step.journal.orders.at(step.before, job.id);
+            format!(
+                "slot {} of {} gets {} with {}, against {order:?}",
+                task.slot,
+                job.key(),
+                release(job, task),
+                task.id
+            )
+        })?;
+    }
+    Ok(())
+}
+
+fn release<'a>(job: &'a Job, task: &Task) -> &'a str {
+    job.specs.get(&task.version).map_or("", |spec| release_of(spec))
+}
+
+/// Whether `task`, which is new or has just taken over its slot, may run its release there.
+fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Order) -> bool {
+    let wanted = release(job, task);
+    let newest = |role| {
+        let mut tasks = state.tasks_of_slot(job.id, task.slot);
+        tasks.rfind(|other| other.tracking.role == role && other.desired < TaskState::Remove)
+    };
+    let Some(primary) = newest(SlotRole::Primary) else {
+        return is_allowed_in_new_slot(state, job, wanted, order);
+    };
+    let is_surge = task.tracking.role == SlotRole::Surge;
+    let retries_surge =
+        is_surge && newest(SlotRole::Surge).is_some_and(|surge| release(job, surge) == wanted);
+    // The alternative is to stop the only task of the slot that serves.
+    let serves_alone =
+        state.task(task.id).is_some_and(|surge| state.is_ready(surge)) && !state.is_ready(primary);
+    if release(job, primary) == wanted || retries_surge || serves_alone {
+        return true;
+    }
+    wanted == order.release
+        && match order.reach {
+            Reach::Everywhere => true,
+            Reach::Canaries => is_surge && canaries_are_few(step.after, job, wanted),
+            Reach::Halted => false,
+        }
+}
+
+fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order) -> bool {
+    if wanted != order.release {
+        return order.earlier.contains(wanted);
+    }
+    // A halted deployment that changes only rules or values holds back no release.
+    let from =
+        state.deployment(job).and_then(|one| job.specs.get(&quorate_model::JobVersion(one.from_version)));
+    order.reach == Reach::Everywhere || from.is_none_or(|from| release_of(from) == wanted)
+}
+
+fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {
+    let is_canary = |task: &&std::sync::Arc<Task>| {
+        let mut slot = state.tasks_of_slot(job.id, task.slot);
+        let primary = slot.rfind(|other| other.tracking.role == SlotRole::Primary);
+        let differs = primary.is_some_and(|primary| release(job, primary) != wanted);
+        task.is_live() && task.tracking.role == SlotRole::Surge && release(job, task) == wanted && differs
+    };
+    let canaries: BTreeSet<_> = state.tasks_of(job.id).filter(is_canary).map(|task| task.slot).collect();
+    let slots: BTreeSet<_> = state.tasks_of(job.id).map(|task| task.slot).collect();
+    let slots = u32::try_from(slots.len()).unwrap_or(u32::MAX).max(state.desired_count(job));
+    job.spec().is_some_and(|spec| canaries.len() <= spec.update_policy().canary.of(slots) as usize)
+}

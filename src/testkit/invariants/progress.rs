@@ -1,0 +1,196 @@
+//! Whatever can make progress does, or ends with a reason.
+//!
+//! Once a second, the combined workload lists the [`waits`] that a user would not accept for long. Each must end within
+//! its limit, counted while one leader runs undisturbed.
+
+use std::sync::Arc;
+
+use quorate_model::{Job, JobKind, JobSpec, JobStatus, Name, NodeStatus, SlotRole, Task, TaskState};
+use quorate_state::{State, pb::DeploymentStatus};
+
+use super::{Invariant, Scene, Verdict, ensure, room};
+use crate::world::{Container, Reach, release_of};
+
+pub(super) const INVARIANT: Invariant = Invariant {
+    always: Some(check),
+    ..Invariant::new(
+        "work proceeds or ends with a reason",
+        "every wait has a deadline, and stuck work does not hold up work that could proceed",
+    )
+};
+
+/// The time that a leader gets to act, in milliseconds. It covers the lease that a new leader waits for reports, and a
+/// clock that is 4 s behind its predecessor's.
+const REACTION_MS: u64 = 10_000;
+
+/// Something that is not happening.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Wait {
+    /// A description that stays the same until there is progress.
+    what: String,
+    /// How long it may last, in milliseconds.
+    limit_ms: u64,
+}
+
+impl Wait {
+    fn new(what: String) -> Self {
+        Self { what, limit_ms: REACTION_MS }
+    }
+}
+
+fn check(scene: &Scene<'_>) -> Verdict {
+    let Some(stable_since) = scene.journal.stable_since else { return Ok(()) };
+    for (wait, since) in &scene.journal.waits {
+        let waited = scene.journal.waits_listed_at.saturating_sub(stable_since.max(*since));
+        ensure(waited <= wait.limit_ms, || format!("for {waited} ms, {}", wait.what))?;
+    }
+    Ok(())
+}
+
+/// What is not happening now.
+pub(crate) fn waits(scene: &Scene<'_>) -> Vec<Wait> {
+    let mut found = Vec::new();
+    for job in scene.state.jobs().filter(|job| job.status.wants_tasks()) {
+        let Some(spec) = job.spec() else { continue };
+        if spec.is_template() {
+            found.extend(blocked_schedule(scene, job, spec));
+        } else if !spec.kind.is_batch() {
+            found.extend(endless_deployment(scene.state, job, spec));
+            found.extend(needless_dependency_wait(scene, job, spec));
+            found.extend(missing_replicas(scene, job, spec));
+            found.extend(held_up_drain(scene, job, spec));
+        }
+    }
+    found.extend(scene.state.unplaced().filter_map(|task| unused_room(scene.state, task)));
+    found
+}
+
+/// A running deployment gains a healthy replica or fails, whatever it waits for.
+fn endless_deployment(state: &State, job: &Job, spec: &JobSpec) -> Option<Wait> {
+    let deployment = state.deployment(job).filter(|one| one.status() == DeploymentStatus::Running)?;
+    let policy = state.update_policy(job, spec);
+    let what = format!(
+        "the deployment of {} version {}, running since {}, has had {} healthy replicas and has not failed",
+        job.key(),
+        deployment.version,
+        deployment.resumed_ms,
+        deployment.peak_healthy
+    );
+    Some(Wait { what, limit_ms: (policy.progress_deadline + policy.delay).as_millis() as u64 + REACTION_MS })
+}
+
+/// A job does not wait for a service whose replicas all serve, or for a batch whose completion it has seen.
+fn needless_dependency_wait(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait> {
+    let state = scene.state;
+    let deployment = state.deployment(job).filter(|one| one.is_open())?;
+    let progress = deployment.progress.as_ref().filter(|progress| progress.blocked)?;
+    let is_met = |name: &str| {
+        let other = name.parse::<Name>().ok().and_then(|name| state.job_named(&job.namespace, &name));
+        match other.filter(|other| other.status != JobStatus::Purging) {
+            // Nobody but `keepFinished` purges a dependency.
+            None => scene.journal.started.contains(&job.id),
+            Some(other) => other.status == JobStatus::Complete || all_replicas_serve(scene, other),
+        }
+    };
+    let all_met = spec.job_options.depends_on.iter().all(|dependency| is_met(&dependency.job));
+    all_met.then(|| Wait::new(format!("{} has been {:?} without need", job.key(), progress.waiting)))
+}
+
+fn serves(scene: &Scene<'_>, task: &Task) -> bool {
+    let container = scene.agents.iter().find_map(|agent| agent.containers.get(&task.id));
+    scene.state.is_ready(task) && container.and_then(Container::serving_since).is_some()
+}
+
+fn all_replicas_serve(scene: &Scene<'_>, job: &Job) -> bool {
+    let Some(JobKind::Service { replicas }) = job.spec().map(|spec| spec.kind) else { return false };
+    let primaries = scene.state.tasks_of(job.id).filter(|task| task.tracking.role == SlotRole::Primary);
+    let serving = primaries.filter(|task| serves(scene, task)).count();
+    job.status.wants_tasks() && serving >= replicas.max(1) as usize
+}
+
+/// A job that has started has a task for each replica, and a global job on each node that it may use.
+fn missing_replicas(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait> {
+    let state = scene.state;
+    if !scene.journal.started.contains(&job.id) {
+        return None;
+    }
+    let live: Vec<&Arc<Task>> = state.tasks_of(job.id).filter(|task| task.is_live()).collect();
+    let JobKind::Service { replicas } = spec.kind else {
+        let order = scene.journal.orders.at(state, job.id);
+        let is_halted = order.is_some_and(|order| order.reach != Reach::Everywhere);
+        // While an update is halted, only a node that every version asks for certainly needs a task.
+        let is_wanted = |node| {
+            let mut specs = job.specs.range(if is_halted { Default::default() } else { job.version }..);
+            specs.all(|(_, spec)| spec.placement.violated_by(node).is_none())
+        };
+        let mut usable = state.nodes().filter(|node| node.takes_tasks() && is_wanted(node));
+        let empty = usable.find(|node| live.iter().all(|task| task.slot.0 != node.id.0))?;
+        return Some(Wait::new(format!("{} has had no task for {}", job.key(), empty.name)));
+    };
+    let mut slots: Vec<_> = live.iter().map(|task| task.slot).collect();
+    slots.dedup();
+    let what = format!("{} has had tasks for only the slots {slots:?} of {replicas}", job.key());
+    (slots.len() < replicas as usize).then(|| Wait::new(what))
+}
+
+/// A drain moves a serving replica that fits elsewhere, even while another replica's move is stuck.
+fn held_up_drain(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait> {
+    let state = scene.state;
+    if spec.stays_on_node() || spec.single_instance() {
+        return None;
+    }
+    let is_draining = |task: &Task| state.node_of(task).is_some_and(|node| node.drain.is_some());
+    let leaving: Vec<_> = state.tasks_of(job.id).filter(|task| task.is_live() && is_draining(task)).collect();
+    let could_move = |task: &Task| {
+        let alone = state.tasks_of_slot(job.id, task.slot).filter(|other| other.is_live()).count() == 1;
+        alone && serves(scene, task) && has_room(state, task)
+    };
+    let waiting = leaving.iter().find(|task| could_move(task))?;
+    let what = format!("{} has not begun to leave its node, and {} have stayed", waiting.id, leaving.len());
+    let deadline = state.update_policy(job, spec).progress_deadline;
+    Some(Wait { what, limit_ms: deadline.as_millis() as u64 + REACTION_MS })
+}
+
+/// Whether a node has room for a copy of the task even after every other pending task has been placed on it.
+fn has_room(state: &State, task: &Task) -> bool {
+    let Some(spec) = state.job(task.job).and_then(|job| job.rules_for(task.version)) else { return false };
+    let rivals =
+        state.unplaced().filter(|other| other.id != task.id).filter_map(|other| state.spec_of(other));
+    let rivals = rivals.filter(|other| room::fits_empty_node(state, other));
+    let contested: u64 =
+        rivals.map(|other| other.reserve().cpu_millis.div_ceil(spec.reserve().cpu_millis.max(1))).sum();
+    let pinned = state.pinned_node(task);
+    let mut nodes = state.nodes().filter(|node| pinned.is_none_or(|pinned| pinned == node.id));
+    nodes.any(|node| room::places(state, (task.job, spec), node, |_| true) > contested)
+}
+
+/// A pending task is placed if there is room for it.
+fn unused_room(state: &State, task: &Task) -> Option<Wait> {
+    let mut slot = state.tasks_of_slot(task.job, task.slot);
+    let follows_another = slot.any(|other| !other.is_live() && other.holds_resources());
+    let is_due = task.not_before <= state.now() && !follows_another;
+    (is_due && has_room(state, task))
+        .then(|| Wait::new(format!("{} has been pending beside free room", task.id)))
+}
+
+/// A run that has never started does not block a schedule that has been corrected since.
+fn blocked_schedule(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait> {
+    let state = scene.state;
+    state.template(job.id).filter(|template| !template.paused)?;
+    let is_usable = |node: &&Arc<quorate_model::Node>| node.status == NodeStatus::Ready;
+    let has_room =
+        state.nodes().filter(is_usable).any(|node| room::places(state, (job.id, spec), node, |_| true) > 0);
+    if !has_room || !release_of(spec).starts_with("app:good") {
+        return None;
+    }
+    let is_stuck = |run: &&Arc<Job>| {
+        let outdated = run.spec().is_some_and(|own| release_of(own) != release_of(spec));
+        let placed =
+            state.tasks_of(run.id).any(|task| task.is_live() && task.status.state == TaskState::Running);
+        run.status.wants_tasks() && outdated && !placed && !scene.journal.started.contains(&run.id)
+    };
+    let newest = state.runs_of(job.id).next_back().filter(is_stuck)?;
+    let what =
+        format!("{}, which cannot start, has blocked version {} of its schedule", newest.name, job.version);
+    Some(Wait::new(what))
+}

@@ -1,0 +1,112 @@
+//! What the users have ordered for each job, from their commands and the deployment statuses that they were shown.
+//!
+//! A release is identified by its image. Scaling, restarts and rotations make job versions, but order no release.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use quorate_model::{Job, JobId, JobSpec, Revision, update::OnFailure};
+use quorate_state::{
+    Command, State,
+    pb::{Deployment, DeploymentStatus, operation::Area, rollout_operation::Kind},
+};
+
+/// How far a release may spread.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    /// To no further slot: its deployment is paused or has failed.
+    Halted,
+    /// To canaries only.
+    Canaries,
+    /// To every slot.
+    Everywhere,
+}
+
+/// The standing order for one job.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Order {
+    /// The release that was ordered last.
+    pub release: String,
+    /// How far it may spread.
+    pub reach: Reach,
+    /// The releases that were once allowed everywhere. A new slot may fall back to one of them.
+    pub earlier: BTreeSet<String>,
+}
+
+/// The history of each job's order.
+#[derive(Debug, Default)]
+pub struct Orders(BTreeMap<JobId, Vec<(Revision, Order)>>);
+
+/// The release that a spec runs.
+#[must_use]
+pub fn release_of(spec: &JobSpec) -> &str {
+    spec.containers.values().find_map(|container| container.image.as_deref()).unwrap_or_default()
+}
+
+impl Orders {
+    /// The order that stood in a state.
+    #[must_use]
+    pub fn at(&self, state: &State, job: JobId) -> Option<&Order> {
+        let history = self.0.get(&job)?;
+        history.iter().rfind(|(since, _)| *since <= state.applied().index).map(|(_, order)| order)
+    }
+
+    /// Follows an applied command.
+    pub(crate) fn record(&mut self, before: &State, after: &State, command: &Command) {
+        for deployment in after.changed_since::<Deployment>(before) {
+            let Some(job) = after.job(JobId(deployment.job_id)) else { continue };
+            let old = self.at(after, job.id);
+            if let Some(new) = next(old, before, after, job, command).filter(|new| Some(new) != old) {
+                self.0.entry(job.id).or_default().push((after.applied().index, new));
+            }
+        }
+    }
+}
+
+fn next(old: Option<&Order>, before: &State, after: &State, job: &Job, command: &Command) -> Option<Order> {
+    let deployment = after.deployment(job)?;
+    let spec = job.spec()?;
+    let release = release_of(spec).to_owned();
+    let shown = shown_reach(after, job, deployment)?;
+    let Some(old) = old else { return Some(Order { release, reach: shown, earlier: BTreeSet::new() }) };
+    let is_new = before.deployment(job).is_none_or(|known| known.version != deployment.version);
+    let rolled_back = is_new && deployment.rollback_of != 0;
+    if is_order(command) || rolled_back {
+        let mut earlier = old.earlier.clone();
+        earlier.extend((old.reach == Reach::Everywhere).then(|| old.release.clone()));
+        return Some(Order { release, reach: shown, earlier });
+    }
+    if release != old.release {
+        return None;
+    }
+    let auto_promoted = old.reach == Reach::Canaries && spec.update_policy().auto_promote;
+    let widens = auto_promoted || deployment.status() == DeploymentStatus::Successful;
+    let reach = if widens { shown } else { shown.min(old.reach) };
+    let mut earlier = old.earlier.clone();
+    earlier.extend((old.reach == Reach::Everywhere).then_some(release));
+    Some(Order { reach, earlier, ..old.clone() })
+}
+
+/// Whether a user names a release with this command, or lets one go on.
+fn is_order(command: &Command) -> bool {
+    match command {
+        Command::ApplyJob { .. } => true,
+        Command::Operation(operation) => matches!(
+            operation.area(),
+            Area::Rollout(rollout) if matches!(rollout.kind, Some(Kind::Control(_) | Kind::Revert(_)))
+        ),
+        _ => false,
+    }
+}
+
+/// What a user concludes from the deployment's status.
+fn shown_reach(state: &State, job: &Job, deployment: &Deployment) -> Option<Reach> {
+    let continues = state.update_policy(job, job.spec()?).on_failure == OnFailure::Continue;
+    Some(match deployment.status() {
+        // A new job has nothing else to run.
+        _ if deployment.initial => Reach::Everywhere,
+        DeploymentStatus::Paused => Reach::Halted,
+        DeploymentStatus::Failed if !continues => Reach::Halted,
+        _ if !deployment.promoted => Reach::Canaries,
+        _ => Reach::Everywhere,
+    })
+}

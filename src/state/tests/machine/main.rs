@@ -3,6 +3,8 @@
 #![cfg(test)]
 
 mod cluster;
+mod coverage;
+mod generator;
 mod jobs;
 mod nodes;
 mod properties;

@@ -4,12 +4,20 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use quorate_model::{JobId, NodeId, Task, TaskId};
-use quorate_state::{Applied, Change, Command, Envelope, Event, Object, Receipt, Record, State, lab::Lab};
+use quorate_state::{
+    Applied, Change, Command, Envelope, Event, Object, Receipt, Record, Resource as _, State,
+    lab::Lab,
+    pb::{AuditRecord, AuditRefusal},
+};
 
 use crate::{
+    generator,
     script::{envelope, named},
     truth,
 };
+
+/// The length of the longest script at the newest cluster version.
+pub(crate) const MAX_COMMANDS: usize = 400;
 
 /// One object of the state, for comparing before and after.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,14 +34,12 @@ fn objects(state: &State) -> BTreeMap<Key, Object> {
     jobs.chain(tasks).chain(nodes).collect()
 }
 
-fn key(event: &Event) -> Key {
+fn key(event: &Event) -> Option<Key> {
     match &event.object {
-        Object::Job(job) => Key::Job(job.id),
-        Object::Task(task) => Key::Task(task.id),
-        Object::Node(node) => Key::Node(node.id),
-        Object::Manager(_) | Object::Settings(_) | Object::Resource(_) => {
-            panic!("the script has no such command")
-        }
+        Object::Job(job) => Some(Key::Job(job.id)),
+        Object::Task(task) => Some(Key::Task(task.id)),
+        Object::Node(node) => Some(Key::Node(node.id)),
+        Object::Manager(_) | Object::Settings(_) | Object::Resource(_) => None,
     }
 }
 
@@ -42,23 +48,25 @@ fn check_events(before: &State, after: &State, applied: &Applied) {
     let mut replayed = objects(before);
     for event in &applied.events {
         assert_eq!(event.revision, after.applied().index);
+        let Some(key) = key(event) else { continue };
         match event.change {
-            Change::Created => assert!(replayed.insert(key(event), event.object.clone()).is_none()),
+            Change::Created => assert!(replayed.insert(key, event.object.clone()).is_none()),
             Change::Updated => {
-                let old = replayed.insert(key(event), event.object.clone());
+                let old = replayed.insert(key, event.object.clone());
                 assert!(old.is_some_and(|old| old != event.object), "an update without a change: {event:?}");
             }
-            Change::Deleted => assert!(replayed.remove(&key(event)).is_some()),
+            Change::Deleted => assert!(replayed.remove(&key).is_some()),
         }
     }
     assert_eq!(replayed, objects(after), "the events tell all that changed");
 }
 
 /// A task's desired and observed states grow, its node is set once, the rest of it never changes.
-fn check_task(old: &Task, new: &Task) {
+fn check_task(state: &State, old: &Task, new: &Task) {
     assert!(new.status.state >= old.status.state && new.desired >= old.desired, "{old:?} -> {new:?}");
     assert!(!old.status.state.is_terminal() || new.status == old.status, "resurrected: {old:?} -> {new:?}");
-    assert!(old.node.is_none() || new.node == old.node, "moved: {old:?} -> {new:?}");
+    let kept_node = old.node.filter(|node| state.node(*node).is_some());
+    assert!(old.node.is_none() || new.node == kept_node, "moved: {old:?} -> {new:?}");
     let fixed = |t: &Task| (t.job, t.version, t.slot, t.attempt, t.not_before, t.created);
     assert_eq!(fixed(old), fixed(new));
 }
@@ -80,12 +88,15 @@ fn check_answer(command: &Command, before: &State, applied: &Applied) {
     }
 }
 
-/// The request cache and its counter, which rejections also change.
+/// The request cache, its counter and the audit log, which rejections also change.
 fn is_memory(record: &Record) -> bool {
-    matches!(record, Record::Meta(_) | Record::Request(_))
+    match record {
+        Record::Resource(stored) => [AuditRecord::KIND, AuditRefusal::KIND].contains(&stored.kind()),
+        other => matches!(other, Record::Meta(_) | Record::Request(_)),
+    }
 }
 
-fn step(lab: &mut Lab, envelope: &Envelope) {
+fn step(lab: &mut Lab, envelope: &Envelope) -> Applied {
     let before = lab.state.clone();
     let old_records = truth::records(&before);
     let mut twin = lab.clone();
@@ -102,10 +113,11 @@ fn step(lab: &mut Lab, envelope: &Envelope) {
     check_answer(&envelope.command, &before, &applied);
     for old in before.tasks() {
         if let Some(new) = lab.state.task(old.id) {
-            check_task(old, new);
+            check_task(&lab.state, old, new);
         }
     }
     truth::check_indexes(&lab.state);
+    applied
 }
 
 proptest! {
@@ -119,5 +131,30 @@ proptest! {
         prop_assert_eq!(rebuilt.records().collect::<Vec<Record>>(), lab.state.records().collect::<Vec<_>>());
         truth::check_indexes(&rebuilt);
         prop_assert!(lab.state.request_count() <= 6);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    /// A manager that restarts from a snapshot halfway must go on like one that did not, so this also covers the indexes
+    /// that only `apply` reads.
+    #[test]
+    fn any_script_of_the_newest_version_keeps_the_state_true(
+        seeds in prop::collection::vec(any::<u64>(), 1..=MAX_COMMANDS),
+    ) {
+        let mut lab = Lab::newest();
+        let mut restarted = lab.clone();
+        for (position, seed) in seeds.iter().enumerate() {
+            if position % 50 == 0 {
+                restarted.state = truth::rebuilt(&restarted.state);
+            }
+            let envelope = generator::envelope(&lab, *seed);
+            let applied = step(&mut lab, &envelope);
+            prop_assert_eq!(restarted.push(&envelope), applied);
+        }
+        let rebuilt = truth::rebuilt(&restarted.state);
+        prop_assert_eq!(rebuilt.records().collect::<Vec<Record>>(), lab.state.records().collect::<Vec<_>>());
+        truth::check_indexes(&rebuilt);
     }
 }

@@ -8,7 +8,13 @@ use quorate_model::{
     Explanation, JobId, JobKind, JobStatus, JobVersion, NodeId, NodeStatus, Port, Resources, Slot, TaskId,
     TaskState, TaskStatus, Term,
 };
-use quorate_state::{Actor, Command, Envelope, NewTasks, Report, Request, TaskOrder, lab};
+use quorate_state::{
+    Actor, Command, Envelope, NewTasks, Report, Request, TaskOrder, lab,
+    pb::{
+        PreemptionOperation, RolloutOperation, operation::Area, preemption_operation::Action,
+        rollout_operation::Kind,
+    },
+};
 
 use crate::name;
 
@@ -133,9 +139,28 @@ pub(crate) fn named(command: &Command) -> BTreeSet<TaskId> {
         Command::AssignTasks { placements } => placements.iter().map(|(task, _)| *task).collect(),
         Command::SetDesired { tasks, .. }
         | Command::OrphanTasks { tasks }
+        | Command::RestartTasks { tasks }
         | Command::RemoveTasks { tasks } => tasks.iter().copied().collect(),
         Command::ExplainTasks { groups } => groups.iter().flat_map(|(_, tasks)| tasks.clone()).collect(),
         Command::ReportStatuses { reports, .. } => reports.iter().map(|r| r.task).collect(),
+        Command::Operation(operation) => {
+            named_by_operation(operation.area()).into_iter().map(TaskId).collect()
+        }
         _ => BTreeSet::new(),
+    }
+}
+
+fn named_by_operation(area: &Area) -> Vec<u64> {
+    match area {
+        Area::Rollout(RolloutOperation { kind: Some(Kind::Step(step)) }) => {
+            step.changes.iter().map(|change| change.task).collect()
+        }
+        Area::Rollout(RolloutOperation { kind: Some(Kind::RebalanceStep(step)) }) => {
+            step.moves.iter().map(|one| one.task).collect()
+        }
+        Area::Preemption(PreemptionOperation { action: Some(Action::Preempt(plan)) }) => {
+            plan.nominations.iter().map(|nomination| nomination.task).collect()
+        }
+        _ => Vec::new(),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::Resources;
-use quorate_state::{Builder, Meta, Record, State};
+use quorate_state::{Builder, Meta, Record, State, Stored};
 
 /// The records without position and time, which every entry changes.
 pub(crate) fn records(state: &State) -> Vec<Record> {
@@ -21,7 +21,15 @@ pub(crate) fn records(state: &State) -> Vec<Record> {
 /// Rebuilds the state from its snapshot records.
 pub(crate) fn rebuilt(state: &State) -> State {
     let mut builder = Builder::default();
-    state.records().for_each(|record| builder.push(record).unwrap());
+    for record in state.records() {
+        let record = match record {
+            Record::Resource(one) => {
+                Record::Resource(Stored::decode(one.kind(), one.changed, &one.encode()).unwrap())
+            }
+            other => other,
+        };
+        builder.push(record).unwrap();
+    }
     builder.finish().unwrap()
 }
 

@@ -1,0 +1,133 @@
+//! Random commands of the newest cluster version. They mostly name what the state has, so that many are accepted.
+
+mod basic;
+mod resources;
+mod rollout;
+mod security;
+
+use std::sync::Arc;
+
+use quorate_base::{Rng, id::RequestId};
+use quorate_model::{Job, Node, Task, Term};
+use quorate_state::{Actor, Command, Envelope, Request, State, lab::Lab, pb};
+
+/// The jobs that scripts use. Each name has its own kind of job.
+const JOBS: [&str; 6] = ["web", "api", "monitor", "import", "cleanup", "backup"];
+
+struct Generator<'a> {
+    rng: Rng,
+    state: &'a State,
+}
+
+/// The envelope that `seed` gives in the lab's current state.
+pub(crate) fn envelope(lab: &Lab, seed: u64) -> Envelope {
+    let mut generator = Generator { rng: Rng::seeded(seed), state: &lab.state };
+    let command = generator.command();
+    let rng = &mut generator.rng;
+    // A rare leap lets long deadlines pass.
+    let millis = if rng.chance(0.02) { 80 * 3_600_000 } else { rng.below(3_000) };
+    let id = RequestId::new(&format!("r{}", rng.below(200))).unwrap();
+    Envelope {
+        proposed_at: lab.state.now().max(lab.now).saturating_add(std::time::Duration::from_millis(millis)),
+        fence: rng.chance(0.03).then_some(Term(2)),
+        actor: Actor::User(Arc::from("ann")),
+        request: rng.chance(0.1).then(|| Request { id, fingerprint: rng.below(2) }),
+        trace: None,
+        audit: rng.chance(0.1).then(|| Arc::new(pb::AuditContext::default())),
+        command,
+    }
+}
+
+impl<'a> Generator<'a> {
+    fn command(&mut self) -> Command {
+        match self.rng.below(50) {
+            0..=6 => self.job_command(),
+            7..=18 => self.task_command(),
+            19..=22 => self.cluster_command(),
+            23..=28 => self.step().into(),
+            29..=34 => self.rollout().into(),
+            35..=36 => self.secret().into(),
+            37..=39 => self.ca().into(),
+            40 => self.access().into(),
+            41 => self.acme().into(),
+            42..=43 => self.network().into(),
+            44 => self.volume().into(),
+            45..=46 => self.batch().into(),
+            47..=48 => self.preemption(),
+            _ => self.quota().into(),
+        }
+    }
+
+    fn one_of<T: Clone>(&mut self, choices: &[T]) -> T {
+        self.rng.pick(choices).unwrap().clone()
+    }
+
+    fn text(&mut self, choices: &[&str]) -> String {
+        self.one_of(choices).to_owned()
+    }
+
+    fn flag(&mut self) -> bool {
+        self.rng.chance(0.5)
+    }
+
+    fn small(&mut self, bound: u64) -> u32 {
+        self.rng.below(bound) as u32
+    }
+
+    /// Usually one of `items`, and sometimes none, so that the command names something that does not exist.
+    fn existing<T>(&mut self, items: impl Iterator<Item = &'a Arc<T>>) -> Option<&'a T> {
+        let items: Vec<_> = items.collect();
+        let item = *self.rng.pick(&items)?;
+        self.rng.chance(0.95).then_some(item)
+    }
+
+    fn job(&mut self) -> Option<&'a Job> {
+        self.existing(self.state.jobs())
+    }
+
+    fn job_id(&mut self) -> u32 {
+        self.job().map_or(99, |job| job.id.0)
+    }
+
+    fn job_name(&mut self) -> String {
+        self.job().map_or("absent".to_owned(), |job| job.name.to_string())
+    }
+
+    fn node(&mut self) -> Option<&'a Node> {
+        self.existing(self.state.nodes())
+    }
+
+    fn node_id(&mut self) -> u32 {
+        self.node().map_or(99, |node| node.id.0)
+    }
+
+    fn node_name(&mut self) -> String {
+        self.node().map_or("absent".to_owned(), |node| node.name.to_string())
+    }
+
+    /// Usually a task that passes `test`, and sometimes any other.
+    fn task(&mut self, test: impl Fn(&Task) -> bool) -> Option<&'a Task> {
+        let any = self.rng.chance(0.15);
+        self.existing(self.state.tasks().filter(|task| any || test(task)))
+    }
+
+    fn task_id(&mut self, test: impl Fn(&Task) -> bool) -> u64 {
+        self.task(test).map_or(999, |task| task.id.0)
+    }
+
+    /// The revision that a plan was made at, which is sometimes stale.
+    fn seen(&mut self) -> u64 {
+        let age = self.one_of(&[0, 0, 0, 0, 20]);
+        self.state.applied().index.0.saturating_sub(age)
+    }
+
+    /// Any value of a protobuf enum, including those added later.
+    fn enum_value<T: TryFrom<i32>>(&mut self) -> i32 {
+        let values: Vec<i32> = (0..64).filter(|value| T::try_from(*value).is_ok()).collect();
+        self.one_of(&values)
+    }
+}
+
+fn namespace() -> String {
+    "default".to_owned()
+}

@@ -1,0 +1,83 @@
+//! Operations on networks, volumes, images and quotas.
+
+use quorate_proto::{
+    agent::{NodeVolume, VolumeStatus},
+    common::NetworkSettings,
+};
+use quorate_state::pb::{
+    self, network_operation::Action as Network, quota_operation::Action as Quota,
+    volume_operation::Action as Volume,
+};
+
+use super::{Generator, namespace};
+
+impl Generator<'_> {
+    pub(super) fn network(&mut self) -> Network {
+        let namespace = namespace();
+        let name = self.text(&["back", "back", "default"]);
+        match self.rng.below(5) {
+            0 => Network::Configure(NetworkSettings {
+                mode: self.text(&["overlay", "overlay", "bridge", "off"]),
+                node_prefix: self.one_of(&[0, 0, 28, 31]),
+                ..Default::default()
+            }),
+            1 => Network::Create(pb::NetworkRecord { namespace, name, ..Default::default() }),
+            2 => Network::Delete(pb::NetworkName { namespace, name }),
+            _ => {
+                let node = self.node_id();
+                Network::Announce(pb::NetworkPeer {
+                    node,
+                    address: format!("192.0.2.{node}"),
+                    ..Default::default()
+                })
+            }
+        }
+    }
+
+    pub(super) fn volume(&mut self) -> Volume {
+        let namespace = namespace();
+        let name = self.text(&["data", "logs"]);
+        let image = self.text(&["app:1", "app:9"]);
+        let node = self.node_name();
+        match self.rng.below(5) {
+            0 => Volume::Create(pb::VolumeCreate {
+                namespace,
+                name,
+                options: None,
+                node: self.text(&["", &node]),
+            }),
+            1 => Volume::Delete(pb::VolumeDelete { namespace, name, force: self.flag() }),
+            2 => {
+                let volume = NodeVolume {
+                    id: name.clone(),
+                    namespace,
+                    name,
+                    class: "local".into(),
+                    ..Default::default()
+                };
+                let deleted = if self.flag() { vec![volume.clone()] } else { Vec::new() };
+                let status =
+                    VolumeStatus { volume: Some(volume), created: self.flag(), ..Default::default() };
+                Volume::Report(pb::StorageReport {
+                    node,
+                    volumes: vec![status],
+                    deleted,
+                    ..Default::default()
+                })
+            }
+            3 => Volume::CreateImage(pb::ImageRecord { reference: image, ..Default::default() }),
+            _ => Volume::DeleteImage(image),
+        }
+    }
+
+    pub(super) fn quota(&mut self) -> Quota {
+        match self.rng.below(3) {
+            0 => {
+                let limits = [(self.text(&["tasks", "jobs"]), self.rng.between(2, 20))].into();
+                Quota::Set(pb::QuotaSet { namespace: namespace(), limits, remove: Vec::new() })
+            }
+            1 => Quota::Delete(namespace()),
+            _ => Quota::Grant(self.job_id()),
+        }
+    }
+}

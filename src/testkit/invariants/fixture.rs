@@ -9,6 +9,7 @@ use quorate_model::{
 use quorate_state::{
     Actor, Applied, Builder, Command, Envelope, NewTasks, Record, State,
     lab::{self, Lab},
+    pb::{RolloutStep, SlotAction, SlotChange, rollout_operation::Kind},
 };
 
 use super::{Scene, Step, Verdict};
@@ -103,6 +104,33 @@ impl Case {
         case.create(job, 0, 1);
         case.start(TaskId(0), NodeId(0));
         case
+    }
+
+    /// An upgraded cluster in which task 0 of `spec` has served on node 0 since the start, as the journal knows.
+    pub(super) fn serving(spec: JobSpec) -> Self {
+        let mut case = Self::upgraded();
+        let now_ms = std::mem::take(&mut case.now_ms);
+        case.observe(Command::ApplyJob { spec: Arc::new(spec), expect: None });
+        case.create(JobId(0), 0, 1);
+        let pending = case.lab.state.clone();
+        case.start(TaskId(0), NodeId(0));
+        case.journal.record_states(0, &pending, &case.lab.state, &Command::MarkState);
+        case.now_ms = now_ms;
+        case
+    }
+
+    /// Applies a command that must succeed, and records it in the journal.
+    pub(super) fn observe(&mut self, command: Command) {
+        let before = self.lab.state.clone();
+        self.lab.done(command.clone()).unwrap();
+        self.journal.record_states(self.now_ms, &before, &self.lab.state, &command);
+    }
+
+    /// A step of the leader that takes a task's slot to the newest version of job 0.
+    pub(super) fn slot_change(&self, action: SlotAction, task: TaskId) -> Command {
+        let version = self.lab.job_record(JobId(0)).unwrap().version.0;
+        let change = SlotChange { action: action.into(), task: task.0, version, ..SlotChange::default() };
+        Kind::Step(RolloutStep { job: 0, seen: self.lab.at.index.0, changes: vec![change] }).into()
     }
 
     pub(super) fn create(&mut self, job: JobId, first: u32, count: u32) {

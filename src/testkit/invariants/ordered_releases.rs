@@ -100,3 +100,44 @@ fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {
     let slots = u32::try_from(slots.len()).unwrap_or(u32::MAX).max(state.desired_count(job));
     job.spec().is_some_and(|spec| canaries.len() <= spec.update_policy().canary.of(slots) as usize)
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::TaskId;
+    use quorate_state::{
+        Command, lab,
+        pb::{RolloutControl, RolloutVerb, SlotAction, rollout_operation::Kind},
+    };
+
+    use super::*;
+    use crate::invariants::fixture::{Case, service};
+
+    /// Orders an update, and lets the leader apply `action` to the only slot.
+    fn verdict(canary: &str, verbs: &[RolloutVerb], action: SlotAction) -> String {
+        let mut case = Case::serving(service(1));
+        let mut spec = lab::with_image(service(1), "app:2");
+        spec.job_options.update.get_or_insert_default().canary = canary.to_owned();
+        case.observe(Command::ApplyJob { spec: spec.into(), expect: None });
+        for verb in verbs {
+            let control = RolloutControl {
+                namespace: "default".into(),
+                job: "web".into(),
+                version: 0,
+                verb: (*verb).into(),
+            };
+            case.observe(Kind::Control(control).into());
+        }
+        let change = case.slot_change(action, TaskId(0));
+        case.step(change, INVARIANT.step, |_| {}).err().unwrap_or_default()
+    }
+
+    #[test]
+    fn trips_when_a_paused_or_unpromoted_release_spreads() {
+        use RolloutVerb::{Pause, Resume};
+        assert_eq!(verdict("", &[], SlotAction::Replace), "");
+        assert!(verdict("", &[Pause], SlotAction::Replace).contains("gets app:2"));
+        assert_eq!(verdict("", &[Pause, Resume], SlotAction::Replace), "");
+        assert_eq!(verdict("1", &[], SlotAction::Surge), "");
+        assert!(verdict("1", &[], SlotAction::Replace).contains("gets app:2"));
+    }
+}

@@ -194,3 +194,76 @@ fn blocked_schedule(scene: &Scene<'_>, job: &Job, spec: &JobSpec) -> Option<Wait
         format!("{}, which cannot start, has blocked version {} of its schedule", newest.name, job.version);
     Some(Wait::new(what))
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::{JobId, NodeId, TaskId};
+    use quorate_state::{
+        Command, lab,
+        pb::{BatchDispatch, NodeDrain, batch_operation::Action, rollout_operation::Kind},
+    };
+
+    use super::*;
+    use crate::{
+        invariants::fixture::{Case, service},
+        tenant_jobs::periodic,
+    };
+
+    /// The verdict after nothing has happened for `millis`.
+    fn after(case: &mut Case, millis: u64) -> String {
+        case.journal.stable_since = Some(0);
+        case.journal.waits.clear();
+        for now_ms in [0, millis] {
+            let scene = Scene {
+                state: &case.lab.state,
+                agents: &case.agents,
+                journal: &case.journal,
+                leader: None,
+                now_ms,
+            };
+            let found = waits(&scene);
+            case.journal.record_waits(now_ms, found);
+        }
+        case.scene(INVARIANT.always).err().unwrap_or_default()
+    }
+
+    #[test]
+    fn trips_on_a_deployment_that_outlives_its_deadline() {
+        let mut case = Case::serving(service(1));
+        assert_eq!(after(&mut case, 600_000), "");
+        assert!(after(&mut case, 700_000).contains("has not failed"));
+        case.journal.stable_since = Some(200_000);
+        assert_eq!(case.scene(INVARIANT.always), Ok(()), "a new leader starts the deadline again");
+    }
+
+    #[test]
+    fn trips_on_a_missing_replica_and_on_unused_room() {
+        let mut case = Case::serving(service(2));
+        assert!(after(&mut case, 20_000).contains("only the slots"));
+        case.create(JobId(0), 1, 1);
+        assert!(after(&mut case, 20_000).contains("t1 has been pending beside free room"));
+        case.start(TaskId(1), NodeId(1));
+        assert_eq!(after(&mut case, 20_000), "");
+    }
+
+    #[test]
+    fn lists_a_drain_that_does_not_begin() {
+        let mut case = Case::serving(service(1));
+        case.observe(Kind::Drain(NodeDrain { node: "n0".into(), ..NodeDrain::default() }).into());
+        after(&mut case, 0);
+        assert!(case.journal.waits.keys().any(|wait| wait.what.contains("t0 has not begun to leave")));
+    }
+
+    #[test]
+    fn trips_on_a_stuck_run_once_its_schedule_is_corrected() {
+        let mut case = Case::upgraded();
+        let schedule = |image| lab::with_image(periodic(5, "forbid").unwrap(), image);
+        case.lab.job(schedule("app:missing")).unwrap();
+        let dispatch =
+            BatchDispatch { namespace: "default".into(), job: "backup".into(), ..Default::default() };
+        case.lab.done(Command::from(Action::Dispatch(dispatch))).unwrap();
+        assert_eq!(after(&mut case, 20_000), "");
+        case.lab.job(schedule("app:good")).unwrap();
+        assert!(after(&mut case, 20_000).contains("has blocked version 2"));
+    }
+}

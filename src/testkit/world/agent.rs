@@ -195,7 +195,7 @@ impl World {
             return;
         }
         // The agent may reach a deposed leader that has not noticed yet.
-        let cut_off = self.leaders.iter().find(|l| !l.leads()).map(|l| l.term);
+        let cut_off = self.leaders.iter().find(|l| !l.leads() && !self.is_paused(l.term)).map(|l| l.term);
         let real = self.leader().map(|l| l.term);
         let term = match (real, cut_off) {
             (Some(real), Some(cut_off)) => {

@@ -17,7 +17,6 @@ use super::{World, operators::control, queue::Event};
 use crate::{
     application::{self, DATA, DEPLOYED, MIGRATION, URGENT},
     generate::pick,
-    tenant_jobs::PERIODIC,
 };
 
 /// The time that the application gets to start before anything is changed, in milliseconds.
@@ -94,7 +93,6 @@ impl World {
             9 if self.job(MIGRATION).is_none() && self.rng.chance(0.3) => {
                 submit(application::migration().ok()?)
             }
-            10 if self.job(PERIODIC).is_none() => submit(application::schedule(&mut self.rng, tag).ok()?),
             _ => {
                 let name = pick(&mut self.rng, &DEPLOYED, DEPLOYED[0]);
                 let job = self.job(name)?;
@@ -111,7 +109,7 @@ impl World {
         let name = job.name.to_string();
         let spec = job.spec()?;
         Some(match (self.rng.below(20), deployment.status()) {
-            (0..=4, _) if !spec.kind.is_global() => self.scale(job, spec.kind),
+            (0..=4, _) | (13..=16, Failed) if !spec.kind.is_global() => self.scale(job, spec.kind),
             (5, _) => Kind::Restart(pb::RolloutRestart { namespace, job: name, ..Default::default() }).into(),
             (6, _) => control(&job.name, RolloutVerb::Rollback),
             (7, _) if self.rng.chance(0.5) => {

@@ -36,7 +36,7 @@ use crate::{
 pub use agent::{Agent, Container, TaskEntry};
 pub use controller::Leader;
 pub use faults::Profile;
-pub use journal::Journal;
+pub use journal::{Journal, Preemptor};
 pub use orders::{Order, Orders, Reach, release_of};
 use outages::Pause;
 use queue::{Event, Queue};

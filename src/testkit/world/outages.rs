@@ -61,6 +61,11 @@ impl World {
         self.at(length, Event::Wake);
     }
 
+    /// Whether the leader of a term is paused, and so answers no call.
+    pub(super) fn is_paused(&self, term: Term) -> bool {
+        self.pause.is_some_and(|pause| pause.leader == Some(term))
+    }
+
     /// How long an event has to wait for the end of a pause, if it does.
     pub(super) fn pause_delay(&self, event: &Event) -> Option<u64> {
         let pause = self.pause.filter(|pause| pause.until > self.now)?;

@@ -203,3 +203,6 @@ impl<'a> Stop<'a> {
         ensure(fits, || format!("for {}, which fits on no node", successor.id))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::{Timestamp, format_duration};
-use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus};
+use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, health::LEASE_LAPSED};
 
 pub use health::Verdict;
 pub(crate) use history::needs_report;
@@ -25,9 +25,6 @@ const MAX_REMEMBERED: usize = 256;
 
 /// Exit times kept: the final exit and the two that delimit the previous run.
 const MAX_ENDS: usize = 3;
-
-/// Why a single-instance task ends on a node that has lost its leader.
-const LEASE_LAPSED: &str = "stopped because the agent's lease lapsed (onNodeLoss.singleInstance)";
 
 /// The desired state and policies of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]

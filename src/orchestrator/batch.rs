@@ -50,7 +50,15 @@ impl Reconciler for Batch {
             let tasks = slot::tasks(view, job.id);
             let slots: Vec<SlotTasks<'_>> = slot::slots(&tasks).collect();
             let abandoned = abandoned(view, tick, spec, &tasks, &mut outcome);
-            let batch = BatchPlan { view, tick, job, spec, now: tick.moment(view), width: spec.batch_slots(), abandoned };
+            let batch = BatchPlan {
+                view,
+                tick,
+                job,
+                spec,
+                now: tick.moment(view),
+                width: spec.batch_slots(),
+                abandoned,
+            };
             outcome.commands.extend(batch.plan(&slots, wanted));
         }
         outcome
@@ -59,7 +67,13 @@ impl Reconciler for Batch {
 
 /// The tasks of down nodes that are given up now. One may still be working, so it is given up only for a replacement that
 /// can start, or because its node is being drained.
-fn abandoned(view: &State, tick: &Tick<'_>, spec: &JobSpec, tasks: &[&Task], outcome: &mut Outcome) -> BTreeSet<TaskId> {
+fn abandoned(
+    view: &State,
+    tick: &Tick<'_>,
+    spec: &JobSpec,
+    tasks: &[&Task],
+    outcome: &mut Outcome,
+) -> BTreeSet<TaskId> {
     let now = tick.moment(view);
     let mut relocation = Relocation::new(view);
     let mut has_room = true;

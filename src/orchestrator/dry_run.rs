@@ -81,16 +81,24 @@ pub fn dry_run(view: &State, spec: Arc<JobSpec>, now: Timestamp) -> Result<DryRu
 }
 
 /// The tasks that the update should have replaced, if the first one's successor does not fit.
-fn blocked(after: &State, job: JobId, slots: &[SlotPlan], now: Timestamp) -> Option<(Vec<TaskId>, Arc<Explanation>)> {
+fn blocked(
+    after: &State,
+    job: JobId,
+    slots: &[SlotPlan],
+    now: Timestamp,
+) -> Option<(Vec<TaskId>, Arc<Explanation>)> {
     let job = after.job(job)?;
     let spec = job.spec().filter(|spec| !spec.kind.is_batch() && after.has_deployments())?;
     let must_go = |task: &&Arc<Task>| {
-        after.node_of(task).is_some_and(|node| !job.is_current(task.version) || spec.placement.violated_by(node).is_some())
+        after
+            .node_of(task)
+            .is_some_and(|node| !job.is_current(task.version) || spec.placement.violated_by(node).is_some())
     };
     let left = slots.iter().filter_map(|slot| after.task(slot.after?));
     let tasks: Vec<TaskId> = left.filter(must_go).map(|task| task.id).collect();
     let action = pb::SlotAction::Replace.into();
-    let change = pb::SlotChange { action, task: tasks.first()?.0, version: job.version.0, ..Default::default() };
+    let change =
+        pb::SlotChange { action, task: tasks.first()?.0, version: job.version.0, ..Default::default() };
     let (_, why) = successors::unplaceable(after, &Tick::full(now), job.id, &[change]).pop_first()?;
     Some((tasks, why))
 }

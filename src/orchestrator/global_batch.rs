@@ -75,7 +75,8 @@ fn plan(view: &State, job: &Job, spec: &JobSpec, now: Timestamp) -> Vec<Command>
     let mut commands: Vec<Command> = bounds::desire(TaskState::Remove, &close).collect();
     if !job.status.wants_tasks() {
         let reopen = Kind::Reopen(pb::RolloutReopen { job: job.id.0, version: job.version.0 });
-        let has_returned = tasks.iter().any(|task| task.is_live() && !view.is_lost(task) && !stop.contains(&task.id));
+        let has_returned =
+            tasks.iter().any(|task| task.is_live() && !view.is_lost(task) && !stop.contains(&task.id));
         commands.extend(bounds::desire(TaskState::Shutdown, &stop));
         commands.extend((has_returned || !new_tasks.is_empty()).then(|| reopen.into()));
         return commands;

@@ -27,10 +27,12 @@ pub(crate) fn unplaceable(
 ) -> BTreeMap<Slot, Arc<Explanation>> {
     let after = view.after_slot_changes(job, changes);
     let now = tick.moment(view);
-    let pending: Vec<TaskId> = after.tasks_of(job).filter(|task| task.is_unplaced()).map(|task| task.id).collect();
+    let pending: Vec<TaskId> =
+        after.tasks_of(job).filter(|task| task.is_unplaced()).map(|task| task.id).collect();
     let scheduled = schedule_around(&after, &pending, now, &[], tick.suspected);
     let nominations = preempt(&after, &scheduled, now, &[], Some(&BTreeSet::from([job]))).nominations;
-    let preempting: BTreeSet<u64> = nominations.iter().filter(|one| one.node.is_some()).map(|one| one.task).collect();
+    let preempting: BTreeSet<u64> =
+        nominations.iter().filter(|one| one.node.is_some()).map(|one| one.task).collect();
     let mut found = BTreeMap::new();
     for (why, tasks) in &scheduled.unplaced {
         let successors = tasks.iter().filter(|id| view.task(**id).is_none() && !preempting.contains(&id.0));

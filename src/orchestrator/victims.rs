@@ -8,7 +8,10 @@ use std::{
 use quorate_model::{NodeId, Slot, Task, update::MIN_HEALTHY};
 use quorate_state::{State, pb::DeploymentStatus};
 
-use crate::{Tick, slot::{SlotTasks, is_lost}};
+use crate::{
+    Tick,
+    slot::{SlotTasks, is_lost},
+};
 
 /// The cost of removing a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +32,13 @@ enum Loss {
 
 /// `count` slots to close in this order: unplaced, not running, unreliable, unproven, about to be replaced, surplus to the spread, the last copy
 /// on the most crowded node, then the highest slot. If `checks` is set, a task must pass them to count as running.
-pub(crate) fn victims(view: &State, tick: &Tick<'_>, slots: &[SlotTasks<'_>], count: usize, checks: bool) -> BTreeSet<Slot> {
+pub(crate) fn victims(
+    view: &State,
+    tick: &Tick<'_>,
+    slots: &[SlotTasks<'_>],
+    count: usize,
+    checks: bool,
+) -> BTreeSet<Slot> {
     if count == 0 {
         return BTreeSet::new();
     }
@@ -84,7 +93,8 @@ fn loss(view: &State, tick: &Tick<'_>, task: &Task, checks: bool) -> Loss {
 
 fn is_unproven(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
     let Some(job) = view.job(task.job) else { return false };
-    let update = view.deployment(job).filter(|one| one.is_open() && !one.initial && task.version.0 >= one.version);
+    let update =
+        view.deployment(job).filter(|one| one.is_open() && !one.initial && task.version.0 >= one.version);
     let (Some(update), Some(spec)) = (update, job.spec()) else { return false };
     let min_healthy = view.update_policy(job, spec).min_healthy.unwrap_or(MIN_HEALTHY);
     let ready_for = tick.moment(view).since(task.tracking.ready_changed);

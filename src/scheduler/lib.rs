@@ -63,7 +63,13 @@ pub fn schedule(view: &State, pending: &[TaskId], now: Timestamp) -> Scheduled {
 /// Like [`schedule`], and also keeps the capacity of `vacated`: ended tasks of a deployment that have no successor yet.
 /// Nothing is placed on the `suspected` nodes, which are silent but not down yet.
 #[must_use]
-pub fn schedule_around(view: &State, pending: &[TaskId], now: Timestamp, vacated: &[TaskId], suspected: &[NodeId]) -> Scheduled {
+pub fn schedule_around(
+    view: &State,
+    pending: &[TaskId],
+    now: Timestamp,
+    vacated: &[TaskId],
+    suspected: &[NodeId],
+) -> Scheduled {
     let groups = group::collect(view, pending, now);
     if groups.is_empty() {
         return Scheduled::default();

@@ -107,6 +107,7 @@ impl Driver {
         let clock_now = self.core.clock.now();
         let now = clock_now.max(view.now());
         let mut passes = std::mem::take(&mut self.passes);
+        passes.suspect(&silence.suspected);
         let clock = self.core.clock.clone();
         let planned = compute(move || {
             let started = clock.monotonic();

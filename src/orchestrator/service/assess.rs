@@ -43,7 +43,8 @@ pub(super) fn assess(
         new.reason = reason;
     } else if !cx.min_healthy.is_zero() && !cx.confirmed() {
         // The counts cannot be trusted, but users should see what the deployment waits for.
-        let recorded = deployment.progress.clone().filter(|old| cx.has_suspects && old.waiting != progress.waiting)?;
+        let recorded =
+            deployment.progress.clone().filter(|old| cx.has_suspects && old.waiting != progress.waiting)?;
         let progress = DeploymentProgress { waiting: progress.waiting, unplaceable: false, ..recorded };
         return Some(RolloutAssessment { progress: Some(progress), ..new });
     } else if (watched || cx.advances()) && is_complete {
@@ -91,13 +92,18 @@ fn progress(
 }
 
 /// Whether every replica exists and is updated, and is healthy or need not be.
-pub(super) fn all_replicas_done(cx: &Context<'_>, replicas: &[Replica<'_>], progress: &DeploymentProgress) -> bool {
+pub(super) fn all_replicas_done(
+    cx: &Context<'_>,
+    replicas: &[Replica<'_>],
+    progress: &DeploymentProgress,
+) -> bool {
     let lenient = progress.healthy > 0 && cx.update.tolerates(progress.failed, cx.desired);
     let may_exit = cx.tolerates_crashes() && !cx.spec.restart.covers(false);
     let is_done = |replica: &Replica<'_>| {
         let is_tolerated = || lenient && replica.failure(cx).is_some();
         let has_exited = may_exit && replica.primary.status.state == TaskState::Complete;
-        replica.is_updated(cx) && (replica.is_healthy(cx) || replica.is_excused(cx) || has_exited || is_tolerated())
+        replica.is_updated(cx)
+            && (replica.is_healthy(cx) || replica.is_excused(cx) || has_exited || is_tolerated())
     };
     replicas.len() == cx.desired as usize && replicas.iter().all(is_done)
 }

@@ -136,7 +136,9 @@ impl<'a> Context<'a> {
     /// The version that a task is updated to.
     pub(super) fn next_version(&self, task: &Task) -> JobVersion {
         match self.refresh {
-            Some(refresh) => refresh.successors.get(&task.version.0).map_or(task.version, |copy| JobVersion(*copy)),
+            Some(refresh) => {
+                refresh.successors.get(&task.version.0).map_or(task.version, |copy| JobVersion(*copy))
+            }
             None => self.job.version,
         }
     }

@@ -65,12 +65,14 @@ fn fits_no_node(cx: &Context<'_>, replicas: &[Replica<'_>], progress: &Deploymen
     if cx.is_initial() || cx.refresh.is_some() || progress.updated > 0 {
         return None;
     }
-    let constraints: Vec<String> = cx.spec.placement.effective_constraints().map(ToString::to_string).collect();
+    let constraints: Vec<String> =
+        cx.spec.placement.effective_constraints().map(ToString::to_string).collect();
     let no_eligible_node = || format!("no eligible node satisfies {}", abbreviate(&constraints));
     if cx.desired == 0 {
         return (progress.leaving > 0).then(no_eligible_node);
     }
-    let first = replicas.iter().find(|replica| !replica.is_updated(cx) && replica.primary.holds_resources())?;
+    let first =
+        replicas.iter().find(|replica| !replica.is_updated(cx) && replica.primary.holds_resources())?;
     if cx.view.nodes().any(|node| successors::could_ever_hold(node, cx.spec)) {
         return None;
     }
@@ -80,13 +82,20 @@ fn fits_no_node(cx: &Context<'_>, replicas: &[Replica<'_>], progress: &Deploymen
 }
 
 /// The first failed slot, if more have failed than the job tolerates.
-fn failed_slot<'a>(cx: &Context<'_>, replicas: &[Replica<'a>], progress: &DeploymentProgress) -> Option<Verdict<'a>> {
+fn failed_slot<'a>(
+    cx: &Context<'_>,
+    replicas: &[Replica<'a>],
+    progress: &DeploymentProgress,
+) -> Option<Verdict<'a>> {
     if cx.update.tolerates(progress.failed, cx.desired) {
         return None;
     }
     let first = replicas.iter().find_map(|replica| {
         if cx.tolerates_crashes() {
-            replica.crash_loop(cx).map(Failure::CrashLoop).or_else(|| replica.overdue(cx).map(Failure::Overdue))
+            replica
+                .crash_loop(cx)
+                .map(Failure::CrashLoop)
+                .or_else(|| replica.overdue(cx).map(Failure::Overdue))
         } else {
             replica.failure(cx)
         }

@@ -49,5 +49,7 @@ fn is_moving(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
         return is_move && (surge.is_live() || replica.change.is_some());
     }
     // A single instance leaves no trace of its move but a task that has not settled yet.
-    is_single(cx, replica) && !replica.must_move(cx) && !cx.is_ready_for(replica.primary, cx.migrate.min_healthy)
+    is_single(cx, replica)
+        && !replica.must_move(cx)
+        && !cx.is_ready_for(replica.primary, cx.migrate.min_healthy)
 }

@@ -60,6 +60,7 @@ pub(super) fn conclude(cx: &Context<'_>, replica: &Replica<'_>, displaced: &Task
         let is_drained = cx.view.node_of(displaced).is_some_and(|node| node.drain.is_some());
         return is_drained.then_some(release);
     }
-    let replacement_is_ahead = cx.view.is_available(replacement, false) && !cx.view.is_available(displaced, false);
+    let replacement_is_ahead =
+        cx.view.is_available(replacement, false) && !cx.view.is_available(displaced, false);
     Some(if replacement_is_ahead { release } else { change(SlotAction::Adopt, displaced) })
 }

@@ -113,7 +113,10 @@ fn batch<'a>(
     replicas: &[Replica<'_>],
     balancer: &mut Balancer<'a>,
 ) -> Option<Vec<RebalanceMove>> {
-    if replicas.iter().any(|replica| replica.change.is_some()) || !cx.confirmed() || !cx.tick.suspected.is_empty() {
+    if replicas.iter().any(|replica| replica.change.is_some())
+        || !cx.confirmed()
+        || !cx.tick.suspected.is_empty()
+    {
         return None;
     }
     if balancer.is_exhausted() {

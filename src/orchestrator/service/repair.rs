@@ -52,7 +52,8 @@ pub(super) fn repair(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChan
 pub(super) fn confirm_stable(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
     let task = replica.primary;
     let streak = task.tracking.crash_streak()?;
-    (cx.is_ready_for(task, streak.stable_after()) && cx.confirmed()).then(|| change(SlotAction::ConfirmStable, task))
+    (cx.is_ready_for(task, streak.stable_after()) && cx.confirmed())
+        .then(|| change(SlotAction::ConfirmStable, task))
 }
 
 /// Whether a surge task runs the same as the primary one, and so belongs to a move.

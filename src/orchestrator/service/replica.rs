@@ -69,7 +69,11 @@ pub(super) fn breaks_constraint(cx: &Context<'_>, task: &Task) -> bool {
 }
 
 fn violates(cx: &Context<'_>, task: &Task, node: &quorate_model::Node) -> bool {
-    if cx.is_current(task) { cx.spec.placement.violated_by(node).is_some() } else { breaks_constraint(cx, task) }
+    if cx.is_current(task) {
+        cx.spec.placement.violated_by(node).is_some()
+    } else {
+        breaks_constraint(cx, task)
+    }
 }
 
 /// A change that creates no task.

@@ -49,7 +49,9 @@ pub(super) fn roster<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'a
         match cx.view.node(NodeId(slot.id.0)) {
             Some(node) if cx.view.hosts(cx.job, node) => roster.kept.push(slot),
             // The task can run nowhere else, so closing its slot would only restart it when the node returns.
-            Some(node) if node.status == NodeStatus::Down && node.drain.is_none() && slot.live().is_some() => {
+            Some(node)
+                if node.status == NodeStatus::Down && node.drain.is_none() && slot.live().is_some() =>
+            {
                 roster.away += 1;
             }
             Some(node) if is_excluded_by_update(cx, &slot, node) => roster.leaving.push(slot),
@@ -65,7 +67,8 @@ fn is_excluded_by_update(cx: &Context<'_>, slot: &SlotTasks<'_>, node: &Node) ->
     let Some(update) = update else { return false };
     let suits = |spec: &JobSpec| spec.placement.violated_by(node).is_none();
     let earlier = [JobVersion(update.from_version), slot.heads().primary.version];
-    let suited_before = earlier.iter().filter_map(|version| cx.job.specs.get(version)).any(|spec| suits(spec));
+    let suited_before =
+        earlier.iter().filter_map(|version| cx.job.specs.get(version)).any(|spec| suits(spec));
     node.status == NodeStatus::Ready && !node.evicts_global_tasks() && suited_before && !suits(cx.spec)
 }
 
@@ -96,7 +99,8 @@ pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], replicas: &[Replic
 
 /// The version of new slots. It is the newest unless that is being held back or has failed.
 fn version(cx: &Context<'_>, replicas: &[Replica<'_>]) -> Option<JobVersion> {
-    let spreads = cx.advances() && cx.is_promoted() && cx.refresh.is_none() && !cx.has_status(DeploymentStatus::Failed);
+    let spreads =
+        cx.advances() && cx.is_promoted() && cx.refresh.is_none() && !cx.has_status(DeploymentStatus::Failed);
     let held_back = cx.deployment.filter(|deployment| !deployment.initial && !spreads);
     let proven = held_back.and_then(|deployment| proven_version(cx, deployment, replicas));
     proven.or(cx.unmet.is_empty().then_some(cx.job.version))
@@ -107,10 +111,12 @@ fn proven_version(cx: &Context<'_>, deployment: &Deployment, replicas: &[Replica
     let stable = JobVersion(cx.refresh.map_or(deployment.from_version, |refresh| refresh.from_version));
     let stable_spec = cx.job.specs.get(&stable)?;
     let runs_stable = |task: &Task| cx.view.spec_of(task).is_some_and(|spec| spec.runs_like(stable_spec));
-    let is_steady = |task: &Task| cx.is_ready_for(task, cx.min_healthy) && task.tracking.crash_streak().is_none();
+    let is_steady =
+        |task: &Task| cx.is_ready_for(task, cx.min_healthy) && task.tracking.crash_streak().is_none();
     let primaries = || replicas.iter().map(|replica| replica.primary);
     let stable_works = primaries().any(|task| runs_stable(task) && is_steady(task));
-    let is_failing = |task: &Task| task.tracking.crash_streak().is_some() || (task.is_up() && !task.status.is_ready());
+    let is_failing =
+        |task: &Task| task.tracking.crash_streak().is_some() || (task.is_up() && !task.status.is_ready());
     let stable_fails = primaries().any(|task| runs_stable(task) && is_failing(task));
     // After a failure, a stable version that runs nowhere has only its past to show. A pause is an order not to spread.
     let stable_is_gone = cx.has_status(DeploymentStatus::Failed) && !primaries().any(runs_stable);

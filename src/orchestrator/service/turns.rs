@@ -57,7 +57,9 @@ impl Turns<'_> {
         let Some(spare) = self.spare.checked_sub(usize::from(replica.ready)) else {
             let desired = self.cx.desired;
             let budget = self.cx.update.budget(desired);
-            self.wait(format!("waiting for replicas to be ready: at most {budget} of {desired} may be unavailable"));
+            self.wait(format!(
+                "waiting for replicas to be ready: at most {budget} of {desired} may be unavailable"
+            ));
             return None;
         };
         self.spare = spare;

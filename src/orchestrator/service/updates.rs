@@ -54,7 +54,8 @@ fn openings(cx: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
     }
     let in_transition = |replica: &&Replica<'_>| {
         let settled = || {
-            cx.is_ready_for(replica.primary, cx.min_healthy + cx.update.delay) && !replica.slot.is_stopping(cx.view)
+            cx.is_ready_for(replica.primary, cx.min_healthy + cx.update.delay)
+                && !replica.slot.is_stopping(cx.view)
         };
         let replaced = replica.change.is_some_and(|change| change.action() == SlotAction::Replace);
         let begun = replaced || replica.incoming(cx).is_some() || (cx.is_new(replica.primary) && !settled());
@@ -91,7 +92,8 @@ fn choose(turns: &mut Turns<'_>, replicas: &[Replica<'_>], queue: &[usize], open
         let Some(spec) = cx.job.specs.get(&version) else { continue };
         let overlaps = !spec.single_instance() && starts_first(cx, replica);
         // A stop-first update can stand in for a repair, because that also creates a new primary task.
-        let is_repair = |change: &SlotChange| matches!(change.action(), SlotAction::Refill | SlotAction::Displace);
+        let is_repair =
+            |change: &SlotChange| matches!(change.action(), SlotAction::Refill | SlotAction::Displace);
         let busy = replica.change.is_some_and(|change| overlaps || !is_repair(&change));
         let moving = replica.surge.is_some_and(|surge| surge.holds_resources());
         if busy || moving || (replica.draining && !cx.advances()) || turns.is_stranded(replica, spec) {
@@ -118,7 +120,12 @@ fn starts_first(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
 }
 
 /// Updates a slot whose task may still be serving on a down node, without stopping that task for nothing.
-fn on_down_node(turns: &mut Turns<'_>, replica: &Replica<'_>, version: JobVersion, overlaps: bool) -> Option<SlotChange> {
+fn on_down_node(
+    turns: &mut Turns<'_>,
+    replica: &Replica<'_>,
+    version: JobVersion,
+    overlaps: bool,
+) -> Option<SlotChange> {
     let cx = turns.cx;
     let task = replica.primary;
     if cx.view.is_bound_to_node(task) || cx.view.fencing_delay(task).is_some() {
@@ -135,7 +142,11 @@ fn footprint(replica: &Replica<'_>) -> (Option<NodeId>, JobVersion) {
 }
 
 /// The footprints of the choices that would stop a task for a successor without a node.
-fn misfits(turns: &mut Turns<'_>, replicas: &[Replica<'_>], choices: &[Choice]) -> BTreeSet<(Option<NodeId>, JobVersion)> {
+fn misfits(
+    turns: &mut Turns<'_>,
+    replicas: &[Replica<'_>],
+    choices: &[Choice],
+) -> BTreeSet<(Option<NodeId>, JobVersion)> {
     let cx = turns.cx;
     let stops_task = |(at, change): &&Choice| {
         let task = replicas[*at].primary;
@@ -149,7 +160,10 @@ fn misfits(turns: &mut Turns<'_>, replicas: &[Replica<'_>], choices: &[Choice]) 
     let mut misfits = BTreeSet::new();
     for replica in choices.iter().filter(stops_task).map(|(at, _)| &replicas[*at]) {
         if let Some(why) = unplaceable.get(&replica.slot.id) {
-            turns.no_room(format!("task {} keeps running, because its successor fits on no node: {why}", replica.primary.id));
+            turns.no_room(format!(
+                "task {} keeps running, because its successor fits on no node: {why}",
+                replica.primary.id
+            ));
             misfits.insert(footprint(replica));
         }
     }

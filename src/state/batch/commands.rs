@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use quorate_model::{Job, JobId, Name, task::cut};
 
-use super::{launch::{launch, wrong_state}, stuck::stop_obsolete_runs};
+use super::{
+    launch::{launch, wrong_state},
+    stuck::stop_obsolete_runs,
+};
 use crate::{
     ErrorKind, Receipt, Rejection, State,
     apply::{Transaction, job},

@@ -14,7 +14,10 @@ impl State {
     /// node that is down, is never obsolete.
     #[must_use]
     pub fn is_obsolete_run(&self, template: &Job, run: &Job) -> bool {
-        self.has_safeguards() && run.status.wants_tasks() && self.is_outdated(template, run) && self.is_stuck(run)
+        self.has_safeguards()
+            && run.status.wants_tasks()
+            && self.is_outdated(template, run)
+            && self.is_stuck(run)
     }
 
     /// Whether the template has changed since it made the run, in a way that could let a new run start.
@@ -34,7 +37,8 @@ impl State {
         };
         let mut live = self.tasks_of(run.id).filter(|task| task.is_live()).peekable();
         if live.peek().is_none() {
-            let waits_for_dependency = self.awaited_run(run).is_none() && !self.unmet_dependencies(run).is_empty();
+            let waits_for_dependency =
+                self.awaited_run(run).is_none() && !self.unmet_dependencies(run).is_empty();
             return waits_for_dependency;
         }
         live.all(cannot_start)
@@ -43,11 +47,14 @@ impl State {
     /// Whether an earlier run of the same template preempted and then failed, and neither a success nor a correction of the
     /// template has followed.
     pub(crate) fn earlier_run_preempted_in_vain(&self, job: JobId) -> bool {
-        let Some(template) = self.run(job).and_then(|run| self.job(JobId(run.template))) else { return false };
+        let Some(template) = self.run(job).and_then(|run| self.job(JobId(run.template))) else {
+            return false;
+        };
         let earlier = self.runs_of(template.id).rev().filter(|run| run.id < job);
         let mut failing =
             earlier.take_while(|run| run.status != JobStatus::Complete && !self.is_outdated(template, run));
-        let failed_after_preempting = |task: &Arc<Task>| task.tracking.has_preempted() && task.tracking.crashed.0 > 0;
+        let failed_after_preempting =
+            |task: &Arc<Task>| task.tracking.has_preempted() && task.tracking.crashed.0 > 0;
         failing.any(|run| self.tasks_of(run.id).any(failed_after_preempting))
     }
 }
@@ -65,7 +72,8 @@ fn starts_like(one: &JobSpec, other: &JobSpec) -> bool {
 pub(super) fn stop_obsolete_runs(tx: &mut Transaction<'_>, template: &Job) {
     let state = &*tx.state;
     let is_scheduled = |run: &Job| state.run(run.id).is_some_and(|record| record.scheduled);
-    let obsolete = state.runs_of(template.id).filter(|run| is_scheduled(run) && state.is_obsolete_run(template, run));
+    let obsolete =
+        state.runs_of(template.id).filter(|run| is_scheduled(run) && state.is_obsolete_run(template, run));
     for run in obsolete.cloned().collect::<Vec<_>>() {
         // The run exists and no etag is expected, so this is never rejected.
         let _receipt = job::delete(tx.state, tx.edit, (&run.namespace, &run.name), false, None, tx.events);

@@ -38,7 +38,9 @@ fn progress_of(state: &State, job: &Job) -> DependencyProgress {
 
 /// Records that a version of a job is past its dependencies. Its tasks cannot show that, because they may all be removed.
 pub(crate) fn record_start(state: &mut State, job: JobId, version: JobVersion) {
-    let Some(job) = state.job(job).filter(|job| state.has_safeguards() && has_dependencies(job)) else { return };
+    let Some(job) = state.job(job).filter(|job| state.has_safeguards() && has_dependencies(job)) else {
+        return;
+    };
     let progress = progress_of(state, job);
     if progress.started_version < version.0 {
         state.put_unwatched(DependencyProgress { started_version: version.0, ..progress });
@@ -122,7 +124,9 @@ impl State {
         let condition = dependency.condition.as_str();
         let other = self.dependency(&job.namespace, name);
         let is_purged = other.is_none_or(|other| other.status == JobStatus::Purging);
-        if is_purged && self.dependency_progress(job).is_some_and(|progress| progress.completed.contains(name)) {
+        if is_purged
+            && self.dependency_progress(job).is_some_and(|progress| progress.completed.contains(name))
+        {
             return None;
         }
         let note = match other {
@@ -131,7 +135,11 @@ impl State {
                 JobStatus::Complete => return None,
                 JobStatus::Failed => " (it has failed)",
                 JobStatus::Stopped | JobStatus::Purging => " (it is stopped)",
-                JobStatus::Active if condition == "completed" || !self.is_up(other, condition == "healthy") => "",
+                JobStatus::Active
+                    if condition == "completed" || !self.is_up(other, condition == "healthy") =>
+                {
+                    ""
+                }
                 JobStatus::Active if self.updates_first(other, job) => " (it is being updated)",
                 JobStatus::Active => return None,
             },
@@ -163,16 +171,21 @@ impl State {
     /// Whether the running update of `dependency` must reach all its replicas before `dependent` goes on: because it is about
     /// to stop some of them, or because the jobs of a stack update in order. An update that cannot advance holds up nobody.
     fn updates_first(&self, dependency: &Job, dependent: &Job) -> bool {
-        let (Some(spec), Some(deployment)) = (dependency.spec(), self.deployment(dependency)) else { return false };
+        let (Some(spec), Some(deployment)) = (dependency.spec(), self.deployment(dependency)) else {
+            return false;
+        };
         let is_stuck = deployment.progress.as_ref().is_some_and(|progress| progress.unplaceable);
         if deployment.status() != DeploymentStatus::Running || deployment.refresh.is_some() || is_stuck {
             return false;
         }
         let stack = &spec.job_options.stack;
-        let same_stack = !stack.is_empty() && dependent.spec().is_some_and(|own| own.job_options.stack == *stack);
+        let same_stack =
+            !stack.is_empty() && dependent.spec().is_some_and(|own| own.job_options.stack == *stack);
         let is_blocked = deployment.progress.as_ref().is_some_and(|progress| progress.blocked);
-        let stops_first = deployment.promoted && !is_blocked && !self.update_policy(dependency, spec).start_first;
-        let is_outdated = |task: &Arc<Task>| self.is_available(task, false) && !dependency.is_current(task.version);
+        let stops_first =
+            deployment.promoted && !is_blocked && !self.update_policy(dependency, spec).start_first;
+        let is_outdated =
+            |task: &Arc<Task>| self.is_available(task, false) && !dependency.is_current(task.version);
         (same_stack || stops_first) && self.tasks_of(dependency.id).any(is_outdated)
     }
 

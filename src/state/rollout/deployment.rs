@@ -16,8 +16,8 @@ use crate::{
     ErrorKind, Receipt, Rejection, Resource, State, Stored,
     apply::{Transaction, job::receipt},
     pb::{
-        Deployment, DeploymentProgress, DeploymentStatus as Status, Refresh, RolloutAssessment, RolloutControl,
-        RolloutVerb,
+        Deployment, DeploymentProgress, DeploymentStatus as Status, Refresh, RolloutAssessment,
+        RolloutControl, RolloutVerb,
     },
 };
 

@@ -28,8 +28,11 @@ use crate::{
 };
 
 /// The stored kinds of this module.
-pub(crate) const KINDS: &[resource::Kind] =
-    &[resource::Kind::of::<Deployment>(), resource::Kind::of::<crate::pb::Rebalance>(), resource::Kind::of::<crate::pb::DependencyProgress>()];
+pub(crate) const KINDS: &[resource::Kind] = &[
+    resource::Kind::of::<Deployment>(),
+    resource::Kind::of::<crate::pb::Rebalance>(),
+    resource::Kind::of::<crate::pb::DependencyProgress>(),
+];
 
 impl From<Kind> for Command {
     fn from(kind: Kind) -> Self {

@@ -97,7 +97,9 @@ impl Plan {
         }
         added.push(&self.newest);
         let numbered: Vec<(JobVersion, &Arc<JobSpec>)> = (first.0..).map(JobVersion).zip(added).collect();
-        let number_of = |copy: &JobSpec| numbered.iter().find(|(_, spec)| is_alike(spec, copy)).map(|(number, _)| number.0);
+        let number_of = |copy: &JobSpec| {
+            numbered.iter().find(|(_, spec)| is_alike(spec, copy)).map(|(number, _)| number.0)
+        };
         let successors: BTreeMap<u32, u32> =
             self.copies.iter().filter_map(|(version, copy)| Some((version.0, number_of(copy)?))).collect();
 
@@ -107,7 +109,8 @@ impl Plan {
         for (number, spec) in &numbered {
             job.specs.insert(*number, Arc::clone(spec));
             let original = successors.iter().rfind(|(_, copy)| **copy == number.0 && *number != newest);
-            let cause = original.map_or_else(|| reason.to_owned(), |(of, _)| format!("{reason}; replaces version {of}"));
+            let cause = original
+                .map_or_else(|| reason.to_owned(), |(of, _)| format!("{reason}; replaces version {of}"));
             job.history.push(version::info(tx.state, tx.edit, *number, &cause));
         }
         let stays = |(number, spec): &(&JobVersion, &Arc<JobSpec>)| {
@@ -132,13 +135,18 @@ impl Plan {
 
 /// Whether tasks of the two specs are the same and may be in the same places.
 fn is_alike(one: &JobSpec, other: &JobSpec) -> bool {
-    version::satisfies(one, other) && one.placement == other.placement && one.required_rules().eq(other.required_rules())
+    version::satisfies(one, other)
+        && one.placement == other.placement
+        && one.required_rules().eq(other.required_rules())
 }
 
 /// The update whose version may not reach further slots until a user or a dependency lets it.
 fn held_deployment<'a>(state: &'a State, job: &Job) -> Option<&'a Deployment> {
-    let update = state.deployment(job).filter(|one| state.has_safeguards() && one.is_open() && !one.initial)?;
-    let is_held = !update.promoted || state.halted_deployment(job).is_some() || !state.unmet_dependencies(job).is_empty();
+    let update =
+        state.deployment(job).filter(|one| state.has_safeguards() && one.is_open() && !one.initial)?;
+    let is_held = !update.promoted
+        || state.halted_deployment(job).is_some()
+        || !state.unmet_dependencies(job).is_empty();
     is_held.then_some(update)
 }
 
@@ -158,14 +166,16 @@ fn deciding_tasks<'a>(state: &'a State, job: &Job) -> impl Iterator<Item = &'a A
 
 /// The versions that slots run, may be about to run, or get when the job is scaled up.
 fn versions_in_use(state: &State, job: &Job, held: &Deployment) -> BTreeSet<JobVersion> {
-    let surges = state.tasks_of(job.id).filter(|task| task.is_live() && task.tracking.role == SlotRole::Surge);
+    let surges =
+        state.tasks_of(job.id).filter(|task| task.is_live() && task.tracking.role == SlotRole::Surge);
     let running = deciding_tasks(state, job).chain(surges).map(|task| task.version);
     running.chain([JobVersion(held_state(held).from_version)]).collect()
 }
 
 fn broken_slots(state: &State, job: &Job, held: &Deployment) -> Vec<u32> {
     let is_broken = |task: &&Arc<Task>| {
-        let failed_deployment = held.status() == Status::Failed && task.tracking.crashed.0 > held.attempt_revision;
+        let failed_deployment =
+            held.status() == Status::Failed && task.tracking.crashed.0 > held.attempt_revision;
         task.tracking.role == SlotRole::Primary
             && (failed_deployment || task.tracking.is_crash_looping() || !state.is_ready(task))
     };

@@ -50,7 +50,9 @@ impl State {
         let is_halted = match deployment.status() {
             _ if deployment.unfinished_refresh().is_some() => true,
             DeploymentStatus::Paused => true,
-            DeploymentStatus::Failed => self.update_policy(job, job.spec()?).on_failure != OnFailure::Continue,
+            DeploymentStatus::Failed => {
+                self.update_policy(job, job.spec()?).on_failure != OnFailure::Continue
+            }
             _ => false,
         };
         is_halted.then_some(deployment)

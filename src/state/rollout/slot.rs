@@ -4,7 +4,8 @@ use std::{sync::Arc, time::Duration};
 
 use quorate_base::time::{Timestamp, format_duration};
 use quorate_model::{
-    Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState, health::fencing_delay,
+    Job, JobKind, JobVersion, Node, NodeId, NodeStatus, Slot, SlotRole, Task, TaskState,
+    health::fencing_delay,
 };
 
 use crate::State;
@@ -103,7 +104,8 @@ impl State {
             })
         };
         let suits_newest = spec.placement.violated_by(node).is_none();
-        let stable = self.halted_deployment(job).and_then(|halted| job.specs.get(&JobVersion(halted.from_version)));
+        let stable =
+            self.halted_deployment(job).and_then(|halted| job.specs.get(&JobVersion(halted.from_version)));
         // While a deployment is halted, its constraints neither add nor remove a task.
         let suits = match stable.map(|stable| stable.placement.violated_by(node).is_none()) {
             Some(suits_stable) if suits_stable != suits_newest => present(),
@@ -148,9 +150,11 @@ impl State {
         if !self.has_deployments() || task.tracking.role == SlotRole::Surge {
             return None;
         }
-        let has_returned =
-            |other: &Task| other.tracking.role == SlotRole::Displaced && other.is_live() && !self.is_lost(other);
-        self.tasks_of_slot(task.job, task.slot).find(|other| self.is_stopping([other.as_ref()]) || has_returned(other))
+        let has_returned = |other: &Task| {
+            other.tracking.role == SlotRole::Displaced && other.is_live() && !self.is_lost(other)
+        };
+        self.tasks_of_slot(task.job, task.slot)
+            .find(|other| self.is_stopping([other.as_ref()]) || has_returned(other))
     }
 
     /// When a task's node went down, if it is down.
@@ -193,7 +197,9 @@ impl State {
         }
         if let Some(delay) = self.fencing_delay(task) {
             let wait = format_duration(delay.max(spec.replace_after()));
-            return Some(format!("its node is down, and the job allows a single instance: replaced after {wait}"));
+            return Some(format!(
+                "its node is down, and the job allows a single instance: replaced after {wait}"
+            ));
         }
         if self.has_deployments() && self.is_bound_to_node(task) {
             let bound = if spec.kind.is_global() { "it belongs there" } else { "its volume is there" };

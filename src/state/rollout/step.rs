@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
 use quorate_model::{
-    Job, JobId, JobSpec, JobVersion, NodeId, SlotRole, Task, TaskId, TaskState, TaskStatus, update::UpdatePolicy,
+    Job, JobId, JobSpec, JobVersion, NodeId, SlotRole, Task, TaskId, TaskState, TaskStatus,
+    update::UpdatePolicy,
 };
 
 use super::{SlotHeads, dependencies, deployment, stale_plan, tracking};
@@ -54,7 +55,8 @@ impl State {
                 write(tx, &tasks, heads, change);
             }
         }
-        let stopping: Vec<_> = state.tasks_of(job).filter(|task| state.is_stopping([task.as_ref()])).cloned().collect();
+        let stopping: Vec<_> =
+            state.tasks_of(job).filter(|task| state.is_stopping([task.as_ref()])).cloned().collect();
         for task in stopping {
             let status = TaskStatus::by_manager(TaskState::Shutdown, state.now());
             state.put_task(Task { status, ..Task::clone(&task) });
@@ -175,7 +177,9 @@ fn effect(change: &SlotChange, task: &Task) -> Effect {
         (SlotAction::Promote | SlotAction::Adopt, _) if is_named => Effect { stops: false, role: Primary },
         (SlotAction::Displace, _) if is_named => Effect { stops: false, role: Displaced },
         (SlotAction::Displace | SlotAction::Release, Displaced) | (SlotAction::Adopt, Primary) => retire,
-        (SlotAction::Displace | SlotAction::Adopt | SlotAction::Release | SlotAction::ConfirmStable, _) => keep,
+        (SlotAction::Displace | SlotAction::Adopt | SlotAction::Release | SlotAction::ConfirmStable, _) => {
+            keep
+        }
         // Whatever happens to its replacement, a displaced task stays until that is ready.
         (_, Displaced) => keep,
         (SlotAction::Refill | SlotAction::Evict, Surge) => keep,
@@ -190,7 +194,11 @@ fn effect(change: &SlotChange, task: &Task) -> Effect {
 fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change: &SlotChange) {
     let (at, edit, action) = (tx.edit.at, tx.edit.of_tasks(tx.state), change.action());
     if action == SlotAction::ConfirmStable {
-        let task = Task { tracking: tracking::proven(&heads.primary.tracking), changed: at, ..heads.primary.clone() };
+        let task = Task {
+            tracking: tracking::proven(&heads.primary.tracking),
+            changed: at,
+            ..heads.primary.clone()
+        };
         tx.events.push(event(at, Change::Updated, Object::Task(tx.state.put_task(task))));
     }
     for old in tasks {

@@ -2,7 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
-use quorate_model::{CrashStreak, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus, Tracking};
+use quorate_model::{
+    CrashStreak, JobVersion, PROVEN_RUN, PlacementHints, Revision, SlotRole, Task, TaskState, TaskStatus,
+    Tracking,
+};
 
 use super::SlotHeads;
 use crate::State;
@@ -94,7 +97,10 @@ pub(crate) fn inherit(
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),
         failed_on,
         has_preempted: follows_failure && previous.tracking.has_preempted(),
-        crash_streak: previous.tracking.crash_streak().filter(|_| same && previous.desired < TaskState::Remove),
+        crash_streak: previous
+            .tracking
+            .crash_streak()
+            .filter(|_| same && previous.desired < TaskState::Remove),
         ..PlacementHints::default()
     };
     Tracking {

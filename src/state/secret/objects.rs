@@ -125,8 +125,9 @@ fn update_jobs(
         }
         Some(spec)
     };
-    let is_running_service =
-        |job: &&Arc<Job>| job.status == JobStatus::Active && job.spec().is_some_and(|spec| !spec.kind.is_batch());
+    let is_running_service = |job: &&Arc<Job>| {
+        job.status == JobStatus::Active && job.spec().is_some_and(|spec| !spec.kind.is_batch())
+    };
     let reason = format!("{} {} rotated to version {version}", id.kind, id.name);
     let mut updated = BTreeMap::new();
     for job in jobs.iter().filter(is_running_service) {

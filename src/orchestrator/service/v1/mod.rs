@@ -10,9 +10,8 @@ use quorate_state::{Command, State};
 
 use self::rollout::RolloutProgress;
 use crate::{
-    Outcome,
+    Outcome, Tick,
     bounds::{self, MAX_PASS, NewTask},
-    Tick,
     restart::{self, Next},
     slot::{self, SlotTasks, ends_at_once, is_current, is_lost},
     victims::victims,

@@ -88,6 +88,6 @@ pub(super) async fn restart(context: &Context, args: RestartArgs) -> Result<(), 
     }
     let what = format!("restarted as version {}", response.job.as_ref().map_or(0, |job| job.version));
     report(context, &key, &response, &what, (!args.write.dry_run).then_some(response.revision))?;
-    let accepted = Accepted::deploying(key, response.revision, deployed_version(response.job.as_ref()));
+    let accepted = Accepted::refreshing(key, response.revision, deployed_version(response.job.as_ref()));
     finish(context, &args.write, vec![accepted], start).await
 }

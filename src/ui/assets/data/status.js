@@ -74,7 +74,7 @@ export const activeCount = (job) => unreadyCount(job) + (job.counts.ready ?? 0) 
 
 /** Whether `jobStatus` needs the job's tasks. @param {Job} job */
 export const hasUnreadyTasks = (job) =>
-  Boolean(unreadyCount(job) || job.counts.givenUp || job.status === "JOB_STATUS_FAILED");
+  Boolean(unreadyCount(job) || job.counts.givenUp || job.counts.crashLooping || job.status === "JOB_STATUS_FAILED");
 
 /** @param {Task[]} tasks */
 function lastFailure(tasks) {
@@ -92,6 +92,8 @@ export function jobStatus(job, tasks) {
   if (rollout?.tone === "bad") return { ...status("deployment failed", "bad"), why: deployment?.reason };
   if (counts.givenUp)
     return { ...status("failing", "bad"), why: lastFailure(tasks) ?? `${count(counts.givenUp, "replica")} gave up` };
+  if (counts.crashLooping)
+    return { ...status("failing", "bad"), why: `${count(counts.crashLooping, "replica")} crashed repeatedly` };
   // A lost task stays until its node returns, but stops mattering once it is replaced.
   const troubled = tasks.filter(
     (task) => isActive(task) && severity(taskStatus(task)) < 2 && !(task.nodeDown && job.settled),

@@ -58,7 +58,7 @@ interface Job extends Named {
   nodesWaitingForQuota?: number;
   counts: Partial<
     Record<
-      "desired" | "ready" | "unready" | "pending" | "starting" | "stopping" | "unknown" | "succeeded" | "givenUp",
+      "desired" | "ready" | "unready" | "pending" | "starting" | "stopping" | "unknown" | "succeeded" | "givenUp" | "crashLooping",
       number
     >
   >;

@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod bad_updates;
 mod batch;
 mod cluster;
 mod deployments;
@@ -13,6 +14,7 @@ mod kinds;
 mod large;
 mod maintenance;
 mod neighbors;
+mod node_loss;
 mod nodes;
 mod periodic;
 mod placement;
@@ -21,6 +23,7 @@ mod properties;
 mod quota;
 mod reaper;
 mod rebalance;
+mod refresh;
 mod restart;
 mod rollout;
 mod scale;

@@ -169,3 +169,15 @@ fn a_finished_batch_becomes_periodic_and_its_runs_avoid_other_jobs() {
     assert_eq!(ticks_after(&mut cluster, job, 1), (vec![1], 0));
     assert!(cluster.lab.job(named("import-run-2")).unwrap_err().to_string().contains("is a run of import"));
 }
+
+#[test]
+fn a_run_that_cannot_start_gives_way_to_the_corrected_template() {
+    let template = minutely(|periodic| periodic.overlap = "forbid".into());
+    let (mut cluster, job) = Cluster::with(1, crate::scenario::reserving(template.clone(), 5_000));
+    ticks_after(&mut cluster, job, 1);
+    assert_eq!(ticks_after(&mut cluster, job, 1), (vec![1], 1), "it piles up no others");
+    cluster.submit(template.clone());
+    assert_eq!(ticks_after(&mut cluster, job, 1), (vec![1, 3], 1));
+    cluster.submit(with_image(template, "app:2"));
+    assert_eq!(ticks_after(&mut cluster, job, 1), (vec![1, 3], 2), "a run that works is left alone");
+}

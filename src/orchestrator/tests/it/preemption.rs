@@ -151,3 +151,19 @@ fn a_dry_run_counts_only_the_victims_that_it_adds() {
     contend(&mut cluster, job(90, 2, 250));
     assert_eq!(planned(&cluster, job(90, 3, 250)), [(low, 1)]);
 }
+
+#[test]
+fn a_slot_that_fails_after_preempting_does_not_preempt_again() {
+    let mut cluster = running(1, &[job(10, 1, 800)]);
+    let urgent = contend(&mut cluster, job(90, 1, 800));
+    cluster.converge();
+    cluster.end(cluster.live(urgent)[&0].id, TaskState::Failed);
+    cluster.converge();
+    cluster.wait_out();
+    assert_eq!(victims(&cluster).len(), 1);
+    assert!(cluster.live(urgent)[&0].is_unplaced());
+    // A corrected version has a new chance.
+    cluster.submit(quorate_state::lab::with_image(job(90, 1, 800), "app:2"));
+    cluster.converge();
+    assert_eq!(victims(&cluster).len(), 2);
+}

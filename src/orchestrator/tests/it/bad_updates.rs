@@ -1,0 +1,133 @@
+//! Updates that cannot work take nothing away, and new jobs that keep crashing do not succeed.
+
+use quorate_model::{Constraint, JobKind, JobSpec, NodeId, NodeStatus, TaskState, TaskStatus};
+use quorate_orchestrator::dry_run;
+use quorate_state::lab::{self, with_image};
+
+use crate::{
+    cluster::{Cluster, service},
+    scenario::{Scenario, apply, drain, release, reserving},
+};
+
+fn constrained(mut spec: JobSpec, text: &str) -> JobSpec {
+    spec.placement.constraints.push(Constraint::parse("constraint", text).unwrap());
+    spec
+}
+
+fn global() -> JobSpec {
+    lab::spec("web", JobKind::Global).unwrap()
+}
+
+#[test]
+fn an_update_that_no_node_could_run_fails_at_once_and_keeps_every_task() {
+    let typo = |spec| constrained(spec, "node.labels.role == egde");
+    let cases = [
+        (service(2), reserving(service(2), 5_000), "CPU"),
+        (service(2), typo(service(2)), "egde"),
+        (service(2), typo(with_image(service(2), "app:2")), "egde"),
+        (global(), typo(global()), "egde"),
+        (global(), reserving(global(), 5_000), "CPU"),
+    ];
+    for (old, new, reason) in cases {
+        let mut s = Scenario::new(2, old);
+        let before = s.ids();
+        let plan = dry_run(&s.cluster.lab.state, new.clone().into(), s.cluster.lab.now).unwrap();
+        assert!(plan.blocked.unwrap().1.to_string().contains(reason));
+        s.run(apply(new), 1);
+        assert_eq!(s.status(2), "failed");
+        assert!(s.deployment(2).reason.contains(reason), "{}", s.deployment(2).reason);
+        s.wait(700);
+        assert_eq!(s.ids(), before);
+        // The mistake does not keep the old version from being repaired.
+        s.cluster.end(before[0], TaskState::Failed);
+        s.wait(20);
+        assert_eq!(s.serving("app:1"), 2, "{reason}");
+    }
+}
+
+#[test]
+fn a_failed_constraint_does_not_block_a_drain_or_the_replacement_of_a_lost_task() {
+    let mut s = Scenario::new(3, service(2));
+    s.run(apply(constrained(service(2), "node.labels.role == egde")), 1);
+    s.run(drain("n0", None), 30);
+    s.cluster.judge(NodeId(1), NodeStatus::Down);
+    s.wait(1);
+    assert_eq!(s.nodes(), [2, 2]);
+}
+
+#[test]
+fn an_update_waits_for_room_without_stopping_anything() {
+    let mut s = Scenario::new(1, reserving(service(1), 400));
+    let other = JobSpec { name: "other".parse().unwrap(), ..reserving(service(1), 500) };
+    s.run(apply(other), 10);
+    let before = s.ids();
+    s.run(apply(reserving(service(1), 600)), 60);
+    assert_eq!((s.ids(), s.status(2)), (before.clone(), "running"));
+    assert!(s.deployment(2).progress.as_ref().unwrap().unplaceable);
+    s.wait(250);
+    assert_eq!((s.ids(), s.status(2)), (before, "failed"));
+    s.run(apply(reserving(service(1), 550)), 10);
+    s.cluster.delete("other", true);
+    s.wait(30);
+    assert_eq!(s.status(3), "successful");
+}
+
+#[test]
+fn two_successors_do_not_count_on_the_same_room() {
+    let grown = release(reserving(service(2), 900), "app:2", |u| u.parallelism = "all".into());
+    let mut s = Scenario::new(1, reserving(service(2), 400));
+    s.run(apply(grown), 60);
+    assert_eq!((s.serving("app:1"), s.fewest), (2, 2));
+}
+
+#[test]
+fn a_global_job_leaves_its_excluded_nodes_in_turns() {
+    let mut s = Scenario::new(4, global());
+    s.run(apply(constrained(global(), "node.name == n3")), 1);
+    let mut counts = vec![s.ready().len()];
+    for _ in 0..3 {
+        s.wait(10);
+        counts.push(s.ready().len());
+    }
+    assert_eq!((counts, s.status(2)), (vec![4, 3, 2, 1], "successful"));
+}
+
+#[test]
+fn scaling_after_a_failure_prefers_what_serves() {
+    let mut s = Scenario::new(2, service(2));
+    s.run(apply(with_image(service(2), "crash")), 15);
+    assert_eq!((s.status(2), s.serving("crash")), ("failed", 1));
+    s.cluster.scale(1);
+    s.wait(1);
+    assert_eq!((s.serving("app:1"), s.serving("crash")), (1, 0));
+    s.cluster.scale(3);
+    s.wait(1);
+    assert_eq!(s.serving("app:1"), 3);
+}
+
+/// Lets the only task run for two seconds, exit, and be restarted in place two seconds later.
+fn crash_once(s: &mut Scenario) {
+    s.wait(2);
+    let task = s.ready().remove(0);
+    s.cluster.wait_for_restart(task.id);
+    s.cluster.settle();
+    s.cluster.lab.pass(std::time::Duration::from_secs(2));
+    let status = s.cluster.lab.state.task(task.id).unwrap().status.clone();
+    s.cluster.tell(task.id, TaskStatus { running_since: Some(s.cluster.lab.now), ..status });
+}
+
+#[test]
+fn a_new_job_that_keeps_crashing_fails_until_it_has_been_stable() {
+    let mut cluster = Cluster::new(1);
+    let job = cluster.submit(service(1));
+    let mut s = Scenario { cluster, job, passes: Default::default(), fewest: 0 };
+    (0..3).for_each(|_| crash_once(&mut s));
+    assert_eq!(s.status(1), "running", "what it needs may still be starting");
+    (0..3).for_each(|_| crash_once(&mut s));
+    assert_eq!(s.status(1), "failed");
+    assert!(s.deployment(1).reason.contains("keeps failing"));
+    s.wait(9);
+    assert_eq!((s.status(1), s.ready()[0].tracking.is_crash_looping()), ("failed", true));
+    s.wait(1);
+    assert_eq!((s.status(1), s.ready()[0].tracking.is_crash_looping()), ("successful", false));
+}

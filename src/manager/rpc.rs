@@ -62,6 +62,9 @@ const OTHERS: [&str; 26] = [
     "/quorate.raft.v1.RaftService/Vote",
 ];
 
+/// hyper's description of a connection or stream that ends in the middle of a body.
+const BROKEN_REQUEST: &str = "error reading a body from connection";
+
 /// The middleware's state.
 #[derive(Clone)]
 struct Server {
@@ -98,7 +101,7 @@ async fn serve(State(server): State<Server>, request: Request, next: Next) -> Re
     Response::from_parts(parts, Body::new(MeasuredBody { body, call }))
 }
 
-/// Adds a catalogue reason to tonic's own errors: malformed or oversized messages, unsupported compression and
+/// Adds a catalogue reason to tonic's own errors: malformed, oversized or interrupted messages, unsupported compression and
 /// unknown methods.
 fn add_error_reason(headers: &mut HeaderMap, path: &str) {
     // Most errors are ours and already have details, so avoid decoding them.
@@ -111,6 +114,10 @@ fn add_error_reason(headers: &mut HeaderMap, path: &str) {
             if why.contains("decode") || why.contains("compress") =>
         {
             ApiError::new(Reason::ArgumentInvalid, format!("invalid request message: {why}"))
+        }
+        // The caller's connection broke while tonic read the request, which is no fault of this manager.
+        (_, why) if why.contains(BROKEN_REQUEST) => {
+            ApiError::new(Reason::Unreachable, format!("the request did not arrive completely: {why}"))
         }
         (Code::OutOfRange, why) if why.contains("too large") => ApiError::new(Reason::ArgumentInvalid, why),
         (Code::Unimplemented, "") => ApiError::new(Reason::Unsupported, format!("unknown method {path}")),
@@ -245,6 +252,30 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    /// A forwarded write whose connection a partition ends, for example.
+    #[tokio::test]
+    async fn a_request_that_breaks_off_is_no_internal_error() {
+        use tokio::io::AsyncWriteExt as _;
+
+        // hyper's errors have no constructor, so take one from a body that ends early.
+        let (mut caller, callee) = tokio::io::duplex(1024);
+        caller.write_all(b"POST / HTTP/1.1\r\ncontent-length: 9\r\n\r\nx").await.unwrap();
+        caller.shutdown().await.unwrap();
+        let reason = std::sync::OnceLock::new();
+        let handler = hyper::service::service_fn(async |request: Request<hyper::body::Incoming>| {
+            let broken = axum::body::to_bytes(Body::new(request.into_body()), usize::MAX).await.unwrap_err();
+            let mut headers = HeaderMap::new();
+            Status::from_error(broken.into()).add_header(&mut headers).unwrap();
+            add_error_reason(&mut headers, "/");
+            reason.set(ApiError::from_status(&Status::from_header_map(&headers).unwrap()).reason).unwrap();
+            Ok::<_, std::convert::Infallible>(Response::new(Body::empty()))
+        });
+        let mut server = hyper::server::conn::http1::Builder::new();
+        let _ended =
+            server.half_close(true).serve_connection(hyper_util::rt::TokioIo::new(callee), handler).await;
+        assert_eq!(reason.get(), Some(&Reason::Unreachable));
+    }
 
     #[test]
     fn only_calls_that_there_are_become_labels() {

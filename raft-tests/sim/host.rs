@@ -12,6 +12,7 @@ use quorate_manager::sim::Replica;
 use quorate_model::Name;
 use quorate_pki::{Profile, Security};
 use quorate_raft::{Advertised, Baseline, RaftConfig, Setup, Update};
+use quorate_state::{Actor, Command};
 use quorate_storage::{LogOptions, OpenError, Storage};
 use quorate_wire::agent::Fence;
 use tokio::sync::broadcast::error::RecvError;
@@ -106,8 +107,9 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
             watcher::run(&world, &replica, rng.fork("watcher")),
             planner::run(&world, &replica, rng.fork("planner")),
             churn::run(&world, &node, rng.fork("churn")),
+            keep_disks_busy(&world, &replica),
         );
-        tokio::join!(join_all(clients), rest.0, rest.1, rest.2);
+        tokio::join!(join_all(clients), rest.0, rest.1, rest.2, rest.3);
         std::future::pending::<()>().await;
     };
     tokio::select! {
@@ -123,6 +125,22 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
     }
     world.sees(member, None);
     Ok(())
+}
+
+/// Writes entries without an effect while the world asks for that.
+async fn keep_disks_busy(world: &World, replica: &Replica) {
+    let core = &replica.core;
+    loop {
+        if world.asks_for_write.get() && core.node.leadership().borrow().me {
+            let written =
+                core.proposer.submit(Actor::Manager(core.name.clone()), None, Command::MarkState, 0).await;
+            // The request ends when the leader is removed, and its last write may then fail.
+            if let (Err(error), true) = (written, world.asks_for_write.get()) {
+                world.judge(Err(format!("L5: a write failed only because the disks are slow: {error}")));
+            }
+        }
+        tokio::time::sleep(LOOK).await;
+    }
 }
 
 /// Reports this member's state to the invariant checks.
@@ -160,7 +178,10 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
         }
         let settled = settled && !status.changing && !status.removed;
         let compared = compared.is_some();
-        world.sees(member, Some(Seen { applied, leads, settled, compared }));
+        world.sees(
+            member,
+            Some(Seen { applied, applied_term: view.applied().term.0, leads, settled, compared }),
+        );
         tokio::select! {
             biased;
             update = updates.recv() => match update {

@@ -37,6 +37,8 @@ mod run;
 #[cfg(quorate_sim)]
 mod seeds;
 #[cfg(quorate_sim)]
+mod slow;
+#[cfg(quorate_sim)]
 mod watcher;
 #[cfg(quorate_sim)]
 mod world;

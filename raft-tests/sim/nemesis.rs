@@ -183,7 +183,9 @@ impl Nemesis {
             }
             Fault::SlowDisk => {
                 self.world.count("slow disks");
-                let delay = self.rng.duration_between(Duration::from_millis(10), Duration::from_millis(60));
+                // Often longer than the election timeout.
+                let longest = Duration::from_millis(if self.rng.chance(0.5) { 60 } else { 600 });
+                let delay = self.rng.duration_between(Duration::from_millis(10), longest);
                 self.world.disks[member].slow_flushes(delay);
                 self.after(now, spell, End::SoundDisk(member));
             }

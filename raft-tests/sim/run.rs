@@ -9,6 +9,7 @@ use crate::clock;
 use crate::comeback::Comeback;
 use crate::host;
 use crate::nemesis::Nemesis;
+use crate::slow::SlowDisks;
 use crate::world::World;
 
 /// How long there are faults.
@@ -34,6 +35,7 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
     }
     let mut nemesis = Nemesis::new(world.clone());
     let (mut comeback, mut waits_since) = (Comeback::default(), Duration::ZERO);
+    let mut slow_disks = SlowDisks::of_seed(seed);
     while world.broken().is_none() {
         if let Err(error) = sim.step() {
             world.judge(Err(format!("a member ended: {error}")));
@@ -56,11 +58,13 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
         }
         world.over.set(true);
         let newest = converged(&world);
-        if comeback.act(&mut sim, &world, now, newest.is_some()) {
+        let came_back = comeback.act(&mut sim, &world, now, newest.is_some());
+        let is_slow = slow_disks.is_active();
+        if (came_back || is_slow) && slow_disks.act(&mut sim, &world, now, now - FAULTS) {
             world.judge(world.calls.conclude(&world, newest.unwrap_or_default()));
             break;
         }
-        if !comeback.waits() {
+        if is_slow || !comeback.waits() {
             waits_since = now;
         } else if now >= waits_since.max(limit) + CONVERGED {
             let members = world.members();

@@ -29,7 +29,7 @@ const HANGS: Duration = Duration::from_secs(300);
 const TRIES: u64 = 200;
 
 /// The rare states that a set of seeds has to reach; a set that never did has proved little.
-const SOMETIMES: [&str; 29] = [
+const SOMETIMES: [&str; 30] = [
     "reads",
     "session reads",
     "bounded reads",
@@ -47,6 +47,7 @@ const SOMETIMES: [&str; 29] = [
     "sleeps",
     "set clocks",
     "slow disks",
+    "elections on slow disks",
     "failed disks",
     "replaced disks",
     "installed snapshots",

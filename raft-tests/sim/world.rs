@@ -25,6 +25,8 @@ const DIGEST_EVERY: u64 = 32;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) applied: u64,
+    /// The term of that entry.
+    pub(crate) applied_term: u64,
     pub(crate) leads: bool,
     /// It votes, and so do all others that there are, and nobody else; and it knows that.
     pub(crate) settled: bool,
@@ -59,6 +61,8 @@ pub(crate) struct World {
     pub(crate) churns: bool,
     /// The leader that shall lose what only one other member has.
     pub(crate) abandoned: Cell<Option<usize>>,
+    /// The leader shall keep the disks busy, although the clients have ended.
+    pub(crate) asks_for_write: Cell<bool>,
     /// Faults are over.
     pub(crate) peace: Cell<bool>,
     /// Clients have to come to their end.
@@ -95,6 +99,7 @@ impl World {
             ids: RefCell::new(vec![0; size]),
             churns,
             abandoned: Cell::default(),
+            asks_for_write: Cell::new(false),
             peace: Cell::new(false),
             over: Cell::new(false),
             served: RefCell::new(vec![[false; 2]; size]),

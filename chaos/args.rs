@@ -35,7 +35,7 @@ pub(crate) enum Command {
     Watch(WatchArgs),
     /// Destroy managers and their disks, then execute the recovery runbooks.
     Recover(RecoverArgs),
-    /// Upgrade a cluster of the last release, one process at a time, under writes (needs Docker).
+    /// Upgrade a cluster of release 0.1.0, one process at a time, under writes (needs Docker).
     Upgrade(UpgradeArgs),
     /// Update, roll back and drain an HTTP service across leader kills, counting the replicas that respond.
     Deploy(DeployArgs),
@@ -325,7 +325,7 @@ pub(crate) struct BenchArgs {
     /// Number of tasks (keys, for etcd) in the restart benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
-    /// An optimized executable of an earlier release, which the scale benchmark measures in alternating rounds.
+    /// An optimized executable of an earlier release, which the scale and recovery benchmarks measure in alternating rounds.
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Tasks in the scale benchmark's last round, as a multiple of --tasks; 1 omits that round.

@@ -13,9 +13,11 @@ pub mod machine;
 pub mod pair;
 pub mod placement;
 pub mod reads;
+pub mod recovery;
 pub mod restart;
 pub mod rollout;
 pub mod scale;
+pub mod slow_disk;
 pub mod syncs;
 pub mod target;
 pub mod tls;
@@ -66,7 +68,7 @@ pub struct Plan {
     pub fleet: u32,
     /// Tasks that run on it.
     pub tasks: u32,
-    /// An earlier release to compare the fleet's throughput with.
+    /// An earlier release, for the scale and recovery benchmarks.
     pub baseline: Option<PathBuf>,
     /// The size of the large scale round, as a multiple of `tasks`.
     pub growth: u32,
@@ -115,6 +117,10 @@ pub enum Part {
     Fleet,
     /// Time, CPU and memory to run tasks on thousands of agents, at two sizes and beside the last release.
     Scale,
+    /// Failover and the replacement of a dead node's task, beside the last release.
+    Recovery,
+    /// Failover with slow flushes, against its bound.
+    SlowDisk,
     /// The latency and cost of a rollout step, and the log entries of passing probes.
     Rollout,
     /// Writes and failover with TLS and authorization, compared with plaintext.
@@ -154,6 +160,12 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Scale) {
         Box::pin(scale::print(plan, term)).await?;
+    }
+    if asked(Part::Recovery) {
+        Box::pin(recovery::print(plan, term)).await?;
+    }
+    if asked(Part::SlowDisk) {
+        Box::pin(slow_disk::print(plan, term)).await?;
     }
     if asked(Part::Rollout) {
         Box::pin(rollout::print(plan, term)).await?;

@@ -5,7 +5,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 BESIDE_ETCD=(writes syncs reads watches failover elections restart)
-HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale rollout tls agent compose)
+HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery slow-disk rollout tls agent compose)
 IN_PROCESS=(state scheduler orchestrator)
 SCRIPTS=(peers network gateway ui)
 
@@ -19,7 +19,7 @@ Usage: make bench BENCH_ARGS="[--parts PART,…] [OPTION…]"
 
 The default is everything but network, gateway and ui; "all" adds them. peers, network and gateway need root.
 Options go to the harness, or to a script that is the only part. "--parts PART --help" lists them.
-QUORATE and CHAOS name prebuilt executables.
+QUORATE and CHAOS name prebuilt executables, and QUORATE_RELEASED one of the last release.
 END
 }
 
@@ -37,9 +37,11 @@ run_harness() {
         if selected syncs; then need_strace; fi
         if selected agent compose; then need_docker; fi
         if selected compose; then need_compose; fi
-        if selected scale && [[ $* != *--baseline* ]]; then
+        if selected scale recovery && [[ $* != *--baseline* ]]; then
             if baseline=$("$ROOT/chaos/released.sh" --optimized); then
                 extra=(--baseline "$baseline")
+            elif selected recovery; then
+                fail "the recovery benchmark needs the last release"
             else
                 say "the last release is not available, so the scale benchmark has no baseline"
             fi

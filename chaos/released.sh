@@ -1,24 +1,44 @@
 #!/usr/bin/env bash
-# Prints the path of the last release's executable, building it from git history on first use.
-# With --optimized it is a release build, for benchmarks. QUORATE_RELEASED names a prebuilt executable to use instead.
+# Prints the path of a release's executable, building it from git history on first use: released.sh [--optimized] [VERSION]
+# The default is the last release. With --optimized it is a release build, for benchmarks.
+# QUORATE_RELEASED lists prebuilt executables, separated by colons. One of the requested version is used instead.
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-version=0.1.0
-commit=acb9814f1a4cd48729f33ee7ab018ae58711d179
-case "$*" in
-"") profile=dev output=debug cache=$TARGET/released/$commit ;;
---optimized) profile=release output=release cache=$TARGET/released/$commit-optimized ;;
-*) fail "usage: chaos/released.sh [--optimized]" ;;
-esac
-binary=${QUORATE_RELEASED:-$cache/quorate}
+declare -A COMMITS=(
+    [0.1.0]=acb9814f1a4cd48729f33ee7ab018ae58711d179
+    [0.2.0]=b5938aa1dd000affc8f1738b9b3542fcf22a0cf6
+)
+version=0.2.0
+profile=dev
+output=debug
+suffix=""
+for argument; do
+    if [[ $argument == --optimized ]]; then
+        profile=release
+        output=release
+        suffix=-optimized
+    elif [[ -n $argument && -v COMMITS[$argument] ]]; then
+        version=$argument
+    else
+        fail "usage: chaos/released.sh [--optimized] [VERSION]; the releases are ${!COMMITS[*]}"
+    fi
+done
+commit=${COMMITS[$version]}
+cache=$TARGET/released/$commit$suffix
 
-if [[ -z ${QUORATE_RELEASED:-} && ! -x $binary ]]; then
+is_requested_version() {
+    local found
+    found=$("$1" --version) || fail "cannot run $1"
+    [[ "$found " == "quorate $version "* ]]
+}
+
+build() {
     have git || apt_install git || fail "git is missing and could not be installed"
     git -C "$ROOT" cat-file -e "$commit^{commit}" 2>/dev/null ||
         fail "release $version (commit ${commit:0:7}) is not in this checkout's history." \
-            "In a shallow clone run 'git fetch --unshallow', or set QUORATE_RELEASED to a quorate $version executable."
+            "In a shallow clone run 'git fetch --unshallow', or add a quorate $version executable to QUORATE_RELEASED."
     need_toolchain
     say "building quorate $version (once) …"
     mkdir -p "$cache/source"
@@ -28,9 +48,17 @@ if [[ -z ${QUORATE_RELEASED:-} && ! -x $binary ]]; then
         CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
             cargo build --locked --profile "$profile" -p quorate --target-dir target >&2
     )
-    mv "$cache/source/target/$output/quorate" "$binary"
+    mv "$cache/source/target/$output/quorate" "$cache/quorate"
     rm -rf "$cache/source"
-fi
-found=$("$binary" --version) || fail "cannot run $binary"
-[[ "$found " == "quorate $version "* ]] || fail "$binary is '$found', expected quorate $version"
-printf '%s\n' "$binary"
+}
+
+IFS=: read -ra prebuilt <<<"${QUORATE_RELEASED:-}"
+for binary in "${prebuilt[@]}"; do
+    if is_requested_version "$binary"; then
+        realpath "$binary"
+        exit
+    fi
+done
+[[ -x $cache/quorate ]] || build
+is_requested_version "$cache/quorate" || fail "$cache/quorate is not quorate $version; delete it and try again"
+printf '%s\n' "$cache/quorate"

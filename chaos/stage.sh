@@ -112,8 +112,13 @@ case ${1:-} in
     pause) drill pause --rounds 4 ;;
     recover) drill recover --runtime docker ;;
     upgrade)
-        released=$(within 40m chaos/released.sh)
+        released=$(within 40m chaos/released.sh 0.1.0)
         drill upgrade --from "$released"
+        ;;
+    upgrade-stack)
+        # Built first, so that the drill's time limit does not include it.
+        within 40m chaos/released.sh >/dev/null
+        drill_with_tools upgrade-stack
         ;;
     foreign | balance | scheduling | network | application | gateway | deploy | engine) drill_with_tools "$1" ;;
     compose) drill_with_tools compose ;;

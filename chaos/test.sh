@@ -8,7 +8,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 lints=(format shell python javascript proto alerts clippy)
 fast=("${lints[@]}" build tests smoke)
 full=("${fast[@]}" fresh-seeds rustdoc simulation release demo walkthrough ui kill-leader foreign kill-agents watch pause recover balance
-    upgrade scheduling deploy engine network compose compose-samples application gateway volumes secure-kill-leader secure-recover secure-clients install partition weather disk clock control)
+    upgrade upgrade-stack scheduling deploy engine network compose compose-samples application gateway volumes secure-kill-leader secure-recover secure-clients install partition weather disk clock control)
 
 stages=()
 for name in "${@:-fast}"; do

@@ -3,17 +3,41 @@
 The managers have hosts of their own, so that each fault hits one role. The stores stay on n1.
 """
 
+import argparse
+import json
 import signal
-import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 
-from load import Load, Result, request
-from testbed import HERE, MANAGERS, document, expect, kill, leader, passed, quorate, run, start, until
+from engines import containers, expect_untouched
+from load import Load, Result, expect_no_failures, expect_rows_kept, request
+from outages import control_network_cut, hosts_paused, slow_flush_environment, slow_flushes
+from testbed import (
+    HERE,
+    HOSTS,
+    MANAGERS,
+    attempt,
+    document,
+    expect,
+    kill,
+    leader,
+    passed,
+    quorate,
+    run,
+    start,
+    until,
+    until_healthy,
+)
 
 NODES = ["n1", "n2", "n3"]
 REPLICAS = 3
-LEASE = int(sys.argv[1])
+OUTAGE_SECONDS = (10, 60)
+PAUSE_SECONDS = 10
+FLUSH_SECONDS = 0.2
+# Far above the promised time to a new leader, which the slow-disk benchmark measures.
+ELECTION_SECONDS = 30
 
 
 def deploy(job: str, version: str = "v1") -> None:
@@ -37,101 +61,218 @@ def serves(version: str, gateways: list[str]) -> bool:
     return True
 
 
-def outlast_lease() -> None:
-    """A node that is wrongly declared down, or a map that expires, shows only after a lease."""
-    time.sleep(LEASE + 2)
+def until_agents_obey() -> None:
+    """Runs a process on every node. An agent that has done so has also received every earlier order to stop a task."""
+    until_healthy()
+    name = f"roll-call-{time.monotonic_ns()}"
+    job = {"apiVersion": "quorate/v1", "name": name, "type": "global-batch", "runtime": "process", "command": ["true"]}
+    quorate("run", "-", "--format", "json", stdin=json.dumps(job))
+    reached = {task["node"] for task in document("ps", "--all", name)["tasks"]}
+    expect(reached == set(NODES), f"only {sorted(reached)} ran a new task")
 
 
-def kill_leader() -> None:
-    old = leader()
-    kill(old)
-    until("a new leader", lambda: leader() != old)
-    outlast_lease()
-    start(old)
+def takes_writes_within(seconds: int) -> bool:
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        if attempt("config", "create", f"write-{time.monotonic_ns()}", stdin="x") is not None:
+            return True
+    return False
 
 
-def restart_agents() -> None:
-    for node, how in [("n1", signal.SIGKILL), ("n2", signal.SIGTERM)]:
-        kill(node, how)
-        start(node)
-    outlast_lease()
+class Drill:
+    """The steps, and what they leave for later ones."""
 
+    def __init__(self, lease: int) -> None:
+        self.lease = lease
+        self.version = "v1"
+        self.gateways = NODES
+        self.results: list[Result] = []
 
-def lose_managers() -> None:
-    for manager in MANAGERS:
-        kill(manager)
-    outlast_lease()
-    start(*MANAGERS)
-    outlast_lease()
+    def steps(self) -> dict[str, Callable[[], None]]:
+        """In the order in which they run. The dead node does not return, so it comes late."""
+        cuts = {"control": self.cut_control, "agents": self.cut_agents, "leader": self.cut_leader}
+        return {
+            "update": self.update_web,
+            "leader-kill": self.kill_leader,
+            "agent-restarts": self.restart_agents,
+            "manager-loss": self.lose_managers,
+            **{
+                f"cut-{name}-{seconds}": partial(cut, seconds)
+                for name, cut in cuts.items()
+                for seconds in OUTAGE_SECONDS
+            },
+            "pause": self.pause_hosts,
+            "slow-disk": self.kill_leader_on_slow_disks,
+            "drain": self.drain,
+            "node-death": self.lose_node,
+            "database-update": self.update_database,
+        }
 
+    def outlast_lease(self) -> None:
+        """A node that is wrongly declared down, or a map that expires, shows only after a lease."""
+        time.sleep(self.lease + 2)
 
-def drain() -> None:
-    expect("n2" in running("web").values(), "n2 runs no web task")
-    quorate("node", "drain", "n2")
-    expect("n2" not in running().values(), "the drained node still runs a task")
-    quorate("node", "undrain", "n2")
+    def until_serving(self) -> None:
+        until(f"all replicas to serve {self.version}", lambda: serves(self.version, self.gateways))
 
+    @contextmanager
+    def traffic(self, gateways: list[str]) -> Iterator[list[Result]]:
+        """Yields the results, which are complete after the block."""
+        load = Load(gateways)
+        try:
+            until("the load to begin", lambda: len(load.results) > 50)
+            yield load.results
+        finally:
+            self.results += load.stop()
 
-def without_failures(title: str, action: Callable[[], None], replaces_tasks: bool = False) -> list[Result]:
-    tasks, load = running(), Load(NODES)
-    until("the load to begin", lambda: len(load.results) > 20)
-    action()
-    results = load.stop()
-    failed = [one for one in results if one.error]
-    expect(not failed, f"{title}: {len(failed)} of {len(results)} requests failed: {failed[:5]}")
-    expect(replaces_tasks or running() == tasks, f"{title}: tasks were restarted or moved")
-    slowest = max(one.ended - one.began for one in results)
-    passed(f"{title}: none of {len(results)} requests failed; the slowest took {slowest:.2f} s")
-    return results
+    @contextmanager
+    def without_failures(self, title: str, replaces_tasks: bool = False) -> Iterator[None]:
+        before = containers()
+        with self.traffic(NODES) as results:
+            yield
+        if not replaces_tasks:
+            expect_untouched(title, before)
+        passed(expect_no_failures(title, results))
 
+    def update_web(self) -> None:
+        with self.without_failures("A rolling update", replaces_tasks=True):
+            deploy("web", "v2")
+        self.version = "v2"
 
-def lose_node() -> list[Result]:
-    expect("n3" in running("web").values(), "n3 runs no web task")
-    load = Load(NODES[:2])
-    until("the load to begin", lambda: len(load.results) > 50)
-    # Unplugged first, so that no connection is closed or refused.
-    run("ip", "link", "set", "to-n3", "down")
-    died = time.monotonic()
-    kill("n3")
-    outlast_lease()
-    until("the lost tasks to be replaced", lambda: sum(node != "n3" for node in running("web").values()) == REPLICAS)
-    results = load.stop()
-    failed = [one for one in results if one.error]
-    last = max((one.ended - died for one in failed), default=0)
-    summary = f"{len(failed)} of {len(results)} requests failed, the last after {last:.2f} s (lease {LEASE} s)"
-    expect(last <= LEASE + 1, f"{summary}: {failed[-3:]}")
-    expect(all(one.row for one in failed), f"a read was not retried: {failed}")
-    until("all replicas to serve", lambda: serves("v2", NODES[:2]))
-    passed(f"A web node dies: {summary}")
-    return results
+    def kill_leader(self) -> None:
+        with self.without_failures("A leader kill"):
+            old = leader()
+            kill(old)
+            until("a new leader", lambda: leader() != old)
+            self.outlast_lease()
+            start(old)
 
+    def restart_agents(self) -> None:
+        with self.without_failures("Agent restarts"):
+            for node, how in [("n1", signal.SIGKILL), ("n2", signal.SIGTERM)]:
+                kill(node, how)
+                start(node)
+            self.outlast_lease()
 
-def update_database(results: list[Result]) -> None:
-    before = running("db")
-    deploy("db", "v2")
-    expect(running("db").keys().isdisjoint(before), "the database was not replaced")
-    until("the web tier to reconnect", lambda: serves("v2", NODES[:2]))
-    rows = request("n2", "/rows").content["rows"]
-    acknowledged = {one.row for one in results if one.row and not one.error}
-    expect(acknowledged and acknowledged <= set(rows), f"{len(acknowledged - set(rows))} rows were lost")
-    expect(len(rows) == len(set(rows)), "a write was applied twice")
-    passed(f"A database update: all {len(acknowledged)} acknowledged rows survived, each once")
+    def lose_managers(self) -> None:
+        with self.without_failures("The loss of all managers"):
+            for manager in MANAGERS:
+                kill(manager)
+            self.outlast_lease()
+            start(*MANAGERS)
+            self.outlast_lease()
+
+    def settle(self) -> None:
+        until_agents_obey()
+        self.outlast_lease()
+
+    def cut(self, title: str, some: list[str], others: list[str], seconds: int) -> None:
+        with self.without_failures(f"{title} for {seconds} s"):
+            with control_network_cut(some, others):
+                time.sleep(seconds)
+            self.settle()
+
+    def cut_control(self, seconds: int) -> None:
+        self.cut("No host reaches a manager", HOSTS, MANAGERS, seconds)
+
+    def cut_agents(self, seconds: int) -> None:
+        self.cut("The managers have a quorum, but no agent reaches one", NODES, MANAGERS, seconds)
+
+    def cut_leader(self, seconds: int) -> None:
+        self.cut("The agents reach only the followers", NODES, [leader()], seconds)
+
+    def pause_hosts(self) -> None:
+        title = f"A pause of all hosts for {PAUSE_SECONDS} s"
+        before = containers()
+        with self.traffic(NODES) as results:
+            paused = time.monotonic()
+            with hosts_paused():
+                frozen = time.monotonic()
+                time.sleep(PAUSE_SECONDS)
+                thawing = time.monotonic()
+            resumed = time.monotonic()
+            self.settle()
+        served = [one for one in results if not one.error and frozen < one.began and one.ended < thawing]
+        expect(not served, f"{title}: {len(served)} requests were served during the pause")
+        expect_untouched(title, before)
+        outside = [one for one in results if one.ended < paused or one.began > resumed]
+        passed(expect_no_failures(f"{title}, outside the pause", outside))
+
+    def kill_leader_on_slow_disks(self) -> None:
+        title = f"A leader kill with flushes of {FLUSH_SECONDS} s"
+        with self.without_failures(title), slow_flushes(FLUSH_SECONDS):
+            old = leader()
+            kill(old)
+            elected = takes_writes_within(ELECTION_SECONDS)
+            self.outlast_lease()
+            # Also after a failure, for the steps that may follow. Without a leader, it could only start on a fast disk.
+            start(old, environment=slow_flush_environment() if elected else None)
+            expect(elected, f"{title}: no write succeeded in {ELECTION_SECONDS} s")
+            self.settle()
+
+    def drain(self) -> None:
+        with self.without_failures("A drain", replaces_tasks=True):
+            expect("n2" in running("web").values(), "n2 runs no web task")
+            quorate("node", "drain", "n2")
+            expect("n2" not in running().values(), "the drained node still runs a task")
+            quorate("node", "undrain", "n2")
+
+    def lose_node(self) -> None:
+        expect("n3" in running("web").values(), "n3 runs no web task")
+        self.gateways = NODES[:2]
+        with self.traffic(self.gateways) as results:
+            # Unplugged first, so that no connection is closed or refused.
+            run("ip", "link", "set", "to-n3", "down")
+            died = time.monotonic()
+            kill("n3")
+            self.outlast_lease()
+            until("the replacements", lambda: sum(node != "n3" for node in running("web").values()) == REPLICAS)
+        failed = [one for one in results if one.error]
+        last = max((one.ended - died for one in failed), default=0)
+        summary = f"{len(failed)} of {len(results)} requests failed, the last after {last:.2f} s (lease {self.lease} s)"
+        expect(last <= self.lease + 1, f"{summary}: {failed[-3:]}")
+        expect(all(one.row for one in failed), f"a read was not retried: {failed}")
+        passed(f"A web node dies: {summary}")
+
+    def update_database(self) -> None:
+        # Writes some rows, in case no other step was selected.
+        with self.traffic(self.gateways):
+            before = running("db")
+        deploy("db", "v2")
+        expect(running("db").keys().isdisjoint(before), "the database was not replaced")
+        self.until_serving()
+        passed(f"A database update. {expect_rows_kept('n2', self.results)}")
 
 
 def main() -> None:
+    names = list(Drill(lease=0).steps())
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("lease", type=int, help="the nodes' lease, in seconds")
+    parser.add_argument("--steps", nargs="+", choices=names, default=names, help="run only these, in their usual order")
+    parser.add_argument("--keep-going", action="store_true", help="run the remaining steps after a failure")
+    options = parser.parse_args()
+    drill = Drill(options.lease)
+
     quorate("secret", "create", "db-password", stdin="only-for-this-drill")
     for job in ["db", "redis", "web"]:
         deploy(job)
-    until("every gateway to serve", lambda: serves("v1", NODES))
+    drill.until_serving()
     expect(sorted(running("web").values()) == NODES, "the web tier is not on all three hosts")
     passed("The web tier finds Redis and PostgreSQL by name from all three hosts")
-    results = without_failures("A rolling update", lambda: deploy("web", "v2"), replaces_tasks=True)
-    until("the new version to serve", lambda: serves("v2", NODES))
-    results += without_failures("A leader kill", kill_leader)
-    results += without_failures("Agent restarts", restart_agents)
-    results += without_failures("The loss of all managers", lose_managers)
-    results += without_failures("A drain", drain, replaces_tasks=True)
-    update_database(results + lose_node())
+
+    failed = []
+    for name, step in drill.steps().items():
+        if name not in options.steps:
+            continue
+        try:
+            step()
+        except SystemExit as failure:
+            if not options.keep_going:
+                raise
+            print(failure, flush=True)
+            failed.append(name)
+        drill.until_serving()
+    expect(not failed, f"these steps failed: {', '.join(failed)}")
 
 
 if __name__ == "__main__":

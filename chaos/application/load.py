@@ -7,8 +7,9 @@ from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from typing import Any
 
-from testbed import address
+from testbed import address, expect
 
+GATEWAY_PORT = 80
 TIMEOUT = 15
 PAUSE = 0.05
 
@@ -24,8 +25,10 @@ class Result:
     content: Any
 
 
-def request(gateway: str, path: str, row: str | None = None, reused: HTTPConnection | None = None) -> Result:
-    connection = reused or HTTPConnection(address(gateway), timeout=TIMEOUT)
+def request(
+    gateway: str, path: str, row: str | None = None, reused: HTTPConnection | None = None, port: int = GATEWAY_PORT
+) -> Result:
+    connection = reused or HTTPConnection(address(gateway), port, timeout=TIMEOUT)
     began, error, content = time.monotonic(), "", None
     try:
         connection.request("POST" if row else "GET", path, row, {"host": "shop.test"})
@@ -48,7 +51,8 @@ class Load:
     The gateway cannot resend a write, so the writers reveal failures that its retries would hide.
     """
 
-    def __init__(self, gateways: list[str]) -> None:
+    def __init__(self, gateways: list[str], port: int = GATEWAY_PORT) -> None:
+        self.port = port
         self.results: list[Result] = []
         self.stopping = threading.Event()
         self.clients = [
@@ -60,10 +64,10 @@ class Load:
             client.start()
 
     def client(self, gateway: str, writes: bool, reuses: bool) -> None:
-        connection = HTTPConnection(address(gateway), timeout=TIMEOUT) if reuses else None
+        connection = HTTPConnection(address(gateway), self.port, timeout=TIMEOUT) if reuses else None
         while not self.stopping.wait(PAUSE):
             path, row = ("/rows", f"{gateway}-{time.monotonic_ns()}") if writes else ("/", None)
-            self.results.append(request(gateway, path, row, connection))
+            self.results.append(request(gateway, path, row, connection, self.port))
 
     def stop(self) -> list[Result]:
         """Waits for the requests in flight."""
@@ -71,3 +75,20 @@ class Load:
         for client in self.clients:
             client.join()
         return self.results
+
+
+def expect_no_failures(title: str, results: list[Result]) -> str:
+    """Returns a summary."""
+    failed = [one for one in results if one.error]
+    expect(not failed, f"{title}: {len(failed)} of {len(results)} requests failed: {failed[:5]}")
+    slowest = max(one.ended - one.began for one in results)
+    return f"{title}: none of {len(results)} requests failed; the slowest took {slowest:.2f} s"
+
+
+def expect_rows_kept(gateway: str, results: list[Result]) -> str:
+    """The database has each acknowledged row exactly once. Returns a summary."""
+    rows = request(gateway, "/rows").content["rows"]
+    acknowledged = {one.row for one in results if one.row and not one.error}
+    expect(acknowledged and acknowledged <= set(rows), f"{len(acknowledged - set(rows))} rows were lost")
+    expect(len(rows) == len(set(rows)), "a write was applied twice")
+    return f"All {len(acknowledged)} acknowledged rows survived, each once"

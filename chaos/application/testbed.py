@@ -36,9 +36,20 @@ def run(*words: str | Path, stdin: str = "", fails: bool = False) -> str:
     return done.stderr if fails else done.stdout
 
 
-def quorate(*words: str | Path, stdin: str = "", fails: bool = False) -> str:
+def cli(executable: str | Path = "quorate") -> list[str | Path]:
+    """The command prefix of the CLI on m1, which knows all managers."""
     managers = ",".join(f"{address(host)}:7420" for host in MANAGERS)
-    return run("on", "m1", "quorate", "-m", managers, *words, stdin=stdin, fails=fails)
+    return ["on", "m1", executable, "-m", managers]
+
+
+def quorate(*words: str | Path, stdin: str = "", fails: bool = False, executable: str | Path = "quorate") -> str:
+    return run(*cli(executable), *words, stdin=stdin, fails=fails)
+
+
+def attempt(*words: str, stdin: str = "") -> str | None:
+    """The output of a CLI command, or None if it fails."""
+    done = subprocess.run([*cli(), *words], input=stdin, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+    return None if done.returncode else done.stdout
 
 
 def document(*words: str) -> Any:
@@ -56,6 +67,19 @@ def until(what: str, condition: Callable[[], object]) -> None:
         time.sleep(0.2)
 
 
+def until_healthy() -> None:
+    """Waits until every manager follows the leader and every node is ready."""
+
+    def healthy() -> bool:
+        status = attempt("cluster", "status") or ""
+        if status.count(" follower ") != len(MANAGERS) - 1:
+            return False
+        nodes = attempt("node", "ls", "-o", "json")
+        return nodes is not None and all(node["status"].endswith("_READY") for node in json.loads(nodes)["nodes"])
+
+    until("the cluster to be healthy", healthy)
+
+
 def spawn(host: str, log: str, *words: str | Path) -> int:
     """Starts a daemon, which the harness ends with the bed."""
     with (BED / f"{log}.log").open("a") as file:
@@ -69,10 +93,11 @@ def kill(host: str, how: signal.Signals = signal.SIGKILL) -> None:
     until(f"{host} to exit", lambda: not os.path.exists(f"/proc/{pid}/exe"))
 
 
-def start(*hosts: str) -> None:
+def start(*hosts: str, environment: dict[str, str] | None = None) -> None:
     """Starts node processes again, and waits until they are ready."""
+    variables = [f"{name}={value}" for name, value in (environment or {}).items()]
     reports = [BED / "hosts" / host / "var/lib/quorate/node/health.json" for host in hosts]
     for host, report in zip(hosts, reports, strict=True):
         report.unlink(missing_ok=True)
-        (BED / f"{host}.pid").write_text(str(spawn(host, host, "quorate", "node", "run")))
+        (BED / f"{host}.pid").write_text(str(spawn(host, host, *variables, "quorate", "node", "run")))
     until(f"{hosts} to be ready", lambda: all(path.exists() and '"ready":true' in path.read_text() for path in reports))

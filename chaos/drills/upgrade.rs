@@ -1,4 +1,4 @@
-//! Rolling upgrade from the last release to this build, under writes.
+//! Rolling upgrade from release 0.1.0 to this build, under writes.
 //!
 //! The order is m1, n1, m2, m3, n2. Agent n1 goes early so that a new agent meets mixed managers; n3 stays on the release.
 

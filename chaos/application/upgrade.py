@@ -1,0 +1,190 @@
+"""The `upgrade-stack` drill: a rolling upgrade from the last release, with mTLS, the overlay and a stack under traffic.
+
+The bed starts with the release. The managers also run tasks, and the agent n1 stays old until they are all upgraded.
+"""
+
+import argparse
+import json
+import shutil
+import signal
+import subprocess
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+from engines import containers, expect_untouched
+from load import GATEWAY_PORT, Load, Result, expect_no_failures, expect_rows_kept, request
+from tasks import job
+from testbed import BED, HERE, HOSTS, MANAGERS, expect, kill, passed, quorate, run, start, until, until_healthy
+
+AGENT = "n1"
+PROJECT = BED / "notes"
+INGRESS_PORT = 8080
+# Merged into the example stack, so that the gateway carries traffic as well as the ingress port.
+OVERRIDE = {"services": {"web": {"expose": [8080], "x-quorate": {"routes": ["shop.test"]}}}}
+
+
+class Cli:
+    """One version of the command line."""
+
+    def __init__(self, executable: Path) -> None:
+        self.executable = executable
+        self.version = run(executable, "--version").split()[1]
+
+    def run(self, *words: str | Path, stdin: str = "") -> str:
+        return quorate(*words, stdin=stdin, executable=self.executable)
+
+    def document(self, *words: str) -> Any:
+        return json.loads(self.run(*words, "-o", "json"))
+
+    def compose_up(self) -> None:
+        self.run("compose", "-f", PROJECT / "compose.yaml", "-f", PROJECT / "override.json", "up")
+
+    def job_versions(self) -> dict[str, int]:
+        return {listed["name"]: listed["version"] for listed in self.document("job", "ls")["jobs"]}
+
+
+class Writer:
+    """Writes to the cluster's state, one command after the other. Each command must succeed."""
+
+    def __init__(self, cli: Cli) -> None:
+        self.cli = cli
+        self.acknowledged: list[str] = []
+        self.failures: list[str] = []
+        self.stopping = threading.Event()
+        self.thread = threading.Thread(target=self.write, daemon=True)
+        self.thread.start()
+
+    def write(self) -> None:
+        while not self.stopping.wait(0.2):
+            name = f"write-{time.monotonic_ns()}"
+            try:
+                self.cli.run("config", "create", name, stdin=name)
+                self.acknowledged.append(name)
+            except (SystemExit, subprocess.TimeoutExpired) as failure:
+                self.failures.append(str(failure))
+
+    def stop_and_check(self) -> None:
+        self.stopping.set()
+        self.thread.join()
+        expect(not self.failures, f"{len(self.failures)} writes failed: {self.failures[:3]}")
+        lost = set(self.acknowledged) - set(self.cli.run("config", "ls").split())
+        expect(self.acknowledged and not lost, f"{len(lost)} of {len(self.acknowledged)} writes were lost")
+        passed(f"All {len(self.acknowledged)} writes of the {self.cli.version} CLI succeeded and are stored")
+
+
+def deploy(cli: Cli) -> None:
+    shutil.copytree(HERE.parents[1] / "config/compose/notes", PROJECT)
+    (PROJECT / ".env").write_text("DB_PASSWORD=only-for-this-drill\n")
+    (PROJECT / "override.json").write_text(json.dumps(OVERRIDE))
+    cli.compose_up()
+    entrances = [(host, port) for host in HOSTS for port in (GATEWAY_PORT, INGRESS_PORT)]
+    until("every host to serve", lambda: not any(request(host, "/", port=port).error for host, port in entrances))
+    passed(f"Release {cli.version} runs the stack on {len(HOSTS)} hosts")
+
+
+def network_daemon(host: str) -> Path:
+    """The executable of a host's network daemon."""
+    pid = (BED / "hosts" / host / "var/lib/quorate/node/agent/network/lock").read_text().strip()
+    return Path(f"/proc/{pid}/exe").resolve()
+
+
+def next_host(new: Cli) -> str:
+    until_healthy()
+    return str(new.document("cluster", "upgrade-plan").get("member", {}).get("name", ""))
+
+
+def upgrade(host: str, new: Cli) -> None:
+    installed = BED / "hosts" / host / "bin/quorate"
+    installed.unlink()
+    installed.symlink_to(new.executable)
+    kill(host, signal.SIGTERM)
+    start(host)
+
+    def registered() -> bool:
+        versions = {node["name"]: node["agentVersion"] for node in new.document("node", "ls")["nodes"]}
+        return bool(versions[host] == new.version)
+
+    until(f"{host} to report version {new.version}", registered)
+    until(f"the network daemon of {host} to be replaced", lambda: network_daemon(host) == new.executable)
+    until_healthy()
+    passed(f"{host} is upgraded; {compare_digests(new)}")
+
+
+def compare_digests(cli: Cli) -> str:
+    report = cli.document("raft", "verify")
+    expect(len(report["same"]) == len(MANAGERS), f"the state digests differ: {report}")
+    return f"the digests agree at revision {report['revision']}"
+
+
+def cluster_version(cli: Cli) -> int:
+    return int(cli.document("cluster", "status")["clusterVersion"])
+
+
+def upgrade_managers(new: Cli) -> None:
+    initial = cluster_version(new)
+    for _ in MANAGERS:
+        expect(cluster_version(new) == initial, "the cluster version rose while a manager was still old")
+        host = next_host(new)
+        expect(host in MANAGERS, f"upgrade-plan names {host!r} instead of a manager")
+        upgrade(host, new)
+    supported = min(int(manager["status"]["followsVersion"]) for manager in new.document("raft", "status"))
+    until(f"cluster version {supported}", lambda: cluster_version(new) == supported)
+    passed(f"The cluster version went from {initial} to {supported}")
+
+
+def use_old_cli_and_agent(old: Cli) -> None:
+    """Runs, updates and removes a job on the old agent. It reaches the stack over the overlay."""
+    for version in ("first", "second"):
+        script = f"until wget -qO- 10.0.0.1:{INGRESS_PORT}/motd; do sleep 1; done; echo {version}; exec sleep 1000"
+        old.run("run", job("legacy", AGENT, ["/bin/sh", "-c", script], volumes=[]))
+    until("the job's output", lambda: "second" in old.run("logs", "legacy"))
+    old.run("scale", "legacy=2")
+    expect(old.run("exec", "legacy[1]", "--", "echo", "hello").strip() == "hello", "exec printed something else")
+    for command in ("cluster status", "node ls", "ps", "deployment ls", "service ls", "volume ls", "secret ls"):
+        old.run(*command.split())
+    expect("web" in old.run("compose", "-p", "notes", "ps"), "compose ps does not list the stack")
+    old.run("stop", "legacy", "--purge", "--yes")
+    until("the job's containers to stop", lambda: not any("legacy" in container for container in containers()))
+    passed(f"The {old.version} CLI and agent work with the upgraded managers")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("lease", type=int, help="the nodes' lease, in seconds")
+    parser.add_argument("executable", type=Path, help="the executable to upgrade to")
+    options = parser.parse_args()
+    old = Cli((BED / "hosts/m1/bin/quorate").resolve())
+    new = Cli(options.executable.resolve())
+    expect(old.version != new.version, f"both executables are version {old.version}")
+
+    deploy(old)
+    before = containers()
+    versions = old.job_versions()
+    loads = [Load(["m1", "m2"]), Load(["m3", AGENT], port=INGRESS_PORT)]
+    writer = Writer(old)
+
+    upgrade_managers(new)
+    use_old_cli_and_agent(old)
+    expect(next_host(new) == AGENT, f"upgrade-plan does not name {AGENT}")
+    upgrade(AGENT, new)
+    expect_untouched("The upgrade", before)
+
+    for cli in (new, old):
+        cli.compose_up()
+        expect(cli.job_versions() == versions, f"compose up with the {cli.version} CLI changed a job")
+    # A node that is wrongly declared down shows only after a lease.
+    time.sleep(options.lease + 2)
+    expect_untouched("Applying the unchanged stack", before)
+    passed(f"None of {len(before)} containers was restarted by the upgrade, or by compose up with either CLI")
+
+    writer.stop_and_check()
+    results: list[Result] = [result for load in loads for result in load.stop()]
+    passed(expect_no_failures("The upgrade", results))
+    passed(expect_rows_kept(AGENT, results))
+    passed(f"Afterwards, {compare_digests(new)}")
+
+
+if __name__ == "__main__":
+    main()

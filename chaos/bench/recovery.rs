@@ -1,0 +1,161 @@
+//! Recovery times beside the last release, in alternating rounds: leader failover, and the replacement of a dead node's task.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use nix::sys::signal::Signal;
+use quorate_base::Clock;
+use quorate_wire::api::TaskState;
+
+use crate::api::Api;
+use crate::bench::failover::{self, Fault};
+use crate::bench::machine::{cores, load_average, version};
+use crate::bench::target::Ours;
+use crate::bench::{LIMIT, Plan};
+use crate::cluster::{Cluster, Plan as ClusterPlan};
+use crate::drills::Run;
+use crate::report::{Spans, columns, millis};
+use crate::term::{Note, Term};
+use crate::wait::{Poll, until};
+use crate::workload::{TaskRuntime, idle_service};
+
+/// The highest acceptable ratio of this build's median to the release's.
+const TARGET_RATIO: f64 = 1.2;
+/// Failovers vary more than node deaths and are much shorter, so each round has several.
+const FAILOVERS_PER_ROUND: u32 = 4;
+const NAMESPACE: &str = "recovery";
+
+/// A failure whose recovery is timed.
+#[derive(Clone, Copy, Debug)]
+enum Failure {
+    Leader(Fault),
+    Node,
+}
+
+impl Failure {
+    const ALL: [Self; 3] = [Self::Node, Self::Leader(Fault::Kill), Self::Leader(Fault::Freeze)];
+
+    const fn summary(self) -> &'static str {
+        match self {
+            Self::Leader(fault) => fault.summary(),
+            Self::Node => "node death → replacement",
+        }
+    }
+
+    const fn samples(self, rounds: u32) -> u32 {
+        match self {
+            Self::Leader(_) => rounds * FAILOVERS_PER_ROUND,
+            Self::Node => rounds,
+        }
+    }
+
+    async fn measure(self, side: &mut Ours, label: &str, note: &Note) -> Result<Duration> {
+        match self {
+            Self::Leader(fault) => {
+                let group = side.group.clone();
+                Box::pin(failover::round(side, fault, label, &group, note)).await
+            }
+            Self::Node => Box::pin(lose_node(side, label, note)).await,
+        }
+    }
+}
+
+/// Measures and prints.
+///
+/// # Errors
+/// There is no baseline, or a cluster fails or times out.
+pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
+    let baseline = plan.baseline.as_deref().context("the recovery benchmark needs --baseline")?;
+    let mut release = configure(plan, baseline)?;
+    let mut current = configure(plan, &plan.quorate)?;
+    term.step("Starting 3 managers and 3 agents of each build", async |note| {
+        for side in [&mut release, &mut current] {
+            side.cluster.start()?;
+            side.cluster.ready(LIMIT, &note).await?;
+        }
+        Ok(((), format!("{} cores, load average {}", cores(), load_average())))
+    })
+    .await?;
+
+    let header = ["FAILURE", "SAMPLES", "RELEASE P50", "MAX", "THIS P50", "MAX", "RATIO", "TARGET"];
+    let mut rows = vec![header.map(ToOwned::to_owned).to_vec()];
+    for (kind, failure) in Failure::ALL.into_iter().enumerate() {
+        let mut before = Spans::default();
+        let mut after = Spans::default();
+        term.step(failure.summary(), async |note| {
+            for number in 0..failure.samples(plan.rounds) {
+                let label = format!("round-{kind}-{number}");
+                before.push(failure.measure(&mut release, &label, &note).await?);
+                after.push(failure.measure(&mut current, &label, &note).await?);
+            }
+            Ok(((), String::new()))
+        })
+        .await?;
+        rows.push(row(failure, &before, &after));
+    }
+    term.heading(&format!("Recovery of {}, beside the release {}", current.version, release.version));
+    columns(&rows).iter().for_each(|line| term.quote(line));
+    release.cluster.stop().await?;
+    current.cluster.stop().await
+}
+
+fn configure(plan: &Plan, quorate: &Path) -> Result<Ours> {
+    let cluster =
+        Cluster::configure(ClusterPlan { quorate: quorate.to_owned(), ..plan.cluster(3, 3, &["fake"]) })?;
+    let Run { ids, group, .. } = Run::begin(&cluster)?;
+    Ok(Ours { cluster, ids, group, version: version(quorate)? })
+}
+
+fn row(failure: Failure, release: &Spans, current: &Spans) -> Vec<String> {
+    let ratio = current.percentile(50).div_duration_f64(release.percentile(50));
+    let verdict = if ratio <= TARGET_RATIO { "met" } else { "MISSED" };
+    vec![
+        failure.summary().to_owned(),
+        current.len().to_string(),
+        millis(release.percentile(50)),
+        millis(release.percentile(100)),
+        millis(current.percentile(50)),
+        millis(current.percentile(100)),
+        format!("{ratio:.2}"),
+        format!("≤ {TARGET_RATIO} {verdict}"),
+    ]
+}
+
+/// Silences the node of a new job's only task, and returns the time until the job runs on another node.
+async fn lose_node(side: &mut Ours, job: &str, note: &Note) -> Result<Duration> {
+    let leader = side.cluster.ready(LIMIT, note).await?;
+    let api = side.cluster.apis().into_iter().nth(leader.index).context("the leader is unknown")?;
+    let spec = idle_service(NAMESPACE, job, TaskRuntime::Fake, 1);
+    api.create(spec, &side.ids.generate(), LIMIT).await.map_err(|refused| anyhow!(refused.error))?;
+    let victim = running_node(&api, job, None).await?;
+
+    // A dead machine closes no connection, so the agent is frozen rather than killed.
+    let agent = side.cluster.process(&victim)?;
+    let clock = Clock::system();
+    let died = clock.monotonic();
+    agent.signal(Signal::SIGSTOP)?;
+    running_node(&api, job, Some(&victim)).await?;
+    let elapsed = clock.monotonic().since(died);
+
+    agent.signal(Signal::SIGCONT)?;
+    api.delete(NAMESPACE, job, &side.ids.generate(), LIMIT)
+        .await
+        .map_err(|refused| anyhow!(refused.error))?;
+    Ok(elapsed)
+}
+
+/// Waits until a task of `job` runs on a node other than `except`, and returns that node.
+async fn running_node(api: &Api, job: &str, except: Option<&str>) -> Result<String> {
+    until(&format!("a running task of {job}"), LIMIT, async || {
+        let tasks = match api.tasks(NAMESPACE).await {
+            Ok(tasks) => tasks,
+            Err(error) => return Ok(Poll::NotYet(format!("{error:#}"))),
+        };
+        let mut running =
+            tasks.into_iter().filter(|task| task.job == job && task.state() == TaskState::Running);
+        let found = running.find(|task| except != Some(task.node.as_str()));
+        Ok(found.map_or_else(|| Poll::NotYet("there is none".to_owned()), |task| Poll::Done(task.node)))
+    })
+    .await
+}

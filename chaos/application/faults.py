@@ -6,6 +6,7 @@ The managers have hosts of their own, so that each fault hits one role. The stor
 import argparse
 import json
 import signal
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -266,7 +267,7 @@ def main() -> None:
             continue
         try:
             step()
-        except SystemExit as failure:
+        except (SystemExit, subprocess.TimeoutExpired) as failure:
             if not options.keep_going:
                 raise
             print(failure, flush=True)

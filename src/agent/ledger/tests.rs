@@ -147,3 +147,17 @@ fn a_released_ledger_loads_without_loss() {
     assert_eq!((task.assigned.job.as_str(), task.record.status.state), ("web", TaskState::Running));
     assert_eq!(file::encode(&contents), bytes);
 }
+
+#[test]
+fn the_ledger_of_0_2_0_loads_without_loss() {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.2.0/agent/ledger");
+    let contents = file::read(&path).unwrap();
+    for job in ["reader", "canary", "shop-web", "shop-db"] {
+        let running = |task: &TaskEntry| task.record.status.state == TaskState::Running;
+        assert!(
+            contents.tasks.values().any(|task| task.assigned.job.as_str() == job && running(task)),
+            "{job}"
+        );
+    }
+    assert_eq!(file::encode(&contents), std::fs::read(&path).unwrap());
+}

@@ -83,3 +83,20 @@ pub(super) fn load(root: &Path) -> Vec<Held> {
         .filter_map(read)
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_records_of_0_2_0_load_without_loss() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../chaos/golden/0.2.0/agent");
+        let records = load(&root);
+        let mut sizes: Vec<u64> = records.iter().map(|held| held.image_bytes).collect();
+        sizes.sort_unstable();
+        assert_eq!(sizes, [0, 8 << 20]);
+        for held in records {
+            assert_eq!(held.encode_to_vec(), fs::read(held.file(&root)).unwrap());
+        }
+    }
+}

@@ -1,5 +1,9 @@
-//! This build opens everything that release 0.1.0 wrote (`chaos/golden`).
+//! This build opens everything that each release wrote (`chaos/golden`).
 
+mod v0_1;
+mod v0_2;
+
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -7,17 +11,20 @@ use std::time::Duration;
 
 use quorate_base::Clock;
 use quorate_base::test_util::ReservedPort;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
-const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos/golden/0.1.0");
 /// The manager's addresses in the recorded data.
 const RECORDED: [&str; 3] = ["127.10.1.1:17420", "127.10.1.1:17421", "127.10.1.1:17422"];
 
 /// An unpacked copy of the golden data, and the daemons that run on it.
 struct Released {
     dir: TempDir,
+    /// The directory of one cluster in the archive.
+    cluster: &'static str,
+    /// Settings of every command.
+    environment: Vec<(&'static str, OsString)>,
     /// API, agents, Raft and admin.
     ports: [ReservedPort; 4],
     daemons: Vec<Child>,
@@ -26,9 +33,9 @@ struct Released {
 }
 
 impl Released {
-    fn unpack() -> Self {
+    fn unpack(golden: &str, cluster: &'static str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let archive = zstd::decode_all(File::open(Path::new(GOLDEN).join("data.tar.zst")).unwrap()).unwrap();
+        let archive = zstd::decode_all(File::open(Path::new(golden).join("data.tar.zst")).unwrap()).unwrap();
         fs::write(dir.path().join("data.tar"), archive).unwrap();
         // The tar crate cannot create the FIFO in the task's directory.
         succeed(Command::new("tar").args(["-xmf", "data.tar"]).current_dir(&dir));
@@ -39,17 +46,18 @@ impl Released {
             socket
         });
         let ports = [(); 4].map(|()| ReservedPort::new().unwrap());
-        Self { dir, ports, daemons: Vec::new(), _recorded: recorded }
+        Self { dir, cluster, environment: Vec::new(), ports, daemons: Vec::new(), _recorded: recorded }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.dir.path().join(name)
+        self.dir.path().join(self.cluster).join(name)
     }
 
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.env_clear().env("HOME", self.dir.path()).env("XDG_CONFIG_HOME", self.path("config"));
-        command.current_dir(&self.dir).args(args).stdin(Stdio::null());
+        command.envs(self.environment.iter().cloned());
+        command.current_dir(self.path("")).args(args).stdin(Stdio::null());
         command
     }
 
@@ -59,12 +67,6 @@ impl Released {
 
     fn json(&self, args: &[&str]) -> Value {
         serde_json::from_str(&succeed(self.client(args).args(["-o", "json"]))).unwrap()
-    }
-
-    /// What the release listed for `kind`.
-    fn expected(&self, kind: &str) -> Value {
-        let bytes = fs::read(self.path(&format!("expected/{kind}.json"))).unwrap();
-        serde_json::from_slice::<Value>(&bytes).unwrap()[kind].take()
     }
 
     fn manager_command(&self, args: &[&str], data_dir: &str) -> Command {
@@ -81,48 +83,10 @@ impl Released {
         wait_for("the manager", || self.client(&["job", "ls"]).output().unwrap().status.success());
     }
 
-    /// Also gives the recorded node, which has no agent, a new lease. The stored one is five seconds.
-    fn restart_manager(&mut self, data_dir: &str) {
-        let mut manager = self.daemons.pop().unwrap();
-        manager.kill().unwrap();
-        manager.wait().unwrap();
-        self.start_manager(data_dir);
-    }
-
-    fn start_agent(&mut self) {
-        let mut agent = self.command(&["agent", "run", "--name", "n1", "--runtime", "process"]);
+    fn start_agent(&mut self, name: &str) {
+        let mut agent = self.command(&["agent", "run", "--name", name, "--runtime", "process"]);
         agent.arg(format!("--managers={}", self.ports[1].addr())).arg("--data-dir").arg(self.path("agent"));
         self.daemons.push(agent.spawn().unwrap());
-    }
-
-    /// Every job, task and node has every value that the release listed. This build may list more fields.
-    fn assert_state_is_complete(&self) {
-        for (kind, count, args) in
-            [("jobs", 4, ["job", "ls"]), ("tasks", 7, ["ps", "-a"]), ("nodes", 1, ["node", "ls"])]
-        {
-            let (expected, listed) = (self.expected(kind), self.json(&args));
-            let (expected, actual) = (expected.as_array().unwrap(), listed[kind].as_array().unwrap());
-            assert_eq!((expected.len(), actual.len()), (count, count), "{kind}");
-            for (expected, actual) in expected.iter().zip(actual) {
-                // Heartbeats are not stored, and a new leader explains pending tasks again.
-                let pending = expected["state"] == "TASK_STATE_PENDING";
-                let volatile: &[&str] =
-                    if pending { &["placementFailure", "revision"] } else { &["lastHeard"] };
-                for (field, value) in expected.as_object().unwrap() {
-                    assert!(
-                        volatile.contains(&field.as_str()) || includes(&actual[field], value),
-                        "{field}:\n{expected}\n{actual}"
-                    );
-                }
-            }
-        }
-    }
-
-    fn assert_job_files_are_unchanged(&self) {
-        for file in ["batch.toml", "defaults.json", "everything.yaml", "shell.yaml"] {
-            let response = self.json(&["run", "-d", &format!("{GOLDEN}/jobs/{file}")]);
-            assert!(response["unchanged"] == true && response["job"]["version"] == 1, "{file}: {response}");
-        }
     }
 }
 
@@ -157,55 +121,9 @@ fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-#[test]
-fn the_golden_data_is_unmodified() {
-    succeed(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(GOLDEN));
-    let sum = succeed(Command::new("sha256sum").arg("SHA256SUMS").current_dir(GOLDEN));
-    assert_eq!(&sum[..64], "7a104dfbc17252cc40bdd3e2021c283b7b9bc35ec3df103d77209e91eea58d65");
-}
-
-#[test]
-fn a_manager_opens_its_data_directory_and_reapplying_changes_nothing() {
-    let mut released = Released::unpack();
-    released.start_manager("manager");
-    released.assert_state_is_complete();
-    released.restart_manager("manager");
-    released.assert_job_files_are_unchanged();
-    released.restart_manager("manager");
-    released.assert_state_is_complete();
-}
-
-#[test]
-fn a_backup_is_restored_completely() {
-    let mut released = Released::unpack();
-    succeed(&mut released.manager_command(&["snapshot", "restore", "cluster.backup"], "restored"));
-    released.start_manager("restored");
-    released.assert_state_is_complete();
-    released.assert_job_files_are_unchanged();
-}
-
-#[test]
-fn an_agent_resumes_the_task_in_its_ledger() {
-    let mut released = Released::unpack();
-    let starts = |log: &str| log.matches("home=/home/golden pid=").count();
-    let log = released.path("agent/tasks/t6/app/output.log");
-    // No manager is running, so only the ledger can tell the agent to restart the task.
-    released.start_agent();
-    wait_for("the task to restart", || starts(&fs::read_to_string(&log).unwrap()) == 2);
-
-    released.start_manager("manager");
-    wait_for("the restart to be reported", || {
-        let task = released.json(&["ps", "shell"])["tasks"][0].take();
-        json!([task["id"], task["state"], task["restarts"]]) == json!(["t6", "TASK_STATE_RUNNING", 1])
-    });
-    let logs = succeed(&mut released.client(&["logs", "shell"]));
-    succeed(&mut released.client(&["stop", "shell", "--yes"]));
-    assert_eq!(starts(&logs), 2, "{logs}");
-    assert!(!logs.contains('$'), "the shell expands both variables: {logs}");
-}
-
-#[test]
-fn the_contexts_file_is_read() {
-    let released = Released::unpack();
-    assert_eq!(released.json(&["context", "ls"])["contexts"], released.expected("contexts"));
+/// Checks a release's files against its `SHA256SUMS`, and that file against `pinned`.
+fn assert_unmodified(golden: &str, pinned: &str) {
+    succeed(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(golden));
+    let sum = succeed(Command::new("sha256sum").arg("SHA256SUMS").current_dir(golden));
+    assert_eq!(&sum[..64], pinned, "{golden} must never be regenerated");
 }

@@ -1,0 +1,164 @@
+//! The data of release 0.2.0: an mTLS and a plaintext cluster with the same objects.
+
+use std::fs;
+
+use quorate_raft::{Backup, OfflineStore};
+use quorate_wire::store::digest;
+use serde_json::Value;
+
+use super::{Released, assert_unmodified, includes, succeed, wait_for};
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../chaos/golden/0.2.0");
+const MTLS: &str = "mtls";
+const PLAINTEXT: &str = "plaintext";
+/// The listings that neither time nor a new leader changes, each with the key of its objects.
+const STABLE_LISTINGS: [(&str, &str); 5] = [
+    ("secret ls", "secrets"),
+    ("config ls", "configs"),
+    ("network ls", "networks"),
+    ("volume ls", "volumes"),
+    ("quota ls", "quotas"),
+];
+
+fn unpack(cluster: &'static str) -> Released {
+    let mut released = Released::unpack(GOLDEN, cluster);
+    // The agent must not program this machine's network.
+    released.environment.push(("QUORATE_AGENT_NETWORK__ENABLED", "false".into()));
+    released.environment.push(("QUORATE_MANAGER_NODES__LEASE", "10m".into()));
+    if cluster == MTLS {
+        let keys = released.path("tls");
+        released.environment.extend([
+            ("QUORATE_MANAGER_TLS__MODE", MTLS.into()),
+            ("QUORATE_MANAGER_TLS__DIR", keys.clone().into()),
+            ("QUORATE_AGENT_TLS__MODE", MTLS.into()),
+            ("QUORATE_AGENT_TLS__DIR", keys.into()),
+        ]);
+    }
+    released
+}
+
+fn recorded(released: &Released, name: &str) -> Value {
+    serde_json::from_slice(&fs::read(released.path(&format!("expected/{name}.json"))).unwrap()).unwrap()
+}
+
+/// The release's own listing of `command` and this build's.
+fn listings(released: &Released, command: &str, key: &str) -> [Vec<Value>; 2] {
+    let words: Vec<&str> = command.split(' ').collect();
+    [&recorded(released, "listings")[command], &released.json(&words)].map(|listing| {
+        listing[key].as_array().unwrap_or_else(|| panic!("{command} has no {key}: {listing}")).clone()
+    })
+}
+
+fn assert_objects_are_listed(released: &Released) {
+    for (command, key) in STABLE_LISTINGS {
+        let [expected, actual] = listings(released, command, key);
+        assert_eq!(actual.len(), expected.len(), "{command}");
+        for (expected, actual) in expected.iter().zip(&actual) {
+            assert!(includes(actual, expected), "{command}:\n{expected}\n{actual}");
+        }
+    }
+    let [expected, actual] = listings(released, "deployment ls", "deployments");
+    let open =
+        |all: &[Value]| all.iter().find(|one| one["job"] == "canary" && one["version"] == 2).cloned();
+    let expected = open(&expected).unwrap();
+    let actual = open(&actual).unwrap();
+    assert!(includes(&actual, &expected), "the open deployment:\n{expected}\n{actual}");
+}
+
+/// Applies every file again. A file that converts to another spec than it did would give its job a new version.
+fn assert_files_are_unchanged(released: &Released) {
+    succeed(&mut released.client(&["run", "-d", &format!("{GOLDEN}/jobs")]));
+    for project in ["shop", "every-key"] {
+        let file = format!("{GOLDEN}/compose/{project}/compose.yaml");
+        succeed(&mut released.client(&["compose", "up", "-d", "-f", &file]));
+    }
+    let [expected, actual] = listings(released, "job ls", "jobs");
+    // Runs come and go with time.
+    let is_run = |job: &&Value| job["name"].as_str().unwrap().starts_with("parameterized-");
+    for job in expected.iter().filter(|job| !is_run(job)) {
+        let now =
+            actual.iter().find(|now| now["name"] == job["name"] && now["namespace"] == job["namespace"]);
+        let now = now.unwrap_or_else(|| panic!("{job} is missing"));
+        assert!(job["spec"].is_object() && job["version"].is_number(), "{job}");
+        assert!(now["version"] == job["version"] && includes(&now["spec"], &job["spec"]), "\n{job}\n{now}");
+    }
+}
+
+#[test]
+fn the_golden_data_is_unmodified() {
+    assert_unmodified(GOLDEN, "@SUM@");
+}
+
+/// Reading a backup verifies the digest that the release computed, which covers every stored field.
+#[test]
+fn the_log_and_the_backup_give_the_state_that_the_release_had() {
+    for cluster in [MTLS, PLAINTEXT] {
+        let released = unpack(cluster);
+        let backup = Backup::read(&released.path("cluster.backup")).unwrap();
+        let store = OfflineStore::open(&released.path("manager")).unwrap();
+        assert_eq!(backup.version, "0.2.0");
+        assert!(store.damage.is_empty(), "{cluster}: {:?}", store.damage);
+        assert_eq!(digest(&store.state().unwrap()), digest(backup.state()), "{cluster}");
+    }
+}
+
+#[test]
+fn a_manager_opens_its_data_directory_and_reapplying_changes_nothing() {
+    for cluster in [MTLS, PLAINTEXT] {
+        let mut released = unpack(cluster);
+        released.start_manager("manager");
+        assert_objects_are_listed(&released);
+        assert_files_are_unchanged(&released);
+    }
+}
+
+#[test]
+fn a_backup_is_restored_completely() {
+    for cluster in [MTLS, PLAINTEXT] {
+        let mut released = unpack(cluster);
+        let restore = ["snapshot", "restore", "cluster.backup", "--unlock-key-file", "unlock.key"];
+        succeed(&mut released.manager_command(&restore, "restored"));
+        released.start_manager("restored");
+        assert_objects_are_listed(&released);
+        assert_files_are_unchanged(&released);
+    }
+}
+
+#[test]
+fn an_agent_keeps_its_identity_and_resumes_a_task_with_its_secret() {
+    for cluster in [MTLS, PLAINTEXT] {
+        let mut released = unpack(cluster);
+        released.start_manager("manager");
+        released.start_agent("m1");
+        wait_for("the task to restart", || {
+            let logs = released.client(&["logs", "reader"]).output().unwrap().stdout;
+            String::from_utf8_lossy(&logs).matches("password=second motd=hello").count() == 2
+        });
+        let tasks = released.json(&["ps", "--all", "reader"])["tasks"].take();
+        succeed(&mut released.client(&["stop", "reader", "--yes"]));
+        assert_eq!(tasks.as_array().unwrap().len(), 1, "{cluster}: the task was replaced: {tasks}");
+    }
+}
+
+#[test]
+fn the_saved_state_of_the_network_daemon_is_read() {
+    let released = unpack(MTLS);
+    let saved = quorate_network::daemon::load(&released.path("agent/network")).unwrap();
+    assert_eq!(saved.node.name, "m1");
+    assert_eq!(saved.node.config.interface.as_deref(), Some("eth0"));
+    assert_eq!(saved.settings().mode, "overlay");
+    assert_eq!(saved.map.peers.len(), 1);
+    let (id, web) = saved.map.services.iter().find(|(_, service)| service.name == "shop-web").unwrap();
+    assert_eq!(web.ingress[0].port, 8080);
+    let ready = saved.map.endpoints.values().filter(|endpoint| endpoint.service == *id && endpoint.ready);
+    assert_eq!(ready.count(), 2);
+}
+
+#[test]
+fn the_contexts_files_are_read() {
+    for cluster in [MTLS, PLAINTEXT] {
+        let released = unpack(cluster);
+        let listed = succeed(&mut released.command(&["context", "ls", "-o", "json"]));
+        assert_eq!(serde_json::from_str::<Value>(&listed).unwrap(), recorded(&released, "contexts"));
+    }
+}

@@ -62,7 +62,9 @@ fn vacated(view: &State, tick: &Tick<'_>) -> Vec<TaskId> {
         let (Some(update), Some(spec)) = (update, job.spec()) else { continue };
         let tasks = slot::tasks(view, job.id);
         for task in slot::slots(&tasks).filter(|slot| slot.is_open()).map(|slot| slot.heads().primary) {
-            if !task.is_live() && (update.in_progress() || view.retry(spec, task) != Replacement::GivenUp) {
+            // A new task that gives up fails its deployment, and a rollback then needs its room.
+            let may_roll_back = update.in_progress() && task.version.0 >= update.version;
+            if !task.is_live() && (may_roll_back || view.retry(spec, task) != Replacement::GivenUp) {
                 found.push(task.id);
             }
         }

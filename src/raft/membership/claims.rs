@@ -12,7 +12,7 @@ use quorate_base::time::Mono;
 use crate::core::Core;
 
 /// How long a manager that lists only itself waits for calls; at least four heartbeats.
-const LISTEN: Duration = Duration::from_millis(300);
+const LISTEN: Duration = Duration::from_millis(600);
 /// How long a claim remains valid.
 const CURRENT: Duration = Duration::from_secs(60);
 
@@ -20,6 +20,7 @@ const CURRENT: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     last: Option<Claim>,
+    listening_since: Option<Mono>,
     /// A cluster that turned out to have no manager of this name.
     void: Option<ClusterId>,
 }
@@ -61,8 +62,10 @@ impl Core {
 
     /// Whether the initial wait for claims is still running.
     pub(crate) fn listens(&self) -> bool {
-        let enough = LISTEN.max(self.config.timers.heartbeat * 4);
-        self.clock.monotonic().since(self.started) < enough
+        let now = self.clock.monotonic();
+        // The wait begins with the first question, because a slow start is no time in which calls were heard.
+        let since = *lock(&self.claims).listening_since.get_or_insert(now);
+        now.since(since) < self.timing.extend(LISTEN.max(self.config.timers.heartbeat * 4))
     }
 
     /// A warning for a manager that bootstrapped its own cluster while the claiming one was unreachable.

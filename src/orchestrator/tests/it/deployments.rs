@@ -183,7 +183,7 @@ fn a_first_deployment_keeps_trying_after_its_deadline() {
     s.wait(300);
     assert!(s.deployment(1).reason.contains("no node has joined"), "{:?}", s.deployment(1));
     s.cluster.join();
-    s.wait(0);
+    s.wait(4);
     assert_eq!(s.status(1), "successful");
 }
 

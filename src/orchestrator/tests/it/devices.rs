@@ -55,11 +55,12 @@ fn a_device_is_assigned_once_even_if_a_plan_says_otherwise() {
 fn a_lost_task_keeps_its_device_until_it_has_stopped() {
     let (mut cluster, job) = running("a", 1, 1);
     let old = cluster.live(job)[&0].id;
-    for status in [NodeStatus::Down, NodeStatus::Ready] {
-        cluster.judge(cluster.nodes[0], status);
-        cluster.settle();
-        assert_eq!(assigned(&cluster, job), [""]);
-    }
+    cluster.judge(cluster.nodes[0], NodeStatus::Down);
+    cluster.settle();
+    cluster.run(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![old] });
+    cluster.judge(cluster.nodes[0], NodeStatus::Ready);
+    cluster.settle();
+    assert_eq!(assigned(&cluster, job), [""]);
     cluster.end(old, TaskState::Shutdown);
     cluster.settle();
     assert_eq!(assigned(&cluster, job), ["a"]);

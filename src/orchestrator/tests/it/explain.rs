@@ -51,7 +51,9 @@ fn an_outage_plan_predicts_the_outage() {
         cluster.judge(NodeId(0), NodeStatus::Down);
         cluster.converge();
         for one in plan.displaced {
-            assert_eq!(cluster.live(job)[&one.task.slot.0].node, one.outcome.ok());
+            // A task that is bound to the lost node waits there.
+            let node = cluster.live(job)[&one.task.slot.0].node.filter(|node| *node != NodeId(0));
+            assert_eq!(node, one.outcome.ok());
         }
     }
 }

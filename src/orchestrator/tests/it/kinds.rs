@@ -57,7 +57,7 @@ fn a_global_batch_runs_once_on_each_node_including_later_ones() {
 }
 
 #[test]
-fn a_job_waits_for_its_dependencies_without_a_deadline() {
+fn a_new_job_fails_at_its_deadline_but_still_starts_after_its_dependencies() {
     let mut s = Scenario::new(1, after(after(service(2), "db", "healthy"), "import", "completed"));
     let db = lab::spec("db", JobKind::Service { replicas: 1 }).unwrap();
     let import = s.cluster.submit(after(batch(1, 1), "db", ""));
@@ -67,8 +67,8 @@ fn a_job_waits_for_its_dependencies_without_a_deadline() {
     s.cluster.end(s.cluster.live(import)[&0].id, TaskState::Complete);
     s.wait(0);
     assert_eq!(s.deployment(1).progress.as_ref().unwrap().waiting, "waiting for db to be healthy");
-    assert_eq!((s.status(1), s.ready().len()), ("running", 0));
-    s.run(apply(db.clone()), 0);
+    assert_eq!((s.status(1), s.ready().len()), ("failed", 0));
+    s.run(apply(db.clone()), 4);
     assert_eq!((s.status(1), s.ready().len()), ("successful", 2));
     assert!(s.refused(apply(after(db, "import", ""))).contains("dependency cycle: db -> import -> db"));
     assert!(s.refused(apply(after(service(2), "db", "completed"))).contains("never completes"));

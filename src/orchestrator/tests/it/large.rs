@@ -41,7 +41,7 @@ fn starts_are_assessed_on_a_timer() {
     }
     let deferred = passes.pass(&lab.state, lab.now, &[]);
     assert_eq!(deferred.commands, []);
-    lab.now = deferred.wake_at.unwrap();
+    lab.now = deferred.wake_at.unwrap().saturating_add(quorate_model::update::FIRST_MIN_HEALTHY);
     pass(&mut lab, &mut passes);
     assert!(!lab.state.deployment(&lab.job_record(job).unwrap()).unwrap().is_open());
 }

@@ -121,7 +121,7 @@ fn a_global_job_takes_new_nodes_as_quota_becomes_free() {
     s.cluster.judge(NodeId(0), NodeStatus::Down);
     s.wait(0);
     s.run(limit("tasks", 0), 10);
-    assert_eq!((s.nodes(), used(&s, "tasks")), (vec![1, 2, 3], 3));
+    assert_eq!((s.nodes(), used(&s, "tasks")), (vec![1, 2], 3), "the task of the down node still counts");
     s.run(Action::Delete("default".into()), 0);
     assert_eq!((s.nodes(), s.cluster.lab.state.count::<pb::QuotaCharge>()), (vec![1, 2, 3, 4], 0));
 }

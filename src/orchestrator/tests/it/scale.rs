@@ -98,8 +98,9 @@ fn tasks_of_a_lost_node_are_replaced_at_once_and_without_blame() {
     cluster.pass();
     let new = cluster.live(job)[&0].clone();
     assert!(new.id != lost.id && new.attempt == 0 && new.not_before <= cluster.lab.now, "{new:?}");
-    assert_eq!(cluster.lab.state.task(lost.id).unwrap().desired, TaskState::Shutdown);
+    assert!(cluster.lab.state.task(lost.id).unwrap().is_live(), "it may still be serving");
     cluster.converge();
+    assert_eq!(cluster.lab.state.task(lost.id).unwrap().desired, TaskState::Shutdown);
     assert_ne!(cluster.live(job)[&0].node, lost.node);
     cluster.judge(lost.node.unwrap(), NodeStatus::Ready);
     cluster.converge();

@@ -261,6 +261,16 @@ fn version_2() -> Vec<Command> {
     ]
 }
 
+fn version_3() -> Vec<Command> {
+    let version = ClusterVersion::V3;
+    vec![
+        Command::UpsertManager {
+            manager: Manager { can_follow: version, ..manager(0x1122_3344_5566_7788, "m1") },
+        },
+        Command::RaiseVersion { version },
+    ]
+}
+
 /// An operation of each area.
 fn operations() -> Vec<Command> {
     use quorate_state::pb;

@@ -366,7 +366,8 @@ fn runs() -> [Command; 2] {
 
 /// Every kind of command, some from users with a request id, some from controllers with a fence.
 pub(crate) fn story() -> Vec<Envelope> {
-    let commands = members().into_iter().chain(work()).chain(version_2()).chain(operations()).chain(runs());
+    let version_1 = members().into_iter().chain(work());
+    let commands = version_1.chain(version_2()).chain(operations()).chain(runs()).chain(version_3());
     commands
         .enumerate()
         .map(|(i, command)| {

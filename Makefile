@@ -42,5 +42,6 @@ chaos: ## run the leader-kill, watch and agent drills with ROUNDS faults each
 fuzz: ## run the Raft simulation on random seeds until one fails or Ctrl-C
 	@exec raft-tests/sim.sh many $$RANDOM$$RANDOM 1000000000 1000000000 2
 
-mutants: ## check that the Raft simulation detects each known consensus bug
+mutants: ## check that the world simulator and the Raft simulation detect each known bug
+	@src/testkit/mutants.sh
 	@exec raft-tests/sim.sh bugs 2

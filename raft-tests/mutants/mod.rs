@@ -42,7 +42,7 @@ impl Mutant {
         let count = source.matches(find).count();
         if count != 1 {
             return Err(format!(
-                "{} contains {find:?} {count} times, expected once: update raft-tests/mutants/{name}.mutant",
+                "{} contains {find:?} {count} times, expected once: update {name}.mutant",
                 file.display()
             ));
         }
@@ -59,15 +59,22 @@ fn unreadable(path: &Path) -> impl Fn(io::Error) -> String {
     move |error| format!("cannot read {}: {error}", path.display())
 }
 
-/// Loads all mutants, sorted by name.
+/// Loads the mutants of the Raft simulation, sorted by name.
+///
+/// # Errors
+/// As [`load_from`].
+pub fn load() -> Result<Vec<Mutant>, String> {
+    load_from(&Path::new(env!("CARGO_MANIFEST_DIR")).join("mutants"))
+}
+
+/// Loads the mutants in a directory, sorted by name.
 ///
 /// # Errors
 /// A definition is unreadable or malformed.
-pub fn load() -> Result<Vec<Mutant>, String> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("mutants");
+pub fn load_from(directory: &Path) -> Result<Vec<Mutant>, String> {
     let mut mutants = Vec::new();
-    for entry in fs::read_dir(&directory).map_err(unreadable(&directory))? {
-        let path = entry.map_err(unreadable(&directory))?.path();
+    for entry in fs::read_dir(directory).map_err(unreadable(directory))? {
+        let path = entry.map_err(unreadable(directory))?.path();
         let Some(name) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".mutant")) else {
             continue;
         };
@@ -113,6 +120,14 @@ mod tests {
         for Mutant { name, file, .. } in &mutants {
             assert!(patched[&root.join(file)].contains(&format!("name == {name:?}")), "{name}");
         }
+    }
+
+    #[test]
+    fn every_mutant_of_the_world_simulator_applies_to_the_current_sources() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let mutants = load_from(&root.join("src/testkit/mutants")).unwrap();
+        assert!(mutants.len() >= 8, "only {} mutants were found", mutants.len());
+        patch(&root, &mutants).unwrap();
     }
 
     #[test]

@@ -91,6 +91,7 @@ sometimes! {
     DeadlineExceeded: "a batch failed at its deadline",
     // Only seeds of the combined workload reach these.
     AllCutOff: "every agent was cut off for longer than a lease",
+    NodesSuspected: "a leader planned while it held back its verdict on silent nodes",
     LeaderPaused: "the leader was paused",
     AllPaused: "every machine was paused",
     ReturnedAndKept: "a node came back and kept a ready task",

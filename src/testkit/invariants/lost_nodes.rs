@@ -1,6 +1,8 @@
-//! Healthy nodes are ready, and lost nodes have no live tasks unless their job asks to wait.
+//! Healthy nodes are ready, and each task of a lost node gets a replacement unless it has to wait for that node.
+//!
+//! The task itself stays wanted meanwhile; `serving` checks that.
 
-use quorate_model::{JobKind, NodeStatus, Task};
+use quorate_model::{NodeStatus, SlotRole, Task};
 
 use super::{Invariant, Scene, Step, Verdict, ensure};
 
@@ -26,12 +28,13 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
             let specs = step.after.job(task.job).into_iter().flat_map(|job| job.specs.range(task.version..));
             specs.map(|(_, spec)| spec).any(|spec| {
                 spec.runs_at_most_once()
-                    || spec.kind == JobKind::GlobalBatch
+                    || spec.stays_on_node()
+                    || spec.single_instance()
                     || spec.keeps_returning_task()
                     || !spec.replace_after().is_zero()
             })
         };
-        let left = step.after.tasks_on(*node).find(|t| t.is_live() && !waits(t));
+        let left = step.after.tasks_on(*node).find(|t| t.is_live() && t.tracking.role == SlotRole::Primary && !waits(t));
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())

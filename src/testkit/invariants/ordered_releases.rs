@@ -20,10 +20,11 @@ fn check(step: &Step<'_>) -> Verdict {
     if !step.planned_at_newest_version() {
         return Ok(());
     }
-    for task in step.changed_tasks().filter(|task| task.is_live() && task.tracking.role != SlotRole::Retired)
+    for task in step.changed_tasks().filter(|task| task.is_live() && matches!(task.tracking.role, SlotRole::Primary | SlotRole::Surge))
     {
         let old = step.before.task(task.id);
-        if old.is_some_and(|old| old.tracking.role == task.tracking.role) {
+        // A displaced task that takes its slot back has been there all along.
+        if old.is_some_and(|old| [task.tracking.role, SlotRole::Displaced].contains(&old.tracking.role)) {
             continue;
         }
         let Some(job) = step.after.job(task.job) else { continue };
@@ -85,7 +86,13 @@ fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order)
     // A halted deployment that changes only rules or values holds back no release.
     let from =
         state.deployment(job).and_then(|one| job.specs.get(&quorate_model::JobVersion(one.from_version)));
-    order.reach == Reach::Everywhere || from.is_none_or(|from| release_of(from) == wanted)
+    let Some(fallback) = from.map(|from| release_of(from)).filter(|fallback| *fallback != wanted) else { return true };
+    let works = |name: &str| {
+        let mut tasks = state.tasks_of(job.id).filter(|task| release(job, task) == name);
+        tasks.any(|task| state.is_ready(task) && task.tracking.crash_streak().is_none())
+    };
+    // An order to scale up asks for replicas that serve, and only this release has any.
+    order.reach == Reach::Everywhere || (works(wanted) && !works(fallback))
 }
 
 fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {

@@ -104,8 +104,10 @@ fn serves(scene: &Scene<'_>, task: &Task) -> bool {
 fn all_replicas_serve(scene: &Scene<'_>, job: &Job) -> bool {
     let Some(JobKind::Service { replicas }) = job.spec().map(|spec| spec.kind) else { return false };
     let primaries = scene.state.tasks_of(job.id).filter(|task| task.tracking.role == SlotRole::Primary);
-    let serving = primaries.filter(|task| serves(scene, task)).count();
-    job.status.wants_tasks() && serving >= replicas.max(1) as usize
+    let serving = primaries.filter(|task| serves(scene, task) && !task.tracking.is_crash_looping()).count();
+    // A running update may be about to stop some of them, and it has a deadline.
+    let is_updating = scene.state.deployment(job).is_some_and(|one| one.status() == DeploymentStatus::Running);
+    job.status.wants_tasks() && !is_updating && serving >= replicas.max(1) as usize
 }
 
 /// A job that has started has a task for each replica, and a global job on each node that it may use.

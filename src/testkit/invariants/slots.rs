@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_model::{SlotRole, TaskState};
+use quorate_model::TaskState;
 
 use super::{Invariant, Scene, Step, Verdict, ensure};
 
@@ -17,7 +17,7 @@ pub(super) const INVARIANT: Invariant = Invariant {
 fn one_wanted(step: &Step<'_>) -> Verdict {
     let mut seen = BTreeMap::new();
     for task in step.after.tasks().filter(|t| t.is_live()) {
-        let other = seen.insert((task.job, task.slot, task.tracking.role == SlotRole::Surge), task.id);
+        let other = seen.insert((task.job, task.slot, task.tracking.role as u8), task.id);
         ensure(other.is_none(), || {
             format!("slot {} of job {} has {other:?} and {}", task.slot, task.job, task.id)
         })?;

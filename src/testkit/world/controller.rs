@@ -7,7 +7,7 @@ use quorate_orchestrator::{Outcome, Passes};
 use quorate_state::{Applied, Command, Receipt, State};
 
 use super::{
-    World,
+    Workload, World,
     dispatcher::Link,
     queue::{Event, ReplyTo},
 };
@@ -18,8 +18,19 @@ use crate::{
 
 /// The lease check interval, in milliseconds.
 const LEASE_CHECK_MS: u64 = 250;
+/// How long the combined workload's leaders hold back their verdict on nodes that fall silent together, in milliseconds. Some
+/// blips are shorter, and some longer.
+const HOLD_MS: u64 = 3_000;
 /// A short orphan timeout, used by some seeds.
 const ORPHAN_AFTER: Duration = Duration::from_secs(10);
+
+/// The ready nodes whose lease has expired.
+struct Silence {
+    /// To be marked down.
+    overdue: Vec<NodeId>,
+    /// Not yet.
+    suspected: Vec<NodeId>,
+}
 
 /// A manager that considers itself the leader.
 pub struct Leader {
@@ -33,6 +44,8 @@ pub struct Leader {
     busy: usize,
     pass_due: Option<u64>,
     passes: Passes,
+    /// Whether its last pass had suspected nodes.
+    suspects: bool,
     pub(super) dispatch_due: bool,
     /// The time of each agent's last message.
     pub(super) heard: BTreeMap<usize, u64>,
@@ -50,6 +63,7 @@ impl Leader {
             busy: 0,
             pass_due: None,
             passes: Passes::default(),
+            suspects: false,
             dispatch_due: false,
             heard: BTreeMap::new(),
             links: BTreeMap::new(),
@@ -174,10 +188,13 @@ impl World {
         }
         let stale = leader.stale.is_some();
         let view = self.view(term);
-        let overdue = self.overdue(term, &view);
+        let Silence { overdue, suspected } = self.silence(term, &view);
         let clock = self.leader_clock(term);
         let Some(leader) = self.leader_of(term) else { return };
+        leader.passes.suspect(&suspected);
+        leader.suspects = !suspected.is_empty();
         let Outcome { commands, wake_at, .. } = leader.passes.pass(&view, clock, &overdue);
+        self.counters.record_if(!suspected.is_empty(), Sometimes::NodesSuspected);
         self.counters.record_if(stale && !commands.is_empty(), Sometimes::CutOffLeaderPlanned);
         if let Some(leader) = self.leader_of(term) {
             leader.busy = commands.len();
@@ -205,23 +222,32 @@ impl World {
 
     pub(super) fn watch_leases(&mut self, term: Term) {
         let view = self.view(term);
-        if self.leader_of(term).is_none() {
-            return;
-        }
-        if !self.overdue(term, &view).is_empty() {
+        let Some(suspects) = self.leader_of(term).map(|leader| leader.suspects) else { return };
+        let silence = self.silence(term, &view);
+        if suspects || !silence.overdue.is_empty() || !silence.suspected.is_empty() {
             self.ask_pass(term, 1);
         }
         self.close_silent_sessions(term, &view);
         self.at(LEASE_CHECK_MS, Event::Lease { term });
     }
 
-    /// Ready nodes whose lease has expired. Every lease restarts at the election.
-    fn overdue(&self, term: Term, view: &State) -> Vec<NodeId> {
+    fn silence(&self, term: Term, view: &State) -> Silence {
+        let expired = self.silent_nodes(term, view, 0);
+        if self.workload != Workload::Combined || expired.len() < 2 {
+            return Silence { overdue: expired, suspected: Vec::new() };
+        }
+        let overdue = self.silent_nodes(term, view, HOLD_MS);
+        let suspected = expired.into_iter().filter(|node| !overdue.contains(node)).collect();
+        Silence { overdue, suspected }
+    }
+
+    /// Ready nodes whose lease expired more than `grace_ms` ago. Every lease restarts at the election.
+    fn silent_nodes(&self, term: Term, view: &State, grace_ms: u64) -> Vec<NodeId> {
         let Some(leader) = self.leaders.iter().find(|l| l.term == term) else { return Vec::new() };
         let lease = view.settings().node_lease.as_millis() as u64;
         let lost = |name: &Name| {
             let heard = self.agents.iter().position(|a| a.name == *name).and_then(|a| leader.heard.get(&a));
-            self.now > heard.copied().unwrap_or(0).max(leader.since) + lease
+            self.now > heard.copied().unwrap_or(0).max(leader.since) + lease + grace_ms
         };
         view.nodes().filter(|n| n.status == NodeStatus::Ready && lost(&n.name)).map(|n| n.id).collect()
     }

@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use quorate_raft_tests::mutants;
 
 fn main() -> Result<(), String> {
-    let root = PathBuf::from(std::env::args_os().nth(1).ok_or("usage: quorate-mutate SCRATCH_COPY [MUTANT_DIRECTORY]")?);
+    let root = PathBuf::from(
+        std::env::args_os().nth(1).ok_or("usage: quorate-mutate SCRATCH_COPY [MUTANT_DIRECTORY]")?,
+    );
     if root.join(".git").exists() {
         return Err(format!("{} is a checkout; pass a scratch copy", root.display()));
     }

@@ -50,7 +50,6 @@ pub(crate) struct Core {
     pub(crate) join: Vec<String>,
     /// Distinguishes this process from one that runs on a copy of its data directory.
     pub(crate) run: u64,
-    pub(crate) started: Mono,
     pub(crate) claims: Mutex<Claims>,
     /// Whether the cluster has removed this manager.
     pub(crate) removed: AtomicBool,

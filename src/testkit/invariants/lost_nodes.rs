@@ -34,7 +34,10 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
                     || !spec.replace_after().is_zero()
             })
         };
-        let left = step.after.tasks_on(*node).find(|t| t.is_live() && t.tracking.role == SlotRole::Primary && !waits(t));
+        let left = step
+            .after
+            .tasks_on(*node)
+            .find(|t| t.is_live() && t.tracking.role == SlotRole::Primary && !waits(t));
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())

@@ -20,7 +20,9 @@ fn check(step: &Step<'_>) -> Verdict {
     if !step.planned_at_newest_version() {
         return Ok(());
     }
-    for task in step.changed_tasks().filter(|task| task.is_live() && matches!(task.tracking.role, SlotRole::Primary | SlotRole::Surge))
+    for task in step
+        .changed_tasks()
+        .filter(|task| task.is_live() && matches!(task.tracking.role, SlotRole::Primary | SlotRole::Surge))
     {
         let old = step.before.task(task.id);
         // A displaced task that takes its slot back has been there all along.
@@ -86,7 +88,9 @@ fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order)
     // A halted deployment that changes only rules or values holds back no release.
     let from =
         state.deployment(job).and_then(|one| job.specs.get(&quorate_model::JobVersion(one.from_version)));
-    let Some(fallback) = from.map(|from| release_of(from)).filter(|fallback| *fallback != wanted) else { return true };
+    let Some(fallback) = from.map(|from| release_of(from)).filter(|fallback| *fallback != wanted) else {
+        return true;
+    };
     let works = |name: &str| {
         let mut tasks = state.tasks_of(job.id).filter(|task| release(job, task) == name);
         tasks.any(|task| state.is_ready(task) && task.tracking.crash_streak().is_none())

@@ -106,7 +106,8 @@ fn all_replicas_serve(scene: &Scene<'_>, job: &Job) -> bool {
     let primaries = scene.state.tasks_of(job.id).filter(|task| task.tracking.role == SlotRole::Primary);
     let serving = primaries.filter(|task| serves(scene, task) && !task.tracking.is_crash_looping()).count();
     // A running update may be about to stop some of them, and it has a deadline.
-    let is_updating = scene.state.deployment(job).is_some_and(|one| one.status() == DeploymentStatus::Running);
+    let is_updating =
+        scene.state.deployment(job).is_some_and(|one| one.status() == DeploymentStatus::Running);
     job.status.wants_tasks() && !is_updating && serving >= replicas.max(1) as usize
 }
 

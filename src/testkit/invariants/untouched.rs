@@ -59,7 +59,9 @@ fn must_leave(state: &State, job: &Job, task: &Task) -> bool {
     node.drain.is_some()
         || spec.placement.violated_by(node).is_some()
         || (1..copies).contains(&(spec.placement.max_per_node as usize))
-        || state.tasks_of_slot(job.id, task.slot).any(|t| matches!(t.tracking.role, SlotRole::Surge | SlotRole::Displaced))
+        || state
+            .tasks_of_slot(job.id, task.slot)
+            .any(|t| matches!(t.tracking.role, SlotRole::Surge | SlotRole::Displaced))
 }
 
 fn is_surplus(state: &State, job: &Job, task: &Task) -> bool {

@@ -43,7 +43,10 @@ fn a_lost_task_is_given_up_only_when_its_replacement_is_ready() {
     set(&mut s, N0, NodeStatus::Down, 0);
     assert_eq!((s.nodes(), live_count(&s)), (vec![1], 1));
     set(&mut s, N0, NodeStatus::Ready, 1);
-    assert_eq!((s.nodes(), s.cluster.lab.state.task(old).unwrap().status.state), (vec![1], TaskState::Shutdown));
+    assert_eq!(
+        (s.nodes(), s.cluster.lab.state.task(old).unwrap().status.state),
+        (vec![1], TaskState::Shutdown)
+    );
 }
 
 #[test]
@@ -75,7 +78,10 @@ fn a_single_instance_is_adopted_before_its_fence_and_retried_at_once_after_it() 
     set(&mut s, N0, NodeStatus::Down, 5);
     set(&mut s, N0, NodeStatus::Ready, 1);
     assert_eq!(s.ids(), before);
-    s.cluster.tell(before[0], TaskStatus::by_manager(TaskState::Failed, s.cluster.lab.now).with_reason(LEASE_LAPSED));
+    s.cluster.tell(
+        before[0],
+        TaskStatus::by_manager(TaskState::Failed, s.cluster.lab.now).with_reason(LEASE_LAPSED),
+    );
     s.wait(0);
     assert_eq!(s.ready().len(), 1);
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorate_client::LogEvent;
-use quorate_wire::api::{Deployment, DeploymentStatus, GetDeploymentRequest, Job, ReadLogsRequest, RefreshPhase};
+use quorate_wire::api::{
+    Deployment, DeploymentStatus, GetDeploymentRequest, Job, ReadLogsRequest, RefreshPhase,
+};
 
 use super::display::Display;
 use super::{FAILED, Goal, Waiting};
@@ -42,7 +44,8 @@ impl Follower {
     pub(super) fn refreshed(&self, observed: &Observation) -> Option<String> {
         let own = observed.deployment().filter(|latest| Some(latest.version) == self.version)?;
         let is_done = self.goal == Goal::Refreshed && own.refresh() == RefreshPhase::Finished;
-        is_done.then(|| format!("every replica kept its version; deployment {} is {}", name(own), status(own)))
+        is_done
+            .then(|| format!("every replica kept its version; deployment {} is {}", name(own), status(own)))
     }
 
     /// Fails if the deployment has ended badly and there is no rollback to wait for.
@@ -52,7 +55,9 @@ impl Follower {
         observed: &Observation,
         display: &mut Display,
     ) -> Result<(), Failure> {
-        let Some(latest) = observed.deployment().filter(|_| self.goal.follows_deployment()) else { return Ok(()) };
+        let Some(latest) = observed.deployment().filter(|_| self.goal.follows_deployment()) else {
+            return Ok(());
+        };
         let job = &observed.job;
         let own = *self.version.get_or_insert(latest.version);
         let missed = self.joined_late && latest.automatic && latest.version == job.version;

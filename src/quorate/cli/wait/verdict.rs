@@ -99,7 +99,9 @@ impl Judge {
             _ if self.goal == Goal::Purged => Verdict::Pending,
             JobStatus::Failed => Verdict::Failed,
             JobStatus::Stopped if wanted => Verdict::Stopped,
-            _ if self.goal.follows_deployment() && deployment == Some(DeploymentStatus::AwaitingPromotion) => {
+            _ if self.goal.follows_deployment()
+                && deployment == Some(DeploymentStatus::AwaitingPromotion) =>
+            {
                 Verdict::Done
             }
             _ if tolerated => Verdict::Done,
@@ -117,9 +119,7 @@ impl Judge {
             _ if job.converged => Verdict::Done,
             _ if moving(observed) || leader_decides(observed) => Verdict::Pending,
             _ if observed.gave_up() && unmoved >= STABLE => Verdict::GivenUp,
-            _ if !observed.gave_up() && observed.lacks_room() && unmoved >= UNPLACEABLE => {
-                Verdict::Unplaced
-            }
+            _ if !observed.gave_up() && observed.lacks_room() && unmoved >= UNPLACEABLE => Verdict::Unplaced,
             _ => Verdict::Pending,
         }
     }

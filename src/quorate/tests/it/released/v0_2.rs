@@ -58,8 +58,7 @@ fn assert_objects_are_listed(released: &Released) {
         }
     }
     let [expected, actual] = listings(released, "deployment ls", "deployments");
-    let open =
-        |all: &[Value]| all.iter().find(|one| one["job"] == "canary" && one["version"] == 2).cloned();
+    let open = |all: &[Value]| all.iter().find(|one| one["job"] == "canary" && one["version"] == 2).cloned();
     let expected = open(&expected).unwrap();
     let actual = open(&actual).unwrap();
     assert!(includes(&actual, &expected), "the open deployment:\n{expected}\n{actual}");

@@ -118,16 +118,6 @@ class Recording:
         (expected / "listings.json").write_text(json.dumps({line: self.document(line) for line in self.listings}))
         (expected / "contexts.json").write_text(self.cli("context ls -o json"))
 
-    def save_backup(self) -> bool:
-        """Returns whether nothing has been written since, so that the data directory holds the same state."""
-        before = self.revision()
-        (self.root / "cluster.backup").unlink(missing_ok=True)
-        self.cli(f"snapshot save {ROOT}/cluster.backup")
-        return self.revision() == before
-
-    def revision(self) -> str:
-        return str(self.document("job ls")["meta"]["appliedRevision"])
-
     def crash(self, task: int) -> None:
         """The manager's journal will have to be replayed, and the process task exits while its agent is down."""
         shim = Path(f"/proc/{task}/stat").read_text().split()[3]
@@ -142,7 +132,7 @@ class Recording:
         (self.root / "unlock.key").write_text(self.cli("cluster unlock-key"))
         self.save_listings()
         task = int(re.findall(r"pid=(\d+)", self.cli("logs reader"))[-1])
-        until("a current backup", self.save_backup)
+        self.cli(f"snapshot save {ROOT}/cluster.backup")
         self.crash(task)
         run("cp", "--archive", self.root, ARCHIVE / self.name)
 

@@ -122,7 +122,6 @@ impl Core {
         } = parts;
         let id = header.get().raft_id;
         let leadership = watch::Sender::new(Leadership::default());
-        let started = clock.monotonic();
         Core {
             raft,
             published,
@@ -137,7 +136,6 @@ impl Core {
             listed,
             join,
             run,
-            started,
             claims: Mutex::default(),
             removed: AtomicBool::new(false),
             newcomer: AtomicBool::new(false),

@@ -3,7 +3,6 @@
 use std::fs;
 
 use quorate_raft::{Backup, OfflineStore};
-use quorate_wire::store::digest;
 use serde_json::Value;
 
 use super::{Released, assert_unmodified, includes, succeed, wait_for};
@@ -85,7 +84,7 @@ fn assert_files_are_unchanged(released: &Released) {
 
 #[test]
 fn the_golden_data_is_unmodified() {
-    assert_unmodified(GOLDEN, "@SUM@");
+    assert_unmodified(GOLDEN, "a90c68f38333339be40dce76d2a193cd1d9817ffd98006996cc4eabc4bb5cf01");
 }
 
 /// Reading a backup verifies the digest that the release computed, which covers every stored field.
@@ -97,7 +96,13 @@ fn the_log_and_the_backup_give_the_state_that_the_release_had() {
         let store = OfflineStore::open(&released.path("manager")).unwrap();
         assert_eq!(backup.version, "0.2.0");
         assert!(store.damage.is_empty(), "{cluster}: {:?}", store.damage);
-        assert_eq!(digest(&store.state().unwrap()), digest(backup.state()), "{cluster}");
+        // The log goes on after the backup, with audit records and task statuses.
+        let replayed = store.state().unwrap();
+        assert!(replayed.applied().index >= backup.state().applied().index, "{cluster}");
+        assert_eq!(replayed.jobs().count(), backup.state().jobs().count(), "{cluster}");
+        for (job, saved) in replayed.jobs().zip(backup.state().jobs()) {
+            assert_eq!((&job.specs, &job.history), (&saved.specs, &saved.history), "{cluster}");
+        }
     }
 }
 

@@ -224,8 +224,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let previous = request.prev_log_id;
         let call = self.heartbeat(request, interval.saturating_mul(MAX_INTERVALS));
         // Return before openraft abandons this heartbeat.
-        let outcome = self.heartbeats.get_mut().send(previous, call, option.soft_ttl()).await;
-        outcome.unwrap_or_else(|| Err(RPCError::Timeout(self.timeout(RPCTypes::AppendEntries, interval))))
+        match self.heartbeats.get_mut().send(previous, call, option.soft_ttl()).await {
+            Some(outcome) => outcome,
+            None => Err(RPCError::Timeout(self.timeout(RPCTypes::AppendEntries, interval))),
+        }
     }
 
     fn stream_append<'s, S>(

@@ -58,7 +58,16 @@ interface Job extends Named {
   nodesWaitingForQuota?: number;
   counts: Partial<
     Record<
-      "desired" | "ready" | "unready" | "pending" | "starting" | "stopping" | "unknown" | "succeeded" | "givenUp" | "crashLooping",
+      | "desired"
+      | "ready"
+      | "unready"
+      | "pending"
+      | "starting"
+      | "stopping"
+      | "unknown"
+      | "succeeded"
+      | "givenUp"
+      | "crashLooping",
       number
     >
   >;

@@ -75,7 +75,7 @@ fn abandoned(
     outcome: &mut Outcome,
 ) -> BTreeSet<TaskId> {
     let now = tick.moment(view);
-    let mut relocation = Relocation::new(view);
+    let mut relocation = Relocation::avoiding(view, tick.suspected);
     let mut has_room = true;
     let mut found = BTreeSet::new();
     for task in tasks.iter().filter(|task| task.is_live()) {
@@ -86,7 +86,7 @@ fn abandoned(
                 due = fenced;
             } else if view.is_bound_to_node(task) {
                 continue;
-            } else if !has_room || !can_run_elsewhere(view, &mut relocation, task) {
+            } else if !has_room || !can_run_elsewhere(view, tick, &mut relocation, task) {
                 has_room = false;
                 due = now.saturating_add(RECHECK_INTERVAL);
             }

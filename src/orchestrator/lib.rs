@@ -89,6 +89,11 @@ impl Tick<'_> {
         self.now.max(view.now())
     }
 
+    /// Nothing is preempted while nodes are suspected, because they may return with the room that is missing.
+    pub(crate) fn allows_preemption(&self) -> bool {
+        self.suspected.is_empty()
+    }
+
     /// Whether the task is on a suspected node.
     pub(crate) fn suspects(&self, task: &Task) -> bool {
         task.node.is_some_and(|node| self.suspected.binary_search(&node).is_ok())

@@ -41,8 +41,8 @@ impl Reconciler for Placement {
         crate::locality::group_by_node(view, &mut plan.placed);
         let placements = plan.placed.chunks(MAX_TASKS);
         outcome.commands.extend(placements.map(|p| Command::AssignTasks { placements: p.to_vec() }));
-        // A full pass has left placements out, and is repeated. Suspected nodes may return with the room that is missing.
-        if plan.placed.len() < MAX_PASS && tick.suspected.is_empty() {
+        // A full pass has left placements out, and is repeated.
+        if plan.placed.len() < MAX_PASS && tick.allows_preemption() {
             let preemptions = quorate_scheduler::preempt(view, &plan, now, &vacated, tick.jobs);
             preemptions.deferred.into_iter().for_each(|job| outcome.wake_job(job, now));
             if !preemptions.nominations.is_empty() {

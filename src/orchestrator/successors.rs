@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use quorate_model::{Explanation, JobId, JobSpec, Node, Slot, Task, TaskId};
+use quorate_model::{Explanation, JobId, JobSpec, Node, Resources, Slot, Task, TaskId};
 use quorate_scheduler::{Relocation, preempt, schedule_around};
 use quorate_state::{State, pb::SlotChange};
 
@@ -30,7 +30,7 @@ pub(crate) fn unplaceable(
     let pending: Vec<TaskId> =
         after.tasks_of(job).filter(|task| task.is_unplaced()).map(|task| task.id).collect();
     let scheduled = schedule_around(&after, &pending, now, &[], tick.suspected);
-    let nominations = preempt(&after, &scheduled, now, &[], Some(&BTreeSet::from([job]))).nominations;
+    let nominations = if tick.allows_preemption() { preempt(&after, &scheduled, now, &[], Some(&BTreeSet::from([job]))).nominations } else { Vec::new() };
     let preempting: BTreeSet<u64> =
         nominations.iter().filter(|one| one.node.is_some()).map(|one| one.task).collect();
     let mut found = BTreeMap::new();
@@ -42,10 +42,22 @@ pub(crate) fn unplaceable(
 }
 
 /// Whether a copy of `task` would get another node. If so, `relocation` keeps that room from further copies.
-pub(crate) fn can_run_elsewhere(view: &State, relocation: &mut Relocation<'_>, task: &Task) -> bool {
-    // Only a pending task can look for victims, so with preemption any open node is worth a try.
-    let may_preempt = || view.preemption_enabled() && view.nodes().any(|node| node.takes_tasks());
-    !view.is_bound_to_node(task) && (relocation.reserve(task).is_ok() || may_preempt())
+pub(crate) fn can_run_elsewhere(view: &State, tick: &Tick<'_>, relocation: &mut Relocation<'_>, task: &Task) -> bool {
+    !view.is_bound_to_node(task) && (relocation.reserve(task).is_ok() || could_preempt(view, tick, task))
+}
+
+/// Whether some node would have the CPU and memory for a copy of `task` without the tasks that it may preempt. Only a pending
+/// task can look for victims properly.
+fn could_preempt(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
+    let may_preempt = view.preemption_enabled() && tick.allows_preemption() && view.may_take_victims(task);
+    let Some(spec) = view.placement_spec(task).filter(|_| may_preempt) else { return false };
+    let priority = view.priority_of(task);
+    view.nodes().filter(|node| node.takes_tasks() && could_ever_hold(node, spec)).any(|node| {
+        let victims = view.tasks_on(node.id).filter(|other| view.may_preempt(priority, other));
+        let freed = victims.filter_map(|victim| Some(view.spec_of(victim)?.reserve())).reduce(Resources::plus);
+        let free = node.facts.allocatable().minus(view.usage(node.id));
+        freed.is_some_and(|freed| spec.reserve().fits(free.plus(freed)))
+    })
 }
 
 /// Whether `node` could hold a task of `spec` if it were up and empty.

@@ -1,6 +1,6 @@
 //! Checks whether placed tasks would fit on other nodes.
 
-use quorate_model::{Explanation, Task};
+use quorate_model::{Explanation, NodeId, Task};
 use quorate_state::State;
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
 /// A trial placement in which each task uses up capacity for the next.
 pub struct Relocation<'a> {
     view: &'a State,
+    suspected: &'a [NodeId],
     ledger: Option<Ledger<'a>>,
 }
 
@@ -20,7 +21,13 @@ impl<'a> Relocation<'a> {
     /// Starts from the free capacity of `view`. Costs nothing until it is used.
     #[must_use]
     pub fn new(view: &'a State) -> Self {
-        Self { view, ledger: None }
+        Self::avoiding(view, &[])
+    }
+
+    /// Like [`Self::new`], without the `suspected` nodes, on which nothing is placed.
+    #[must_use]
+    pub fn avoiding(view: &'a State, suspected: &'a [NodeId]) -> Self {
+        Self { view, suspected, ledger: None }
     }
 
     /// Reserves room for a copy of `task` on another node.
@@ -36,7 +43,11 @@ impl<'a> Relocation<'a> {
             ..Affinity::default()
         };
         let group = Group { job: task.job, spec, priority: spec.priority, affinity, tasks: vec![task.id] };
-        let ledger = self.ledger.get_or_insert_with(|| Ledger::new(self.view));
+        let ledger = self.ledger.get_or_insert_with(|| {
+            let mut ledger = Ledger::new(self.view);
+            ledger.suspected.extend(self.suspected);
+            ledger
+        });
         let need = Need::of(self.view, ledger, &group);
         if place(ledger, &group, &need, &mut Vec::new()) == 0 { Err(explain(ledger, &need)) } else { Ok(()) }
     }

@@ -11,7 +11,7 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
     let cx = turns.cx;
     let limit = cx.migrate.parallelism.of(cx.desired).max(1) as usize;
     let mut openings = limit.saturating_sub(replicas.iter().filter(|replica| is_moving(cx, replica)).count());
-    let mut relocation = Relocation::new(cx.view);
+    let mut relocation = Relocation::avoiding(cx.view, cx.tick.suspected);
     for replica in replicas.iter_mut().filter(|replica| replica.change.is_none() && replica.surge.is_none()) {
         let task = replica.primary;
         let version = cx.same_version(task);

@@ -117,7 +117,7 @@ fn is_abandoned(cx: &Context<'_>, surge: &Task) -> bool {
     }
     let is_drained = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
     cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
-    is_drained || can_run_elsewhere(cx.view, &mut Relocation::new(cx.view), surge)
+    is_drained || can_run_elsewhere(cx.view, cx.tick, &mut Relocation::avoiding(cx.view, cx.tick.suspected), surge)
 }
 
 /// Cancels a surge task. If it alone is ready, it becomes primary instead, and is then replaced within the budget.

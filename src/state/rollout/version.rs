@@ -13,7 +13,7 @@ use super::{
 use crate::{
     Change, ErrorKind, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction, job},
-    pb::{DeploymentStatus, RolloutReopen, RolloutRestart, RolloutRevert},
+    pb::{DeploymentStatus, Refresh, RolloutReopen, RolloutRestart, RolloutRevert},
     tables::event,
 };
 
@@ -210,7 +210,10 @@ pub(super) fn revert(tx: &mut Transaction<'_>, revert: &RolloutRevert) -> Result
 pub(super) fn restart(tx: &mut Transaction<'_>, restart: &RolloutRestart) -> Result<Receipt, Rejection> {
     let old = editable(tx.state, &restart.namespace, &restart.job, restart.expect)?;
     // A restart is the usual way to retry a failed version, and new digests are a new version.
-    let has_failed = tx.state.deployment(&old).is_some_and(|one| one.status() == DeploymentStatus::Failed);
+    let has_failed = tx.state.deployment(&old).is_some_and(|latest| {
+        // If only a refresh has failed, the version behind it is still held back.
+        latest.unfinished_refresh().map_or(latest.status(), Refresh::status) == DeploymentStatus::Failed
+    });
     if !has_failed
         && restart.digests.is_empty()
         && let Some(plan) = refresh::Plan::new(tx.state, &old, &|spec| Some(spec.clone()))

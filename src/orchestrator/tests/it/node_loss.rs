@@ -108,3 +108,28 @@ fn nothing_is_stopped_or_placed_on_the_word_of_suspected_nodes() {
     s.wait(60);
     assert_eq!((s.serving("app:2"), s.status(2)), (4, "successful"));
 }
+
+#[test]
+fn a_drain_does_not_stop_a_single_instance_for_room_on_a_suspected_node() {
+    let mut spec = service(1);
+    spec.job_options.on_node_loss.get_or_insert_default().single_instance = true;
+    let mut s = Scenario::new(3, spec);
+    s.passes.suspect(&[NodeId(1), NodeId(2)]);
+    s.run(drain("n0", None), 30);
+    assert_eq!((s.nodes(), s.fewest), (vec![0], 1));
+    s.passes.suspect(&[]);
+    s.wait(1);
+    assert_eq!(s.nodes(), [1]);
+}
+
+#[test]
+fn preemption_is_no_reason_to_give_up_a_batch_task_that_no_other_node_would_take() {
+    let mut spec = batch(1, 1);
+    spec.placement.constraints.push(quorate_model::Constraint::parse("constraint", "node.name == n0").unwrap());
+    let mut s = Scenario::new(2, spec);
+    s.run(quorate_state::preemption::configure(true), 0);
+    let before = s.ids();
+    set(&mut s, N0, NodeStatus::Down, 30);
+    set(&mut s, N0, NodeStatus::Ready, 1);
+    assert_eq!(s.ids(), before);
+}

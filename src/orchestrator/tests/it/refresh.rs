@@ -96,6 +96,19 @@ fn a_restart_does_not_spread_a_paused_version() {
 }
 
 #[test]
+fn a_restart_after_a_failed_rotation_keeps_the_pause() {
+    let mut s = paused();
+    s.run(rotate("b"), 1);
+    let newest = s.ids().into_iter().max().unwrap();
+    s.cluster.end(newest, TaskState::Failed);
+    s.wait(30);
+    assert_eq!(latest(&s), "failed");
+    let restart = pb::RolloutRestart { namespace: "default".into(), job: "web".into(), ..Default::default() };
+    s.run(Kind::Restart(restart), 90);
+    assert_eq!((s.serving("app:2"), latest(&s)), (1, "paused"));
+}
+
+#[test]
 fn a_rotation_passes_the_broken_slot_of_a_failed_deployment() {
     let mut s = running(web());
     s.run(apply(with_image(web(), "missing")), 5);

@@ -183,7 +183,7 @@ impl World {
             self.send_set(term, agent, node, &view);
             // Marked down while its session lives: a lease that ran out before the agent came back.
             let down = record.status == NodeStatus::Down;
-            let upgraded = !record.facts.supports(view.settings().version);
+            let upgraded = record.facts.capabilities != self.facts(agent, &view).capabilities;
             if (down || upgraded) && self.link_of(term, agent).is_some_and(|l| !l.registering) {
                 self.register(term, agent, conn);
             }

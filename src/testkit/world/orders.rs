@@ -1,6 +1,6 @@
 //! What the users have ordered for each job, from their commands and the deployment statuses that they were shown.
 //!
-//! A release is identified by its image. Scaling, restarts and rotations make job versions, but order no release.
+//! A release is identified by its image. Scaling and rotations make job versions, but order no release.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +70,10 @@ fn next(old: Option<&Order>, before: &State, after: &State, job: &Job, command: 
     let Some(old) = old else { return Some(Order { release, reach: shown, earlier: BTreeSet::new() }) };
     let is_new = before.deployment(job).is_none_or(|known| known.version != deployment.version);
     let rolled_back = is_new && deployment.rollback_of != 0;
-    if is_order(command) || rolled_back {
+    // A stopped job starts again with its newest spec.
+    let started_again = before.job(job.id).is_some_and(|known| !known.status.wants_tasks());
+    let had_failed = before.deployment(job).is_some_and(|known| known.status() == DeploymentStatus::Failed);
+    if is_order(command, had_failed) || rolled_back || started_again {
         let mut earlier = old.earlier.clone();
         earlier.extend((old.reach == Reach::Everywhere).then(|| old.release.clone()));
         return Some(Order { release, reach: shown, earlier });
@@ -86,14 +89,13 @@ fn next(old: Option<&Order>, before: &State, after: &State, job: &Job, command: 
     Some(Order { reach, earlier, ..old.clone() })
 }
 
-/// Whether a user names a release with this command, or lets one go on.
-fn is_order(command: &Command) -> bool {
-    match command {
-        Command::ApplyJob { .. } => true,
-        Command::Operation(operation) => matches!(
-            operation.area(),
-            Area::Rollout(rollout) if matches!(rollout.kind, Some(Kind::Control(_) | Kind::Revert(_)))
-        ),
+/// Whether a user names a release with this command, or lets one go on. Restarting a job retries a release that has failed.
+fn is_order(command: &Command, had_failed: bool) -> bool {
+    let Command::Operation(operation) = command else { return matches!(command, Command::ApplyJob { .. }) };
+    let Area::Rollout(rollout) = operation.area() else { return false };
+    match rollout.kind {
+        Some(Kind::Control(_) | Kind::Revert(_)) => true,
+        Some(Kind::Restart(_)) => had_failed,
         _ => false,
     }
 }

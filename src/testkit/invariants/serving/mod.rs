@@ -76,7 +76,15 @@ impl<'a> Stop<'a> {
         // `orphans` checks that this happens only after the time that the operator has set.
         let timed_out = self.stopped.status.state == TaskState::Orphaned;
         let fenced = self.state.is_lost(self.task) && self.is_single_instance();
-        if self.spec.kind.is_batch() || evicted || timed_out || fenced || self.slot_still_serves() {
+        // Draining a node that is down is the order to stop waiting for it.
+        let written_off = self.state.is_lost(self.task) && self.node.drain.is_some();
+        if self.spec.kind.is_batch()
+            || evicted
+            || written_off
+            || timed_out
+            || fenced
+            || self.slot_still_serves()
+        {
             return Ok(());
         }
         match (self.stopped.desired, self.spec.kind) {
@@ -179,9 +187,9 @@ impl<'a> Stop<'a> {
         })?;
         let successor = self.successors().find(|task| task.tracking.role == SlotRole::Primary);
         let Some(successor) = successor else { return Err("without a successor".to_owned()) };
-        let updates = !self.job.is_current(self.task.version) && self.job.is_current(successor.version);
+        let updates = !self.job.is_current(self.task.version) && successor.version > self.task.version;
         ensure(updates || self.is_single_instance(), || format!("for {}, which is no newer", successor.id))?;
-        let Some(spec) = self.job.rules_for(successor.version) else { return Ok(()) };
+        let Some(spec) = self.step.after.placement_spec(successor) else { return Ok(()) };
         let priority = self.spec.priority;
         let stays = |task: &Task| {
             let yields = self.state.preemption_enabled() && outranks(priority, self.state.priority_of(task));

@@ -91,7 +91,8 @@ pub(crate) fn inherit(
         failed_on.drain(..failed_on.len().saturating_sub(MAX_FAILED_NODES));
     }
     let same = previous.version == version || job.is_some_and(|job| previous.version >= job.same_since);
-    let follows_failure = same && attempt > 0 && !previous.status.is_ready();
+    // A move is another attempt too, even if it begins before the failure of its predecessor is known.
+    let follows_failure = same && (attempt > 0 || role == SlotRole::Surge) && !previous.status.is_ready();
     let hints = PlacementHints {
         volume_node: primary.node.filter(|_| mounted).or(primary.tracking.volume_node()),
         claim: primary.node.or(primary.tracking.claim()).filter(|_| claims),

@@ -3,7 +3,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-# The fixed seeds of the combined workload, which `make test` runs too.
+# The first seeds of the combined workload.
 first=2000000000000000
 count=256
 base=${CARGO_TARGET_DIR:-$PWD/target}/world-mutants

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{Job, JobKind, JobStatus, Slot, Task, TaskState};
-use quorate_state::{State, rollout::SlotHeads};
+use quorate_state::{State, pb::DeploymentStatus, rollout::SlotHeads};
 
 use super::{Invariant, Scene, Verdict, ensure};
 
@@ -34,7 +34,15 @@ fn check(scene: &Scene<'_>) -> Verdict {
 fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
     let slots: BTreeSet<Slot> =
         state.tasks_of(job.id).filter(|t| t.desired < TaskState::Remove).map(|t| t.slot).collect();
-    ensure(slots.len() == replicas as usize, || {
+    let open = state.deployment(job).filter(|deployment| deployment.is_open());
+    // A deployment that was paused or has failed stays so even if its task has since recovered, and it says why.
+    let is_held = open.is_some_and(|deployment| {
+        matches!(deployment.status(), DeploymentStatus::Paused | DeploymentStatus::Failed)
+            && !deployment.reason.is_empty()
+    });
+    // A global job's held update removes no task.
+    let keeps_slots = is_held && job.spec().is_some_and(|spec| spec.kind.is_global());
+    ensure(slots.len() == replicas as usize || (keeps_slots && slots.len() > replicas as usize), || {
         format!("{} wants {replicas} slots and has {slots:?}", job.key())
     })?;
     let heads = |slot: &Slot| {
@@ -53,13 +61,12 @@ fn service(state: &State, job: &Job, replicas: u32) -> Verdict {
         let stuck = unsuitable(t) && (pinned(t) || state.fencing_delay(t).is_some());
         stuck || !t.is_live() || waits(t)
     });
-    let open = state.deployment(job).filter(|deployment| deployment.is_open());
-    // A failed deployment stays halted even if its task has since recovered.
-    let halted = halted || open.is_some_and(|deployment| deployment.failed_task.is_some());
+    let halted = halted || is_held;
     let stated = open
         .and_then(|deployment| deployment.progress.as_ref())
-        .is_some_and(|p| p.waiting.contains("cannot move"));
-    ensure(open.is_none() || halted || stated, || format!("nothing holds up {open:?}"))?;
+        .is_some_and(|p| p.unplaceable || p.waiting.contains("cannot move"));
+    let halted = halted || stated;
+    ensure(open.is_none() || halted, || format!("nothing holds up {open:?}"))?;
     for task in heads.iter().map(|heads| heads.primary) {
         ensure(!unsuitable(task) || halted, || format!("{} did not move: {task:?}", job.key()))?;
         let ended = task.status.state.is_terminal() && gives_up(job, task);

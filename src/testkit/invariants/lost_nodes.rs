@@ -2,9 +2,10 @@
 //!
 //! The task itself stays wanted meanwhile; `serving` checks that.
 
-use quorate_model::{NodeStatus, SlotRole, Task};
+use quorate_model::{JobSpec, NodeStatus, SlotRole, Task};
+use quorate_state::State;
 
-use super::{Invariant, Scene, Step, Verdict, ensure};
+use super::{Invariant, Scene, Step, Verdict, ensure, room};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(left_in_time),
@@ -28,6 +29,7 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
             let specs = step.after.job(task.job).into_iter().flat_map(|job| job.specs.range(task.version..));
             specs.map(|(_, spec)| spec).any(|spec| {
                 spec.runs_at_most_once()
+                    || (spec.kind.is_batch() && !surely_fits(step.after, task, spec))
                     || spec.stays_on_node()
                     || spec.single_instance()
                     || spec.keeps_returning_task()
@@ -41,6 +43,13 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())
+}
+
+/// Whether a replacement fits on some node without competition. A lost batch task is kept until one does.
+fn surely_fits(state: &State, task: &Task, spec: &JobSpec) -> bool {
+    let is_simple = spec.devices().is_empty() && state.required_rules(spec).is_empty();
+    let has_room = state.nodes().any(|node| room::places(state, (task.job, spec), node, |_| true) > 0);
+    is_simple && has_room && state.unplaced_count() == 0
 }
 
 fn check(scene: &Scene<'_>) -> Verdict {

@@ -67,7 +67,11 @@ fn next(old: Option<&Order>, before: &State, after: &State, job: &Job, command: 
     let spec = job.spec()?;
     let release = release_of(spec).to_owned();
     let shown = shown_reach(after, job, deployment)?;
-    let Some(old) = old else { return Some(Order { release, reach: shown, earlier: BTreeSet::new() }) };
+    let Some(old) = old else {
+        // Before the cluster had deployments, every version went everywhere.
+        let earlier = job.specs.values().map(|spec| release_of(spec).to_owned()).collect();
+        return Some(Order { release, reach: shown, earlier });
+    };
     let is_new = before.deployment(job).is_none_or(|known| known.version != deployment.version);
     let rolled_back = is_new && deployment.rollback_of != 0;
     // A stopped job starts again with its newest spec.

@@ -18,8 +18,8 @@ fn setting(name: &str, default: u64) -> u64 {
 fn shard(number: u64, workload: Workload) {
     let fresh = std::env::var("QUORATE_FRESH_SEEDS").is_ok_and(|value| value == "1");
     let count = if fresh { FRESH_SEEDS } else { FIXED_SEEDS };
-    // A run with tenants takes several times as long.
-    let count = setting("QUORATE_SEEDS", if workload == Workload::Tenants { count / 2 } else { count });
+    // A run of another workload takes several times as long.
+    let count = setting("QUORATE_SEEDS", if workload == Workload::Basic { count } else { count / 2 });
     let first = if fresh { Rng::from_entropy().below(1 << 48) } else { number * count };
     let first = workload.first_seed() + first;
     println!("seeds {first}..{}", first + count);

@@ -54,7 +54,8 @@ pub(super) fn conclude(cx: &Context<'_>, replica: &Replica<'_>, displaced: &Task
     let replacement = replica.primary;
     let release = change(SlotAction::Release, displaced);
     if cx.is_ready(replacement) {
-        return cx.confirmed().then_some(release);
+        // A task that had not started is not worth the wait for a confirmation.
+        return (!displaced.is_up() || cx.confirmed()).then_some(release);
     }
     if cx.view.is_lost(displaced) {
         let is_drained = cx.view.node_of(displaced).is_some_and(|node| node.drain.is_some());

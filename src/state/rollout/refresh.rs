@@ -185,6 +185,10 @@ fn broken_slots(state: &State, job: &Job, held: &Deployment) -> Vec<u32> {
 /// The part of a [`Refresh`] that says how the deployment goes on afterwards.
 fn held_state(held: &Deployment) -> Refresh {
     if let Some(interrupted) = held.unfinished_refresh() {
+        // A pause of the refresh is a pause of all that follows it.
+        if held.status() == Status::Paused {
+            return Refresh { status: held.status, reason: held.reason.clone(), ..interrupted.clone() };
+        }
         return interrupted.clone();
     }
     // Canaries make way for the refresh, so they must start and prove themselves again.

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use quorate_model::{Job, SlotRole, Task, TaskState};
-use quorate_state::State;
+use quorate_state::{State, pb::DeploymentStatus};
 
 use super::{Invariant, Step, Verdict, ensure};
 use crate::world::{Order, Reach, release_of};
@@ -73,11 +73,14 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
     if release(job, primary) == wanted || retries_surge || serves_alone {
         return true;
     }
+    // A rollback goes on restoring the slots that serve nobody, even after it has failed elsewhere.
+    let is_rollback = state.deployment(job).is_some_and(|one| one.rollback_of != 0 && one.status() != DeploymentStatus::Paused);
+    let restores_idle_slot = is_rollback && !state.is_ready(primary);
     wanted == order.release
         && match order.reach {
             Reach::Everywhere => true,
             Reach::Canaries => is_surge && canaries_are_few(step.after, job, wanted),
-            Reach::Halted => false,
+            Reach::Halted => restores_idle_slot,
         }
 }
 
@@ -104,7 +107,8 @@ fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {
         let mut slot = state.tasks_of_slot(job.id, task.slot);
         let primary = slot.rfind(|other| other.tracking.role == SlotRole::Primary);
         let differs = primary.is_some_and(|primary| release(job, primary) != wanted);
-        task.is_live() && task.tracking.role == SlotRole::Surge && release(job, task) == wanted && differs
+        // A global job starts another canary while the node of the first is down.
+        task.is_live() && !state.is_lost(task) && task.tracking.role == SlotRole::Surge && release(job, task) == wanted && differs
     };
     let canaries: BTreeSet<_> = state.tasks_of(job.id).filter(is_canary).map(|task| task.slot).collect();
     let slots: BTreeSet<_> = state.tasks_of(job.id).map(|task| task.slot).collect();

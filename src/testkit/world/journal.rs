@@ -46,6 +46,8 @@ pub struct Journal {
     pub killed_in_error: Option<String>,
     /// The tasks that were created to run beside another of their slot.
     pub surges: BTreeSet<TaskId>,
+    /// The tasks that stayed wanted beside their replacement. One may start when its node returns.
+    pub displaced: BTreeSet<TaskId>,
     /// When an operator last changed a node or the cluster version, in milliseconds.
     pub last_maintenance: Option<u64>,
     /// What the users have ordered.
@@ -197,6 +199,9 @@ impl Journal {
     fn record_end(&mut self, now: u64, change: Change, task: &Task) {
         if task.tracking.role == SlotRole::Surge {
             self.surges.insert(task.id);
+        }
+        if task.tracking.role == SlotRole::Displaced {
+            self.displaced.insert(task.id);
         }
         if task.status.state == TaskState::Complete {
             self.successes.entry(task.job).or_default().insert((task.version, task.slot));

@@ -118,6 +118,16 @@ fn a_rotation_passes_the_broken_slot_of_a_failed_deployment() {
 }
 
 #[test]
+fn a_pause_during_one_rotation_outlasts_the_next() {
+    let mut s = running(web());
+    s.run(apply(release(web(), "app:2", |u| u.canary = "1".into())), 20);
+    s.run(rotate("b"), 1);
+    s.run(control(RolloutVerb::Pause), 1);
+    s.run(rotate("c"), 80);
+    assert_eq!((values(&s).as_str(), s.serving("app:2"), latest(&s)), ("3333", 0, "paused"));
+}
+
+#[test]
 fn a_rotation_promotes_no_canary() {
     let mut s = running(web());
     s.run(apply(release(web(), "app:2", |u| u.canary = "1".into())), 20);

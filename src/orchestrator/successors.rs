@@ -30,7 +30,11 @@ pub(crate) fn unplaceable(
     let pending: Vec<TaskId> =
         after.tasks_of(job).filter(|task| task.is_unplaced()).map(|task| task.id).collect();
     let scheduled = schedule_around(&after, &pending, now, &[], tick.suspected);
-    let nominations = if tick.allows_preemption() { preempt(&after, &scheduled, now, &[], Some(&BTreeSet::from([job]))).nominations } else { Vec::new() };
+    let nominations = if tick.allows_preemption() {
+        preempt(&after, &scheduled, now, &[], Some(&BTreeSet::from([job]))).nominations
+    } else {
+        Vec::new()
+    };
     let preempting: BTreeSet<u64> =
         nominations.iter().filter(|one| one.node.is_some()).map(|one| one.task).collect();
     let mut found = BTreeMap::new();
@@ -42,7 +46,12 @@ pub(crate) fn unplaceable(
 }
 
 /// Whether a copy of `task` would get another node. If so, `relocation` keeps that room from further copies.
-pub(crate) fn can_run_elsewhere(view: &State, tick: &Tick<'_>, relocation: &mut Relocation<'_>, task: &Task) -> bool {
+pub(crate) fn can_run_elsewhere(
+    view: &State,
+    tick: &Tick<'_>,
+    relocation: &mut Relocation<'_>,
+    task: &Task,
+) -> bool {
     !view.is_bound_to_node(task) && (relocation.reserve(task).is_ok() || could_preempt(view, tick, task))
 }
 
@@ -54,7 +63,8 @@ fn could_preempt(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
     let priority = view.priority_of(task);
     view.nodes().filter(|node| node.takes_tasks() && could_ever_hold(node, spec)).any(|node| {
         let victims = view.tasks_on(node.id).filter(|other| view.may_preempt(priority, other));
-        let freed = victims.filter_map(|victim| Some(view.spec_of(victim)?.reserve())).reduce(Resources::plus);
+        let freed =
+            victims.filter_map(|victim| Some(view.spec_of(victim)?.reserve())).reduce(Resources::plus);
         let free = node.facts.allocatable().minus(view.usage(node.id));
         freed.is_some_and(|freed| spec.reserve().fits(free.plus(freed)))
     })

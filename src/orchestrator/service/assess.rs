@@ -53,8 +53,10 @@ pub(super) fn assess(
         new.set_status(Status::AwaitingPromotion);
     }
     let next = Timestamp::from_millis(deployment.updated_ms).saturating_add(PROGRESS_INTERVAL);
-    let news =
-        || deployment.progress.as_ref() != Some(&progress) && (cx.desired <= LARGE_JOB || cx.reached(next));
+    // Resuming resets the peak, and no deadline runs until it has been recorded again.
+    let differs =
+        deployment.progress.as_ref() != Some(&progress) || progress.healthy > deployment.peak_healthy;
+    let news = || differs && (cx.desired <= LARGE_JOB || cx.reached(next));
     let changed = new.status != deployment.status || news();
     changed.then_some(RolloutAssessment { progress: Some(progress), ..new })
 }

@@ -31,7 +31,7 @@ pub(super) fn repair(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChan
     let urgent = cx.deployment.is_some_and(|d| d.initial || d.rollback_of != 0)
         && !cx.has_status(DeploymentStatus::Paused);
     if urgent && is_idle && !cx.is_current(replica.primary) {
-        return Some(match replica.incoming(cx).filter(|surge| surge.is_live()) {
+        return Some(match replica.incoming(cx).filter(|surge| surge.is_live() && !cx.view.is_lost(surge)) {
             Some(surge) => change(SlotAction::Promote, surge),
             None => replica.start(SlotAction::Replace, cx.job.version),
         });
@@ -117,7 +117,8 @@ fn is_abandoned(cx: &Context<'_>, surge: &Task) -> bool {
     }
     let is_drained = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
     cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
-    is_drained || can_run_elsewhere(cx.view, cx.tick, &mut Relocation::avoiding(cx.view, cx.tick.suspected), surge)
+    is_drained
+        || can_run_elsewhere(cx.view, cx.tick, &mut Relocation::avoiding(cx.view, cx.tick.suspected), surge)
 }
 
 /// Cancels a surge task. If it alone is ready, it becomes primary instead, and is then replaced within the budget.
@@ -171,7 +172,9 @@ fn relocation(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<S
     } else {
         !cx.is_ready(old) && cx.view.is_available(surge, false)
     };
-    if old_is_gone || surge_is_ahead || (is_wanted && is_settled(surge)) {
+    // A lost surge task waits for its node, while the primary task is replaced as usual.
+    let takes_over = (old_is_gone || surge_is_ahead) && !cx.view.is_lost(surge);
+    if takes_over || (is_wanted && is_settled(surge)) {
         return Some(change(SlotAction::Promote, surge));
     }
     let is_redundant = !is_wanted && (!cx.is_ready(surge) || is_settled(old));

@@ -212,7 +212,8 @@ pub(super) fn restart(tx: &mut Transaction<'_>, restart: &RolloutRestart) -> Res
     // A restart is the usual way to retry a failed version, and new digests are a new version.
     let has_failed = tx.state.deployment(&old).is_some_and(|latest| {
         // If only a refresh has failed, the version behind it is still held back.
-        latest.unfinished_refresh().map_or(latest.status(), Refresh::status) == DeploymentStatus::Failed
+        let held = latest.unfinished_refresh().map_or(latest.status(), Refresh::status);
+        latest.status() == DeploymentStatus::Failed && held == DeploymentStatus::Failed
     });
     if !has_failed
         && restart.digests.is_empty()

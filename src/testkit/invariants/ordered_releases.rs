@@ -74,7 +74,9 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
         return true;
     }
     // A rollback goes on restoring the slots that serve nobody, even after it has failed elsewhere.
-    let is_rollback = state.deployment(job).is_some_and(|one| one.rollback_of != 0 && one.status() != DeploymentStatus::Paused);
+    let is_rollback = state
+        .deployment(job)
+        .is_some_and(|one| one.rollback_of != 0 && one.status() != DeploymentStatus::Paused);
     let restores_idle_slot = is_rollback && !state.is_ready(primary);
     wanted == order.release
         && match order.reach {
@@ -106,9 +108,14 @@ fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {
     let is_canary = |task: &&std::sync::Arc<Task>| {
         let mut slot = state.tasks_of_slot(job.id, task.slot);
         let primary = slot.rfind(|other| other.tracking.role == SlotRole::Primary);
-        let differs = primary.is_some_and(|primary| release(job, primary) != wanted);
+        let differs =
+            primary.is_some_and(|primary| release(job, primary) != wanted && !state.is_lost(primary));
         // A global job starts another canary while the node of the first is down.
-        task.is_live() && !state.is_lost(task) && task.tracking.role == SlotRole::Surge && release(job, task) == wanted && differs
+        task.is_live()
+            && !state.is_lost(task)
+            && task.tracking.role == SlotRole::Surge
+            && release(job, task) == wanted
+            && differs
     };
     let canaries: BTreeSet<_> = state.tasks_of(job.id).filter(is_canary).map(|task| task.slot).collect();
     let slots: BTreeSet<_> = state.tasks_of(job.id).map(|task| task.slot).collect();

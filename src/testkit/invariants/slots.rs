@@ -34,7 +34,9 @@ fn one_running(scene: &Scene<'_>) -> Verdict {
     let mut seen = BTreeMap::new();
     let running =
         scene.agents.iter().flat_map(|a| a.containers.iter().map(move |(task, c)| (&a.name, task, c)));
-    let running = running.filter(|(_, task, _)| !scene.journal.surges.contains(task) && !scene.journal.displaced.contains(task));
+    let running = running.filter(|(_, task, _)| {
+        !scene.journal.surges.contains(task) && !scene.journal.displaced.contains(task)
+    });
     for (agent, task, container) in running.filter(|(_, _, c)| c.phase == TaskState::Running && !c.node_lost)
     {
         let other = seen.insert((container.job, container.slot), (task, agent));

@@ -107,12 +107,19 @@ fn is_order(command: &Command, had_failed: bool) -> bool {
 /// What a user concludes from the deployment's status.
 fn shown_reach(state: &State, job: &Job, deployment: &Deployment) -> Option<Reach> {
     let continues = state.update_policy(job, job.spec()?).on_failure == OnFailure::Continue;
-    Some(match deployment.status() {
+    // The status of a refresh says nothing about the release that it holds back, unless a user has paused it.
+    let (status, promoted) = match deployment.unfinished_refresh() {
+        Some(refresh) if deployment.status() != DeploymentStatus::Paused => {
+            (refresh.status(), refresh.promoted)
+        }
+        _ => (deployment.status(), deployment.promoted),
+    };
+    Some(match status {
         // A new job has nothing else to run.
         _ if deployment.initial => Reach::Everywhere,
         DeploymentStatus::Paused => Reach::Halted,
         DeploymentStatus::Failed if !continues => Reach::Halted,
-        _ if !deployment.promoted => Reach::Canaries,
+        _ if !promoted => Reach::Canaries,
         _ => Reach::Everywhere,
     })
 }

@@ -2,11 +2,14 @@
 
 use quorate_model::{Constraint, JobKind, JobSpec, NodeId, NodeStatus, TaskState, TaskStatus};
 use quorate_orchestrator::dry_run;
-use quorate_state::lab::{self, with_image};
+use quorate_state::{
+    lab::{self, with_image},
+    pb::RolloutVerb,
+};
 
 use crate::{
     cluster::{Cluster, service},
-    scenario::{Scenario, apply, drain, release, reserving},
+    scenario::{Scenario, apply, control, drain, release, reserving, with_volume},
 };
 
 fn constrained(mut spec: JobSpec, text: &str) -> JobSpec {
@@ -130,4 +133,14 @@ fn a_new_job_that_keeps_crashing_fails_until_it_has_been_stable() {
     assert_eq!((s.status(1), s.ready()[0].tracking.is_crash_looping()), ("failed", true));
     s.wait(1);
     assert_eq!((s.status(1), s.ready()[0].tracking.is_crash_looping()), ("successful", false));
+}
+
+#[test]
+fn a_resumed_deployment_that_is_still_stuck_fails_again() {
+    let mut s = Scenario::new(2, with_volume(service(2)));
+    s.run(drain("n1", None), 1);
+    s.run(apply(with_image(with_volume(service(2)), "app:2")), 700);
+    assert_eq!((s.status(2), s.serving("app:2")), ("failed", 1));
+    s.run(control(RolloutVerb::Resume), 700);
+    assert_eq!(s.status(2), "failed");
 }

@@ -125,7 +125,9 @@ fn a_drain_does_not_stop_a_single_instance_for_room_on_a_suspected_node() {
 #[test]
 fn preemption_is_no_reason_to_give_up_a_batch_task_that_no_other_node_would_take() {
     let mut spec = batch(1, 1);
-    spec.placement.constraints.push(quorate_model::Constraint::parse("constraint", "node.name == n0").unwrap());
+    spec.placement
+        .constraints
+        .push(quorate_model::Constraint::parse("constraint", "node.name == n0").unwrap());
     let mut s = Scenario::new(2, spec);
     s.run(quorate_state::preemption::configure(true), 0);
     let before = s.ids();

@@ -122,25 +122,40 @@ fn a_backup_is_restored_completely() {
         let mut released = unpack(cluster);
         let restore = ["snapshot", "restore", "cluster.backup", "--unlock-key-file", "unlock.key"];
         succeed(&mut released.manager_command(&restore, "restored"));
-        released.start_manager("restored");
+        if cluster == MTLS {
+            // The restore makes the directory of a whole node, with new keys.
+            released.environment.push(("QUORATE_MANAGER_TLS__DIR", released.path("restored/tls").into()));
+            released.start_manager("restored/manager");
+        } else {
+            released.start_manager("restored");
+        }
         assert_objects_are_listed(&released);
         assert_files_are_unchanged(&released);
     }
 }
 
+/// The task's delivered secrets were in memory, so it may be replaced instead of restarted in place.
 #[test]
-fn an_agent_keeps_its_identity_and_resumes_a_task_with_its_secret() {
+fn an_agent_keeps_its_identity_and_reports_the_exit_that_it_missed() {
     for cluster in [MTLS, PLAINTEXT] {
         let mut released = unpack(cluster);
         released.start_manager("manager");
+        let tasks = |released: &Released| released.json(&["ps", "--all", "reader"])["tasks"].take();
+        let recorded = tasks(&released)[0].take();
         released.start_agent("m1");
-        wait_for("the task to restart", || {
-            let logs = released.client(&["logs", "reader"]).output().unwrap().stdout;
-            String::from_utf8_lossy(&logs).matches("password=second motd=hello").count() == 2
+        wait_for("the job to run again with its secret", || {
+            let now = tasks(&released);
+            let is_new_run =
+                |task: &&Value| task["ready"] == true && task["runningSince"] != recorded["runningSince"];
+            now.as_array().unwrap().iter().find(is_new_run).is_some_and(|task| {
+                let logs = released.client(&["logs", task["id"].as_str().unwrap()]).output().unwrap().stdout;
+                String::from_utf8_lossy(&logs).contains("password=second motd=hello")
+            })
         });
-        let tasks = released.json(&["ps", "--all", "reader"])["tasks"].take();
+        let all = tasks(&released);
         succeed(&mut released.client(&["stop", "reader", "--yes"]));
-        assert_eq!(tasks.as_array().unwrap().len(), 1, "{cluster}: the task was replaced: {tasks}");
+        let old = all.as_array().unwrap().iter().find(|task| task["id"] == recorded["id"]).unwrap();
+        assert!(old["restarts"].as_u64() > Some(0), "{cluster}: the ledger's task was not resumed: {old}");
     }
 }
 

@@ -103,19 +103,23 @@ fn reschedule(cx: &Context<'_>, action: SlotAction, task: &Task) -> Option<SlotC
 }
 
 /// Whether a surge task could take over its slot for good.
-fn is_viable(cx: &Context<'_>, surge: &Task) -> bool {
+fn is_viable(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> bool {
     let draining = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
     let moves = (draining || breaks_constraint(cx, surge)) && !is_pinned(cx.view, cx.spec, surge);
     let evicted = is_evicted(cx.view, surge) && !cx.spec.kind.is_global();
-    surge.is_live() && !moves && !evicted && !is_abandoned(cx, surge)
+    surge.is_live() && !moves && !evicted && !is_abandoned(cx, replica, surge)
 }
 
 /// Whether a surge task's node is down and another can take its place. Otherwise it would only be replaced by itself.
-fn is_abandoned(cx: &Context<'_>, surge: &Task) -> bool {
+fn is_abandoned(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> bool {
     if !cx.view.is_lost(surge) {
         return false;
     }
     let is_drained = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
+    let may_serve_alone = surge.status.is_ready() && !cx.is_ready(replica.primary);
+    if may_serve_alone && !is_drained {
+        return false;
+    }
     cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
     is_drained
         || can_run_elsewhere(cx.view, cx.tick, &mut Relocation::avoiding(cx.view, cx.tick.suspected), surge)
@@ -131,7 +135,7 @@ fn discard(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> SlotChange 
 fn update(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<SlotChange> {
     // A slot has one surge task, so a waiting deployment must give way to a drain.
     let in_the_way = replica.draining && replica.must_move(cx) && !cx.advances();
-    if in_the_way || (surge.is_live() && !is_viable(cx, surge)) {
+    if in_the_way || (surge.is_live() && !is_viable(cx, replica, surge)) {
         return Some(discard(cx, replica, surge));
     }
     if !surge.is_live() {
@@ -158,7 +162,7 @@ fn relocation(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<S
     if !surge.is_live() && (moves || stands_in) {
         return reschedule(cx, SlotAction::Surge, surge);
     }
-    if !is_viable(cx, surge) {
+    if !is_viable(cx, replica, surge) {
         return Some(discard(cx, replica, surge));
     }
     if stands_in {

@@ -43,8 +43,10 @@ impl State {
         });
         let Some(spec) = spec else { return Vec::new() };
         // These tasks outlast their node's eligibility.
+        let is_updating =
+            self.has_safeguards() && self.deployment(job).is_some_and(|one| one.is_open() && !one.initial);
         let lingers = |node: &Node| {
-            (spec.kind.is_batch() || node.status == NodeStatus::Down)
+            (spec.kind.is_batch() || is_updating || node.status == NodeStatus::Down)
                 && self.tasks_of_slot(job.id, Slot(node.id.0)).any(|task| task.is_live())
         };
         let wanted =

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_model::{Job, SlotRole, Task, TaskState};
+use quorate_model::{Job, NodeStatus, SlotRole, Task, TaskState};
 use quorate_state::{State, pb::DeploymentStatus};
 
 use super::{Invariant, Step, Verdict, ensure};
@@ -108,14 +108,13 @@ fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {
     let is_canary = |task: &&std::sync::Arc<Task>| {
         let mut slot = state.tasks_of_slot(job.id, task.slot);
         let primary = slot.rfind(|other| other.tracking.role == SlotRole::Primary);
-        let differs =
-            primary.is_some_and(|primary| release(job, primary) != wanted && !state.is_lost(primary));
+        let differs = primary.is_some_and(|primary| release(job, primary) != wanted);
         // A global job starts another canary while the node of the first is down.
-        task.is_live()
-            && !state.is_lost(task)
-            && task.tracking.role == SlotRole::Surge
-            && release(job, task) == wanted
-            && differs
+        let node = task.node.or_else(|| state.pinned_node(task)).and_then(|node| state.node(node));
+        let is_away = node.is_some_and(|node| node.status == NodeStatus::Down);
+        let is_own = state.deployment(job).is_some_and(|deployment| task.version.0 >= deployment.version);
+        let is_surge = task.is_live() && task.tracking.role == SlotRole::Surge;
+        is_surge && is_own && !is_away && release(job, task) == wanted && differs
     };
     let canaries: BTreeSet<_> = state.tasks_of(job.id).filter(is_canary).map(|task| task.slot).collect();
     let slots: BTreeSet<_> = state.tasks_of(job.id).map(|task| task.slot).collect();

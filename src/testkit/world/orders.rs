@@ -52,8 +52,14 @@ impl Orders {
 
     /// Follows an applied command.
     pub(crate) fn record(&mut self, before: &State, after: &State, command: &Command) {
-        for deployment in after.changed_since::<Deployment>(before) {
-            let Some(job) = after.job(JobId(deployment.job_id)) else { continue };
+        let deployed = after.changed_since::<Deployment>(before).into_iter().map(|one| JobId(one.job_id));
+        // A new update policy can release a deployment without changing its record.
+        let edited = match command {
+            Command::ApplyJob { spec, .. } => after.job_named(&spec.namespace, &spec.name),
+            _ => None,
+        };
+        let edited = edited.filter(|job| before.job(job.id).is_some_and(|old| old.version != job.version));
+        for job in deployed.filter_map(|id| after.job(id)).chain(edited) {
             let old = self.at(after, job.id);
             if let Some(new) = next(old, before, after, job, command).filter(|new| Some(new) != old) {
                 self.0.entry(job.id).or_default().push((after.applied().index, new));

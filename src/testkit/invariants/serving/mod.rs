@@ -118,7 +118,12 @@ impl<'a> Stop<'a> {
         let same_release =
             |earlier: &JobSpec| self.step.before.spec_of(by).is_some_and(|s| s.runs_like(earlier));
         let repeated = earlier.is_some_and(|earlier| earlier.failed && same_release(&earlier.spec));
-        ensure(!repeated, || format!("for {}, whose slot has preempted before and has never started", by.id))
+        // A batch that a user runs again starts without a history.
+        let is_rerun =
+            by.attempt == 0 && self.step.before.spec_of(by).is_some_and(|spec| spec.kind.is_batch());
+        ensure(!repeated || is_rerun, || {
+            format!("for {}, whose slot has preempted before and has never started", by.id)
+        })
     }
 
     fn justify_scaling(&self, replicas: u32) -> Verdict {

@@ -2,10 +2,9 @@
 //!
 //! The task itself stays wanted meanwhile; `serving` checks that.
 
-use quorate_model::{JobSpec, NodeStatus, SlotRole, Task};
-use quorate_state::State;
+use quorate_model::{NodeStatus, SlotRole, Task};
 
-use super::{Invariant, Scene, Step, Verdict, ensure, room};
+use super::{Invariant, Scene, Step, Verdict, ensure};
 
 pub(super) const INVARIANT: Invariant = Invariant {
     step: Some(left_in_time),
@@ -28,8 +27,8 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
         let waits = |task: &Task| {
             let specs = step.after.job(task.job).into_iter().flat_map(|job| job.specs.range(task.version..));
             specs.map(|(_, spec)| spec).any(|spec| {
-                spec.runs_at_most_once()
-                    || (spec.kind.is_batch() && !surely_fits(step.after, task, spec))
+                // A batch task waits for room, and looks for it only every few seconds.
+                spec.kind.is_batch()
                     || spec.stays_on_node()
                     || spec.single_instance()
                     || spec.keeps_returning_task()
@@ -43,13 +42,6 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())
-}
-
-/// Whether a replacement fits on some node without competition. A lost batch task is kept until one does.
-fn surely_fits(state: &State, task: &Task, spec: &JobSpec) -> bool {
-    let is_simple = spec.devices().is_empty() && state.required_rules(spec).is_empty();
-    let has_room = state.nodes().any(|node| room::places(state, (task.job, spec), node, |_| true) > 0);
-    is_simple && has_room && state.unplaced_count() == 0
 }
 
 fn check(scene: &Scene<'_>) -> Verdict {

@@ -1,6 +1,6 @@
 //! Operations on deployments, slots, nodes, schedules and preemption.
 
-use quorate_model::{JobStatus, Task};
+use quorate_model::{JobStatus, SlotRole, Task};
 use quorate_state::{
     Command,
     pb::{self, batch_operation::Action as Batch, rollout_operation::Kind},
@@ -11,10 +11,22 @@ use super::{Generator, namespace};
 
 impl Generator<'_> {
     pub(super) fn step(&mut self) -> Kind {
-        let task = self.task(Task::is_live);
+        // An adoption needs a displacement and a return before it, which chance alone would hardly bring about.
+        let state = self.state;
+        let due = state.tasks().filter(|task| task.is_live()).find_map(|task| {
+            match (task.tracking.role, state.is_lost(task)) {
+                (SlotRole::Primary, true) => Some((&**task, pb::SlotAction::Displace)),
+                (SlotRole::Displaced, false) => Some((&**task, pb::SlotAction::Adopt)),
+                _ => None,
+            }
+        });
+        let (task, action) = match due.filter(|_| self.rng.chance(0.7)) {
+            Some((task, action)) => (Some(task), action.into()),
+            None => (self.task(Task::is_live), self.enum_value::<pb::SlotAction>()),
+        };
         let newest = task.and_then(|task| self.state.job(task.job)).map_or(1, |job| job.version.0);
         let change = pb::SlotChange {
-            action: self.enum_value::<pb::SlotAction>(),
+            action,
             task: task.map_or(999, |task| task.id.0),
             version: self.one_of(&[newest, task.map_or(99, |task| task.version.0)]),
             attempt: self.small(2),

@@ -92,7 +92,8 @@ def network_daemon(host: str) -> Path:
 
 def next_host(new: Cli) -> str:
     until_healthy()
-    return str(new.document("cluster", "upgrade-plan").get("member", {}).get("name", ""))
+    member = new.document("cluster", "upgrade-plan")["member"] or {}
+    return str(member.get("name", ""))
 
 
 def upgrade(host: str, new: Cli) -> None:
@@ -119,7 +120,7 @@ def compare_digests(cli: Cli) -> str:
 
 
 def cluster_version(cli: Cli) -> int:
-    return int(cli.document("cluster", "status")["clusterVersion"])
+    return max(int(manager["status"]["clusterVersion"]) for manager in cli.document("raft", "status"))
 
 
 def upgrade_managers(new: Cli) -> None:

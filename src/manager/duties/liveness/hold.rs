@@ -50,9 +50,9 @@ impl Policy {
 
     /// How long to wait after a node's lease has expired.
     fn wait(self, Counts { ready, silent, together }: Counts) -> Duration {
-        let most_are_silent = silent >= 2 && silent * 2 > ready;
+        let majority_is_silent = silent >= 2 && silent * 2 > ready;
         let a_third_fell_silent_together = together >= 2 && together * 3 >= ready;
-        if most_are_silent {
+        if majority_is_silent {
             self.max_wait
         } else if a_third_fell_silent_together {
             self.max_wait / MINORITY_DIVISOR

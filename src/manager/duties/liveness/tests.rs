@@ -183,7 +183,7 @@ fn nodes_may_return_one_after_another_but_not_for_ever() {
 }
 
 #[test]
-fn a_single_death_during_a_hold_is_not_held_unless_most_are_silent() {
+fn a_single_death_during_a_hold_is_not_held_unless_a_majority_is_silent() {
     let mut leader = Leader::of(9).settled();
     leader.run(secs(10), |index| index >= 3);
     leader.run(secs(100), |index| index >= 4);

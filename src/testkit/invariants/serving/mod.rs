@@ -2,7 +2,7 @@
 //! instance.
 //!
 //! A task serves if its container runs and passes its checks, whether or not its node can be reached, and the managers
-//! were told so. A stop is judged on the state that it was planned on as well, because nobody can know what happens
+//! know that. A stop is judged on the state that it was planned on as well, because nobody can know what happens
 //! while a plan is in flight.
 
 use quorate_model::{Job, JobKind, JobSpec, Node, SlotRole, Task, TaskState, preemption::outranks};

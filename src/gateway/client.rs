@@ -38,6 +38,10 @@ impl Client {
         Active(self.clone())
     }
 
+    pub(crate) fn has_requested(&self) -> bool {
+        self.started.load(Relaxed) > 0
+    }
+
     /// Waits for a whole period without a request in flight. Sampling spares each request a timer.
     pub(crate) async fn idle(&self) {
         loop {

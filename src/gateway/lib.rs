@@ -18,6 +18,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
     time::Duration,
@@ -35,13 +36,16 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Returns a non-blocking socket that already listens on an address, if the owner has one.
+pub type Inherited = Box<dyn Fn(SocketAddr) -> Option<std::net::TcpListener> + Send + Sync>;
+
 /// A running gateway. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Gateway(Arc<Shared>);
 
-#[derive(Debug)]
 struct Shared {
     config: Config,
+    inherited: Inherited,
     tasks: Tasks,
     table: RwLock<Table>,
     certificates: Arc<Certificates>,
@@ -50,6 +54,12 @@ struct Shared {
     listeners: Mutex<[Option<DropGuard>; 2]>,
     closed: CancellationToken,
     problems: Mutex<BTreeMap<SocketAddr, String>>,
+}
+
+impl fmt::Debug for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Shared").field("config", &self.config).finish_non_exhaustive()
+    }
 }
 
 impl Shared {
@@ -67,10 +77,11 @@ impl Shared {
 
 impl Gateway {
     /// Starts a gateway without routes, which ends with `group`. It must be used within a Tokio runtime.
-    pub fn start(config: Config, group: &TaskGroup) -> Self {
+    pub fn start(config: Config, inherited: Inherited, group: &TaskGroup) -> Self {
         let shared = Arc::new(Shared {
             connections: Arc::new(Semaphore::new(config.limits.connections as usize)),
             config,
+            inherited,
             tasks: Tasks(group.clone()),
             table: RwLock::default(),
             certificates: Arc::default(),

@@ -17,6 +17,8 @@ const BACKLOG: u32 = 4096;
 const BIND_RETRY: Duration = Duration::from_millis(200);
 const ACCEPT_RETRY: Duration = Duration::from_millis(20);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a closing gateway waits for a connection's first request. Clients repeat only later requests.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(2);
 const MAX_HEADER_BYTES: u32 = 64 << 10;
 
 /// Serves an address until `closed` is cancelled. The first attempt to bind it precedes the return.
@@ -60,12 +62,13 @@ impl Listener {
     }
 
     fn bind(shared: &Shared, address: SocketAddr, tls: bool) -> io::Result<Self> {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
+        let socket = match (shared.inherited)(address) {
+            Some(socket) => TcpListener::from_std(socket)?,
+            None => new_socket(address)?,
+        };
         let config = tls.then(|| quorate_pki::site::server_config(shared.certificates.clone()));
         let tls = config.transpose().map_err(io::Error::other)?.map(|config| Arc::new(config).into());
-        Ok(Self { socket: socket.listen(BACKLOG)?, tls })
+        Ok(Self { socket, tls })
     }
 
     async fn accept(self, shared: &Arc<Shared>, closed: &CancellationToken) {
@@ -81,6 +84,13 @@ impl Listener {
             tasks.spawn(serve(stream, self.tls.clone(), client, tasks.clone(), closed.child_token()));
         }
     }
+}
+
+fn new_socket(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
 }
 
 async fn serve(
@@ -105,10 +115,16 @@ async fn serve(
         proxy::respond(requester.begin_request(), request).map(Ok::<_, Infallible>)
     });
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let closing = async {
+        closed.cancelled().await;
+        if !client.has_requested() {
+            tokio::time::sleep(FIRST_REQUEST_GRACE).await;
+        }
+    };
     tokio::select! {
         biased;
         _ = &mut connection => return Ok(()),
-        () = closed.cancelled() => {}
+        () = closing => {}
         () = client.idle() => {}
     }
     connection.as_mut().graceful_shutdown();

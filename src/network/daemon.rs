@@ -17,6 +17,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::listeners::Listeners;
 use crate::socket::spawn;
 use crate::{DataPlane, Desired, Status};
 
@@ -46,6 +47,8 @@ pub fn main(dir: &Path) -> io::Result<()> {
 async fn run(dir: &Path, input: Desired) -> io::Result<()> {
     let mut initial = load(dir).unwrap_or_default();
     initial.merge(input);
+    // First, because the previous daemon closes its sockets when it is asked to hand over.
+    let sockets = inherit_listeners(dir);
     let lock = timeout(HANDOVER_TIMEOUT, take_over(dir)).await??;
     let handle = File::open(dir)?;
     let _absent = std::fs::remove_file(files::socket(&handle));
@@ -56,7 +59,7 @@ async fn run(dir: &Path, input: Desired) -> io::Result<()> {
     let control = tasks.child("control");
     let status = watch::Sender::new(Status { build: initial.node.build.clone(), ..Status::default() });
     let desired = watch::Sender::new(initial);
-    let mut plane = DataPlane::overlay(dir.to_owned(), status.clone(), &tasks);
+    let mut plane = DataPlane::overlay(dir.to_owned(), sockets, status.clone(), &tasks);
     spawn(&control, "save", keep_saved(dir.to_owned(), desired.subscribe(), control.clone()));
     spawn(&control, "accept", accept(listener, desired.clone(), status, control.clone()));
     tokio::select! {
@@ -66,6 +69,14 @@ async fn run(dir: &Path, input: Desired) -> io::Result<()> {
     tracing::info!(pid = std::process::id(), "network daemon stopping");
     let _unfinished = timeout(DRAIN_TIMEOUT, plane.drain(|| drop(lock))).await;
     Ok(())
+}
+
+fn inherit_listeners(dir: &Path) -> Listeners {
+    let Some(previous) = files::owner(dir) else { return Listeners::default() };
+    Listeners::inherit(previous.as_raw()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "cannot inherit the previous daemon's sockets, so its ports close for a moment");
+        Listeners::default()
+    })
 }
 
 async fn take_over(dir: &Path) -> io::Result<File> {

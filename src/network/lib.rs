@@ -7,6 +7,7 @@ pub mod daemon;
 mod dns;
 pub mod doctor;
 pub mod host;
+mod listeners;
 mod overlay;
 mod plan;
 mod plane;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use quorate_base::TaskGroup;
-use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 
 use crate::daemon::files::HostClaim;
 use crate::dns::Resolver;
 use crate::host::wireguard::Key;
 use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
+use crate::listeners::Listeners;
 use crate::plan::ports::Ports;
 use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink};
 use crate::socket::spawn;
@@ -33,12 +33,13 @@ pub(crate) struct Overlay {
     linked: Option<Topology>,
     warnings: Vec<String>,
     resolver: Arc<Resolver>,
+    sockets: Listeners,
     servers: Option<(Ipv4Addr, TaskGroup)>,
     loaded: watch::Sender<conntrack::Loaded>,
 }
 
 impl Overlay {
-    pub(crate) fn new(dir: PathBuf, tasks: &TaskGroup) -> Self {
+    pub(crate) fn new(dir: PathBuf, sockets: Listeners, tasks: &TaskGroup) -> Self {
         let (loaded, changes) = watch::channel(None);
         spawn(tasks, "conntrack", conntrack::sweep(changes));
         Self {
@@ -52,6 +53,7 @@ impl Overlay {
             linked: None,
             warnings: Vec::new(),
             resolver: Arc::default(),
+            sockets,
             servers: None,
             loaded,
         }
@@ -147,9 +149,10 @@ impl Overlay {
             return Ok(());
         }
         self.close().await;
-        let (udp, tcp) =
-            (UdpSocket::bind((address, DNS_PORT)).await?, TcpListener::bind((address, DNS_PORT)).await?);
-        let (echo, group) = (UdpSocket::bind((address, ECHO_PORT)).await?, self.tasks.child("servers"));
+        let udp = self.sockets.udp((address, DNS_PORT).into()).await?;
+        let tcp = self.sockets.tcp((address, DNS_PORT).into()).await?;
+        let echo = self.sockets.udp((address, ECHO_PORT).into()).await?;
+        let group = self.tasks.child("servers");
         self.resolver.serve(udp, tcp, &group);
         spawn(&group, "echo", probe::respond(echo));
         self.servers = Some((address, group));

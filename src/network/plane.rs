@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_base::{Clock, TaskGroup};
 use tokio::sync::watch;
 
+use crate::listeners::Listeners;
 use crate::overlay::Overlay;
 use crate::plan::ports::{self, Ports};
 use crate::proxy::Proxy;
@@ -21,6 +22,7 @@ const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
 pub struct DataPlane {
     tasks: TaskGroup,
     status: watch::Sender<Status>,
+    sockets: Listeners,
     proxy: Proxy,
     routes: Routes,
     overlay: Option<Overlay>,
@@ -30,14 +32,25 @@ impl DataPlane {
     /// A data plane for bridge mode, which only listens on ports.
     #[must_use]
     pub fn userspace(status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
-        let tasks = tasks.child("data-plane");
-        Self { proxy: Proxy::new(&tasks), routes: Routes::default(), overlay: None, status, tasks }
+        Self::new(Listeners::default(), status, tasks)
     }
 
-    pub(crate) fn overlay(dir: PathBuf, status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
-        let mut plane = Self::userspace(status, tasks);
-        plane.overlay = Some(Overlay::new(dir, &plane.tasks));
+    pub(crate) fn overlay(
+        dir: PathBuf,
+        sockets: Listeners,
+        status: watch::Sender<Status>,
+        tasks: &TaskGroup,
+    ) -> Self {
+        let mut plane = Self::new(sockets.clone(), status, tasks);
+        plane.overlay = Some(Overlay::new(dir, sockets, &plane.tasks));
         plane
+    }
+
+    fn new(sockets: Listeners, status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
+        let tasks = tasks.child("data-plane");
+        let proxy = Proxy::new(sockets.clone(), &tasks);
+        let routes = Routes::new(sockets.clone());
+        Self { tasks, status, sockets, proxy, routes, overlay: None }
     }
 
     /// Follows `desired` until its sender is dropped. Maps that arrive during an update are coalesced.
@@ -80,6 +93,7 @@ impl DataPlane {
         if let Some(overlay) = self.overlay.as_mut().filter(|_| desired.settings().is_overlay()) {
             next.problem = Box::pin(overlay.apply(desired, ports, audit, &mut next)).await.err();
         }
+        self.sockets.close_unclaimed();
         next.warnings.extend(self.routes.gateway().and_then(quorate_gateway::Gateway::problem));
         self.status.send_if_modified(|status| {
             next.build.clone_from(&status.build);

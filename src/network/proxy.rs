@@ -13,6 +13,7 @@ use quorate_base::TaskGroup;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, mpsc, watch};
 
+use crate::listeners::Listeners;
 use crate::plan::ports::{Port, Ports};
 use crate::socket::{self, MAX_DATAGRAM, spawn};
 
@@ -29,13 +30,14 @@ type Backends = watch::Receiver<Vec<SocketAddr>>;
 
 pub(crate) struct Proxy {
     listeners: BTreeMap<Port, (TaskGroup, watch::Sender<Vec<SocketAddr>>)>,
+    sockets: Listeners,
     /// TCP connections outlive their listener.
     tasks: TaskGroup,
 }
 
 impl Proxy {
-    pub(crate) fn new(tasks: &TaskGroup) -> Self {
-        Self { listeners: BTreeMap::new(), tasks: tasks.child("proxy") }
+    pub(crate) fn new(sockets: Listeners, tasks: &TaskGroup) -> Self {
+        Self { listeners: BTreeMap::new(), sockets, tasks: tasks.child("proxy") }
     }
 
     /// Listens on exactly `ports`. Returns the errors of those that are unavailable; the next call tries them again.
@@ -74,10 +76,10 @@ impl Proxy {
             spawn(
                 &group,
                 "udp",
-                serve_udp(Arc::new(UdpSocket::bind(address).await?), backends, group.clone()),
+                serve_udp(Arc::new(self.sockets.udp(address).await?), backends, group.clone()),
             );
         } else {
-            spawn(&group, "tcp", serve_tcp(TcpListener::bind(address).await?, backends, self.tasks.clone()));
+            spawn(&group, "tcp", serve_tcp(self.sockets.tcp(address).await?, backends, self.tasks.clone()));
         }
         self.listeners.insert(port, (group, sender));
         Ok(())

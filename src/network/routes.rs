@@ -7,13 +7,14 @@ use quorate_base::TaskGroup;
 use quorate_gateway::{Backend, Config, Drained, Gateway, Route};
 use quorate_proto::agent::{MapEndpoint, NetworkMap};
 
+use crate::listeners::Listeners;
 use crate::{Desired, plan, socket};
 
 /// The listen address, the two ports and the trusted proxies.
 type Settings = (Option<IpAddr>, [u32; 2], Vec<String>);
 
-#[derive(Default)]
 pub(crate) struct Routes {
+    sockets: Listeners,
     running: Option<(Settings, Gateway)>,
     tls: Option<std::sync::Arc<quorate_proto::agent::GatewayTls>>,
     /// The tasks that get requests.
@@ -21,6 +22,10 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
+    pub(crate) const fn new(sockets: Listeners) -> Self {
+        Self { sockets, running: None, tls: None, routed: BTreeSet::new() }
+    }
+
     pub(crate) fn gateway(&self) -> Option<&Gateway> {
         self.running.as_ref().map(|(_, gateway)| gateway)
     }
@@ -37,8 +42,11 @@ impl Routes {
             socket::spawn(tasks, "gateway-shutdown", async move { old.shutdown().await });
             self.tls = None;
         }
-        let (_, gateway) =
-            self.running.get_or_insert_with(|| (wanted.clone(), Gateway::start(config(&wanted), tasks)));
+        let (_, gateway) = self.running.get_or_insert_with(|| {
+            let sockets = self.sockets.clone();
+            let inherited = Box::new(move |address| sockets.inherited_tcp(address));
+            (wanted.clone(), Gateway::start(config(&wanted), inherited, tasks))
+        });
         if let Some(tls) = desired.tls.as_ref().filter(|_| desired.tls != self.tls) {
             gateway.set_tls(tls);
             self.tls.clone_from(&desired.tls);

@@ -77,3 +77,19 @@ async fn a_shutdown_waits_for_open_requests() {
     soon(gateway.shutdown()).await;
     assert_eq!(status(&mut client).await, 204);
 }
+
+#[tokio::test]
+async fn a_shutdown_serves_a_connection_whose_first_request_is_on_its_way() {
+    let (gateway, first, _second) = two_tasks().await;
+    let mut client = send(&gateway, "").await;
+    let shared = &gateway.0;
+    while shared.connections.available_permits() == shared.config.limits.connections as usize {
+        tokio::task::yield_now().await;
+    }
+    assert!(gateway.shutdown().now_or_never().is_none());
+    while TcpStream::connect(shared.config.http.unwrap()).await.is_ok() {}
+    write(&mut client, GET).await;
+    let (mut backend, _) = first.accept().await;
+    write(&mut backend, NO_CONTENT).await;
+    assert_eq!(status(&mut client).await, 204);
+}

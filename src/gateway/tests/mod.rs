@@ -28,7 +28,8 @@ fn free_address() -> SocketAddr {
 
 fn start(config: Config, routes: Vec<Route>) -> Gateway {
     let config = Config { http: Some(free_address()), https: Some(free_address()), ..config };
-    let gateway = Gateway::start(config, &TaskGroup::new("test", |failure| panic!("{failure}")));
+    let gateway =
+        Gateway::start(config, Box::new(|_| None), &TaskGroup::new("test", |failure| panic!("{failure}")));
     gateway.set_routes(routes, &BTreeSet::new());
     gateway
 }

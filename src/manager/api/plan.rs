@@ -140,8 +140,9 @@ fn warnings(view: &State, spec: &JobSpec, outcome: &DryRun) -> Vec<String> {
     let stuck = outcome.slots.iter().filter_map(|slot| slot.after.and_then(live));
     let stuck = stuck.filter(|task| job.is_some_and(|job| !job.is_current(task.version))).count();
     if stuck > 0 {
+        let tasks = if stuck == 1 { "1 task".to_owned() } else { format!("{stuck} tasks") };
         warnings.push(format!(
-            "the rollout would stall: {stuck} tasks would stay on an older version because their replacements cannot be placed"
+            "the rollout would stall: {tasks} would stay on an older version because no replacement can be placed"
         ));
     }
     let policy = spec.update_policy();

@@ -2,6 +2,7 @@
 
 mod dns;
 mod links;
+mod listeners;
 mod proxy;
 mod rules;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::TaskGroup;
-use quorate_raft::{ChangeOptions, MemberChange, Node, RaftConfig};
+use quorate_raft::{ChangeOptions, MemberChange, MembershipError, Node, RaftConfig};
 use tokio::sync::watch;
 
 use crate::cluster::{Cluster, config, eventually, put, written};
@@ -39,6 +39,25 @@ async fn a_leader_is_elected_although_a_vote_takes_longer_than_the_election_time
     cluster.kill(old);
     let revision = cluster.write(1).await;
     assert_eq!(written(&cluster.converged(revision).await), (0..2).collect());
+}
+
+#[tokio::test]
+async fn a_slow_disk_gets_leadership_only_by_name() {
+    let cluster = Cluster::three(69).await;
+    let slow = cluster.follower().await;
+    let name = cluster.members[slow].name.clone();
+    cluster.memory(slow).slow_flushes(VERY_SLOW);
+    let is_known = |n| slowness(cluster.node(n)).contains(&format!("{name}: slow disk: flushes take"));
+    cluster.write(0).await;
+    eventually("all know of the slow disk", || (0..3).all(is_known).then_some(())).await;
+
+    assert!(cluster.node(cluster.leader().await).hand_over().await);
+    let old = cluster.leader().await;
+    assert_ne!(old, slow);
+
+    let moved = cluster.node(old).transfer_leadership(Some(&name), ChangeOptions::default()).await;
+    assert!(matches!(moved, Err(MembershipError::NotLeader { .. })), "{moved:?}");
+    assert_eq!(cluster.leader().await, slow);
 }
 
 #[tokio::test]

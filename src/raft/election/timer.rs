@@ -20,6 +20,8 @@ enum Restart {
     Start,
     /// A leader made contact.
     Leader,
+    /// The leader named a successor, which needs `flushes` before it can ask for votes.
+    Released { flushes: Duration },
     /// This node stored a vote for another candidate, which took `flush`.
     Voted { flush: Duration },
     /// This node stored a vote for itself, which took `flush`.
@@ -91,8 +93,8 @@ impl ElectionTimer {
     pub(crate) fn saved(&mut self, now: Mono) {
         let (Some(vote), Some(since)) = (self.vote, self.saving_since.take()) else { return };
         if vote.committed {
-            self.elections = 0;
-            return self.restart(Restart::Leader, now);
+            self.heard(vote, now);
+            return;
         }
         self.elections = self.elections.saturating_add(1);
         let flush = now.since(since).min(MAX_FLUSH);
@@ -110,10 +112,12 @@ impl ElectionTimer {
         is_current
     }
 
-    /// Ends the lease of the leader of `vote` for good, so that a failed transfer leads to an election.
-    pub(crate) fn release(&mut self, vote: Vote) {
-        if self.vote == Some(vote) {
+    /// Ends the lease of the leader of `vote` for good, so that a failed transfer leads to an election. That
+    /// election waits for the successor's `flushes`, or a voter with a faster disk would win every time.
+    pub(crate) fn release(&mut self, vote: Vote, flushes: Duration, now: Mono) {
+        if self.vote == Some(vote) && !self.is_released(vote) {
             self.released = Some(vote);
+            self.restart(Restart::Released { flushes }, now);
         }
     }
 
@@ -140,8 +144,7 @@ impl ElectionTimer {
 
     /// Whether a leader made contact recently enough to refuse all candidates.
     pub(crate) fn has_leader(&self, timers: &Timers, now: Mono) -> bool {
-        let is_released = self.vote.is_some_and(|vote| self.is_released(vote));
-        self.restart == Restart::Leader && !is_released && self.is_within_lease(timers, now)
+        self.restart == Restart::Leader && self.is_within_lease(timers, now)
     }
 
     /// Whether an election is under way that another would only disrupt.
@@ -167,6 +170,7 @@ impl ElectionTimer {
         let wait = match self.restart {
             Restart::Start => timeout,
             Restart::Leader => timers.election_max + timeout,
+            Restart::Released { flushes } => timers.election_max + timeout + flushes,
             Restart::Voted { flush } => timers.election_max + backed_off + flush,
             Restart::Stood { flush } => backed_off + flush,
         };
@@ -247,10 +251,21 @@ mod tests {
         let leader = Vote::new_committed(1, 1);
         timer.loaded(leader);
         timer.heard(leader, at(0));
-        timer.release(leader);
+        timer.release(leader, Duration::ZERO, at(0));
         timer.heard(leader, at(100));
         assert!(!timer.has_leader(LAN, at(100)));
         assert_eq!(timer.due(LAN, 0.0), Some(at(300)));
+    }
+
+    #[test]
+    fn a_successor_gets_time_for_its_flushes_once() {
+        let (mut timer, at) = started();
+        let leader = Vote::new_committed(1, 1);
+        timer.loaded(leader);
+        for now in [100, 900] {
+            timer.release(leader, Duration::from_secs(1), at(now));
+            assert_eq!(timer.due(LAN, 0.0), Some(at(1400)));
+        }
     }
 
     #[test]

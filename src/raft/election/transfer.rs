@@ -6,12 +6,22 @@ use quorate_base::sync::lock;
 
 use crate::core::Core;
 use crate::membership::roster::Roster;
+use crate::monitor::conditions::SLOW;
+use crate::types::Vote;
 
 /// Attempts per transfer. Each waits for `TRY` or two heartbeats, whichever is longer, and more in a slow cluster.
 const TRIES: u32 = 6;
 const TRY: Duration = Duration::from_millis(150);
+/// A successor finishes the flush in progress, flushes the rest of the log, and then its vote.
+const SUCCESSOR_FLUSHES: u32 = 3;
 
 impl Core {
+    /// Ends the lease of the leader of `vote`, which has named its successor.
+    pub(crate) fn release(&self, vote: Vote, successor: u64) {
+        let flushes = self.flush_time(successor) * SUCCESSOR_FLUSHES;
+        lock(&self.election).release(vote, flushes, self.clock.monotonic());
+    }
+
     /// Transfers leadership to the voter that `successor` returns. Returns true once this node no longer
     /// leads.
     pub(crate) async fn hand_over(&self, successor: impl Fn() -> Option<u64>) -> bool {
@@ -25,7 +35,7 @@ impl Core {
             let Some(successor) = successor() else { return false };
             let vote = self.metrics().vote;
             if vote.leader_id.voted_for == self.id {
-                lock(&self.election).release(vote);
+                self.release(vote, successor);
             }
             // Retry if the request is lost or arrives before the successor is ready.
             if self.raft.trigger().transfer_leader(successor).await.is_err() {
@@ -39,10 +49,12 @@ impl Core {
         false
     }
 
-    /// The most up-to-date other voter that is reachable and `wanted`.
+    /// The most up-to-date other voter that is reachable and `wanted`, preferring those with a fast disk.
     pub(crate) fn best_voter(&self, wanted: impl Fn(u64) -> bool) -> Option<u64> {
         let mut roster = Roster::new(&self.metrics(), self.silence());
         roster.members.retain(|id, _| wanted(*id));
-        roster.transfer_target(None).ok().flatten()
+        let mut with_fast_disks = roster.clone();
+        with_fast_disks.members.retain(|id, _| self.flush_time(*id) < SLOW);
+        [with_fast_disks, roster].iter().find_map(|roster| roster.transfer_target(None).ok().flatten())
     }
 }

@@ -363,10 +363,11 @@ impl Core {
         options: ChangeOptions,
     ) -> Result<(), MembershipError> {
         let (_one, successor) = self.when_members_respond(|roster| roster.transfer_target(to)).await?;
-        let Some(successor) = successor else { return Ok(()) };
+        let Some(validated) = successor else { return Ok(()) };
         if options.dry_run {
             return Ok(());
         }
+        let successor = if to.is_some() { validated } else { self.best_voter(|_| true).unwrap_or(validated) };
         match self.hand_over(|| Some(successor)).await {
             true if to.is_some() => Err(MembershipError::NotLeader { leader: self.other_leader() }),
             true => Ok(()),
@@ -380,7 +381,12 @@ impl Core {
 
     /// Identifies the manager at `addr` and checks its version, cluster, clock and advertised address.
     async fn validate_candidate(&self, addr: &str) -> Result<(u64, Peer), MembershipError> {
-        let (response, offset) = self.probe(addr).await.map_err(|why| MembershipError::Unreachable {
+        let probed = match self.probe(addr).await {
+            // A pooled connection hands the error of an earlier, abandoned attempt to its next caller.
+            Err(_) => self.probe(addr).await,
+            responded => responded,
+        };
+        let (response, offset) = probed.map_err(|why| MembershipError::Unreachable {
             who: "the manager".to_owned(),
             addr: addr.to_owned(),
             why: Some(why),

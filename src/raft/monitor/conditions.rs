@@ -15,7 +15,7 @@ const FLUSH_WINDOW: Duration = Duration::from_secs(60);
 /// A flush this long counts even if the previous one was fast.
 const VERY_SLOW_FLUSH: Duration = Duration::from_secs(1);
 /// Flushes and delays are reported from this duration on.
-const SLOW: Duration = Duration::from_millis(100);
+pub(crate) const SLOW: Duration = Duration::from_millis(100);
 
 /// Recent samples of a delay.
 #[derive(Debug, Default)]
@@ -29,12 +29,23 @@ impl Delays {
         self.0.push_back((now, delay));
     }
 
-    /// The longest delay that was reached repeatedly, or the shortest of too few samples.
+    /// The longest delay that was reached repeatedly.
     pub(crate) fn recurring(&self, now: Mono) -> Duration {
+        self.longest(now).get(REPEATS - 1).copied().unwrap_or_default()
+    }
+
+    /// The same, or the shortest of too few samples, so that timers suit a slow link from its first use.
+    pub(crate) fn estimate(&self, now: Mono) -> Duration {
+        self.longest(now).last().copied().unwrap_or_default()
+    }
+
+    /// Up to [`REPEATS`] of the current samples, longest first.
+    fn longest(&self, now: Mono) -> Vec<Duration> {
         let current = self.0.iter().filter(|(at, _)| now.since(*at) < DELAY_WINDOW);
         let mut delays: Vec<Duration> = current.map(|(_, delay)| *delay).collect();
-        delays.sort_unstable();
-        delays.get(delays.len().saturating_sub(REPEATS)).copied().unwrap_or_default()
+        delays.sort_unstable_by(|a, b| b.cmp(a));
+        delays.truncate(REPEATS);
+        delays
     }
 }
 
@@ -125,11 +136,21 @@ mod tests {
     fn a_delay_counts_once_it_recurs_and_is_then_forgotten() {
         let now = Clock::manual(Timestamp::EPOCH).monotonic();
         let mut delays = Delays::default();
-        for (sample, expected) in [(1, 1), (5000, 1), (400, 1), (300, 300), (2, 300)] {
+        for (sample, expected) in [(5000, 0), (1, 0), (400, 1), (300, 300), (2, 300)] {
             delays.add(now, ms(sample));
             assert_eq!(delays.recurring(now), ms(expected), "after {sample}");
         }
         assert_eq!(delays.recurring(now.saturating_add(DELAY_WINDOW)), Duration::ZERO);
+    }
+
+    #[test]
+    fn the_first_round_trips_already_give_an_estimate() {
+        let now = Clock::manual(Timestamp::EPOCH).monotonic();
+        let mut delays = Delays::default();
+        for (sample, expected) in [(400, 400), (300, 300), (500, 300), (600, 400)] {
+            delays.add(now, ms(sample));
+            assert_eq!(delays.estimate(now), ms(expected), "after {sample}");
+        }
     }
 
     #[test]

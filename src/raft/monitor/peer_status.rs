@@ -24,7 +24,7 @@ use crate::monitor::conditions::{Conditions, Delays, network_problem, relevant_d
 use crate::monitor::latency::{Latency, Samples, TimerUsage};
 use crate::node::Node;
 use crate::status::Metrics;
-use crate::timing::Measured;
+use crate::timing::{MAX_FLUSH, Measured};
 use crate::types::Peer;
 
 /// Interval between exchanges.
@@ -72,7 +72,7 @@ impl PeerStatus {
 
     /// How late a message from the peer can be.
     fn delay(&self, now: Mono) -> Duration {
-        self.recent_trips.recurring(now).max(self.conditions(now).scheduling_delay)
+        self.recent_trips.estimate(now).max(self.conditions(now).scheduling_delay)
     }
 }
 
@@ -250,6 +250,13 @@ impl Core {
             known.step_down = Some(last);
         }
         Some(())
+    }
+
+    /// How long a flush of another member takes, as far as timers allow for it.
+    pub(crate) fn flush_time(&self, id: u64) -> Duration {
+        let statuses = lock(&self.peer_statuses);
+        let reported = statuses.others.get(&id).map(|other| other.conditions(self.clock.monotonic()).flush);
+        reported.unwrap_or_default().min(MAX_FLUSH)
     }
 
     /// The members with excessive skew, and their offsets from the median clock.

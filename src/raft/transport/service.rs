@@ -9,7 +9,6 @@ use openraft::errors::Fatal;
 use openraft::raft::AppendEntriesResponse;
 use prost::Message as _;
 use quorate_base::ClusterId;
-use quorate_base::sync::lock;
 use quorate_storage::{HeaderStore, LogStore, SnapshotStore};
 use quorate_wire::raft as pb;
 use quorate_wire::raft::raft_service_server::RaftService;
@@ -233,7 +232,7 @@ impl RaftService for Service {
     ) -> Result<Response<pb::TransferLeaderResponse>, Status> {
         self.admit(request.metadata()).await?;
         let request = get_transfer(request.into_inner()).map_err(malformed)?;
-        lock(&self.core.election).release(*request.from_leader());
+        self.core.release(*request.from_leader(), *request.to_node_id());
         let response = self.core.raft.handle_transfer_leader(request).await.map_err(stopped)?;
         Ok(Response::new(put_transfer_response(&response)))
     }

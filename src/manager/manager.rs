@@ -40,7 +40,7 @@ use crate::{
     config::ManagerConfig,
     core::{Core, Leading},
     dispatcher::Dispatcher,
-    duties::Duties,
+    duties::{Duties, DutiesConfig},
     health, http,
     hub::Hub,
     observer,
@@ -238,7 +238,12 @@ impl Manager {
         let calls = group.child("calls");
         let connections = [&listeners.api, &listeners.agents].map(Listener::connections);
         serve(&config, &core, &dispatcher, listeners, sources, &lane, (&group, &calls)).await?;
-        Duties::start(core.clone(), dispatcher, &config, leading, &group);
+        let duties = DutiesConfig {
+            initial: config.settings.clone(),
+            compare: config.compare,
+            suspect_for: config.suspect_for,
+        };
+        Duties::start(core.clone(), dispatcher, duties, leading, &group);
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,
               admin = %addresses.admin, "manager started");
         let (data_dir, drain) = (config.data_dir, config.drain);
@@ -376,8 +381,14 @@ async fn serve(
     let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), calls.clone());
     let tasks = TaskApi::new(core.clone(), router.clone(), relays.clone());
     let admin_address = config.admin.advertised(listeners.admin.local_addr());
-    let cluster =
-        ClusterApi::new(core.clone(), router.clone(), dispatcher.clone(), admin_address, config.zone.clone());
+    let cluster = ClusterApi::new(
+        core.clone(),
+        router.clone(),
+        dispatcher.clone(),
+        admin_address,
+        config.zone.clone(),
+        calls.clone(),
+    );
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
     let jobs = JobApi::new(core.clone(), router.clone(), relays);
     let scheduling = jobs.scheduling().max_decoding_message_size(MAX_API_MESSAGE);

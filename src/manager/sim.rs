@@ -14,7 +14,7 @@ use crate::{
     config::{COMPARE, RESYNC, WatchLimits},
     core::Core,
     dispatcher::Dispatcher,
-    duties::Duties,
+    duties::{Duties, DutiesConfig},
     hub::Hub,
     proposer::Proposer,
     routing::Router,
@@ -63,7 +63,8 @@ impl Replica {
         let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), group.clone());
         let jobs = JobApi::new(core.clone(), router, relays);
         let watches = WatchApi::new(core.clone(), hub, WatchLimits::DEFAULT, group.clone());
-        Duties::start(core.clone(), dispatcher, (Settings::default(), COMPARE), leading, group);
+        let duties = DutiesConfig { initial: Settings::default(), compare: COMPARE, suspect_for: None };
+        Duties::start(core.clone(), dispatcher, duties, leading, group);
         Ok((Self { core, jobs, watches }, baseline))
     }
 

@@ -4,6 +4,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use futures::future::Either;
 use quorate_base::sync::lock;
 use quorate_model::{JobSpec, TaskId};
 use quorate_state::{
@@ -130,6 +131,14 @@ impl Drop for Call {
 /// The current call, for reporting an outcome from another task.
 pub(crate) fn current() -> Option<Arc<Call>> {
     CALL.try_with(Arc::clone).ok()
+}
+
+/// Makes `work` a part of the current call, whichever task runs it.
+pub(crate) fn as_current_call<T, F: Future<Output = T>>(work: F) -> impl Future<Output = T> + use<T, F> {
+    match current() {
+        Some(call) => Either::Left(call.scope(work)),
+        None => Either::Right(work),
+    }
 }
 
 /// The author of the current call's writes.

@@ -32,8 +32,8 @@ use quorate_wire::{
 use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 
 pub(crate) use self::call::{
-    actor, already_audited, audit_context, audit_start, authorize_step, can_see_task, check_spec, current,
-    forward_caller,
+    actor, already_audited, as_current_call, audit_context, audit_start, authorize_step, can_see_task,
+    check_spec, current, forward_caller,
 };
 use self::{admin_api::AdminApi, audit_api::AuditApi, auth_api::AuthApi, recorder::Recorder};
 use crate::{core::Core, dispatcher::Dispatcher, routing::Router};

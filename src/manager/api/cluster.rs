@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use quorate_model::{NodeStatus, Revision};
+use quorate_base::tasks::TaskGroup;
+use quorate_model::{NodeStatus, Revision, Term};
 use quorate_raft::{RaftStatus, Role};
 use quorate_state::{Request as IdempotencyKey, State};
 use quorate_wire::{
@@ -14,7 +15,7 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::{core::Core, dispatcher::Dispatcher, routing::Router};
+use crate::{core::Core, dispatcher::Dispatcher, duties::liveness::node_names, routing::Router};
 
 /// Implements `ClusterService`.
 #[derive(Clone)]
@@ -27,6 +28,11 @@ pub struct ClusterApi {
     zone: Option<String>,
     /// The last untargeted leadership transfer that was recorded as done but then failed.
     pub(super) failed_transfer: Arc<Mutex<Option<IdempotencyKey>>>,
+    /// The last transfer to a named manager, and the term that it ended.
+    pub(super) attempted_transfer: Arc<Mutex<Option<(IdempotencyKey, Term)>>>,
+    /// Held by a membership change until its request ID is recorded.
+    pub(super) changing: Arc<tokio::sync::Mutex<()>>,
+    pub(super) calls: TaskGroup,
 }
 
 impl ClusterApi {
@@ -38,13 +44,26 @@ impl ClusterApi {
         dispatcher: Dispatcher,
         admin: String,
         zone: Option<String>,
+        calls: TaskGroup,
     ) -> Self {
-        Self { core, router, dispatcher, admin, zone, failed_transfer: Arc::default() }
+        Self {
+            core,
+            router,
+            dispatcher,
+            admin,
+            zone,
+            failed_transfer: Arc::default(),
+            attempted_transfer: Arc::default(),
+            changing: Arc::default(),
+            calls,
+        }
     }
 
     /// Says that this leader is waiting out a mass silence, if it is.
-    fn hold_notice(&self) -> Option<pb::ManagerNotice> {
-        let words = self.dispatcher.leading()?.liveness.hold()?.to_string();
+    fn hold_notice(&self, view: &State) -> Option<pb::ManagerNotice> {
+        let liveness = self.dispatcher.leading()?.liveness;
+        let hold = liveness.hold()?;
+        let words = format!("{hold} (suspected: {})", node_names(view, &liveness.suspected()));
         Some(pb::ManagerNotice { manager: self.core.name.to_string(), words, ..pb::ManagerNotice::default() })
     }
 
@@ -138,7 +157,7 @@ impl ClusterService for ClusterApi {
             jobs: view.jobs().count() as u32,
             admin_address: self.admin.clone(),
             divergences: super::raft::divergences(&self.core),
-            notices: super::raft::notices(&self.core).into_iter().chain(self.hold_notice()).collect(),
+            notices: super::raft::notices(&self.core).into_iter().chain(self.hold_notice(&view)).collect(),
         }))
     }
 
@@ -157,7 +176,13 @@ impl ClusterService for ClusterApi {
     ) -> Result<Response<pb::AddManagerResponse>, Status> {
         let forward =
             |channel, request| async move { ClusterServiceClient::new(channel).add_manager(request).await };
-        self.router.write(request, |request| self.add(request), forward).await
+        self.router
+            .write(
+                request,
+                |request| self.uninterrupted(|api| async move { api.add(request).await }),
+                forward,
+            )
+            .await
     }
 
     async fn set_manager_role(
@@ -167,7 +192,13 @@ impl ClusterService for ClusterApi {
         let forward = |channel, request| async move {
             ClusterServiceClient::new(channel).set_manager_role(request).await
         };
-        self.router.write(request, |request| self.set_role(request), forward).await
+        self.router
+            .write(
+                request,
+                |request| self.uninterrupted(|api| async move { api.set_role(request).await }),
+                forward,
+            )
+            .await
     }
 
     async fn remove_managers(
@@ -177,7 +208,13 @@ impl ClusterService for ClusterApi {
         let forward = |channel, request| async move {
             ClusterServiceClient::new(channel).remove_managers(request).await
         };
-        self.router.write(request, |request| self.remove(request), forward).await
+        self.router
+            .write(
+                request,
+                |request| self.uninterrupted(|api| async move { api.remove(request).await }),
+                forward,
+            )
+            .await
     }
 
     async fn replace_manager(
@@ -187,7 +224,13 @@ impl ClusterService for ClusterApi {
         let forward = |channel, request| async move {
             ClusterServiceClient::new(channel).replace_manager(request).await
         };
-        self.router.write(request, |request| self.replace(request), forward).await
+        self.router
+            .write(
+                request,
+                |request| self.uninterrupted(|api| async move { api.replace(request).await }),
+                forward,
+            )
+            .await
     }
 
     async fn transfer_leadership(
@@ -197,6 +240,12 @@ impl ClusterService for ClusterApi {
         let forward = |channel, request| async move {
             ClusterServiceClient::new(channel).transfer_leadership(request).await
         };
-        self.router.write(request, |request| self.transfer(request), forward).await
+        self.router
+            .write(
+                request,
+                |request| self.uninterrupted(|api| async move { api.transfer(request).await }),
+                forward,
+            )
+            .await
     }
 }

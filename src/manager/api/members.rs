@@ -1,7 +1,9 @@
 //! Membership changes and leadership transfer. These run on the leader.
 
-use quorate_base::sync::lock;
-use quorate_model::Invalid;
+use std::convert::Infallible;
+
+use quorate_base::{sync::lock, tasks::TaskKind};
+use quorate_model::{Invalid, Name};
 use quorate_pki::Profile;
 use quorate_raft::{ChangeOptions, MemberChange, MembershipError};
 use quorate_state::{Command, Request as IdempotencyKey};
@@ -9,9 +11,11 @@ use quorate_wire::{
     api as pb,
     status::{ApiError, Reason},
 };
+use tokio::sync::oneshot;
 use tracing::debug;
 
 use crate::{
+    access,
     api::{ClusterApi, invalid, name, principal, replayed, request_hash_of},
     core::Core,
     proposer::WriteError,
@@ -28,6 +32,26 @@ struct WriteParams<'a> {
 }
 
 impl ClusterApi {
+    /// Runs a change to its end, even if the caller gives up. On slow disks a client's first attempt times out. Its
+    /// retry must wait for that attempt and find its request ID, or a successful removal would be reported as an
+    /// unknown name.
+    pub(super) async fn uninterrupted<T, F>(&self, change: impl FnOnce(Self) -> F) -> Result<T, ApiError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, ApiError>> + Send + 'static,
+    {
+        let turn = self.changing.clone().lock_owned().await;
+        let change = access::as_current_call(change(self.clone()));
+        let (respond, response) = oneshot::channel();
+        self.calls.spawn(TaskKind::best_effort("membership change").drains(), async move {
+            let _abandoned = respond.send(change.await);
+            drop(turn);
+            Ok::<_, Infallible>(())
+        });
+        let stopped = || refused(&self.core, MembershipError::Unknown("the manager stopped".to_owned()));
+        response.await.unwrap_or_else(|_| Err(stopped()))
+    }
+
     pub(super) async fn add(
         &self,
         request: pb::AddManagerRequest,
@@ -109,13 +133,38 @@ impl ClusterApi {
         let params = WriteParams { call: "TransferLeadership", request_id, options };
         let sent = pb::TransferLeadershipRequest { request_id: String::new(), ..request.clone() };
         match to {
-            Some(to) => {
-                let change = self.core.node.transfer_leadership(Some(to.as_str()), options);
-                self.once(&params, &sent, change).await?;
-            }
+            Some(to) => self.transfer_to(&to, &params, &sent).await?,
             None => self.transfer_to_any(&params, &sent).await?,
         }
         Ok(pb::TransferLeadershipResponse { meta: self.present().0 })
+    }
+
+    /// Transfers leadership to the named voter. The request is retried on whoever wins, until that is `to`. Each
+    /// manager therefore tries only once, or leadership would go round for as long as `to` keeps losing.
+    async fn transfer_to(
+        &self,
+        to: &Name,
+        params: &WriteParams<'_>,
+        sent: &impl prost::Message,
+    ) -> Result<(), ApiError> {
+        let (idempotency, done) = self.earlier(params, sent).await?;
+        if done {
+            return Ok(());
+        }
+        let term = self.core.node.leadership().borrow().term;
+        let attempted = lock(&self.attempted_transfer)
+            .take_if(|(key, at)| Some(&*key) == idempotency.as_ref() && *at < term);
+        if attempted.is_some() && *to != self.core.name {
+            let text = format!("manager {to} did not win the election; its disk or network may be slow");
+            return Err(ApiError::new(Reason::ManagerLags, text).with("name", to.as_str()));
+        }
+        let moved = self.core.node.transfer_leadership(Some(to.as_str()), params.options).await;
+        if matches!(moved, Err(MembershipError::NotLeader { .. })) {
+            *lock(&self.attempted_transfer) = idempotency.clone().map(|key| (key, term));
+        }
+        moved.map_err(|error| refused(&self.core, error))?;
+        self.record_request(params, idempotency).await;
+        Ok(())
     }
 
     /// Transfers leadership to any other voter. The request is recorded first, so that the next leader does not

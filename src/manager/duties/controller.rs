@@ -21,7 +21,7 @@ use crate::{
     core::Core,
     duties::{
         actor,
-        liveness::{Liveness, Silence},
+        liveness::{Liveness, Silence, node_names},
     },
     proposer::{Committed, WriteError},
 };
@@ -32,8 +32,6 @@ const QUIET: Duration = Duration::from_millis(2);
 const MAX_QUIET: Duration = Duration::from_millis(40);
 /// Maximum interval between passes.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Maximum nodes named in a log line. `quorate node ls` lists all of them.
-const MAX_NAMES: usize = 10;
 /// Pause after a refused or failed proposal, so that a wrong plan cannot spin.
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
@@ -130,7 +128,7 @@ impl Driver {
     fn report(&mut self, view: &State, silence: &Silence) {
         metrics::nodes_suspected(silence.suspected.len());
         match silence.hold {
-            Some(hold) if !self.holding => warn!(nodes = names(view, &silence.suspected), "{hold}"),
+            Some(hold) if !self.holding => warn!(nodes = node_names(view, &silence.suspected), "{hold}"),
             None if self.holding => info!("no longer waiting for silent nodes"),
             Some(_) | None => {}
         }
@@ -150,7 +148,7 @@ impl Driver {
         let confirmed = if has_quorum { self.liveness.confirm(&view, &planned) } else { BTreeSet::new() };
         commands.retain(|command| marked_down(command).is_none_or(|node| confirmed.contains(&node)));
         if !confirmed.is_empty() {
-            let nodes = names(&view, &confirmed);
+            let nodes = node_names(&view, &confirmed);
             warn!(count = confirmed.len(), nodes, "marking nodes down: their leases expired");
         }
     }
@@ -248,11 +246,6 @@ fn marked_down(command: &Command) -> Option<NodeId> {
 }
 
 /// The names of the first few nodes, for a log line.
-fn names<'a>(view: &State, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
-    let known = nodes.into_iter().filter_map(|node| view.node(*node));
-    known.take(MAX_NAMES).map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
-}
-
 fn count_kinds(commands: &[Command]) -> BTreeMap<u16, usize> {
     let mut kinds = BTreeMap::new();
     for command in commands {

@@ -243,6 +243,12 @@ impl Liveness {
         lock(&self.contacts).suspected.contains(&node)
     }
 
+    /// All such nodes.
+    #[must_use]
+    pub fn suspected(&self) -> Vec<NodeId> {
+        lock(&self.contacts).suspected.iter().copied().collect()
+    }
+
     /// The mass silence at the last check, if any.
     #[must_use]
     pub fn hold(&self) -> Option<Hold> {
@@ -357,6 +363,17 @@ impl Contacts {
             hold: self.hold,
             next: next.into_iter().chain(more_in).min(),
         }
+    }
+}
+
+/// Lists nodes for a message. Only the first few are named.
+pub(crate) fn node_names<'a>(view: &State, nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    const MAX_NAMES: usize = 10;
+    let mut known = nodes.into_iter().filter_map(|node| view.node(*node));
+    let names: Vec<&str> = known.by_ref().take(MAX_NAMES).map(|node| node.name.as_str()).collect();
+    match known.count() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
     }
 }
 

@@ -41,6 +41,11 @@ async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
             match record(&core, term, &reported).await {
                 Ok(()) => known = reported,
                 Err(error @ WriteError::Stopped) => return Err(error),
+                // A transfer of leadership is under way.
+                Err(WriteError::NotLeader) => {
+                    tokio::time::sleep(RETRY).await;
+                    continue;
+                }
                 Err(error) => {
                     warn!(%error, "cannot update the manager table; retrying");
                     tokio::time::sleep(RETRY).await;

@@ -22,7 +22,6 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::{
-    ManagerConfig,
     core::{Core, Fence, Leading},
     dispatcher::Dispatcher,
     duties::liveness::{Liveness, Unheard},
@@ -45,12 +44,17 @@ pub struct Duties {
     core: Core,
     dispatcher: Dispatcher,
     leading: watch::Sender<Option<Leading>>,
+    config: DutiesConfig,
+}
+
+/// The part of a manager's configuration that its duties follow.
+pub struct DutiesConfig {
     /// The settings of a new cluster.
-    initial: Settings,
+    pub initial: Settings,
     /// The interval between consistency checks.
-    compare: Duration,
-    /// See [`ManagerConfig::suspect_for`].
-    suspect_for: Option<Duration>,
+    pub compare: Duration,
+    /// See [`crate::ManagerConfig::suspect_for`].
+    pub suspect_for: Option<Duration>,
 }
 
 impl Duties {
@@ -58,18 +62,11 @@ impl Duties {
     pub fn start(
         core: Core,
         dispatcher: Dispatcher,
-        config: &ManagerConfig,
+        config: DutiesConfig,
         leading: watch::Sender<Option<Leading>>,
         group: &TaskGroup,
     ) {
-        let duties = Self {
-            core,
-            dispatcher,
-            leading,
-            initial: config.settings.clone(),
-            compare: config.compare,
-            suspect_for: config.suspect_for,
-        };
+        let duties = Self { core, dispatcher, leading, config };
         let terms = group.child("duties");
         group.spawn(TaskKind::critical("leadership").drains(), duties.follow(terms));
     }
@@ -124,7 +121,7 @@ impl Duties {
         }
         let view = self.core.node.view();
         let fence = Fence { epoch: view.epoch(), term };
-        let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.suspect_for));
+        let liveness = Arc::new(Liveness::new(self.core.clock.clone(), self.config.suspect_for));
         if let Some(unheard) = unheard.take() {
             liveness.inherit(unheard);
         }
@@ -139,7 +136,7 @@ impl Duties {
         version::start(&self.core, term, group);
         crate::ca::duty::start(&self.core, term, group);
         crate::gateway::start(&self.core, term, group);
-        consistency_check::start(&self.core, term, self.compare, group);
+        consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
         self.dispatcher.start_term(&self.core, group);
         self.leading.send_replace(Some(leading));
@@ -155,7 +152,7 @@ impl Duties {
             return Ok(());
         }
         let actor = Actor::Manager(self.core.name.clone());
-        let settings = Command::UpdateSettings { settings: self.initial.clone() };
+        let settings = Command::UpdateSettings { settings: self.config.initial.clone() };
         self.core.proposer.submit_fenced(actor.clone(), term, settings).await?;
         let identity = self.core.node.identity();
         // A leader was elected, so the cluster was formed, so it has its identity.

@@ -1,6 +1,10 @@
 //! Logs when managers become unreachable from the leader and when they recover.
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
 
 use quorate_base::{
     tasks::{TaskGroup, TaskKind},
@@ -23,10 +27,14 @@ pub(super) fn start(core: &Core, group: &TaskGroup) {
 }
 
 async fn follow(core: Core) -> Result<(), Infallible> {
-    let (begin, mut missing) = (core.clock.monotonic(), BTreeSet::new());
+    let mut first_seen = BTreeMap::new();
+    let mut missing = BTreeSet::new();
     loop {
-        core.clock.sleep(POLL_INTERVAL).await;
-        let (status, led) = (core.node.status(), core.clock.monotonic().since(begin));
+        let status = core.node.status();
+        let now = core.clock.monotonic();
+        let since = |member: &MemberStatus| (member.id, first_seen.get(&member.id).copied().unwrap_or(now));
+        first_seen = status.members.iter().map(since).collect();
+        let led = |member| first_seen.get(&member).map_or(Duration::ZERO, |at| now.since(*at));
         let limit = core.node.extend_deadline(UNREACHABLE_AFTER);
         for transitions in poll(&status.members, status.id, led, limit, &mut missing) {
             match transitions {
@@ -44,6 +52,7 @@ async fn follow(core: Core) -> Result<(), Infallible> {
                 Transition::Recovered(peer) => info!(peer, "manager is reachable again"),
             }
         }
+        core.clock.sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -58,16 +67,16 @@ enum Transition<'a> {
     Recovered(&'a str),
 }
 
-/// Returns the transitions since the last poll. `led` is how long this manager has been the leader, and
+/// Returns the transitions since the last poll. `led` is how long this manager has led a member, and
 /// `limit` how long a member may be silent.
 fn poll<'a>(
     members: &'a [MemberStatus],
     me: RaftId,
-    led: Duration,
+    led: impl Fn(RaftId) -> Duration,
     limit: Duration,
     missing: &mut BTreeSet<RaftId>,
 ) -> Vec<Transition<'a>> {
-    let silence = |member: &MemberStatus| member.last_answer.unwrap_or(led).min(led);
+    let silence = |member: &MemberStatus| member.last_answer.unwrap_or(Duration::MAX).min(led(member.id));
     let gone = |member: &MemberStatus| member.id != me && silence(member) >= limit;
     let voters = members.iter().filter(|member| member.voter);
     let answering = voters.clone().filter(|member| !gone(member)).count();
@@ -102,7 +111,7 @@ mod tests {
         let (mut missing, me) = (BTreeSet::new(), RaftId(1));
         let secs = Duration::from_secs;
         let mut reported = |led, members: &[MemberStatus]| -> Vec<String> {
-            let transitions = poll(members, me, secs(led), UNREACHABLE_AFTER, &mut missing);
+            let transitions = poll(members, me, |_| secs(led), UNREACHABLE_AFTER, &mut missing);
             transitions.iter().map(|transitions| format!("{transitions:?}")).collect()
         };
         let all = |two, three| [member(1, None), member(2, two), member(3, three)];
@@ -119,10 +128,17 @@ mod tests {
     }
 
     #[test]
+    fn a_member_that_was_just_added_is_not_missed() {
+        let members = [member(1, None), member(2, None)];
+        let led = |id| Duration::from_secs(if id == RaftId(2) { 1 } else { 60 });
+        assert_eq!(poll(&members, RaftId(1), led, UNREACHABLE_AFTER, &mut BTreeSet::new()), []);
+    }
+
+    #[test]
     fn a_group_of_five_can_spare_another() {
         let members = [1, 2, 3, 4, 5].map(|id| member(id, Some(if id == 5 { 7 } else { 0 })));
         let transitions =
-            poll(&members, RaftId(1), Duration::from_secs(60), UNREACHABLE_AFTER, &mut BTreeSet::new());
+            poll(&members, RaftId(1), |_| Duration::from_secs(60), UNREACHABLE_AFTER, &mut BTreeSet::new());
         assert_eq!(
             transitions,
             [Transition::Missing { peer: "m5", silent: Duration::from_secs(7), spare: 1 }]

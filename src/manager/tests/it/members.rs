@@ -230,6 +230,21 @@ async fn leadership_is_handed_over_once_for_each_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_whose_attempts_time_out_is_not_reported_as_an_unknown_name() {
+    let cluster = growing(3, 0).await;
+    let leader = leader(&cluster, 3).await;
+    let others: Vec<&str> = [1, 2].map(|step| cluster.members[(leader + step) % 3].name.as_str()).into();
+    let request = pb::RemoveManagersRequest { request_id: "impatient".to_owned(), ..remove(&others) };
+    let mut client = cluster.cluster(leader);
+    for patience in (1..).map(Duration::from_millis) {
+        if let Ok(response) = tokio::time::timeout(patience, client.remove_managers(request.clone())).await {
+            assert_eq!(response.unwrap().into_inner().managers.len(), 1);
+            return;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rejected_join_has_a_specific_reason() {
     let mut cluster = growing(1, 1).await;
     cluster

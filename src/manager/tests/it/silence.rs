@@ -48,7 +48,9 @@ async fn the_leader_waits_for_them_and_says_so() {
     }
     until("a notice about the other", async || {
         Agent::dial(&cluster, 0, hello("n1", "n1")).await.opened().await;
-        hold_notice(&cluster).await.filter(|words| words.contains("1 of 2"))
+        hold_notice(&cluster)
+            .await
+            .filter(|words| words.contains("1 of 2") && words.contains("(suspected: n2)"))
     })
     .await;
 }

@@ -13,6 +13,8 @@ Examples:
 
 /// Exit code: the cluster is available but cannot tolerate another failure.
 const FRAGILE: u8 = 12;
+const TASKS_WITHOUT_LEADER: &str =
+    "tasks keep running, except that singleInstance tasks stop after three leases";
 
 pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     let responses = context.client.cluster_status_each().await;
@@ -38,14 +40,16 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         Health::NotFormed => Err(Failure::new(NO_LEADER, "the cluster is not formed yet")
             .hint("start the remaining managers; each manager logs the peers it is waiting for")),
         Health::NoQuorum => Err(Failure::new(NO_LEADER, format!("no quorum: {}", view.quorum_words()))
-            .hint("start the unreachable managers; running tasks are not affected")),
+            .hint("start the unreachable managers")
+            .hint(TASKS_WITHOUT_LEADER)),
         Health::Silent => Err(no_manager()),
         Health::NoLeader if responses.iter().all(|one| one.answer.is_ok()) => {
-            Err(Failure::new(NO_LEADER, "the cluster has no leader").hint(
-                "an election may be in progress: retry in a few seconds; running tasks are not affected",
-            ))
+            Err(Failure::new(NO_LEADER, "the cluster has no leader")
+                .hint("an election may be in progress: retry in a few seconds")
+                .hint(TASKS_WITHOUT_LEADER))
         }
         Health::NoLeader => Err(Failure::new(NO_LEADER, "the cluster has no leader")
-            .hint("start the unreachable managers; running tasks are not affected")),
+            .hint("start the unreachable managers")
+            .hint(TASKS_WITHOUT_LEADER)),
     }
 }

@@ -38,14 +38,20 @@ pub(crate) fn address(member: usize) -> String {
 }
 
 /// Small numbers, so that snapshots, purges and batches of all sizes happen in seconds.
-fn config(rng: &mut Rng) -> RaftConfig {
+fn config(world: &World, rng: &mut Rng) -> RaftConfig {
+    // The first writes to slow disks precede any measurement, so only the default deadline is promised to suffice.
+    let propose_timeout = if world.ends_with_slow_disks {
+        RaftConfig::default().propose_timeout
+    } else {
+        Duration::from_secs(2)
+    };
     RaftConfig {
         snapshot_every: rng.between(15, 200),
         snapshot_changes: rng.between(20, 400),
         keep_logs: rng.between(1, 40),
         log_bytes: rng.between(4, 200) << 10,
         batch_bytes: 4 << 10,
-        propose_timeout: Duration::from_secs(2),
+        propose_timeout,
         stall_timeout: Duration::from_secs(2),
         ..RaftConfig::default()
     }
@@ -80,7 +86,7 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
         advertised: Advertised { api_addr, ..Advertised::default() },
         managers: (0..world.disks.len()).map(|n| (name(n), address(n))).collect::<BTreeMap<_, _>>(),
         join: Vec::new(),
-        config: config(&mut rng),
+        config: config(&world, &mut rng),
         security: security.clone(),
         rng: rng.fork("node"),
     };

@@ -35,7 +35,7 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
     }
     let mut nemesis = Nemesis::new(world.clone());
     let (mut comeback, mut waits_since) = (Comeback::default(), Duration::ZERO);
-    let mut slow_disks = SlowDisks::of_seed(seed);
+    let mut slow_disks = SlowDisks::new(&world);
     while world.broken().is_none() {
         if let Err(error) = sim.step() {
             world.judge(Err(format!("a member ended: {error}")));

@@ -47,9 +47,8 @@ pub(crate) enum SlowDisks {
 }
 
 impl SlowDisks {
-    /// Every third seed has this phase, because it takes as long as all others together.
-    pub(crate) fn of_seed(seed: u64) -> Self {
-        if seed.is_multiple_of(3) { Self::Waiting } else { Self::Over }
+    pub(crate) const fn new(world: &World) -> Self {
+        if world.ends_with_slow_disks { Self::Waiting } else { Self::Over }
     }
 
     /// Advances the phase; true when it is over. `calm_for` is the time since the faults ended.
@@ -101,6 +100,7 @@ impl SlowDisks {
         };
         let flush = *world.rng("slow disks").pick(&FLUSHES).unwrap();
         world.disks.iter().for_each(|disk| disk.slow_flushes(flush));
+        world.say(|| format!("{now:?}: flushes take {flush:?}"));
         world.asks_for_write.set(true);
         *self = Self::Slow { flush, leader, term: world.newest_led(), since: now };
     }

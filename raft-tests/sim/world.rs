@@ -57,6 +57,8 @@ pub(crate) struct World {
     pub(crate) flush: Duration,
     /// The Raft id on each disk.
     pub(crate) ids: RefCell<Vec<u64>>,
+    /// Every third seed does, because that phase takes as long as all others together.
+    pub(crate) ends_with_slow_disks: bool,
     /// Which members come and go in this seed.
     pub(crate) churns: bool,
     /// The leader that shall lose what only one other member has.
@@ -113,6 +115,7 @@ impl World {
             rng: RefCell::new(rng),
             counts: RefCell::default(),
             trace: Cell::new(seed),
+            ends_with_slow_disks: seed.is_multiple_of(3),
             broken: RefCell::new(None),
             loud: std::env::var_os("SIM_TRACE").is_some(),
             skips: std::env::var("SIM_SKIP")

@@ -381,14 +381,9 @@ async fn serve(
     let relays = Relays::new(core.clone(), router.clone(), dispatcher.clone(), calls.clone());
     let tasks = TaskApi::new(core.clone(), router.clone(), relays.clone());
     let admin_address = config.admin.advertised(listeners.admin.local_addr());
-    let cluster = ClusterApi::new(
-        core.clone(),
-        router.clone(),
-        dispatcher.clone(),
-        admin_address,
-        config.zone.clone(),
-        calls.clone(),
-    );
+    let zone = config.zone.clone();
+    let cluster =
+        ClusterApi::new(core.clone(), router.clone(), dispatcher.clone(), admin_address, zone, calls.clone());
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
     let jobs = JobApi::new(core.clone(), router.clone(), relays);
     let scheduling = jobs.scheduling().max_decoding_message_size(MAX_API_MESSAGE);

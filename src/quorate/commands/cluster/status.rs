@@ -13,8 +13,7 @@ Examples:
 
 /// Exit code: the cluster is available but cannot tolerate another failure.
 const FRAGILE: u8 = 12;
-const TASKS_WITHOUT_LEADER: &str =
-    "tasks keep running, except that singleInstance tasks stop after three leases";
+const TASKS_WITHOUT_LEADER: &str = "only singleInstance tasks stop without a leader";
 
 pub(super) async fn run(context: &Context) -> Result<(), Failure> {
     let responses = context.client.cluster_status_each().await;

@@ -22,6 +22,8 @@ const SECOND: u64 = 1_000_000_000;
 /// Initial and maximum idle time before checking for a stalled stream. The engine's follower can stall forever on
 /// a log that rotates quickly.
 const IDLE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+/// The pause before following again, so that an engine that keeps ending the stream is not flooded.
+const REFOLLOW: Duration = Duration::from_millis(50);
 
 /// The position after an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -109,10 +111,27 @@ impl DockerRuntime {
         if !read.follow {
             return self.catch_up(unit, after, sink).await.map(drop);
         }
-        while let Read::Stuck(reached) = self.read_after(unit, after, true, true, sink).await? {
+        let run = self.current_run(unit).await;
+        while !sink.is_closed() {
+            let reached = match self.read_after(unit, after, true, true, sink).await? {
+                Read::Stuck(reached) => reached,
+                Read::Lost => after,
+                // The engine may end the stream when it rotates the log.
+                Read::Done(reached) if run.is_some() && self.current_run(unit).await == run => {
+                    self.clock.sleep(REFOLLOW).await;
+                    reached
+                }
+                Read::Done(_) => break,
+            };
             after = self.catch_up(unit, reached, sink).await?;
         }
         Ok(())
+    }
+
+    /// When the container started, if it is known to be running.
+    async fn current_run(&self, unit: &Unit) -> Option<String> {
+        let state = self.inspect_container(unit).await.ok()??.state?;
+        state.started_at.filter(|_| state.running == Some(true))
     }
 
     /// Reads to the current end of the log and returns that cursor.

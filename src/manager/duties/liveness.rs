@@ -5,7 +5,7 @@
 //! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it left the node's stream unread.
 //! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
 //!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
-//! - Nodes that fall silent together are only suspected at first (`hold`).
+//! - Nodes that fall silent together are only suspected at first (`hold`), unless a new agent asks for the node's name.
 //! - Only a limited number of nodes are marked down per lease (`limit`).
 
 mod clock;
@@ -49,7 +49,7 @@ pub struct Liveness {
     /// See [`crate::ManagerConfig::suspect_for`].
     suspect_for: Option<Duration>,
     contacts: Mutex<Contacts>,
-    /// Signals that a suspected node was heard.
+    /// Signals that a suspected node was heard or superseded.
     returned: Notify,
 }
 
@@ -67,6 +67,8 @@ struct Contacts {
     /// For nodes not heard in this term, their silence in this manager's earlier terms.
     earlier: BTreeMap<NodeId, Duration>,
     holds: Holds,
+    /// The last agent that was refused each node's name.
+    claimants: BTreeMap<NodeId, Claimant>,
     limit: RateLimit,
     /// Nodes for which a command that marks them down may still commit.
     verdicts: BTreeSet<NodeId>,
@@ -74,6 +76,14 @@ struct Contacts {
     suspected: BTreeSet<NodeId>,
     /// The mass silence of the last check.
     hold: Option<Hold>,
+}
+
+/// An agent with another identity that wants a node's name.
+#[derive(Debug)]
+struct Claimant {
+    agent: String,
+    /// When it first asked.
+    since: Duration,
 }
 
 #[derive(Debug)]
@@ -187,7 +197,20 @@ impl Liveness {
         }
     }
 
-    /// Completes when a suspected node has been heard.
+    /// Records that another agent was refused the node's name.
+    pub fn claimed(&self, node: NodeId, agent: &str) {
+        let mut contacts = lock(&self.contacts);
+        if contacts.claimants.get(&node).is_some_and(|known| known.agent == agent) {
+            return;
+        }
+        let since = self.now(&contacts);
+        contacts.claimants.insert(node, Claimant { agent: agent.to_owned(), since });
+        if contacts.suspected.contains(&node) {
+            self.returned.notify_one();
+        }
+    }
+
+    /// Completes when a suspected node has been heard or superseded.
     pub(super) async fn returned(&self) {
         self.returned.notified().await;
     }
@@ -284,6 +307,7 @@ impl Contacts {
             resumed: Duration::ZERO,
             earlier: BTreeMap::new(),
             holds: Holds::default(),
+            claimants: BTreeMap::new(),
             limit: RateLimit::default(),
             verdicts: BTreeSet::new(),
             suspected: BTreeSet::new(),
@@ -298,6 +322,13 @@ impl Contacts {
 
     fn earlier(&self, node: NodeId) -> Duration {
         self.earlier.get(&node).copied().unwrap_or_default()
+    }
+
+    /// Whether the node's machine seems to have been set up again, so that waiting for its old agent is pointless. A
+    /// claimant that ran at the same time as the old agent is a second machine with the same name.
+    fn is_superseded(&self, node: NodeId) -> bool {
+        let heard_since = |time| self.last.get(&node).is_some_and(|last| *last >= time);
+        self.claimants.get(&node).is_some_and(|claimant| !heard_since(claimant.since))
     }
 
     /// Drops one guard. After the last, the silence continues where it stood: sending to a dead node must not renew it.
@@ -334,7 +365,8 @@ impl Contacts {
                 next = sooner(next, policy.silent_after().saturating_sub(quiet).max(min_interval));
             }
         }
-        let held = self.holds.review(policy, ready, &silent, now);
+        let mut held = self.holds.review(policy, ready, &silent, now);
+        held.retain(|node, _| !self.is_superseded(*node));
         let grace_left = self.grace_left(lease, now);
         let mut expired = Vec::new();
         for &SilentNode { node, quiet, .. } in &silent {

@@ -85,6 +85,9 @@ impl Session {
                 other => self.refuse(Reason::Internal, format!("unexpected receipt {other:?}")).await,
             },
             Err(WriteError::Rejected(rejection @ Rejection::NodeNameTaken { .. })) => {
+                if let Some(holder) = view.node_named(&name) {
+                    self.leading.liveness.claimed(holder.id, &hello.agent_id);
+                }
                 self.refuse(Reason::NodeNameTaken, rejection.to_string()).await
             }
             Err(WriteError::Rejected(Rejection::Invalid(InvalidList(list)))) => {

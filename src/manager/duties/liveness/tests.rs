@@ -151,6 +151,26 @@ fn nodes_that_fall_silent_together_are_held_for_a_bounded_time() {
 }
 
 #[test]
+fn a_node_is_not_held_once_a_new_agent_asks_for_its_name() {
+    let mut leader = Leader::of(3).settled();
+    leader.run(secs(20), |_| false);
+    leader.liveness.claimed(leader.nodes[0], "after a reinstallation");
+    leader.run(secs(10), |_| false);
+    leader.assert_down([(0, 21)]);
+}
+
+#[test]
+fn a_second_machine_with_the_same_name_does_not_end_a_hold() {
+    let mut leader = Leader::of(3).settled();
+    leader.liveness.claimed(leader.nodes[0], "namesake");
+    leader.run(secs(2), |_| true);
+    leader.run(secs(20), |_| false);
+    leader.liveness.claimed(leader.nodes[0], "namesake");
+    leader.run(secs(20), |_| false);
+    leader.assert_down([]);
+}
+
+#[test]
 fn a_hold_is_reported_until_the_nodes_return() {
     let mut leader = Leader::of(3).settled();
     leader.run(secs(60), |_| false);

@@ -57,22 +57,39 @@ async fn written(core: &Core, commands: Vec<Command>) -> Vec<u64> {
     written.into_iter().map(|committed| committed.unwrap().revision.0).collect()
 }
 
+fn service(name: &str, replicas: u32) -> Command {
+    Command::ApplyJob {
+        spec: Arc::new(lab::spec(name, JobKind::Service { replicas }).unwrap()),
+        expect: None,
+    }
+}
+
 #[tokio::test]
 async fn an_entry_holds_one_edit_of_a_job_and_any_number_of_others() {
     let group = TaskGroup::new("test", |_| {});
     let core = alone(&group).await;
-    let service = |name, replicas| Command::ApplyJob {
-        spec: Arc::new(lab::spec(name, JobKind::Service { replicas }).unwrap()),
-        expect: None,
-    };
     let asked = vec![service("web", 1), service("web", 2), service("api", 1), service("web", 3)];
     let revisions = written(&core, asked).await;
     let first = revisions[0];
     assert_eq!(revisions, [first, first + 1, first, first + 2]);
+}
 
-    let many = (0..2 * MAX_DEFERRED as u32).map(|i| service("web", i + 4)).collect();
-    let revisions = written(&core, many).await;
-    assert!(revisions.is_sorted_by(|one, next| one < next), "each has its own, in order: {revisions:?}");
+#[tokio::test]
+async fn edits_of_one_job_keep_their_order_when_more_wait_than_can_be_deferred() {
+    let group = TaskGroup::new("test", |_| {});
+    let proposer = alone(&group).await.proposer;
+    let asked: Vec<_> = (0..2 * MAX_DEFERRED as u32).map(|replicas| service("web", replicas)).collect();
+    let mut queue = asked.iter().map(|command| Proposal {
+        envelope: proposer.envelope(Actor::User(Arc::from("test")), command.clone()),
+        size: Size { bytes: 100, tasks: 0 },
+        responder: Responder { to: oneshot::channel().0, _pending: Pending::of(&proposer.pending) },
+    });
+    let mut deferred = VecDeque::new();
+    for command in &asked {
+        let entry = batch(&mut deferred, || queue.next());
+        assert_eq!(entry.iter().map(|one| &one.envelope.command).collect::<Vec<_>>(), [command]);
+    }
+    assert!(batch(&mut deferred, || queue.next()).is_empty());
 }
 
 #[tokio::test]

@@ -104,31 +104,38 @@ fn reschedule(cx: &Context<'_>, action: SlotAction, task: &Task) -> Option<SlotC
 
 /// Whether a surge task could take over its slot for good.
 fn is_viable(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> bool {
-    let draining = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
-    let moves = (draining || breaks_constraint(cx, surge)) && !is_pinned(cx.view, cx.spec, surge);
+    let moves =
+        (is_draining(cx, surge) || breaks_constraint(cx, surge)) && !is_pinned(cx.view, cx.spec, surge);
     let evicted = is_evicted(cx.view, surge) && !cx.spec.kind.is_global();
     surge.is_live() && !moves && !evicted && !is_abandoned(cx, replica, surge)
 }
 
 /// Whether a surge task's node is down and another can take its place. Otherwise it would only be replaced by itself.
 fn is_abandoned(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> bool {
-    if !cx.view.is_lost(surge) {
-        return false;
-    }
-    let is_drained = cx.view.node_of(surge).is_some_and(|node| node.drain.is_some());
-    let may_serve_alone = surge.status.is_ready() && !cx.is_ready(replica.primary);
-    if may_serve_alone && !is_drained {
+    if !cx.view.is_lost(surge) || is_lost_and_may_serve_alone(cx, replica, surge) {
         return false;
     }
     cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
-    is_drained
+    is_draining(cx, surge)
         || can_run_elsewhere(cx.view, cx.tick, &mut Relocation::avoiding(cx.view, cx.tick.suspected), surge)
+}
+
+/// Whether a surge task on a down node may be all that serves in its slot. A drain is the order to stop waiting for it.
+fn is_lost_and_may_serve_alone(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> bool {
+    let was_serving = surge.is_live() && surge.status.is_ready();
+    cx.view.is_lost(surge) && was_serving && !cx.is_ready(replica.primary) && !is_draining(cx, surge)
+}
+
+fn is_draining(cx: &Context<'_>, task: &Task) -> bool {
+    cx.view.node_of(task).is_some_and(|node| node.drain.is_some())
 }
 
 /// Cancels a surge task. If it alone is ready, it becomes primary instead, and is then replaced within the budget.
 fn discard(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> SlotChange {
-    let alone = replica.ready && !cx.is_ready(replica.primary);
-    change(if alone { SlotAction::Promote } else { SlotAction::Cancel }, surge)
+    let is_ready_alone = replica.ready && !cx.is_ready(replica.primary);
+    // A primary task that is lost too has the same chance of serving.
+    let may_serve_alone = is_lost_and_may_serve_alone(cx, replica, surge) && !replica.is_lost(cx);
+    change(if is_ready_alone || may_serve_alone { SlotAction::Promote } else { SlotAction::Cancel }, surge)
 }
 
 /// Looks after a canary or start-first successor.
@@ -181,6 +188,7 @@ fn relocation(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> Option<S
     if takes_over || (is_wanted && is_settled(surge)) {
         return Some(change(SlotAction::Promote, surge));
     }
-    let is_redundant = !is_wanted && (!cx.is_ready(surge) || is_settled(old));
+    let is_idle = !cx.is_ready(surge) && !is_lost_and_may_serve_alone(cx, replica, surge);
+    let is_redundant = !is_wanted && (is_idle || is_settled(old));
     is_redundant.then(|| change(SlotAction::Cancel, surge))
 }

@@ -54,7 +54,9 @@ pub(super) fn roster<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'a
             {
                 roster.away += 1;
             }
-            Some(node) if is_excluded_by_update(cx, &slot, node) => roster.leaving.push(slot),
+            Some(node) if is_excluded_by_update(cx, &slot, node) && has_use(cx, &slot) => {
+                roster.leaving.push(slot);
+            }
             Some(_) | None => roster.surplus.push(slot),
         }
     }
@@ -70,6 +72,11 @@ fn is_excluded_by_update(cx: &Context<'_>, slot: &SlotTasks<'_>, node: &Node) ->
     let suited_before =
         earlier.iter().filter_map(|version| cx.job.specs.get(version)).any(|spec| suits(spec));
     node.status == NodeStatus::Ready && !node.evicts_global_tasks() && suited_before && !suits(cx.spec)
+}
+
+/// Whether a leaving slot has a task, or would get one if its deployment halted. One that goes on after failing never halts.
+fn has_use(cx: &Context<'_>, slot: &SlotTasks<'_>) -> bool {
+    slot.live().is_some() || !cx.has_status(DeploymentStatus::Failed)
 }
 
 pub(super) fn close(slots: &[SlotTasks<'_>]) -> Vec<SlotChange> {

@@ -213,6 +213,9 @@ fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change
             continue;
         };
         task.tracking.role = role;
+        if action == SlotAction::Adopt && role == SlotRole::Primary {
+            task.tracking = tracking::adopted(task.tracking, &heads.primary.tracking);
+        }
         tx.events.push(event(at, Change::Updated, Object::Task(tx.state.put_task(task))));
     }
     let Some(role) = creates(action) else { return };

@@ -66,6 +66,12 @@ pub(super) fn proven(tracking: &Tracking) -> Tracking {
     })
 }
 
+/// The tracking of a task that takes its slot back from a `replacement`, for which victims may have been stopped.
+pub(super) fn adopted(tracking: Tracking, replacement: &Tracking) -> Tracking {
+    let took_victims = replacement.has_preempted() || replacement.nominated().is_some();
+    tracking.with_hints(|hints| hints.has_preempted |= took_victims)
+}
+
 /// The tracking of a new task in a slot that has had tasks before.
 pub(crate) fn inherit(
     state: &State,

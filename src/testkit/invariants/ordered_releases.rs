@@ -67,9 +67,9 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
     let is_surge = task.tracking.role == SlotRole::Surge;
     let retries_surge =
         is_surge && newest(SlotRole::Surge).is_some_and(|surge| release(job, surge) == wanted);
-    // The alternative is to stop the only task of the slot that serves.
+    // The alternative is to stop the only task of the slot that serves, or may do so on a down node.
     let serves_alone =
-        state.task(task.id).is_some_and(|surge| state.is_ready(surge)) && !state.is_ready(primary);
+        state.task(task.id).is_some_and(|surge| surge.status.is_ready()) && !state.is_ready(primary);
     if release(job, primary) == wanted || retries_surge || serves_alone {
         return true;
     }
@@ -81,7 +81,7 @@ fn is_allowed(step: &Step<'_>, state: &State, job: &Job, task: &Task, order: &Or
     wanted == order.release
         && match order.reach {
             Reach::Everywhere => true,
-            Reach::Canaries => is_surge && canaries_are_few(step.after, job, wanted),
+            Reach::Canaries => is_surge && canaries_are_few(step.after, state, job, wanted),
             Reach::Halted => restores_idle_slot,
         }
 }
@@ -104,13 +104,14 @@ fn is_allowed_in_new_slot(state: &State, job: &Job, wanted: &str, order: &Order)
     order.reach == Reach::Everywhere || (works(wanted) && !works(fallback))
 }
 
-fn canaries_are_few(state: &State, job: &Job, wanted: &str) -> bool {
+/// Counts the canaries in `state`, except on the nodes that are down in `known`.
+fn canaries_are_few(state: &State, known: &State, job: &Job, wanted: &str) -> bool {
     let is_canary = |task: &&std::sync::Arc<Task>| {
         let mut slot = state.tasks_of_slot(job.id, task.slot);
         let primary = slot.rfind(|other| other.tracking.role == SlotRole::Primary);
         let differs = primary.is_some_and(|primary| release(job, primary) != wanted);
         // A global job starts another canary while the node of the first is down.
-        let node = task.node.or_else(|| state.pinned_node(task)).and_then(|node| state.node(node));
+        let node = task.node.or_else(|| state.pinned_node(task)).and_then(|node| known.node(node));
         let is_away = node.is_some_and(|node| node.status == NodeStatus::Down);
         let is_own = state.deployment(job).is_some_and(|deployment| task.version.0 >= deployment.version);
         let is_surge = task.is_live() && task.tracking.role == SlotRole::Surge;

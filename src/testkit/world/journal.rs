@@ -170,7 +170,10 @@ impl Journal {
         if !old.is_live() {
             return;
         }
-        if !never_ran || new.desired == TaskState::Remove {
+        // The victims' node was drained or lost before the task could try it, so the room was never used.
+        let lost_its_room =
+            new.is_unplaced() && old.tracking.nominated().is_some() && new.tracking.nominated().is_none();
+        if !never_ran || lost_its_room || new.desired == TaskState::Remove {
             self.preemptors.remove(&slot);
         } else if let Some(preemptor) = self.preemptors.get_mut(&slot) {
             let same = state.spec_of(new).is_some_and(|spec| spec.runs_like(&preemptor.spec));

@@ -96,6 +96,19 @@ fn a_global_job_leaves_its_excluded_nodes_in_turns() {
 }
 
 #[test]
+fn a_global_update_that_continues_after_failing_closes_only_the_slots_whose_tasks_end() {
+    let mut s = Scenario::new(2, global());
+    let before = s.ids();
+    let typo = constrained(global(), "node.labels.role == egde");
+    s.run(apply(release(typo, "app:1", |update| update.on_failure = "continue".into())), 60);
+    assert_eq!((s.status(2), s.ids()), ("failed", before.clone()));
+    s.cluster.end(before[0], TaskState::Failed);
+    s.wait(20);
+    let open = s.cluster.lab.state.tasks_of(s.job).filter(|task| task.desired < TaskState::Remove);
+    assert_eq!(open.map(|task| task.id).collect::<Vec<_>>(), before[1..]);
+}
+
+#[test]
 fn scaling_after_a_failure_prefers_what_serves() {
     let mut s = Scenario::new(2, service(2));
     s.run(apply(with_image(service(2), "crash")), 15);

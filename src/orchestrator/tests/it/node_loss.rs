@@ -1,11 +1,14 @@
 //! A task on a down node may still be serving.
 
 use quorate_model::{JobKind, NodeId, NodeStatus, TaskState, TaskStatus, health::LEASE_LAPSED};
-use quorate_state::lab::{self, with_image};
+use quorate_state::{
+    lab::{self, with_image},
+    pb::RolloutVerb,
+};
 
 use crate::{
     cluster::{batch, service},
-    scenario::{Scenario, apply, drain, release, reserving, with_volume},
+    scenario::{Scenario, apply, control, drain, release, reserving, with_volume},
 };
 
 const N0: NodeId = NodeId(0);
@@ -47,6 +50,20 @@ fn a_lost_task_is_given_up_only_when_its_replacement_is_ready() {
         (s.nodes(), s.cluster.lab.state.task(old).unwrap().status.state),
         (vec![1], TaskState::Shutdown)
     );
+}
+
+#[test]
+fn a_rollback_keeps_a_lost_canary_that_may_serve_alone() {
+    let mut s = Scenario::new(1, service(1));
+    let old = s.ids()[0];
+    s.run(apply(release(service(1), "app:2", |u| u.canary = "1".into())), 20);
+    let canary = *s.ids().last().unwrap();
+    s.cluster.end(old, TaskState::Failed);
+    set(&mut s, N0, NodeStatus::Down, 10);
+    s.run(control(RolloutVerb::Rollback), 10);
+    assert!(s.cluster.lab.state.task(canary).unwrap().is_live());
+    set(&mut s, N0, NodeStatus::Ready, 30);
+    assert_eq!((s.serving("app:1"), s.serving("app:2")), (1, 0));
 }
 
 #[test]

@@ -153,6 +153,23 @@ fn a_dry_run_counts_only_the_victims_that_it_adds() {
 }
 
 #[test]
+fn an_adopted_task_remembers_that_its_replacement_preempted() {
+    let mut cluster = running(2, &[job(90, 1, 800), job(10, 1, 800)]);
+    let urgent = cluster.submit(job(90, 1, 800));
+    let first = cluster.live(urgent)[&0].clone();
+    cluster.judge(first.node.unwrap(), NodeStatus::Down);
+    cluster.settle();
+    let [victim] = victims(&cluster)[..] else { panic!("the replacement needs one victim") };
+    cluster.end(victim, TaskState::Shutdown);
+    cluster.settle();
+    cluster.judge(first.node.unwrap(), NodeStatus::Ready);
+    cluster.settle();
+    let adopted = &cluster.live(urgent)[&0];
+    assert_eq!(adopted.id, first.id);
+    assert!(!cluster.lab.state.may_take_victims(adopted));
+}
+
+#[test]
 fn a_slot_that_fails_after_preempting_does_not_preempt_again() {
     let mut cluster = running(1, &[job(10, 1, 800)]);
     let urgent = contend(&mut cluster, job(90, 1, 800));

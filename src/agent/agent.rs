@@ -243,7 +243,7 @@ fn build_runtimes(
     if let Some(docker) = &config.runtimes.docker {
         let runtime = DockerRuntime::new(docker.clone(), clock.clone()).with_storage(Arc::clone(storage));
         all.push(Arc::new(match data_dir {
-            Some(data_dir) => runtime.with_image_list(data_dir.images()),
+            Some(data_dir) => runtime.with_image_list(data_dir.images()).with_copy_records(data_dir.copies()),
             None => runtime,
         }));
     }

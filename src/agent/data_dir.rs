@@ -233,6 +233,11 @@ impl DataDir {
         self.path.join("images.json")
     }
 
+    /// The directory with the records of the files that were copied into volumes.
+    pub(crate) fn copies(&self) -> PathBuf {
+        self.path.join("copies")
+    }
+
     /// The process runtime's root directory.
     pub(crate) fn tasks(&self) -> PathBuf {
         self.path.join("tasks")

@@ -21,6 +21,7 @@ mod options;
 pub(crate) mod reference;
 mod seed;
 mod seed_owner;
+mod seed_record;
 mod stats;
 mod tty;
 mod tuning;
@@ -77,6 +78,7 @@ pub struct DockerRuntime {
     references: reference::Parser,
     ooms: oom::Ooms,
     pulled: collect::PulledImages,
+    copies: seed_record::Records,
     watchers: events::Watchers,
     /// The source of uploaded images.
     storage: Option<std::sync::Arc<crate::storage_client::StorageClient>>,
@@ -110,6 +112,7 @@ impl DockerRuntime {
             images: image::Images::default(),
             ooms: oom::Ooms::default(),
             pulled: collect::PulledImages::default(),
+            copies: seed_record::Records::default(),
             watchers: events::Watchers::default(),
             storage: None,
             setup: tokio::sync::Mutex::default(),
@@ -121,6 +124,12 @@ impl DockerRuntime {
     #[must_use]
     pub fn with_image_list(self, file: PathBuf) -> Self {
         Self { pulled: collect::PulledImages::open(file), ..self }
+    }
+
+    /// Records in `directory` which files were copied into each volume, so that deleted ones are not copied again.
+    #[must_use]
+    pub fn with_copy_records(self, directory: PathBuf) -> Self {
+        Self { copies: seed_record::Records::new(directory), ..self }
     }
 
     async fn connect(&self) -> Result<String, Fault> {
@@ -220,6 +229,7 @@ impl DockerRuntime {
     async fn create_container(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
         mount_options::check_engine(&work.spec, &engine.client_version())?;
+        Box::pin(seed::forget_removed_volumes(&engine, &self.copies, work)).await;
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
         let options = options.platform(tuning::platform(&work.spec)).build();
         let mut body = create::body(work, self.config.logs)?;
@@ -258,7 +268,7 @@ impl DockerRuntime {
             self.connect_networks(&engine, work, &container).await?;
         }
         Box::pin(seed_owner::adopt_volumes(&engine, work)).await?;
-        Box::pin(seed::copy(&engine, work)).await?;
+        Box::pin(seed::copy(&engine, &self.copies, work)).await?;
         match engine.start_container(&work.unit.to_string(), None).await {
             Ok(()) => self.observe(&work.unit).await,
             Err(error) if is_status(&error, 404) => discard.await,
@@ -440,6 +450,7 @@ impl Runtime for DockerRuntime {
     fn remove_unused<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async move {
             let engine = self.engine().await?;
+            self.copies.lock().await.forget_removed(&engine).await;
             let _exclusive = self.shared.write().await;
             unused::remove(&engine, owner).await.map_err(|error| Operation::RemoveUnused.fault(&error))
         })

@@ -8,7 +8,7 @@ use bollard::models::{
     RestartPolicyNameEnum,
 };
 
-use super::{DockerRuntime, create, holder};
+use super::{DockerRuntime, create, holder, seed};
 use crate::runtime::{Details, ImageCheck, Work};
 use crate::step::Fault;
 
@@ -27,6 +27,9 @@ impl DockerRuntime {
             |host: &HostConfig| [host.nano_cpus, host.memory, host.pids_limit].map(|n| n.unwrap_or(0).max(0));
         // The image's check has no meaningful result once the container has exited.
         let running = container.state.as_ref().is_some_and(|state| state.running == Some(true));
+        if running {
+            Box::pin(seed::record_running(&self.copies, work)).await;
+        }
         let main = work.sandbox.holder(&work.unit);
         let holder = match &main {
             Some(main) => self.inspect_holder(main).await?,

@@ -1,5 +1,6 @@
 //! The Docker runtime with the real engine.
 
+mod copies;
 mod health;
 mod images;
 mod operator;

@@ -61,6 +61,7 @@ pub async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Result<Ve
     })
     .await?;
     check(term, "down --volumes", async || remove_all(&cli).await).await?;
+    check(term, "A writable directory keeps its changes", async || directory(&cli).await).await?;
     Ok(Vec::new())
 }
 
@@ -194,6 +195,30 @@ async fn outcomes(cli: &Cli) -> Result<()> {
     let (code, printed) = cli.attempt(&["compose", "up", "sick"]).await?;
     ensure!(code == 4 && printed.contains("did not become healthy"), "{code}: {printed}");
     cli.run(&["compose", "down"]).await.map(drop)
+}
+
+/// What a container writes to or deletes from a `./directory` lasts until `down --directories`.
+async fn directory(cli: &Cli) -> Result<()> {
+    let file = format!(
+        "name: files
+services:
+  app: {{image: '{IMAGE}', command: sleep 600, stop_signal: SIGKILL, volumes: ['./inbox:/inbox', 'data:/data']}}
+volumes: {{data: }}"
+    );
+    std::fs::write(cli.dir.join("files.yaml"), file)?;
+    std::fs::create_dir(cli.dir.join("inbox"))?;
+    std::fs::write(cli.dir.join("inbox/order"), "1")?;
+    let cli = cli.clone().with("COMPOSE_FILE", "files.yaml");
+    let shell = async |script: &str| cli.run(&["exec", "files-app[0]", "--", "sh", "-c", script]).await;
+    cli.run(&["compose", "up"]).await?;
+    shell("rm /inbox/order && touch /inbox/receipt /data/row").await?;
+    for (flag, expected) in [("--volumes", "/inbox/receipt"), ("--directories", "/inbox/order")] {
+        cli.run(&["compose", "down", flag]).await?;
+        cli.run(&["compose", "up"]).await?;
+        let files = shell("find /inbox /data -type f").await?;
+        ensure!(files.trim() == expected, "after down {flag} the files are {files}");
+    }
+    cli.run(&["compose", "down", "--volumes", "--directories"]).await.map(drop)
 }
 
 async fn remove_all(cli: &Cli) -> Result<()> {

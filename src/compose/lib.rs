@@ -16,7 +16,7 @@ use std::path::PathBuf;
 
 use files::Files;
 use load::discover;
-pub use names::job_name;
+pub use names::{directory_key, job_name};
 pub use project::{Build, Data, Network, Project, Service, Volume};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;

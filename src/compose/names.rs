@@ -4,6 +4,7 @@ use quorate_model::Name;
 use ring::digest::{SHA256, digest};
 
 const MAX_LENGTH: usize = 63;
+const HASH_BYTES: usize = 4;
 
 /// The name of the job for a service: `Web_1` in the stack `shop` is `shop-web-1`.
 #[must_use]
@@ -27,11 +28,21 @@ pub(crate) fn of_path(path: &str) -> Name {
     slug(&format!("{path}-{}", hash(path)))
 }
 
+/// The key under which jobs would mount `volume` if it held the data of a `./directory` of the stack. `None` if its name
+/// rules that out.
+#[must_use]
+pub fn directory_key<'a>(stack: &str, volume: &'a str) -> Option<&'a str> {
+    let key = volume.strip_prefix(stack)?.strip_prefix('_')?;
+    let ending = key.rsplit('-').next()?;
+    let ends_in_hash = ending.len() == 2 * HASH_BYTES && ending.bytes().all(|byte| byte.is_ascii_hexdigit());
+    ends_in_hash.then_some(key)
+}
+
 pub(crate) fn hash(text: &str) -> String {
     digest(&SHA256, text.as_bytes())
         .as_ref()
         .iter()
-        .take(4)
+        .take(HASH_BYTES)
         .map(|byte| format!("{byte:02x}"))
         .collect::<Vec<_>>()
         .concat()
@@ -42,4 +53,20 @@ pub(crate) fn project(text: &str) -> String {
     let kept =
         text.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c), "");
     kept.trim_start_matches(['_', '-']).to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_volume_of_any_directory_is_recognized() {
+        for path in ["./backups", "./", "./../", "./данные", &format!("./{}", "long/".repeat(30))] {
+            let key = of_path(path);
+            assert_eq!(directory_key("shop", &format!("shop_{key}")), Some(key.as_str()), "{path}");
+        }
+        for volume in ["shop_data", "shop_db-data", "shop-db.shop_0a1b2c3d.0", "other_backups-0a1b2c3d"] {
+            assert_eq!(directory_key("shop", volume), None, "{volume}");
+        }
+    }
 }

@@ -2,7 +2,8 @@
 
 use clap::{ArgAction, Args};
 use quorate_client::ClientError;
-use quorate_wire::api::{self, Job, StackChange};
+use quorate_wire::api::{self, Job, StackChange, Volume};
+use quorate_wire::common::volume::Source;
 use quorate_wire::status::Reason;
 use serde_json::json;
 
@@ -23,8 +24,8 @@ Stops each service before those that it depends on. External networks, volumes, 
 Examples:
   # Remove the stack of this directory
   quorate compose down
-  # Remove a stack by name, and delete its data
-  quorate compose -p shop down --volumes";
+  # Remove a stack by name, and delete all its data
+  quorate compose -p shop down --volumes --directories";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -34,9 +35,12 @@ pub(crate) struct DownArgs {
     services: Vec<String>,
     #[command(flatten)]
     pub(super) project: ProjectArgs,
-    /// Also delete the stack's volumes and their data
+    /// Also delete the stack's named and anonymous volumes and their data
     #[arg(short, long, conflicts_with = "services")]
     pub(super) volumes: bool,
+    /// Also delete what the containers have written to the project's ./directories
+    #[arg(long, conflicts_with = "services")]
+    directories: bool,
     /// Also remove services that are no longer in the file (the default)
     #[arg(long)]
     remove_orphans: bool,
@@ -76,9 +80,12 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
     if args.services.is_empty() {
         (objects, kept) = (owned(context, &stack, true).await?, stack.volumes(context).await?);
     }
-    if args.volumes {
-        objects.extend(kept.drain(..).map(|volume| (Kind::Volume, volume.name)));
-    }
+    let names = kept.iter().map(|volume| volume.name.clone());
+    let directories: Vec<String> = names.filter(|name| holds_directory(&stack, &jobs, name)).collect();
+    let is_deleted =
+        |volume: &Volume| if directories.contains(&volume.name) { args.directories } else { args.volumes };
+    let deleted = kept.extract_if(.., |volume| is_deleted(volume));
+    objects.extend(deleted.map(|volume| (Kind::Volume, volume.name)));
     context.request_id(jobs.len() + objects.len())?;
     let mut removed: Vec<(&str, String)> = jobs.iter().map(|job| ("job", job.name.clone())).collect();
     let mut failures = Vec::new();
@@ -104,12 +111,24 @@ pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure
         };
         let mut lines = vec![format!("stack {stack}: {outcome}")];
         lines.extend(removed.iter().map(|(kind, name)| format!("- {kind:<7}  {name}")));
-        lines.extend(
-            kept.iter().map(|volume| format!("kept {}; --volumes deletes it", volume_location(volume))),
-        );
+        lines.extend(kept.iter().map(|volume| {
+            let flag = if directories.contains(&volume.name) { "--directories" } else { "--volumes" };
+            format!("kept {}; {flag} deletes it", volume_location(volume))
+        }));
         lines.join("\n")
     })?;
     Failure::of_all(failures).map_or(Ok(()), Err)
+}
+
+/// Whether a volume stands in for a `./directory`, which Docker Compose never deletes. In doubt it does.
+fn holds_directory(stack: &Stack, jobs: &[Job], volume: &str) -> bool {
+    let Some(directory_key) = quorate_compose::directory_key(&stack.name, volume) else { return false };
+    let mut declared = jobs.iter().filter_map(|job| job.spec.as_ref()).flat_map(|spec| &spec.volumes);
+    let has_other_key = declared.any(|(key, declared)| {
+        key != directory_key
+            && matches!(&declared.source, Some(Source::Named(named)) if named.source == volume)
+    });
+    !has_other_key
 }
 
 /// Purges the jobs in waves: first those that no remaining job depends on.

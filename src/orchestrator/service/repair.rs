@@ -133,8 +133,9 @@ fn is_draining(cx: &Context<'_>, task: &Task) -> bool {
 /// Cancels a surge task. If it alone is ready, it becomes primary instead, and is then replaced within the budget.
 fn discard(cx: &Context<'_>, replica: &Replica<'_>, surge: &Task) -> SlotChange {
     let is_ready_alone = replica.ready && !cx.is_ready(replica.primary);
-    // A primary task that is lost too has the same chance of serving.
-    let may_serve_alone = is_lost_and_may_serve_alone(cx, replica, surge) && !replica.is_lost(cx);
+    // Another lost task that was ready has the same chance of serving.
+    let has_rival = replica.displaced.into_iter().chain([replica.primary]).any(|task| task.status.is_ready());
+    let may_serve_alone = is_lost_and_may_serve_alone(cx, replica, surge) && !has_rival;
     change(if is_ready_alone || may_serve_alone { SlotAction::Promote } else { SlotAction::Cancel }, surge)
 }
 

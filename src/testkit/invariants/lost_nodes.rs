@@ -35,10 +35,11 @@ fn left_in_time(step: &Step<'_>) -> Verdict {
                     || !spec.replace_after().is_zero()
             })
         };
-        let left = step
-            .after
-            .tasks_on(*node)
-            .find(|t| t.is_live() && t.tracking.role == SlotRole::Primary && !waits(t));
+        let is_primary = |task: &Task| {
+            task.tracking.role == SlotRole::Primary
+                && step.journal.promoted.get(&task.id).is_none_or(|at| due(*at))
+        };
+        let left = step.after.tasks_on(*node).find(|t| t.is_live() && is_primary(t) && !waits(t));
         ensure(left.is_none(), || format!("node {node} is lost and still has {left:?}"))?;
     }
     Ok(())

@@ -163,7 +163,15 @@ fn has_room(state: &State, task: &Task) -> bool {
     let contested: u64 =
         rivals.map(|other| other.reserve().cpu_millis.div_ceil(spec.reserve().cpu_millis.max(1))).sum();
     let pinned = state.pinned_node(task);
-    let mut nodes = state.nodes().filter(|node| pinned.is_none_or(|pinned| pinned == node.id));
+    // The room that a deployment has freed is kept for its rollback, even if the new version fits nowhere.
+    let is_claimed =
+        |node| state.claimants().any(|other| other.id != task.id && other.tracking.claim() == Some(node));
+    let nodes =
+        state.nodes().filter(|node| pinned.is_none_or(|pinned| pinned == node.id) && !is_claimed(node.id));
+    // While a deployment is halted, the constraints of the version before it apply.
+    let rules = state.placement_spec(task);
+    let mut nodes =
+        nodes.filter(|node| rules.is_none_or(|rules| rules.placement.violated_by(node).is_none()));
     nodes.any(|node| room::places(state, (task.job, spec), node, |_| true) > contested)
 }
 

@@ -58,6 +58,8 @@ pub struct Journal {
     pub preemptors: BTreeMap<(JobId, Slot), Preemptor>,
     /// When an operator last changed each node's labels.
     pub relabelled: BTreeMap<NodeId, Revision>,
+    /// When each surge task took over its slot, in milliseconds.
+    pub promoted: BTreeMap<TaskId, u64>,
     /// Since when each wait has been listed, in milliseconds.
     pub waits: BTreeMap<Wait, u64>,
     /// When the waits were listed last, in milliseconds.
@@ -140,6 +142,9 @@ impl Journal {
         }
         for id in after.tasks_changed_since(before) {
             if let Some((old, new)) = before.task(id).zip(after.task(id)) {
+                if (old.tracking.role, new.tracking.role) == (SlotRole::Surge, SlotRole::Primary) {
+                    self.promoted.insert(id, now);
+                }
                 self.record_start(now, old, new);
                 self.record_preemption(after, old, new);
             }

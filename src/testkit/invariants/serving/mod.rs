@@ -107,7 +107,11 @@ impl<'a> Stop<'a> {
     fn slot_still_serves(&self) -> bool {
         self.successors().any(|other| {
             let known_ready = self.state.task(other.id).is_some_and(|other| self.state.is_ready(other));
-            known_ready || self.step.container(other).and_then(Container::serving_since).is_some()
+            // Nobody can tell which of two lost tasks serves.
+            let is_as_good = self.state.is_lost(self.task) && other.status.is_ready();
+            known_ready
+                || is_as_good
+                || self.step.container(other).and_then(Container::serving_since).is_some()
         })
     }
 
@@ -146,7 +150,13 @@ impl<'a> Stop<'a> {
                 self.step.after.tasks_of_slot(task.job, task.slot).filter(|t| t.is_live()).count() > 1;
             let looks_stable =
                 self.step.journal.ready_since(self.state, task).is_some_and(|at| at <= long_ago);
-            known && !has_surge && !looks_stable && self.step.container(task).is_some_and(|c| c.crashes)
+            // A stale choice is refused, and the next pass chooses again.
+            let is_as_planned = self.step.planned_on.task(task.id).is_some_and(|t| t.changed == task.changed);
+            known
+                && is_as_planned
+                && !has_surge
+                && !looks_stable
+                && self.step.container(task).is_some_and(|c| c.crashes)
         };
         let mut kept = self.step.after.tasks_of(self.job.id).filter(is_primary);
         let crashing = kept.find(|task| task.is_live() && is_crashing(task));

@@ -23,12 +23,15 @@ class Result:
     ended: float
     error: str
     content: Any
+    # Whether it was sent on a connection that had already served a request.
+    reused: bool
 
 
 def request(
     gateway: str, path: str, row: str | None = None, reused: HTTPConnection | None = None, port: int = GATEWAY_PORT
 ) -> Result:
     connection = reused or HTTPConnection(address(gateway), port, timeout=TIMEOUT)
+    was_open = connection.sock is not None
     began, error, content = time.monotonic(), "", None
     try:
         connection.request("POST" if row else "GET", path, row, {"host": "shop.test"})
@@ -42,7 +45,7 @@ def request(
         error = repr(failure)
     if error or not reused:
         connection.close()
-    return Result(gateway, row, began, time.monotonic(), error, content)
+    return Result(gateway, row, began, time.monotonic(), error, content, was_open)
 
 
 class Load:

@@ -151,6 +151,21 @@ def use_old_cli_and_agent(old: Cli) -> None:
     passed(f"The {old.version} CLI and agent work with the upgraded managers")
 
 
+def without_idle_closes(results: list[Result]) -> list[Result]:
+    """Drops the one request with which each client finds that the old gateway has closed its idle connection.
+
+    HTTP allows that at any time, and these clients do not look before they send. Such a request must have had no effect.
+    """
+    stored = set(request(AGENT, "/rows").content["rows"])
+    closes: dict[tuple[str, bool], Result] = {}
+    for one in results:
+        was_closed = one.error.startswith(("RemoteDisconnected", "BrokenPipeError", "ConnectionResetError"))
+        if one.reused and was_closed and one.row not in stored:
+            closes.setdefault((one.gateway, one.row is None), one)
+    passed(f"The old gateways closed {len(closes)} idle connections")
+    return [one for one in results if one not in closes.values()]
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("lease", type=int, help="the nodes' lease, in seconds")
@@ -163,7 +178,8 @@ def main() -> None:
     deploy(old)
     before = containers()
     versions = old.job_versions()
-    loads = [Load(["m1", "m2"]), Load(["m3", AGENT], port=INGRESS_PORT)]
+    gateway_load = Load(["m1", "m2"])
+    ingress_load = Load(["m3", AGENT], port=INGRESS_PORT)
     writer = Writer(old)
 
     upgrade_managers(new)
@@ -181,7 +197,7 @@ def main() -> None:
     passed(f"None of {len(before)} containers was restarted by the upgrade, or by compose up with either CLI")
 
     writer.stop_and_check()
-    results: list[Result] = [result for load in loads for result in load.stop()]
+    results = without_idle_closes(gateway_load.stop()) + ingress_load.stop()
     passed(expect_no_failures("The upgrade", results))
     passed(expect_rows_kept(AGENT, results))
     passed(f"Afterwards, {compare_digests(new)}")

@@ -31,8 +31,10 @@ pub(super) fn repair(cx: &Context<'_>, replica: &Replica<'_>) -> Option<SlotChan
     let urgent = cx.deployment.is_some_and(|d| d.initial || d.rollback_of != 0)
         && !cx.has_status(DeploymentStatus::Paused);
     if urgent && is_idle && !cx.is_current(replica.primary) {
+        let keeps_surge = replica.surge.is_some_and(|surge| is_lost_and_may_serve_alone(cx, replica, surge));
         return Some(match replica.incoming(cx).filter(|surge| surge.is_live() && !cx.view.is_lost(surge)) {
             Some(surge) => change(SlotAction::Promote, surge),
+            None if keeps_surge => replica.start(SlotAction::Refill, cx.job.version),
             None => replica.start(SlotAction::Replace, cx.job.version),
         });
     }

@@ -178,7 +178,10 @@ impl Journal {
         // The victims' node was drained or lost before the task could try it, so the room was never used.
         let lost_its_room =
             new.is_unplaced() && old.tracking.nominated().is_some() && new.tracking.nominated().is_none();
-        if !never_ran || lost_its_room || new.desired == TaskState::Remove {
+        // The slot's update begins anew after a task of an earlier release has come back with its node.
+        let is_adopted = (old.tracking.role, new.tracking.role) == (SlotRole::Displaced, SlotRole::Primary);
+        let is_outdated = state.job(new.job).is_some_and(|job| !job.is_current(new.version));
+        if !never_ran || lost_its_room || (is_adopted && is_outdated) || new.desired == TaskState::Remove {
             self.preemptors.remove(&slot);
         } else if let Some(preemptor) = self.preemptors.get_mut(&slot) {
             let same = state.spec_of(new).is_some_and(|spec| spec.runs_like(&preemptor.spec));

@@ -1,5 +1,6 @@
 //! What the containers of a task share.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use quorate_base::Timestamp;
@@ -17,6 +18,8 @@ pub struct Sandbox {
     pub main: Option<Name>,
     /// The task's networks, if it joins any.
     pub network: Option<TaskNetwork>,
+    /// The volumes that every container mounts read-only, if at all.
+    pub unwritten: BTreeSet<Name>,
 }
 
 /// A running holder: the idle container that owns a task's network namespace, so that it outlives the task's processes.
@@ -31,7 +34,13 @@ pub struct Holder {
 impl Sandbox {
     pub(crate) fn of(workload: &Workload) -> Self {
         let main = group::main(&workload.containers).filter(|_| workload.containers.len() > 1);
-        Self { main: main.map(|(name, _)| name.clone()), network: workload.network.clone() }
+        let mounts = || workload.containers.values().flat_map(|container| &container.mounts);
+        let is_written = |volume: &Name| mounts().any(|mount| mount.volume == *volume && !mount.read_only);
+        Self {
+            main: main.map(|(name, _)| name.clone()),
+            network: workload.network.clone(),
+            unwritten: workload.volumes.keys().filter(|volume| !is_written(volume)).cloned().collect(),
+        }
     }
 
     /// The task's address in overlay mode.

@@ -107,10 +107,14 @@ fn mounts(work: &Work) -> Vec<Mount> {
     mounts.chain(secrets).collect()
 }
 
-/// The mount, without a target, of a tmpfs volume in a task of several containers. `None` for any other volume.
+/// The mount, without a target, of a tmpfs volume that several containers may share. `None` for any other volume.
 pub(super) fn shared_tmpfs(work: &Work, volume: &Name) -> Option<Mount> {
     let main = work.unit.sibling(work.sandbox.main.as_ref()?);
     let Volume::Tmpfs { size_bytes } = work.volumes.get(volume)? else { return None };
+    // There is nothing to share, and the engine could not mount files inside a read-only volume.
+    if work.sandbox.unwritten.contains(volume) {
+        return None;
+    }
     let mut labels = labels(&main);
     labels.insert(super::unused::TMPFS_LABEL.to_owned(), volume.to_string());
     Some(Mount {

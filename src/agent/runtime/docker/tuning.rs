@@ -40,8 +40,8 @@ pub(super) fn apply(body: &mut ContainerCreateBody, options: EngineOptions) {
     body.open_stdin = if_set(stdin_open);
     body.domainname = if_set(domain_name);
     if no_entrypoint {
-        // The engine reads one empty string as "none".
-        body.entrypoint.get_or_insert_with(|| vec![String::new()]);
+        // Unlike one empty string, an empty list keeps the image's command.
+        body.entrypoint.get_or_insert_default();
     }
     let host = body.host_config.get_or_insert_default();
     host.runtime = if_set(oci_runtime);
@@ -90,9 +90,6 @@ mod tests {
             "MemorySwap": -1, "MemorySwappiness": 0, "OomScoreAdj": -5, "CgroupnsMode": "host",
             "DeviceRequests": [{"Count": -1, "Capabilities": [["gpu"]]}],
         });
-        assert_eq!(
-            to_value(body).unwrap(),
-            json!({"OpenStdin": true, "Entrypoint": [""], "HostConfig": host})
-        );
+        assert_eq!(to_value(body).unwrap(), json!({"OpenStdin": true, "Entrypoint": [], "HostConfig": host}));
     }
 }

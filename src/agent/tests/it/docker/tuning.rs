@@ -75,3 +75,13 @@ async fn a_new_volume_gets_the_owner_of_its_copied_files() {
     docker(&["volume", "rm", &source]);
     assert_eq!(seen, [format!("{} 755", owner()), "77 755".to_owned()]);
 }
+
+#[tokio::test]
+async fn without_its_entrypoint_an_image_still_runs_its_command() {
+    let cluster = Cluster::new();
+    let mut work = cluster.shell(1, "");
+    work.spec.command.clear();
+    work.spec.options = from_value(json!({"engine": {"noEntrypoint": true}})).unwrap();
+    assert_eq!(engine().create(&work).await, Ok(Observed::Created));
+    assert_eq!(docker(&["inspect", "--format={{.Path}}", &work.unit.to_string()]), "/bin/sh");
+}

@@ -13,6 +13,7 @@ use tokio::process::Command;
 
 use crate::cli::context::Context;
 use crate::cli::wait::display::Display;
+use crate::commands::job::warn;
 use crate::failure::Failure;
 use crate::images;
 use crate::render::words::printable;
@@ -26,21 +27,43 @@ pub(super) struct Built {
     id: String,
 }
 
-/// Builds the project's images, or with `reuse` looks them up, and makes the jobs refer to them by content.
+/// Where the images of services with `build` come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// A build, whose result gets the service's tags.
+    Build,
+    /// A build that moves no tag. Only its result shows whether a plan changes the service.
+    Trial,
+    /// An earlier build, or else the registry.
+    Existing,
+}
+
+/// Builds or looks up the project's images, and makes the jobs refer to them by content.
 ///
 /// Builds run one at a time: two that share steps would otherwise miss each other's cache, and a later run would get
 /// different image IDs.
 pub(super) async fn all(
     context: &Context,
     project: &mut Project,
-    reuse: bool,
+    source: Source,
 ) -> Result<Vec<Built>, Failure> {
     let (mut built, mut references) = (Vec::new(), BTreeMap::new());
     for build in &project.builds {
-        let id = if reuse { existing(build).await } else { run(context, build).await };
+        let id = match source {
+            Source::Existing => existing(build).await,
+            Source::Build | Source::Trial => run(context, build, source).await,
+        };
         let id = id.unwrap_or_else(|error| {
             Err(failed(build, &format!("cannot run docker: {error}; install it, or use a registry image")))
-        })?;
+        });
+        // The tag that a service gets without `image` has neither a repository nor a version.
+        let may_be_published = build.image.contains(['/', ':']);
+        if id.is_err() && source == Source::Existing && may_be_published {
+            let image = printable(&build.image);
+            warn(&context.global, &format!("this machine has no image {image}, so the nodes pull it"));
+            continue;
+        }
+        let id = id?;
         let reference = images::reference(project.namespace.as_str(), build.job.as_str(), &id);
         // Another service may name the image without building it.
         references
@@ -89,7 +112,7 @@ async fn existing(build: &Build) -> io::Result<Result<String, Failure>> {
 }
 
 /// Returns the ID of the image.
-async fn run(context: &Context, build: &Build) -> io::Result<Result<String, Failure>> {
+async fn run(context: &Context, build: &Build, source: Source) -> io::Result<Result<String, Failure>> {
     let scratch = tempfile::tempdir()?;
     let (id_file, inline) = (scratch.path().join("id"), scratch.path().join("Dockerfile"));
     std::fs::write(&inline, build.dockerfile_inline.as_deref().unwrap_or_default())?;
@@ -97,7 +120,7 @@ async fn run(context: &Context, build: &Build) -> io::Result<Result<String, Fail
     let mut child = Command::new("docker")
         .args(["build", "--force-rm", "--iidfile"])
         .arg(&id_file)
-        .args(arguments(build))
+        .args(arguments(build, source))
         // An attestation has a timestamp, which would give every build a new ID.
         .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
         .stdin(std::fs::File::open(&inline)?)
@@ -125,7 +148,7 @@ async fn run(context: &Context, build: &Build) -> io::Result<Result<String, Fail
 }
 
 /// The arguments of `docker build`. Each value is joined to its flag, so that none can be read as another flag.
-fn arguments(build: &Build) -> Vec<String> {
+fn arguments(build: &Build, source: Source) -> Vec<String> {
     let context = Path::new(&build.context);
     let dockerfile = match (&build.dockerfile_inline, &build.dockerfile) {
         (Some(_), _) => Some("-".to_owned()),
@@ -133,10 +156,11 @@ fn arguments(build: &Build) -> Vec<String> {
         (None, file) => file.clone(),
     };
     let shm_size = build.shm_size.map(|bytes| bytes.to_string());
+    let tags = [&build.image].into_iter().chain(&build.tags);
+    let tags: Vec<String> = tags.filter(|_| source == Source::Build).cloned().collect();
     let lists = [
         ("file", dockerfile.as_slice()),
-        ("tag", std::slice::from_ref(&build.image)),
-        ("tag", build.tags.as_slice()),
+        ("tag", tags.as_slice()),
         ("target", build.target.as_slice()),
         ("network", build.network.as_slice()),
         ("platform", build.platform.as_slice()),

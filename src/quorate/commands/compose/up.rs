@@ -72,7 +72,7 @@ pub(crate) struct UpArgs {
     /// Build images, using the engine's cache (the default)
     #[arg(long, conflicts_with = "no_build")]
     pub(crate) build: bool,
-    /// Use the images of an earlier build
+    /// Use the images of an earlier build, or else those in the registry
     #[arg(long)]
     pub(crate) no_build: bool,
     /// With always, update the services whose image tags have moved
@@ -109,6 +109,16 @@ impl UpArgs {
         self.services.is_empty() || self.services.contains(&service.name)
     }
 
+    const fn image_source(&self) -> build::Source {
+        if self.no_build {
+            build::Source::Existing
+        } else if self.dry_run {
+            build::Source::Trial
+        } else {
+            build::Source::Build
+        }
+    }
+
     fn adjust(&self, project: &mut Project) -> Result<(), Failure> {
         if self.no_deps {
             let others = project.services.extract_if(.., |service| !self.names(service));
@@ -143,7 +153,7 @@ pub(crate) async fn deploy(context: &Context, mut project: Project, args: &UpArg
     }
     let (began, name) = (context.clock.monotonic(), plan::full_name(&project));
     plan::check(context, &project).await?;
-    let built = build::all(context, &mut project, args.no_build).await?;
+    let built = build::all(context, &mut project, args.image_source()).await?;
     let recreate = project.services.iter().filter(|service| args.force_recreate && args.names(service));
     let spec = StackSpec {
         remove_orphans: args.remove_orphans,

@@ -78,6 +78,28 @@ fn what_the_cluster_refuses_is_shown_at_its_line_and_nothing_is_deployed() {
 }
 
 #[test]
+fn without_a_build_the_nodes_pull_an_image_that_may_be_published() {
+    let home = Home::new();
+    let dev = Dev::start(&home, home.command(DEV));
+    home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: .}}");
+    home.fails(1, &dev.line("compose up -d --no-build"), "omit --no-build");
+    home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: ., image: 'registry.test/app:1'}}");
+    let (_, warnings) = home.exits(0, &dev.line("compose up -d --no-build"));
+    assert!(warnings.contains("the nodes pull it"), "{warnings}");
+    assert!(home.ok(&dev.line("job inspect unbuilt-app -o json")).contains("registry.test/app:1"));
+}
+
+#[test]
+fn a_dry_run_tags_no_image() {
+    let home = Home::new();
+    let dev = Dev::start(&home, home.command(DEV));
+    let build = r#"{dockerfile_inline: "FROM scratch\nLABEL trial=1"}"#;
+    home.write("compose.yaml", &format!("name: trial\nservices: {{app: {{build: {build}}}}}"));
+    assert!(home.ok(&dev.line("compose up --dry-run")).contains("trial-app"));
+    assert_eq!(home.ok("docker images --quiet trial-app"), "");
+}
+
+#[test]
 fn validate_recognizes_a_compose_file_but_not_among_job_files() {
     let home = project();
     assert_eq!(home.ok("quorate job validate compose.yaml -q"), "default/shop-db\ndefault/shop-web-1\n");

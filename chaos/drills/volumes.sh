@@ -103,7 +103,7 @@ must q node uncordon m3
 crash m2
 within 60 prints "$sum" q exec 'app-web[0]' -- md5sum /payload
 within 60 prints shared q exec 'files[0]' -- cat /data/note
-within 20 prints 'volume is on m2' q ps db -o wide
+within 20 prints 'm2 is down.*its volume is there' q ps db -o wide
 within 0 prints 'm2 will erase' q volume rm scratch
 within 0 prints scratch on m2 ls /var/lib/ssd
 

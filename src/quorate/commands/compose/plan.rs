@@ -24,7 +24,7 @@ const MAX_DATA_BYTES: usize = 3 << 20;
 /// `plan` for a Compose file. Returns whether anything would change, and whether any task would be unplaced.
 pub(crate) async fn preview(context: &Context, mut project: Project) -> Result<(bool, bool), Failure> {
     check(context, &project).await?;
-    build::all(context, &mut project, false).await?;
+    build::all(context, &mut project, build::Source::Trial).await?;
     let plan = request(context, &project, stack_spec(&project)).await?;
     show(context, &project, &plan)?;
     let unplaced = plan.changes.iter().filter_map(|change| change.plan.as_ref()).any(|job| job.unplaced > 0);

@@ -95,8 +95,9 @@ fn a_dry_run_tags_no_image() {
     let dev = Dev::start(&home, home.command(DEV));
     let build = r#"{dockerfile_inline: "FROM scratch\nLABEL trial=1"}"#;
     home.write("compose.yaml", &format!("name: trial\nservices: {{app: {{build: {build}}}}}"));
-    assert!(home.ok(&dev.line("compose up --dry-run")).contains("trial-app"));
-    assert_eq!(home.ok("docker images --quiet trial-app"), "");
+    let with_engine = |line: &str| home.ok(&format!("env -u DOCKER_HOST {line}"));
+    assert!(with_engine(&dev.line("compose up --dry-run")).contains("trial-app"));
+    assert_eq!(with_engine("docker images --quiet trial-app"), "");
 }
 
 #[test]

@@ -14,9 +14,15 @@ use crate::render::words::job_name;
 
 /// Environment variable that marks a completion request.
 pub(crate) const REQUEST_VARIABLE: &str = "QUORATE_COMPLETE";
-/// Time limit for fetching completions or spelling suggestions.
-pub(crate) const BUDGET: Duration = Duration::from_millis(300);
+const DEFAULT_BUDGET: Duration = Duration::from_millis(300);
 const MAX_NAMES: u32 = 500;
+
+/// Time limit for fetching completions or spelling suggestions. A distant or busy cluster needs more than the default.
+pub(crate) fn budget() -> Duration {
+    let configured = std::env::var("QUORATE_LOOKUP_TIMEOUT").ok();
+    // Completion has no place for an error, so a malformed value counts as none.
+    configured.and_then(|text| quorate_base::time::parse_duration(&text).ok()).unwrap_or(DEFAULT_BUDGET)
+}
 
 /// Saved contexts.
 pub(crate) fn contexts() -> Vec<CompletionCandidate> {
@@ -103,8 +109,8 @@ where
     let namespace = option(Some("-n"), "--namespace", "QUORATE_NAMESPACE").unwrap_or_default();
     let Ok(runtime) = super::runtime() else { return Vec::new() };
     let found = runtime.block_on(async {
-        let client = quick_client(context.as_deref(), &managers, BUDGET).ok()?;
-        tokio::time::timeout(BUDGET, ask(client, namespace)).await.ok()?.ok()
+        let client = quick_client(context.as_deref(), &managers, budget()).ok()?;
+        tokio::time::timeout(budget(), ask(client, namespace)).await.ok()?.ok()
     });
     found.unwrap_or_default().into_iter().map(CompletionCandidate::new).collect()
 }

@@ -4,12 +4,12 @@ use quorate_jobfile::document::did_you_mean;
 use quorate_wire::api::Job;
 use quorate_wire::status::Reason;
 
-use super::complete::{BUDGET, known_jobs, known_managers, known_nodes};
+use super::complete::{budget, known_jobs, known_managers, known_nodes};
 use super::context::Context;
 use crate::failure::Failure;
 use crate::render::words::job_name;
 
-/// Adds a suggestion to a not-found error, if a manager returns the known names within [`BUDGET`].
+/// Adds a suggestion to a not-found error, if a manager returns the known names within [`budget`].
 pub(crate) async fn suggest(context: &Context, failure: Failure) -> Failure {
     let Some((reason, name)) = failure.missing.clone() else { return failure };
     let meant = async {
@@ -26,7 +26,7 @@ pub(crate) async fn suggest(context: &Context, failure: Failure) -> Failure {
             _ => None,
         }
     };
-    match tokio::time::timeout(BUDGET, meant).await {
+    match tokio::time::timeout(budget(), meant).await {
         Ok(Some(meant)) => failure.first_hint(format!("did you mean {meant}?")),
         _ => failure,
     }

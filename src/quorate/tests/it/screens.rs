@@ -239,6 +239,7 @@ fn screens_of(managers: &str, home: &str, pattern: &str) {
     trycmd::TestCases::new()
         .register_bin("quorate", Path::new(env!("CARGO_BIN_EXE_quorate")))
         .env("QUORATE_MANAGERS", managers)
+        .env("QUORATE_LOOKUP_TIMEOUT", "20s")
         .env("XDG_CONFIG_HOME", home)
         .env("COLUMNS", "100")
         .case(pattern)

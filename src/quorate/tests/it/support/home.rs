@@ -34,6 +34,7 @@ impl Home {
         command.arg("-c").arg(format!("exec {line}")).current_dir(&self.0).stdin(Stdio::null()).env_clear();
         command.env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
         command.env("HOME", self.0.path()).env("TMPDIR", self.path("tmp"));
+        command.env("QUORATE_LOOKUP_TIMEOUT", "20s");
         // These nodes share the machine's network namespace, whose routes and firewall must stay untouched.
         command.env("QUORATE_NETWORK", "off");
         command.env("DOCKER_HOST", format!("unix://{}", self.path("missing.sock").display()));

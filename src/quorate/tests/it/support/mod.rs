@@ -98,6 +98,7 @@ impl Fake {
     pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command.env("QUORATE_MANAGERS", &self.address).env("XDG_CONFIG_HOME", "/nonexistent").args(args);
+        command.env("QUORATE_LOOKUP_TIMEOUT", "20s");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }

@@ -27,9 +27,7 @@ pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<SledStore, StorageErr
     remove_leftovers(dir).map_err(|e| StorageError::io_at("cleaning up the log store", dir, e))?;
     wait_until_free(dir).map_err(|e| StorageError::io_at("waiting for the log store", dir, e))?;
     forget_cached(dir).map_err(|e| StorageError::io_at("reading the log store", dir, e))?;
-    // sled's recovery may panic on bytes that it does not expect.
-    let opened = catch_unwind(AssertUnwindSafe(|| open_trees(dir, cache_bytes)));
-    let opened = opened.unwrap_or_else(|_| Err(invalid("recovery panicked".to_owned())));
+    let opened = guarded("recovery", || open_trees(dir, cache_bytes));
     let trees = opened.map_err(|e| match e.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
             StorageError::damaged("the log store", e.to_string())
@@ -39,6 +37,11 @@ pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<SledStore, StorageErr
     let path = dir.join("db");
     let file = File::open(&path).map_err(|e| StorageError::io_at("opening the log store", &path, e))?;
     Ok(SledStore { trees, file })
+}
+
+/// Reports a panic as damage. sled panics on bytes that it does not expect, in recovery or when it first needs the page.
+fn guarded<T>(what: &str, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or_else(|_| Err(invalid(format!("{what} panicked"))))
 }
 
 fn open_trees(dir: &Path, cache_bytes: u64) -> io::Result<SledReader> {
@@ -144,11 +147,11 @@ impl SledStore {
         }
         for (tree, changes) in [(&self.trees.meta, changes.meta), (&self.trees.log, changes.log)] {
             if !changes.is_empty() {
-                tree.apply_batch(batch(changes)).map_err(plain)?;
+                guarded("a write", || tree.apply_batch(batch(changes)).map_err(plain))?;
             }
         }
         // One flush covers all trees.
-        self.trees.log.flush().map_err(plain)?;
+        guarded("a flush", || self.trees.log.flush().map_err(plain))?;
         self.file.sync_data()
     }
 
@@ -169,21 +172,21 @@ pub(crate) struct SledReader {
 impl SledReader {
     /// The value of one key of the meta tree.
     pub(crate) fn meta(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        Ok(self.meta.get(key).map_err(plain)?.map(|v| v.to_vec()))
+        Ok(guarded("a read", || self.meta.get(key).map_err(plain))?.map(|v| v.to_vec()))
     }
 
     /// The greatest key of the log tree below a bound.
     pub(crate) fn last_below(&self, below: Bound<&[u8]>) -> io::Result<Option<Vec<u8>>> {
-        let last =
-            self.log.range::<&[u8], _>((Bound::Unbounded, below)).next_back().transpose().map_err(plain)?;
+        let mut items = self.log.range::<&[u8], _>((Bound::Unbounded, below));
+        let last = guarded("a read", || items.next_back().transpose().map_err(plain))?;
         Ok(last.map(|(k, _)| k.to_vec()))
     }
 
     /// Keys and values of the log tree from `from` on; stops after the value that reaches `limit` bytes in all.
     pub(crate) fn scan(&self, from: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let (mut out, mut bytes) = (Vec::new(), 0);
-        for item in self.log.range(from..) {
-            let (k, v) = item.map_err(plain)?;
+        let mut items = self.log.range(from..);
+        while let Some((k, v)) = guarded("a read", || items.next().transpose().map_err(plain))? {
             bytes += v.len();
             out.push((k.to_vec(), v.to_vec()));
             if bytes >= limit {

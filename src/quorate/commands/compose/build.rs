@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use quorate_compose::{Build, Project};
 use quorate_model::ImagePull;
@@ -49,21 +49,20 @@ pub(super) async fn all(
 ) -> Result<Vec<Built>, Failure> {
     let (mut built, mut references) = (Vec::new(), BTreeMap::new());
     for build in &project.builds {
+        // The tag that a service gets without `image` has neither a repository nor a version.
+        let may_be_published = build.image.contains(['/', ':']);
+        if source == Source::Existing && may_be_published && is_absent(build).await {
+            let image = printable(&build.image);
+            warn(&context.global, &format!("this machine has no image {image}, so the nodes pull it"));
+            continue;
+        }
         let id = match source {
             Source::Existing => existing(build).await,
             Source::Build | Source::Trial => run(context, build, source).await,
         };
         let id = id.unwrap_or_else(|error| {
             Err(failed(build, &format!("cannot run docker: {error}; install it, or use a registry image")))
-        });
-        // The tag that a service gets without `image` has neither a repository nor a version.
-        let may_be_published = build.image.contains(['/', ':']);
-        if id.is_err() && source == Source::Existing && may_be_published {
-            let image = printable(&build.image);
-            warn(&context.global, &format!("this machine has no image {image}, so the nodes pull it"));
-            continue;
-        }
-        let id = id?;
+        })?;
         let reference = images::reference(project.namespace.as_str(), build.job.as_str(), &id);
         // Another service may name the image without building it.
         references
@@ -101,9 +100,21 @@ fn failed(build: &Build, why: &str) -> Failure {
         .with_problems(vec![build.origin.problem(why)])
 }
 
-async fn existing(build: &Build) -> io::Result<Result<String, Failure>> {
+/// Whether this machine certainly lacks the image. An engine that does not answer may have it.
+async fn is_absent(build: &Build) -> bool {
+    match inspect(build).await {
+        Ok(output) => String::from_utf8_lossy(&output.stderr).contains("No such image"),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+async fn inspect(build: &Build) -> io::Result<Output> {
     let arguments = ["image", "inspect", "--format={{.Id}}", "--", &build.image];
-    let output = Command::new("docker").args(arguments).stdin(Stdio::null()).output().await?;
+    Command::new("docker").args(arguments).stdin(Stdio::null()).output().await
+}
+
+async fn existing(build: &Build) -> io::Result<Result<String, Failure>> {
+    let output = inspect(build).await?;
     if output.status.success() {
         return Ok(Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()));
     }

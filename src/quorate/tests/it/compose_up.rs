@@ -84,7 +84,10 @@ fn without_a_build_the_nodes_pull_an_image_that_may_be_published() {
     home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: .}}");
     home.fails(1, &dev.line("compose up -d --no-build"), "omit --no-build");
     home.write("compose.yaml", "name: unbuilt\nservices: {app: {build: ., image: 'registry.test/app:1'}}");
-    let (_, warnings) = home.exits(0, &dev.line("compose up -d --no-build"));
+    let up = dev.line("compose up -d --no-build");
+    // The default engine of these tests does not answer.
+    home.fails(1, &up, "nothing was deployed");
+    let (_, warnings) = home.exits(0, &format!("env -u DOCKER_HOST {up}"));
     assert!(warnings.contains("the nodes pull it"), "{warnings}");
     assert!(home.ok(&dev.line("job inspect unbuilt-app -o json")).contains("registry.test/app:1"));
 }

@@ -84,6 +84,10 @@ case ${1:-} in
         QUORATE=$TARGET/debug/quorate CHAOS=$TARGET/debug/chaos \
             drill kill-leader --rounds 2 --runtime docker --standing 3 --writers 3 --rest 50 --seed 1
         ;;
+    compose-quick)
+        build
+        QUORATE=$TARGET/debug/quorate CHAOS=$TARGET/debug/chaos within 10m chaos/compose/run.sh --quick --jobs 2
+        ;;
     fresh-seeds)
         export QUORATE_FRESH_SEEDS=1 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
         say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
@@ -125,6 +129,14 @@ case ${1:-} in
     compose-samples)
         use_release
         within 5m chaos/compose-samples.sh
+        ;;
+    compose-compare)
+        use_release
+        within 40m chaos/compose/run.sh --jobs 3
+        ;;
+    compose-stacks)
+        use_release
+        within 60m chaos/stacks/run.sh
         ;;
     volumes) drill_with_tools volumes ;;
     secure-kill-leader | secure-recover | secure-clients) drill_with_tools secure "${1#secure-}" ;;

@@ -6,9 +6,10 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 lints=(format shell python javascript proto alerts clippy)
-fast=("${lints[@]}" build tests smoke)
+fast=("${lints[@]}" build tests smoke compose-quick)
 full=("${fast[@]}" fresh-seeds rustdoc simulation release demo walkthrough ui kill-leader foreign kill-agents watch pause recover balance
-    upgrade upgrade-stack scheduling deploy engine network compose compose-samples application gateway volumes secure-kill-leader secure-recover secure-clients install partition weather disk clock control)
+    upgrade upgrade-stack scheduling deploy engine network compose compose-samples compose-compare compose-stacks application gateway volumes
+    secure-kill-leader secure-recover secure-clients install partition weather disk clock control)
 
 stages=()
 for name in "${@:-fast}"; do
@@ -30,7 +31,7 @@ for name in "${stages[@]}"; do
     say "── $name"
     start=$SECONDS
     status=0
-    case $name in tests | smoke | fresh-seeds | demo | walkthrough | kill-leader | kill-agents | recover | upgrade) need_docker ;; esac
+    case $name in tests | smoke | compose-quick | fresh-seeds | demo | walkthrough | kill-leader | kill-agents | recover | upgrade) need_docker ;; esac
     "$ROOT/chaos/stage.sh" "$name" || status=$?
     report+=$(printf '\n%5d s  %s' $((SECONDS - start)) "$name")
     if ((status != 0)); then

@@ -1,0 +1,1 @@
+"""Runs scenarios under Docker Compose and Quorate, and compares what the containers observe."""

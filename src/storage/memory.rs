@@ -89,6 +89,8 @@ struct State {
     in_use: bool,
     /// Flushes of the log so far.
     flushes: u64,
+    /// Reads of the log that hang now.
+    held_reads: usize,
 }
 
 #[derive(Debug, Default)]
@@ -141,6 +143,12 @@ impl MemoryDisk {
     pub fn hold_reads(&self, hold: bool) {
         lock(&self.0.state).faults.hold_reads = hold;
         self.0.changed.notify_all();
+    }
+
+    /// Whether a read hangs because of [`Self::hold_reads`].
+    #[must_use]
+    pub fn holds_a_read(&self) -> bool {
+        lock(&self.0.state).held_reads > 0
     }
 
     /// Each flush takes this long from now on.
@@ -383,9 +391,11 @@ impl Reader for Access {
 
     fn scan(&self, from: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let (mut state, mut out, mut bytes) = (self.state()?, Vec::new(), 0);
+        state.held_reads += 1;
         while state.faults.hold_reads && state.boot == self.boot {
             state = wait(&self.disk.0.changed, state);
         }
+        state.held_reads -= 1;
         for (k, v) in state.view.log.range(from.to_vec()..) {
             bytes += v.len();
             out.push((k.clone(), v.clone()));

@@ -172,19 +172,38 @@ async fn a_leader_that_cannot_apply_transfers_leadership() {
     let (old, heir) = (cluster.leader().await, cluster.follower().await);
     let disk = cluster.memory(heir);
     disk.hold_reads(true);
-    // Too large for the log cache, so the successor's apply waits for its disk.
-    let mut envelope = put(0);
-    envelope.actor = Actor::User("x".repeat(100 << 10).into());
-    let (revision, _) = cluster.node(old).propose(vec![envelope]).await.unwrap()[0];
+    // An entry that is too large for the log cache is read from the disk, unless it is committed before this disk has
+    // flushed it. That depends on which member is faster, so write until a read hangs.
+    let mut writes = 0;
+    let revision = loop {
+        let large = Envelope { actor: Actor::User("x".repeat(100 << 10).into()), ..put(writes) };
+        let (revision, _) = cluster.node(old).propose(vec![large]).await.unwrap()[0];
+        writes += 1;
+        let is_applied = || cluster.node(heir).view().applied().index >= revision;
+        eventually("the entry is applied or read", || (disk.holds_a_read() || is_applied()).then_some(()))
+            .await;
+        if disk.holds_a_read() {
+            break revision;
+        }
+        assert!(writes < 100, "no entry was read from the disk");
+    };
+    // A transfer is refused or given up while the successor is slow to answer.
     let name = cluster.members[heir].name.clone();
-    cluster.node(old).transfer_leadership(Some(&name), ChangeOptions::default()).await.unwrap_err();
-    let mut step_down = cluster.node(heir).step_down();
-    let gave_up = *step_down.wait_for(Option::is_some).await.unwrap();
-    assert_eq!(gave_up.map(|last| last.reason), Some(StepDownReason::Apply));
+    let step_down = cluster.node(heir).step_down();
+    for _ in 0..10 {
+        let has_led = cluster.node(heir).leadership().borrow().me || step_down.borrow().is_some();
+        if has_led {
+            break;
+        }
+        let leader = cluster.node(cluster.leader().await);
+        let _ = leader.transfer_leadership(Some(&name), ChangeOptions::default()).await;
+    }
+    let gave_up = eventually("the successor steps down", || *step_down.borrow()).await;
+    assert_eq!(gave_up.reason, StepDownReason::Apply);
     assert!(cluster.node(heir).view().applied().index < revision);
-    cluster.write(1).await;
+    let last = cluster.write(writes).await;
     disk.hold_reads(false);
-    assert_eq!(written(&cluster.converged(revision).await), (0..2).collect());
+    assert_eq!(written(&cluster.converged(last).await), (0..=writes).collect());
 }
 
 #[tokio::test]

@@ -86,7 +86,7 @@ def compare(quorate: str, directory: Path, flags: list[str], counts: Counter[str
         return [f"Docker Compose refuses it: {theirs.stderr.strip().splitlines()[-1]}"]
     if ours.returncode:
         return ["differs: only Docker Compose loads it"]
-    left, right = values(ours.stdout), values(theirs.stdout.replace("$$", "$"))
+    left, right = values(ours.stdout), values(theirs.stdout)
     counts["equal"] += left == right
     counts["values"] += len(right)
     different = sorted(path for path in left | right if left.get(path) != right.get(path))

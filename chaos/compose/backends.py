@@ -213,7 +213,7 @@ class Quorate(Backend):
         return self.manage("exec", "-T", f"{project}-{service}[{replica - 1}]", "--", "sh", "-ec", script)
 
     def tasks(self, project: str, service: str) -> list[dict[str, Any]]:
-        listed = self.compose(project, "ps", "--tasks", "--output=json", service).checked()
+        listed = self.manage("ps", "--all", "--output=json", f"{project}-{service}").checked()
         return list(json.loads(listed.stdout).get("tasks", []))
 
     def has_ended(self, project: str, service: str) -> bool:

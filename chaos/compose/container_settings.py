@@ -140,10 +140,12 @@ def engine_view(p: Project) -> None:
     (inspected,) = json.loads(host.docker("inspect", name))
     labels = inspected["Config"]["Labels"]
     p.observe("the service's label", labels.get("test.note"))
-    for label in ("com.docker.compose.project", "com.docker.compose.service"):
-        p.observe(f"{label} is set", label in labels, Differs("compose-labels", False))
+    p.observe("the project's label", labels.get("com.docker.compose.project") == p.name)
+    p.observe("the service's name", labels.get("com.docker.compose.service"))
     default_driver = host.docker("info", "--format={{.LoggingDriver}}")
     p.observe("the log driver is the engine's", inspected["HostConfig"]["LogConfig"]["Type"] == default_driver)
+    host.run("docker-compose", f"--project-name={p.name}", "down", "--remove-orphans").checked()
+    p.observe("docker compose down leaves the container", bool(host.docker("ps", "--quiet", selector)), Differs("compose-down", True))
 
 
 @scenario()

@@ -187,7 +187,8 @@ def scaling(p: Project) -> None:
     p.observe_soon("a removed replica's name", lambda: p.resolve("client", f"{p.name}-web-3"), [])
     p.services["web"]["scale"] = 0
     p.try_compose("up", "--detach").checked()
-    p.observe_soon("addresses without replicas", addresses, 0)
+    p.observe_soon("requests without replicas", lambda: p.fetch("client", "web"), None)
+    p.observe("addresses without replicas", addresses(), Differs("stopped-service", 1, cluster_only=True))
 
 
 @scenario(exclusive=True)

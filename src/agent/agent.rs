@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use crate::config::{AgentConfig, ConfigError, Storage};
 use crate::data_dir::{DataDir, DataDirError, Identity};
 use crate::facts;
+use crate::files::Files;
 use crate::lease::Lease;
 use crate::ledger::Ledger;
 use crate::machine::Machine;
@@ -116,6 +117,7 @@ impl Agent {
             lease: Lease::open(data_dir.as_ref().map(DataDir::lease), clock.clone()),
             orphans: Orphans::new(config.orphan_grace),
             volumes: Volumes::open(&config, &clock),
+            files: data_dir.as_ref().map(|dir| Files::new(dir.files(), dir.copies(), Arc::clone(&storage))),
             secrets: Secrets::new(&config, &identity.agent_id),
             network: crate::network::Network::default(),
             clock,
@@ -241,7 +243,8 @@ fn build_runtimes(
 ) -> Vec<Arc<dyn Runtime>> {
     let mut all: Vec<Arc<dyn Runtime>> = Vec::new();
     if let Some(docker) = &config.runtimes.docker {
-        let runtime = DockerRuntime::new(docker.clone(), clock.clone()).with_storage(Arc::clone(storage));
+        let docker = data_dir.map_or_else(|| docker.clone(), |data_dir| docker.in_data_dir(data_dir.path()));
+        let runtime = DockerRuntime::new(docker, clock.clone()).with_storage(Arc::clone(storage));
         all.push(Arc::new(match data_dir {
             Some(data_dir) => runtime.with_image_list(data_dir.images()).with_copy_records(data_dir.copies()),
             None => runtime,
@@ -264,7 +267,8 @@ fn spawn_volumes(tasks: &TaskGroup, core: &Arc<Core>, storage: Arc<StorageClient
     if core.volumes.is_some() {
         tasks.spawn(TaskKind::critical("volumes"), async move {
             if let Some(volumes) = &core.volumes {
-                Box::pin(volumes.sync(&storage, &core.clock, core.fork("volumes"))).await;
+                let cluster = || Arc::clone(&core.ledger.read().cluster);
+                Box::pin(volumes.sync(&storage, &cluster, &core.clock, core.fork("volumes"))).await;
             }
             Ok::<_, Infallible>(())
         });

@@ -89,6 +89,16 @@ pub struct DockerConfig {
     pub storage: BTreeMap<String, crate::volumes::StorageClass>,
 }
 
+impl DockerConfig {
+    /// The settings with the default of `volumes_dir` filled in. A runtime without it removes a container's image volumes
+    /// with the container.
+    #[must_use]
+    pub fn in_data_dir(&self, data_dir: &std::path::Path) -> Self {
+        let dir = self.volumes_dir.clone().unwrap_or_else(|| data_dir.join("volumes"));
+        Self { volumes_dir: std::path::absolute(dir).ok(), ..self.clone() }
+    }
+}
+
 /// The runtimes that the agent offers.
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeConfig {

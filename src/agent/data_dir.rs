@@ -218,6 +218,16 @@ impl DataDir {
         Ok((Self { path: path.to_owned(), _lock: lock }, identity))
     }
 
+    /// The directory itself.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The directory with the project files that the node has fetched.
+    pub(crate) fn files(&self) -> PathBuf {
+        self.path.join("files")
+    }
+
     /// The path of the ledger.
     pub(crate) fn ledger(&self) -> PathBuf {
         self.path.join("ledger")

@@ -1,8 +1,8 @@
 //! The node facts that the agent reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{NodeFacts, Resources, RuntimeKind};
+use quorate_model::{NodeFacts, Resources, RuntimeKind, capability};
 use sysinfo::System;
 
 use crate::config::AgentConfig;
@@ -28,8 +28,15 @@ pub(crate) fn gather(
         conditions,
         max_tasks: config.max_tasks,
         devices: config.runtimes.devices.clone(),
-        capabilities: quorate_model::capability::supported(),
+        capabilities: capabilities(),
     }
+}
+
+fn capabilities() -> BTreeSet<String> {
+    let mut all = capability::supported();
+    // Only root can enter the engine's volumes.
+    all.extend(nix::unistd::geteuid().is_root().then(|| capability::VOLUME_FILES.to_owned()));
+    all
 }
 
 /// Detects CPU and memory capacity, honouring cgroup limits.

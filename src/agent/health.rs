@@ -90,6 +90,8 @@ impl Monitor {
             };
             (Role::Image, timing, probe)
         });
+        let wants_shell = target.work.spec.options.engine.as_ref().is_some_and(|engine| engine.image_shell);
+        let shell = if wants_shell { details.shell.as_slice() } else { &[] };
         let probes = [
             (Role::Startup, health.startup),
             (Role::Liveness, health.liveness),
@@ -97,7 +99,9 @@ impl Monitor {
         ];
         let (trackers, idle): (Vec<_>, Vec<_>) = probes
             .into_iter()
-            .filter_map(|(role, probe)| probe.map(|probe| (role, Timing::from(&probe), probe)))
+            .filter_map(|(role, probe)| {
+                probe.map(|probe| (role, Timing::from(&probe), in_shell(probe, shell)))
+            })
             .chain(image)
             .map(|(role, timing, probe)| (Tracker::new(role, timing, reported), Some(probe)))
             .unzip();
@@ -158,6 +162,15 @@ impl Monitor {
             }
         }
     }
+}
+
+/// The probe with `shell` in place of `/bin/sh -c`, unless that is empty.
+fn in_shell(mut probe: Probe, shell: &[String]) -> Probe {
+    let default = ["/bin/sh", "-c"].map(str::to_owned);
+    if let Some(script) = probe.exec.strip_prefix(&default).filter(|_| !shell.is_empty()) {
+        probe.exec = [shell, script].concat();
+    }
+    probe
 }
 
 /// Output as one short line without control characters.

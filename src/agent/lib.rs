@@ -12,6 +12,7 @@ mod data_dir;
 pub mod devices;
 mod durable;
 mod facts;
+mod files;
 pub mod fleet;
 mod health;
 mod lease;

@@ -105,7 +105,13 @@ impl Network {
 
     /// Connects the network namespace of `pid`, once the node has rules for the task. `dns` replaces the node's servers
     /// for external names. Idempotent.
-    pub(crate) async fn attach(&self, address: Ipv4Addr, pid: u32, dns: Vec<IpAddr>) -> Result<(), String> {
+    pub(crate) async fn attach(
+        &self,
+        address: Ipv4Addr,
+        stable: Option<Ipv4Addr>,
+        pid: u32,
+        dns: Vec<IpAddr>,
+    ) -> Result<(), String> {
         self.desired.send_if_modified(|desired| {
             let all = &mut desired.node.task_dns;
             if dns.is_empty() {
@@ -122,7 +128,9 @@ impl Network {
             timeout(ATTACH_TIMEOUT, changes.wait_for(|now| now.tasks.contains_key(&address))).await.is_ok();
         let mut status = changes.borrow().clone();
         match (status.tasks.remove(&address), status.gateway) {
-            (Some(None), Some(gateway)) => Box::pin(host::attach(pid, address, gateway, status.mtu)).await,
+            (Some(None), Some(gateway)) => {
+                Box::pin(host::attach(pid, address, stable, gateway, status.mtu)).await
+            }
             (Some(Some(error)), _) => Err(error),
             _ => Err(status
                 .problem

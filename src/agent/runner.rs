@@ -1,6 +1,7 @@
 //! Drives one container: gets the next action from `step`, records and reports the status, then performs the action.
 
 mod group;
+mod mounts;
 mod operations;
 mod sandbox;
 mod watching;
@@ -46,6 +47,8 @@ pub(crate) struct Core {
     pub(crate) network: crate::network::Network,
     /// `None` without the Docker runtime.
     pub(crate) volumes: Option<crate::volumes::Volumes>,
+    /// `None` without a data directory.
+    pub(crate) files: Option<crate::files::Files>,
     pub(crate) clock: Clock,
     /// The node facts at startup, for runtime variables.
     pub(crate) facts: NodeFacts,

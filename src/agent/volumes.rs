@@ -5,7 +5,9 @@
 
 mod classes;
 mod disk;
+mod image;
 mod inventory;
+mod locate;
 mod sync;
 
 use std::collections::BTreeMap;
@@ -18,11 +20,12 @@ use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_model::{RuntimeKind, Volume};
 use quorate_wire::agent::NodeVolume;
-use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::sync::{Notify, OwnedMutexGuard, watch};
 
 use self::classes::Classes;
 pub use self::classes::StorageClass;
 use self::inventory::Held;
+pub(crate) use self::inventory::has_record;
 use crate::config::{AgentConfig, DockerConfig, Storage};
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::{Unit, Work};
@@ -34,7 +37,7 @@ const MISSING: &str =
     "its data is missing on this node: bring it back, or start afresh with quorate volume rm --force";
 
 /// The exclusive right to work on one volume. Blocking work shares it, and so keeps it if its task is cancelled.
-type Turn = Arc<OwnedMutexGuard<()>>;
+pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
 
 /// The volumes of a node, by their names in the engine.
 #[derive(Debug)]
@@ -44,9 +47,11 @@ pub(crate) struct Volumes {
     engine: DockerRuntime,
     held: watch::Sender<BTreeMap<String, Held>>,
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// Signals that the engine has created a volume for an image.
+    image_volume_created: Notify,
 }
 
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     turn: &Turn,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, Fault> {
@@ -63,7 +68,9 @@ async fn blocking<T: Send + 'static>(
 /// Unmounts the volumes in `dir` after their agent and its tasks have stopped, and returns how many there are. Their
 /// data is kept.
 pub async fn release(dir: &Path, docker: DockerConfig) -> usize {
-    let (engine, all) = (DockerRuntime::new(docker, Clock::system()), inventory::load(dir));
+    let engine =
+        DockerRuntime::new(DockerConfig { volumes_dir: Some(dir.to_owned()), ..docker }, Clock::system());
+    let all = inventory::load(dir);
     for held in &all {
         let (Some(disk), volume) = (held.disk(), held.volume.engine_name()) else { continue };
         // The engine's volume only points at the directory.
@@ -82,15 +89,15 @@ impl Volumes {
         else {
             return None;
         };
-        let root =
-            std::path::absolute(docker.volumes_dir.clone().unwrap_or_else(|| data_dir.join("volumes")))
-                .ok()?;
+        let docker = docker.in_data_dir(data_dir);
+        let root = docker.volumes_dir.clone()?;
         let held = inventory::load(&root).into_iter().map(|held| (held.volume.engine_name(), held));
         Some(Self {
             classes: Classes::new(root.clone(), docker.storage.clone()),
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
             held: watch::Sender::new(held.collect()),
             turns: Mutex::default(),
+            image_volume_created: Notify::new(),
             root,
         })
     }
@@ -103,7 +110,7 @@ impl Volumes {
         self.held.borrow().values().cloned().collect()
     }
 
-    async fn turn(&self, name: &str) -> Turn {
+    pub(crate) async fn turn(&self, name: &str) -> Turn {
         lock(&self.turns).retain(|_, turn| Arc::strong_count(turn) > 1);
         let turn = Arc::clone(lock(&self.turns).entry(name.to_owned()).or_default());
         Arc::new(turn.lock_owned().await)
@@ -124,6 +131,23 @@ impl Volumes {
             }
         }
         Ok(())
+    }
+
+    /// The directory for mount points that outlive no container's start.
+    pub(crate) fn staging_dir(&self) -> PathBuf {
+        self.root.join("staging")
+    }
+
+    /// The directory with the data of a volume that [`Self::prepare`] has provided. A volume of the engine is created first.
+    pub(crate) async fn data_dir(&self, name: &str) -> Result<PathBuf, Fault> {
+        let path = match self.get(name) {
+            Some(held) if held.disk().is_some() || (held.driver == "local" && held.options.is_empty()) => {
+                held.path
+            }
+            Some(_) => return Err(Fault::permanent("a volume with a driver cannot hold project files")),
+            None => self.engine.create_volume(name, ("local", &BTreeMap::new()), BTreeMap::new()).await?,
+        };
+        Ok(PathBuf::from(path))
     }
 
     async fn attach(&self, name: &str, unit: &Unit, size: u64, exclusive: bool) -> Result<(), Fault> {

@@ -12,7 +12,7 @@ use quorate_model::secret::MAX_VALUE_BYTES;
 use crate::report::Report;
 use crate::tree::Node;
 
-/// Limits of a directory that is sent to the nodes.
+/// Limits of a directory whose files travel as configs.
 const MAX_FILES: usize = 64;
 const MAX_DIRECTORY_BYTES: usize = 1 << 20;
 
@@ -53,6 +53,21 @@ impl Files {
 
     pub(crate) fn is_directory(&self, path: &Path) -> bool {
         self.enabled && path.is_dir()
+    }
+
+    /// Whether the path is a socket, a pipe or a device, which only its own machine has.
+    pub(crate) fn is_special(&self, path: &Path) -> bool {
+        self.enabled && path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+    }
+
+    /// Whether a small file has text in it, as a configuration does.
+    pub(crate) fn is_text(&self, path: &Path) -> bool {
+        self.enabled && read(path).is_ok_and(|file| !file.content.is_empty() && !file.content.contains(&0))
+    }
+
+    /// Whether `path` is reached from the directory `outer` without a symbolic link.
+    pub(crate) fn lies_within(&self, path: &Path, outer: &Path) -> bool {
+        self.enabled && !path.ancestors().take_while(|one| *one != outer).any(Path::is_symlink)
     }
 
     /// The path as messages show it.
@@ -170,6 +185,19 @@ fn walk(root: &Path) -> io::Result<Vec<LocalFile>> {
     }
     files.sort_by(|a, b| a.path.cmp(&b.path));
     Ok(files)
+}
+
+/// Whether a file only keeps its directory in Git.
+#[must_use]
+pub fn is_placeholder(path: &Path) -> bool {
+    [".gitkeep", ".keep", ".gitignore"].iter().any(|name| path.ends_with(name))
+}
+
+/// Whether a file is confidential whatever its mode: it has variables, or a private key.
+#[must_use]
+pub fn is_secret_content(path: &Path, content: &[u8]) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().contains(".env"))
+        || String::from_utf8_lossy(content).contains("PRIVATE KEY-----")
 }
 
 /// Joins two paths and removes `.` and `..`, without file access.

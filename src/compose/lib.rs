@@ -1,5 +1,6 @@
 //! Loads Compose and Swarm stack files, and converts them to jobs. See this crate's README.
 
+mod cluster;
 mod convert;
 mod files;
 mod keys;
@@ -13,19 +14,23 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
+pub use cluster::{Cluster, Form};
 use files::Files;
+pub use files::{is_placeholder, is_secret_content};
 use load::discover;
 pub use names::{directory_key, job_name};
-pub use project::{Build, Data, Network, Project, Service, Volume};
+pub use project::{Build, Data, Network, Project, Service, Upload, Volume};
 use quorate_jobfile::document::{Format, Problem, Problems, Source};
 use quorate_model::Name;
+pub use quorate_model::job::SERVICE_LABEL;
 use report::Report;
 pub use report::{Diagnostic, Level};
 pub use tree::Origin;
 
-/// The job label that holds the service's name as written.
-pub const SERVICE_LABEL: &str = "quorate.service";
+/// A job label that the jobs of release 0.2.0 lack.
+pub const FORM_LABEL: &str = "quorate.form";
 const MAX_TEXT_BYTES: usize = 1 << 20;
 
 /// What the command line contributes to a project.
@@ -82,7 +87,7 @@ pub fn is_compose(text: &str) -> bool {
 /// # Errors
 /// What is wrong, with file and line.
 pub fn load(options: &Options) -> Result<Project, Problems> {
-    run(options, None, &options.access(true))
+    run(options, None, options.access(true))
 }
 
 /// Like [`load()`], for a file that has been read already. Its paths start at the project or working directory.
@@ -90,7 +95,7 @@ pub fn load(options: &Options) -> Result<Project, Problems> {
 /// # Errors
 /// As [`load()`].
 pub fn load_text(file_name: &str, text: &str, options: &Options) -> Result<Project, Problems> {
-    run(options, Some(source(file_name, text)?), &options.access(true))
+    run(options, Some(source(file_name, text)?), options.access(true))
 }
 
 /// Converts untrusted text without any file access.
@@ -98,7 +103,7 @@ pub fn load_text(file_name: &str, text: &str, options: &Options) -> Result<Proje
 /// # Errors
 /// As [`load()`], and every reference to a local file.
 pub fn load_isolated(file_name: &str, text: &str, options: &Options) -> Result<Project, Problems> {
-    run(options, Some(source(file_name, text)?), &options.access(false))
+    run(options, Some(source(file_name, text)?), options.access(false))
 }
 
 /// The project after interpolation and merging, in Compose's long syntax.
@@ -132,9 +137,46 @@ fn source(name: &str, text: &str) -> Result<Source, Problem> {
     })
 }
 
-fn run(options: &Options, given: Option<Source>, files: &Files) -> Result<Project, Problems> {
+/// A loaded project, from which it can be converted again.
+struct Input {
+    model: load::Model,
+    options: Options,
+    files: Files,
+    /// What loading has reported.
+    report: Report,
+}
+
+impl std::fmt::Debug for Input {
+    /// The variables may be confidential.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Input")
+    }
+}
+
+impl Input {
+    fn convert(self: &Arc<Self>, cluster: &Cluster) -> Result<Project, Problems> {
+        let mut report = self.report.clone();
+        let project = convert::project(&self.model, &self.options, &self.files, cluster, &mut report);
+        Ok(Project {
+            diagnostics: report.finish(self.options.strict)?,
+            input: Some(Arc::clone(self)),
+            ..project
+        })
+    }
+}
+
+impl Project {
+    /// Converts the project again, for a particular cluster. Changes to `self` are not carried over.
+    ///
+    /// # Errors
+    /// As [`load()`].
+    pub fn for_cluster(&self, cluster: &Cluster) -> Result<Self, Problems> {
+        self.input.as_ref().map_or_else(|| Ok(self.clone()), |input| input.convert(cluster))
+    }
+}
+
+fn run(options: &Options, given: Option<Source>, files: Files) -> Result<Project, Problems> {
     let mut report = Report::default();
-    let model = load::model(options, given, files, &mut report)?;
-    let project = convert::project(&model, options, files, &mut report);
-    Ok(Project { diagnostics: report.finish(options.strict)?, ..project })
+    let model = load::model(options, given, &files, &mut report)?;
+    Arc::new(Input { model, options: options.clone(), files, report }).convert(&Cluster::default())
 }

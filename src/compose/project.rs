@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use quorate_jobfile::Loaded;
 use quorate_jobfile::document::Problem;
@@ -9,7 +11,7 @@ use quorate_model::secret::DataKind;
 use quorate_model::{JobSpec, Name};
 
 use crate::convert::Document;
-use crate::{Diagnostic, Level, Origin};
+use crate::{Diagnostic, Input, Level, Origin};
 
 /// The jobs of a Compose project and the resources that they use.
 #[derive(Clone, Debug)]
@@ -26,12 +28,15 @@ pub struct Project {
     pub networks: Vec<Network>,
     /// The volumes in use. The jobs declare them too.
     pub volumes: Vec<Volume>,
-    /// The secrets and configs in use, including the files of relative bind mounts.
+    /// The secrets and configs in use.
     pub data: Vec<Data>,
     /// The images to build.
     pub builds: Vec<Build>,
     /// What the user should know, in source order.
     pub diagnostics: Vec<Diagnostic>,
+    /// The directories and files to upload.
+    pub uploads: Vec<Upload>,
+    pub(crate) input: Option<Arc<Input>>,
 }
 
 impl Project {
@@ -41,8 +46,13 @@ impl Project {
         let networks = self.networks.iter().map(|network| format!("network {}", network.name));
         let data = self.data.iter().map(|data| format!("{} {}", data.kind, data.name));
         let images = self.builds.iter().map(|build| format!("image {}", build.image.escape_debug()));
-        let needs: Vec<String> =
-            networks.chain(data).chain(images).map(|need| format!("# Needs {need}\n")).collect();
+        let uploads = self.uploads.iter().map(|upload| format!("files {}", upload.source.escape_debug()));
+        let needs: Vec<String> = networks
+            .chain(data)
+            .chain(images)
+            .chain(uploads)
+            .map(|need| format!("# Needs {need}\n"))
+            .collect();
         let jobs: Vec<&str> = self.services.iter().map(|service| service.document.text.as_str()).collect();
         needs.concat() + &jobs.join("---\n")
     }
@@ -135,6 +145,23 @@ impl fmt::Debug for Data {
         let Self { kind, name, external, labels, .. } = self;
         write!(f, "{kind} {name} (external: {external}, labels: {labels:?})")
     }
+}
+
+/// A directory or file of the project that services mount.
+#[derive(Clone, Debug)]
+pub struct Upload {
+    /// Its path from the project's directory, and the `files.source` of its mounts.
+    pub source: String,
+    /// Its absolute path.
+    pub path: PathBuf,
+    /// The absolute paths below it whose content no container sees there.
+    pub skipped: Vec<PathBuf>,
+    /// The name of its uploads.
+    pub name: Name,
+    /// The name of the secret for its confidential files.
+    pub secret: String,
+    /// The first mount of it.
+    pub origin: Origin,
 }
 
 /// An image to build.

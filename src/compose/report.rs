@@ -55,7 +55,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     errors: Vec<Problem>,
     diagnostics: Vec<Diagnostic>,

@@ -4,7 +4,12 @@ use std::collections::BTreeSet;
 
 use crate::{ClusterVersion, NodeFacts};
 
-fn spec_capability(version: u32) -> String {
+/// The agent can deliver project files into the engine's volumes.
+pub const VOLUME_FILES: &str = "volume-files";
+
+/// The capability that stands for the spec fields of a cluster version.
+#[must_use]
+pub fn spec_capability(version: u32) -> String {
     format!("spec/{version}")
 }
 

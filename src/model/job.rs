@@ -14,6 +14,8 @@ use crate::{
 pub const MAX_TASKS_PER_JOB: u32 = 1_000_000;
 /// The maximum size of an encoded spec.
 pub const MAX_SPEC_BYTES: usize = 1 << 20;
+/// The job label that holds the name of a Compose service as written.
+pub const SERVICE_LABEL: &str = "quorate.service";
 /// How long after an edit new tasks join its trace. Chosen to outlast a rollout.
 const TRACED: Duration = Duration::from_secs(3600);
 /// The maximum number of constraints, ports, volumes or mounts of one job.

@@ -14,6 +14,7 @@ pub mod constraint;
 pub mod container;
 pub mod device;
 pub mod explain;
+pub mod files;
 pub mod group;
 pub mod health;
 pub mod ids;

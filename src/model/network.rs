@@ -37,6 +37,12 @@ impl JobSpec {
         !dnsrr && !self.kind.is_batch()
     }
 
+    /// If each replica has a name and an address of its own, the stem of those names.
+    #[must_use]
+    pub fn replica_name(&self) -> Option<&str> {
+        Some(self.job_options.service.as_ref()?.replica_name.as_str()).filter(|name| !name.is_empty())
+    }
+
     /// The path of the first field that only works in a cluster with networking.
     #[must_use]
     pub fn networking_field(&self) -> Option<String> {
@@ -88,6 +94,18 @@ impl JobSpec {
             format!("the job has no TCP port {:?}: declare it, or use one of {}", route.port, names())
         })
     }
+}
+
+/// The name of the replica in `slot`, given [`JobSpec::replica_name`].
+#[must_use]
+pub fn name_of_replica(stem: &str, slot: u32) -> String {
+    format!("{stem}-{}", u64::from(slot) + 1)
+}
+
+/// The host name of a task in an overlay network, unless its job sets one.
+#[must_use]
+pub fn default_hostname(job: &Name, task: crate::TaskId) -> String {
+    format!("{}-{task}", crate::task::cut(job.as_str(), 41))
 }
 
 /// Sorts networks and aliases, so that reordering them replaces no task. An invalid list keeps its order, because errors

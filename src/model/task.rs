@@ -170,11 +170,13 @@ pub enum TaskEventKind {
     Adopted = 14,
     /// The image's health check failed; the detail is its output.
     Unhealthy = 15,
+    /// Project files were not delivered, because a container has changed them too; the detail names them.
+    Conflict = 16,
 }
 
 impl TaskEventKind {
     /// All kinds, by number.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Received,
         Self::Pulling,
         Self::Pulled,
@@ -190,6 +192,7 @@ impl TaskEventKind {
         Self::Fault,
         Self::Adopted,
         Self::Unhealthy,
+        Self::Conflict,
     ];
 
     /// The number that is stored and sent.

@@ -61,10 +61,68 @@ impl JobSpec {
         )
     }
 
+    /// Whether the `VOLUME`s of its images become cluster volumes. Stacks of release 0.2.0 could not ask for that, so it is
+    /// the default for every service from a Compose file.
+    #[must_use]
+    pub fn keeps_image_volumes(&self) -> bool {
+        let is_from_compose =
+            || !self.job_options.stack.is_empty() && self.labels.contains_key(crate::job::SERVICE_LABEL);
+        match self.job_options.image_volumes.as_str() {
+            "" => !self.kind.is_batch() && is_from_compose(),
+            choice => choice == "keep",
+        }
+    }
+
+    /// The volumes and paths whose node its tasks follow.
+    #[must_use]
+    pub fn data_neighbors(&self) -> &[String] {
+        self.job_options.placement.as_ref().map_or(&[], |placement| &placement.with_data)
+    }
+
+    /// Whether it mounts this absolute path or volume of the engine.
+    #[must_use]
+    pub fn mounts_location(&self, location: &str) -> bool {
+        self.volumes.values().any(|volume| match volume {
+            Volume::Bind { source } => source == location,
+            Volume::Named { source, options } => source == location && !options.is_managed(),
+            Volume::Tmpfs { .. } => false,
+        })
+    }
+
+    /// Whether a bind mount of this path holds its data.
+    #[must_use]
+    pub fn keeps_data_in(&self, path: &str) -> bool {
+        self.containers.values().any(|container| {
+            let holding = || container.options.mount_options.iter().filter(|options| options.holds_data);
+            container.mounts.iter().any(|mount| {
+                matches!(self.volumes.get(&mount.volume), Some(Volume::Bind { source }) if source == path)
+                    && holding().any(|options| options.target == mount.target)
+            })
+        })
+    }
+
     /// Whether tasks of one slot on two nodes could write to the same per-slot volume.
     pub(crate) fn has_roaming_volume(&self) -> bool {
         self.volume_requests().any(|request| request.options.per_slot && !request.options.is_local())
     }
+}
+
+/// A readable part of a volume name that differs for each text. Changing it would orphan stored volumes.
+#[must_use]
+pub fn name_part(text: &str) -> String {
+    const READABLE_BYTES: usize = 30;
+    let plain = text.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    let ending = &plain[plain.len().saturating_sub(READABLE_BYTES)..];
+    let name = format!("{}-{:08x}", ending.trim_matches('-'), crc32fast::hash(text.as_bytes()));
+    name.trim_start_matches('-').to_owned()
+}
+
+/// Whether two locations share data: they are equal, or one is a directory above the other.
+#[must_use]
+pub fn overlaps(one: &str, other: &str) -> bool {
+    let one = std::path::Path::new(one);
+    let other = std::path::Path::new(other);
+    one.starts_with(other) || other.starts_with(one)
 }
 
 /// Checks a volume name of up to `max` characters.

@@ -140,6 +140,7 @@ impl Overlay {
         }
         self.warnings =
             firewall::open().await.err().into_iter().chain(command::locate("conntrack").err()).collect();
+        conntrack::outlast_half_closed();
         self.linked = Some(topology.clone());
         Ok(())
     }

@@ -5,6 +5,7 @@
 pub(crate) mod flows;
 pub(crate) mod links;
 pub(crate) mod ports;
+pub(crate) mod replicas;
 pub(crate) mod rules;
 pub(crate) mod ruleset;
 pub(crate) mod wireguard;
@@ -135,21 +136,42 @@ pub(crate) fn address_of(map: &NetworkMap, endpoint: &MapEndpoint) -> Option<Ipv
     endpoint.address.parse().ok().or_else(|| map.peers.get(&endpoint.node)?.address.parse().ok())
 }
 
-/// The ready endpoints by service.
-pub(crate) fn ready(map: &NetworkMap) -> BTreeMap<u32, Vec<&MapEndpoint>> {
-    let mut ready: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for endpoint in map.endpoints.values().filter(|endpoint| endpoint.ready) {
-        ready.entry(endpoint.service).or_default().push(endpoint);
+/// The endpoints that are `wanted`, by service.
+fn by_service(map: &NetworkMap, wanted: impl Fn(&MapEndpoint) -> bool) -> BTreeMap<u32, Vec<&MapEndpoint>> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for endpoint in map.endpoints.values().filter(|endpoint| wanted(endpoint)) {
+        found.entry(endpoint.service).or_default().push(endpoint);
     }
-    ready
+    found
 }
 
-/// The backends of each virtual address that has any.
+/// The ready endpoints by service.
+pub(crate) fn ready(map: &NetworkMap) -> BTreeMap<u32, Vec<&MapEndpoint>> {
+    by_service(map, |endpoint| endpoint.ready)
+}
+
+/// Whether an endpoint is its slot's replica on a node that is up, ready or not.
+pub(crate) fn is_started(map: &NetworkMap, endpoint: &MapEndpoint) -> bool {
+    endpoint.primary && map.peers.get(&endpoint.node).is_none_or(|peer| !peer.down)
+}
+
+/// The endpoints that get a service's connections: the ready ones. If a service with named replicas has none, all of them,
+/// because Compose never withholds traffic from an unhealthy container.
+pub(crate) fn serving(map: &NetworkMap) -> BTreeMap<u32, Vec<&MapEndpoint>> {
+    let is_named = |id: u32| map.services.get(&id).is_some_and(|service| !service.replica_name.is_empty());
+    let mut serving = by_service(map, |endpoint| is_named(endpoint.service) && is_started(map, endpoint));
+    serving.extend(ready(map));
+    serving
+}
+
+/// The backends of each virtual address, and of each stable address of a replica, that has any.
 pub(crate) fn vips(map: &NetworkMap) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
     let backends = |(service, endpoints): (u32, Vec<&MapEndpoint>)| {
         let vip = map.services.get(&service)?.vip.parse().ok()?;
-        let addresses: Vec<_> = endpoints.into_iter().filter_map(|one| address_of(map, one)).collect();
-        (!addresses.is_empty()).then_some((vip, addresses))
+        Some((vip, endpoints.into_iter().filter_map(|one| address_of(map, one)).collect()))
     };
-    ready(map).into_iter().filter_map(backends).collect()
+    let mut vips: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> = serving(map).into_iter().filter_map(backends).collect();
+    vips.extend(replicas::all(map).iter().map(|replica| (replica.address, replica.backends().to_vec())));
+    vips.retain(|_, backends| !backends.is_empty());
+    vips
 }

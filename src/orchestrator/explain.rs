@@ -93,7 +93,8 @@ fn summary(view: &State, task: &Task, verdicts: &[Verdict], feasible: usize) -> 
     };
     let (node, best) = (name(view, own.node), name(view, verdicts[0].node));
     let global = view.spec_of(task).is_some_and(|spec| spec.kind.is_global());
-    let pinned = view.spec_of(task).is_some_and(|spec| spec.stays_on_node());
+    let pinned =
+        view.spec_of(task).is_some_and(|spec| spec.stays_on_node()) || view.has_undeclared_data(task);
     match (&own.outcome, &verdicts[0].outcome) {
         (Err(why), _) => format!("is on {node}, but would not be placed there now: {}", why.detail),
         _ if global => format!("is on {node}, because a global job has one task for each node"),

@@ -70,6 +70,7 @@ pub(crate) fn is_current(job: &Job, task: &Task) -> bool {
 pub(crate) fn is_pinned(view: &State, spec: &JobSpec, task: &Task) -> bool {
     spec.kind.is_global()
         || (!spec.allows_fresh_volume() && view.spec_of(task).is_some_and(|own| own.has_local_volume()))
+        || view.has_undeclared_data(task)
 }
 
 /// When to give up on a task whose node is down. Draining the node ends the wait.

@@ -46,11 +46,14 @@ pub(crate) fn victims(
         slots.iter().map(|slot| rank(view, tick, slot, checks)).collect();
     // Rank each node's replicas, most valuable first. A high rank means a crowded node.
     ranked.sort_unstable_by_key(|(loss, _, slot)| (Reverse(*loss), *slot));
+    let spec = slots.first().and_then(|slot| view.job(slot.tasks.first()?.job)?.spec());
+    // Others know named replicas by their numbers, so the highest go first, as under Compose.
+    let is_numbered = spec.is_some_and(|spec| spec.replica_name().is_some());
     let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut order: Vec<_> = ranked
         .into_iter()
         .map(|(loss, node, slot)| {
-            let copy = node.map_or(0, |node| {
+            let copy = node.filter(|_| !is_numbered).map_or(0, |node| {
                 let copy = copies.entry(node).or_default();
                 *copy += 1;
                 *copy
@@ -59,7 +62,7 @@ pub(crate) fn victims(
         })
         .collect();
     order.sort_unstable();
-    if let Some(spec) = slots.first().and_then(|slot| view.job(slot.tasks.first()?.job)?.spec()) {
+    if let Some(spec) = spec {
         crate::keep_spread::reorder(spec, &mut order, |(loss, _, _, node)| {
             (*loss, node.and_then(|id| view.node(id)).map(|node| &**node))
         });

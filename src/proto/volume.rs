@@ -33,7 +33,10 @@ impl NodeVolume {
     /// Its name in the engine. The access rules assign a name with this prefix to the namespace.
     #[must_use]
     pub fn engine_name(&self) -> String {
-        format!("{}_{}", self.namespace, self.id)
+        match &self.image {
+            Some(image) => image.engine_name.clone(),
+            None => format!("{}_{}", self.namespace, self.id),
+        }
     }
 }
 

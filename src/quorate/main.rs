@@ -13,6 +13,7 @@ mod failure;
 mod files;
 mod images;
 mod node;
+mod project_files;
 mod render;
 
 use std::process::ExitCode;

@@ -75,7 +75,7 @@ impl<'a> Affinity<'a> {
             claims: task.tracking.claim().or(task.tracking.nominated()).is_some(),
             nominated: task.tracking.nominated(),
             replacing: spec.and_then(|spec| rules::replacing(view, spec, task)),
-            volume_slot: spec.and_then(|spec| volumes::slot(spec, task.slot)),
+            volume_slot: spec.and_then(|spec| volumes::slot(view, spec, task.slot)),
         }
     }
 

@@ -45,7 +45,8 @@ struct Balance {
 pub fn next_move(view: &State, tasks: &[&Task], accept: &dyn Fn(&Node) -> bool) -> Option<Move> {
     let first = tasks.first()?;
     let spec = view.placement_spec(first)?;
-    let affinity = Affinity { volume_slot: crate::volumes::slot(spec, first.slot), ..Affinity::default() };
+    let affinity =
+        Affinity { volume_slot: crate::volumes::slot(view, spec, first.slot), ..Affinity::default() };
     let group = Group { job: first.job, spec, priority: spec.priority, affinity, tasks: vec![first.id] };
     let mut ledger = Ledger::new(view);
     let mut claims = Claims::new(view);

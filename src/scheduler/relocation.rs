@@ -38,7 +38,7 @@ impl<'a> Relocation<'a> {
         let spec = self.view.placement_spec(task).ok_or_else(Explanation::default)?;
         let affinity = Affinity {
             scope: task.node.map_or(Scope::Any, Scope::Except),
-            volume_slot: crate::volumes::slot(spec, task.slot),
+            volume_slot: crate::volumes::slot(self.view, spec, task.slot),
             replacing: crate::rules::replacing(self.view, spec, task),
             ..Affinity::default()
         };

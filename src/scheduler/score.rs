@@ -129,5 +129,10 @@ pub(crate) fn preferences(ledger: &mut Ledger<'_>, group: &Group<'_>) -> Vec<Pre
         let applies = (0..ledger.nodes.len() as u32).map(|at| census.near(at) > 0).collect();
         all.push(Preference { name: "job-affinity", condition, weight, applies });
     }
+    if let Some(applies) = crate::volumes::near_stack(ledger, group) {
+        // The lowest weight, so that it decides only what the job's own affinities leave open.
+        let condition = "has volumes of the stack".to_owned();
+        all.push(Preference { name: "affinity", condition, weight: 1, applies });
+    }
     all
 }

@@ -1,15 +1,19 @@
 //! Cluster volumes. Each placement binds volumes and so changes what fits next, so these tasks form one group per slot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{JobSpec, Node, Slot};
-use quorate_state::{State, volume::Demand};
+use quorate_state::{
+    State,
+    pb::VolumeRecord,
+    volume::{Demand, has_demand},
+};
 
 use crate::{group::Group, ledger::Ledger};
 
 /// The slot of a task, if its spec makes the slot matter.
-pub(crate) fn slot(spec: &JobSpec, slot: Slot) -> Option<Slot> {
-    spec.volume_requests().next().map(|_| slot)
+pub(crate) fn slot(view: &State, spec: &JobSpec, slot: Slot) -> Option<Slot> {
+    has_demand(view, spec).then_some(slot)
 }
 
 /// The positions of the nodes that cannot have the group's volumes, each with the reason.
@@ -47,6 +51,39 @@ fn sharers<'a>(state: &'a State, spec: &JobSpec, demand: &Demand) -> Vec<&'a Job
         .filter_map(|job| Some(&**job.spec()?))
         .filter(shares)
         .collect()
+}
+
+/// For each position, whether the node has data of the group's stack. New volumes prefer such a node, so that a service that
+/// mounts several of them can be added later. `None` if there is no such preference.
+pub(crate) fn near_stack(ledger: &Ledger<'_>, group: &Group<'_>) -> Option<Vec<bool>> {
+    let spec = group.spec;
+    let stack = &spec.job_options.stack;
+    if stack.is_empty() || spec.data_neighbors().is_empty() || spec.volume_requests().next().is_none() {
+        return None;
+    }
+    let state = &ledger.volumes.0;
+    let mut others = state.jobs_by_name(Some(&spec.namespace), None).filter_map(|job| job.spec());
+    if others.any(|other| are_peers(spec, other)) {
+        return None;
+    }
+    let records = state.list::<VolumeRecord>(&format!("{}/", spec.namespace));
+    let declared = records.filter(|record| record.spec().stack == *stack && record.spec().image.is_none());
+    let homes: BTreeSet<&str> = declared.filter_map(VolumeRecord::home).collect();
+    (!homes.is_empty()).then(|| ledger.nodes.iter().map(|node| homes.contains(node.name.as_str())).collect())
+}
+
+/// Whether two services look like members of one replicated store, which one machine must not take down together.
+fn are_peers(one: &JobSpec, other: &JobSpec) -> bool {
+    let image = |spec: &JobSpec| spec.main_container().and_then(|main| main.image.clone());
+    let awaits = |spec: &JobSpec, name: &quorate_model::Name| {
+        spec.job_options.depends_on.iter().any(|dependency| dependency.job == name.as_str())
+    };
+    one.name != other.name
+        && one.job_options.stack == other.job_options.stack
+        && other.volume_requests().next().is_some()
+        && image(one) == image(other)
+        && !awaits(one, &other.name)
+        && !awaits(other, &one.name)
 }
 
 /// Binds the group's volumes to the node at a position, for the rest of the pass.

@@ -26,6 +26,7 @@ impl Operation {
     pub(crate) fn since(&self) -> ClusterVersion {
         match self.area() {
             Area::Rollout(operation) => crate::rollout::since(operation),
+            Area::Volume(operation) => crate::volume::since(operation),
             _ => ClusterVersion::V2,
         }
     }

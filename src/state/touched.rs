@@ -57,6 +57,11 @@ impl State {
         before.tasks.diff(&self.tasks).map(|change| latest(change).0)
     }
 
+    /// The jobs that were created, updated or deleted since `before`.
+    pub fn jobs_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = JobId> {
+        before.jobs.diff(&self.jobs).map(|change| latest(change).0)
+    }
+
     /// The nodes that were created, updated or deleted since `before`.
     pub fn nodes_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         before.nodes.diff(&self.nodes).map(|change| latest(change).0)

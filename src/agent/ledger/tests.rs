@@ -15,6 +15,7 @@ fn contents() -> Contents {
     let options = from_value(json!({"count": 2})).unwrap();
     let port = Port { container: 80, host: None, udp: false, options };
     let workload = Workload {
+        image_volumes: None,
         containers: BTreeMap::from([(name("main"), Box::new(container))]),
         volumes: [(name("data"), volume)].into(),
         ports: [(name("http"), port)].into(),

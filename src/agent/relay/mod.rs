@@ -20,8 +20,8 @@ use quorate_pki::{Profile, Security};
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::relay_order::Order;
 use quorate_wire::agent::{
-    Fence, RelayDone, RelayFault, RelayHello, RelayRequest, RelayResponse, ResolvedImage, SignalOrder,
-    relay_request, relay_response,
+    Fence, LocatedData, RelayDone, RelayFault, RelayHello, RelayRequest, RelayResponse, ResolvedImage,
+    SignalOrder, relay_request, relay_response,
 };
 use quorate_wire::status::{ApiError, Reason};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc, oneshot};
@@ -29,7 +29,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::runner::Core;
-use crate::runtime::streams::MAX_PIECE;
+use crate::runtime::streams::{MAX_PIECE, failed};
 use crate::runtime::{Runtime, Work};
 use crate::worker::Worker;
 use dedup::Dedup;
@@ -251,6 +251,14 @@ impl Relays {
                 let login = crate::secrets::RegistrySecret::new(&order.registry_secret);
                 let digest = runtime.resolve_as(&order.image, order.fresh, login).await?;
                 Ok(outbound.send(relay_request::Body::Image(ResolvedImage { digest })).await?)
+            }
+            Order::Locate(order) => {
+                let found = match &self.core.volumes {
+                    Some(volumes) => volumes.locate(order.locations).await.map_err(|fault| failed(&fault))?,
+                    None => std::collections::BTreeMap::new(),
+                };
+                let free_bytes = self.core.files.as_ref().and_then(crate::files::Files::free_bytes);
+                Ok(outbound.send(relay_request::Body::Located(LocatedData { found, free_bytes })).await?)
             }
             Order::Admin(order) => {
                 let (status, body) = crate::admin::call(&self.core, order).await?;

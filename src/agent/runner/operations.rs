@@ -9,6 +9,7 @@ use quorate_base::Timestamp;
 use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskStatus, health};
 use quorate_telemetry::metrics;
 
+use super::mounts::Mounted;
 use super::{Core, Runner};
 use crate::health::{Target, command};
 use crate::runtime::{Work, within};
@@ -27,12 +28,15 @@ impl Runner {
             Action::Create => {
                 // Variables are expanded only here, so changing a node label cannot fail a running task.
                 let expanded = self.work().expand(&self.core.facts).map(Box::new);
-                let Some(work) = self.with_mounts(expanded).await else { return };
+                let Some((work, mounted)) = Box::pin(self.with_mounts(expanded)).await else { return };
                 if !Box::pin(self.create_holder()).await {
                     return;
                 }
                 let part = self.start.as_ref().map(|start| start.begin("create"));
                 let seen = self.call("creating the container", runtime.create(&work)).await;
+                if let Some(volumes) = self.core.volumes.as_ref().filter(|_| mounted.has_new_image_volume) {
+                    volumes.report_image_volumes();
+                }
                 self.phase(part, "created", &seen);
                 self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
                 // If the container disappears later, its image may be gone too.
@@ -41,7 +45,7 @@ impl Runner {
             }
             Action::Start => {
                 let work = self.core.orphans.vacate(&unit).map(|()| self.work());
-                let Some(work) = self.with_mounts(work).await else { return };
+                let Some((work, _mounted)) = Box::pin(self.with_mounts(work)).await else { return };
                 if !Box::pin(self.connect()).await
                     || (self.workload.single_instance && self.core.lease.is_lapsed())
                 {
@@ -81,10 +85,16 @@ impl Runner {
 
     async fn pull(&mut self) {
         let work = self.work();
+        let core = Arc::clone(&self.core);
         let Some(work) = self.with_secrets(Ok(work)).await else { return };
         let part = self.start.as_ref().map(|start| start.begin("pull"));
         let activity = format!("pulling {}", work.spec.image.as_deref().unwrap_or_default());
         let pull = self.call(&activity, self.runtime.pull(&work));
+        let fetch = self.call("fetching project files", Box::pin(core.fetch_files(&work)));
+        let pull = async {
+            pull.await?;
+            fetch.await
+        };
         let pulled = tokio::select! {
             biased;
             _ = self.intent.changed() => None,
@@ -98,13 +108,16 @@ impl Runner {
         }
     }
 
-    /// [`Self::with_secrets`], after the task's cluster volumes are mounted.
-    async fn with_mounts(&mut self, work: Result<Box<Work>, Fault>) -> Option<Box<Work>> {
-        let mounted = match (&work, &self.core.volumes) {
-            (Ok(work), Some(volumes)) => Box::pin(volumes.prepare(work)).await,
-            _ => Ok(()),
-        };
-        self.with_secrets(mounted.and(work)).await
+    /// Adds the task's secrets, volumes and project files. Records a fault like [`Self::with_secrets`].
+    async fn with_mounts(&mut self, work: Result<Box<Work>, Fault>) -> Option<(Box<Work>, Mounted)> {
+        let mut work = self.with_secrets(work).await?;
+        let mounted = Box::pin(self.core.mount(&mut work)).await;
+        let mounted = mounted.map_err(|fault| self.cannot_proceed(fault)).ok()?;
+        Some((work, mounted))
+    }
+
+    fn cannot_proceed(&mut self, fault: Fault) {
+        (self.view.seen, self.view.fault, self.unavailable) = (None, Some(fault), None);
     }
 
     /// Adds the task's secrets. Records a fault, which is not the runtime's, if the task cannot go ahead.
@@ -116,7 +129,7 @@ impl Runner {
             },
             Err(fault) => fault,
         };
-        (self.view.seen, self.view.fault, self.unavailable) = (None, Some(fault), None);
+        self.cannot_proceed(fault);
         None
     }
 

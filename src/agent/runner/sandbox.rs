@@ -69,7 +69,7 @@ impl Runner {
             let dns = servers.filter_map(|server| server.parse().ok()).collect();
             let attached = tokio::select! {
                 _ = self.intent.changed() => return false,
-                attached = core.network.attach(address, holder.pid, dns) => attached,
+                attached = core.network.attach(address, work.sandbox.replica_address(), holder.pid, dns) => attached,
             };
             if let Err(why) = attached {
                 let fault = Fault::unavailable(format!("waiting for the network: {why}"));

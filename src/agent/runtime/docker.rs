@@ -19,9 +19,9 @@ mod mount_options;
 mod oom;
 mod options;
 pub(crate) mod reference;
-mod seed;
+pub(crate) mod seed;
 mod seed_owner;
-mod seed_record;
+pub(crate) mod seed_record;
 mod stats;
 mod tty;
 mod tuning;
@@ -37,8 +37,7 @@ use std::time::Duration;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, KillContainerOptionsBuilder,
-    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder,
-    WaitContainerOptionsBuilder,
+    ListContainersOptionsBuilder, RenameContainerOptionsBuilder, WaitContainerOptionsBuilder,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
@@ -318,10 +317,7 @@ impl DockerRuntime {
     }
 
     async fn delete(&self, unit: &Unit) -> Result<(), Fault> {
-        let engine = self.engine().await?;
-        // Also removes anonymous volumes. Named volumes are kept.
-        let options = RemoveContainerOptionsBuilder::new().v(true).build();
-        match engine.remove_container(&unit.to_string(), Some(options)).await {
+        match self.remove_container(&self.engine().await?, &unit.to_string()).await {
             Ok(()) => Ok(()),
             Err(error) if is_status(&error, 404) => Ok(()),
             Err(error) => Err(Operation::Remove.fault(&error)),

@@ -121,8 +121,16 @@ pub struct Work {
 impl Work {
     /// Copies the container that `unit` names out of its task's workload.
     pub(crate) fn new(unit: Unit, workload: &Workload) -> Self {
-        let Workload { containers, volumes, ports, options, restart: _, single_instance: _, network: _ } =
-            workload;
+        let Workload {
+            containers,
+            volumes,
+            ports,
+            options,
+            restart: _,
+            single_instance: _,
+            network: _,
+            image_volumes: _,
+        } = workload;
         let spec = containers.get(&unit.container).map(|spec| (**spec).clone()).unwrap_or_default();
         Self {
             unit,
@@ -133,6 +141,13 @@ impl Work {
             secrets: Delivered::default(),
             sandbox: Sandbox::of(workload),
         }
+    }
+
+    /// A key for a volume that the agent adds to those of the job.
+    pub(crate) fn unused_volume_key(&self) -> Result<Name, Fault> {
+        let mut keys =
+            (0..=self.volumes.len()).filter_map(|number| format!("added-{number}").parse::<Name>().ok());
+        keys.find(|key| !self.volumes.contains_key(key)).ok_or_else(|| Fault::permanent("too many volumes"))
     }
 
     /// A copy with the runtime variables expanded and the devices attached for this node.
@@ -181,6 +196,8 @@ pub struct Details {
     pub image_check: Option<ImageCheck>,
     /// Whether its holder has stopped since it started. It must then restart to join the new network namespace.
     pub lost_holder: bool,
+    /// The image's `SHELL`. Empty if it has none.
+    pub shell: Vec<String>,
 }
 
 /// An image's `HEALTHCHECK`, which the engine runs.

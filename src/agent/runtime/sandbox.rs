@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use quorate_base::Timestamp;
 use quorate_model::{Name, group};
-use quorate_wire::agent::{TaskNetwork, Workload};
+use quorate_wire::agent::{ImageVolumes, TaskNetwork, Workload};
 use quorate_wire::common::NetworkMembership;
 
 use super::Unit;
@@ -20,6 +20,8 @@ pub struct Sandbox {
     pub network: Option<TaskNetwork>,
     /// The volumes that every container mounts read-only, if at all.
     pub unwritten: BTreeSet<Name>,
+    /// What the task inherits for the `VOLUME`s of its images, if its job keeps them.
+    pub image_volumes: Option<ImageVolumes>,
 }
 
 /// A running holder: the idle container that owns a task's network namespace, so that it outlives the task's processes.
@@ -39,6 +41,7 @@ impl Sandbox {
         Self {
             main: main.map(|(name, _)| name.clone()),
             network: workload.network.clone(),
+            image_volumes: workload.image_volumes.clone(),
             unwritten: workload.volumes.keys().filter(|volume| !is_written(volume)).cloned().collect(),
         }
     }
@@ -46,6 +49,16 @@ impl Sandbox {
     /// The task's address in overlay mode.
     pub(crate) fn address(&self) -> Option<Ipv4Addr> {
         self.network.as_ref()?.address.parse().ok()
+    }
+
+    /// The stable address of the task's slot, which its containers see instead of [`Self::address`].
+    pub(crate) fn replica_address(&self) -> Option<Ipv4Addr> {
+        self.network.as_ref()?.replica_address.parse().ok()
+    }
+
+    /// The replica's own name, if its job gives it one.
+    pub(crate) fn replica_name(&self) -> Option<&str> {
+        Some(self.network.as_ref()?.replica_name.as_str()).filter(|name| !name.is_empty())
     }
 
     /// The task's networks in bridge mode.

@@ -65,6 +65,9 @@ impl Classes {
     pub(super) fn plan(&self, volume: &NodeVolume) -> Result<Held, String> {
         let (name, size) = (volume.engine_name(), volume.size_bytes);
         let held = Held { volume: volume.clone(), driver: "local".to_owned(), ..Held::default() };
+        if volume.image.is_some() {
+            return Ok(held);
+        }
         if !volume.driver.is_empty() {
             return Ok(Held {
                 driver: volume.driver.clone(),

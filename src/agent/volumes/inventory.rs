@@ -49,7 +49,7 @@ impl Held {
     }
 
     fn file(&self, root: &Path) -> PathBuf {
-        root.join(format!("{}.{EXTENSION}", self.volume.engine_name()))
+        file(root, &self.volume.engine_name())
     }
 
     pub(super) fn save(&self, root: &Path) -> io::Result<()> {
@@ -66,6 +66,15 @@ impl Held {
         }
         Ok(())
     }
+}
+
+fn file(root: &Path, engine_name: &str) -> PathBuf {
+    root.join(format!("{engine_name}.{EXTENSION}"))
+}
+
+/// Whether the engine's volume of this name is a cluster volume.
+pub(crate) fn has_record(root: &Path, engine_name: &str) -> bool {
+    file(root, engine_name).exists()
 }
 
 /// Reads the records. The managers' orders replace one that is damaged.

@@ -1,5 +1,6 @@
 //! Reports the node's storage to the leader, and carries out its orders.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -8,6 +9,7 @@ use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, VolumeOrders};
 
 use super::Volumes;
 use super::inventory::Held;
+use crate::runtime::Owner;
 use crate::storage_client::StorageClient;
 
 /// The delays after failed calls.
@@ -17,7 +19,13 @@ const ORDER_RETRY: Duration = Duration::from_secs(3);
 
 impl Volumes {
     /// Runs until cancelled.
-    pub(crate) async fn sync(&self, client: &StorageClient, clock: &Clock, rng: Rng) {
+    pub(crate) async fn sync(
+        &self,
+        client: &StorageClient,
+        cluster: &(dyn Fn() -> Arc<str> + Sync),
+        clock: &Clock,
+        rng: Rng,
+    ) {
         let classes = self.classes.offers(&self.all());
         let (mut delays, mut known) = (RETRY.delays(rng), None::<VolumeOrders>);
         loop {
@@ -27,12 +35,17 @@ impl Volumes {
             let volumes: Vec<_> = self.all().into_iter().map(Held::into_status).collect();
             let failing =
                 deleted.len() < orders.delete.len() || volumes.iter().any(|one| !one.error.is_empty());
+            let found = match client.node.parse() {
+                Ok(node) => self.unclaimed(&Owner { cluster: cluster(), node }).await,
+                Err(_) => Vec::new(),
+            };
             let (node, agent_id, classes) = (client.node.clone(), client.agent_id.clone(), classes.clone());
             let request =
-                SyncVolumesRequest { node, agent_id, classes, volumes, deleted, known: known.clone() };
+                SyncVolumesRequest { node, agent_id, classes, volumes, deleted, known: known.clone(), found };
             let response = tokio::select! {
                 response = client.call(|mut rpc| Box::pin(async move { rpc.sync_volumes(request).await })) => response,
                 _ = held.changed() => continue,
+                () = self.image_volume_created.notified() => continue,
                 () = clock.sleep(ORDER_RETRY), if failing => continue,
             };
             match response {

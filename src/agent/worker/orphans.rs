@@ -150,13 +150,33 @@ impl Worker {
                 changed = synced_epoch.changed() => if changed.is_err() { return },
                 changed = offer.changed() => if changed.is_err() { return },
                 () = self.core.orphans.expired.notified() => {}
-                () = self.core.clock.sleep(SCAN_INTERVAL) => self.core.runtimes.remove_unused(&self.owner()).await,
+                () = self.core.clock.sleep(SCAN_INTERVAL) => Box::pin(self.remove_unused()).await,
                 () = async { match due {
                     Some(due) => self.core.clock.sleep_until(due).await,
                     None => std::future::pending().await,
                 } } => {}
             }
         }
+    }
+
+    async fn remove_unused(&self) {
+        self.core.runtimes.remove_unused(&self.owner()).await;
+        // An orphan may mount files that no assignment names.
+        let knows_all = self.synced_epoch.borrow().is_some() && self.core.orphans.units().is_empty();
+        if let Some(files) = self.core.files.as_ref().filter(|_| knows_all) {
+            files.sweep(&|| self.needed_files(), self.core.clock.now()).await;
+        }
+        if let Some(volumes) = &self.core.volumes {
+            crate::files::remove_unused_mount_points(&volumes.staging_dir(), &self.assigned_units());
+        }
+    }
+
+    /// The uploads of project files that unfinished tasks mount.
+    fn needed_files(&self) -> BTreeSet<String> {
+        let contents = self.core.ledger.read();
+        let unfinished = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
+        let mounts = unfinished.flat_map(containers_of).flat_map(|(_, spec)| &spec.options.mount_options);
+        mounts.filter_map(|options| Some(options.files.as_ref()?.version.clone())).collect()
     }
 
     pub(super) async fn sweep(self: &Arc<Self>) {

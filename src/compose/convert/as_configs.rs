@@ -1,15 +1,18 @@
-//! Bind mounts of the project's own files, which the nodes do not have.
+//! Converts bind mounts of the project's files as release 0.2.0 did: each file travels as a config or a secret.
+//!
+//! Its result must not change, because it tells whether a job of that release is still what the file describes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use quorate_model::secret::DataKind;
 
+use super::local::{is_file_name, object_name, relative};
 use super::mounts::{self, Mounts};
 use super::{Context, Draft, data, literal};
 use crate::files::{Found, LocalFile, join};
 use crate::tree::Node;
-use crate::{Data, names};
+use crate::{Data, is_placeholder, is_secret_content};
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, all: &Mounts<'_>) {
     if !cx.files.available(mount, cx.report) {
@@ -46,7 +49,7 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
             return mounts::bind(cx, draft, mount, false);
         }
         Found::Nothing => Vec::new(),
-        Found::Directory(files) if files.iter().all(is_placeholder) => Vec::new(),
+        Found::Directory(files) if files.iter().all(|file| is_placeholder(&file.path)) => Vec::new(),
         Found::Directory(files) => files,
     };
     // A writer whose profile is off would never fill the volume.
@@ -80,19 +83,6 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
     }
 }
 
-/// A file that only keeps its directory in Git. An empty volume gets the owner of the image's directory.
-fn is_placeholder(file: &LocalFile) -> bool {
-    [".gitkeep", ".keep", ".gitignore"].iter().any(|name| file.path.ends_with(name))
-}
-
-/// Docker would create a directory in place of a missing file, which is never what the user wants.
-fn is_file_name(path: &Path) -> bool {
-    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or("d");
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    (extension != "d" && extension.starts_with(char::is_alphabetic))
-        || (name.ends_with("file") && name.starts_with(char::is_uppercase))
-}
-
 fn on_node(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, why: &str) {
     let source = mount.at("source").text();
     cx.report.unsupported(
@@ -100,19 +90,6 @@ fn on_node(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, why: &str)
         format!("it is not sent to the nodes ({why}), so the task runs only where {source} exists"),
     );
     mounts::bind(cx, draft, mount, false);
-}
-
-/// The path from the project's directory, so that names do not depend on where the project is.
-fn relative(cx: &Context<'_>, path: &Path) -> String {
-    let mut bases = cx.model.directory.ancestors().enumerate();
-    let found = bases.find_map(|(up, base)| {
-        Some(format!("./{}{}", "../".repeat(up), path.strip_prefix(base).ok()?.display()))
-    });
-    found.unwrap_or_else(|| path.display().to_string())
-}
-
-fn object_name(cx: &Context<'_>, path: &Path) -> String {
-    format!("{}_{}", cx.project.name, names::of_path(&relative(cx, path)))
 }
 
 /// Mounts a volume in place of a writable directory.
@@ -146,9 +123,7 @@ fn send(
         return;
     }
     let private = file.mode & 0o004 == 0;
-    let confidential = private
-        || file.path.file_name().is_some_and(|name| name.to_string_lossy().contains(".env"))
-        || String::from_utf8_lossy(&file.content).contains("PRIVATE KEY-----");
+    let confidential = private || is_secret_content(&file.path, &file.content);
     let kind = if confidential && !file.content.is_empty() { DataKind::Secret } else { DataKind::Config };
     let (name, mut reference) = (object_name(cx, &file.path), mount.mapping());
     reference.put("name", name.as_str());

@@ -17,6 +17,12 @@ pub(super) fn image<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>, container: 
             matches!(policy.text(), "daily" | "weekly" | "refresh") || policy.text().starts_with("every_");
         draft.job.set("imagePull.policy", if periodic { policy.with("always") } else { literal(policy) });
     }
+    if let Some(image) = service.get("image").filter(|image| image.text().ends_with([':', '@'])) {
+        cx.report.error(
+            image,
+            format!("{:?} has an empty tag: set the variable, or give it a default", image.text()),
+        );
+    }
     let Some(build) = service.get("build") else { return };
     if !cx.files.enabled && service.get("image").is_some() {
         return cx.report.unsupported(build, "nothing is built here, so the nodes pull the image");
@@ -86,12 +92,58 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
             _ => copy(service, &mut draft.job, &[(key, field)]),
         }
     }
+    resolver(cx, draft);
+    if cx.is_current() {
+        as_under_compose(cx, draft);
+    }
     security(cx, draft);
     resources(draft);
     devices(draft);
     super::devices::reservations(cx, draft);
     health(cx, draft);
     stop(cx, draft);
+}
+
+fn resolver(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
+    if let Some(search) = draft.job.entry_mut("dns").and_then(|dns| dns.entry_mut("search")) {
+        search.retain(&|_, domain| !domain.is_empty());
+    }
+    for server in draft.service.at("dns").items() {
+        let has_address = |service: &Node| {
+            service
+                .at("networks")
+                .children()
+                .any(|network| network.at("ipv4_address").text() == server.text())
+        };
+        let owner = cx.model.root.at("services").entries().find(|(_, service)| has_address(service));
+        if let Some((name, _)) = owner.filter(|_| !server.is_empty()) {
+            let remedy = "publish its port 53, and name a node's address";
+            cx.report.unsupported(
+                server,
+                format!("{name} does not get this address, so no name server answers there: {remedy}"),
+            );
+        }
+    }
+}
+
+/// What Docker Compose does for a container without being asked.
+fn as_under_compose(cx: &Context<'_>, Draft { name, service, job }: &mut Draft<'_>) {
+    if service.get("x-quorate.runtime").is_some() || cx.model.root.get("x-quorate.runtime").is_some() {
+        return;
+    }
+    let unset = service.at("environment").entries().filter(|(_, value)| value.is_null());
+    for (variable, at) in unset.filter(|(variable, _)| !variable.contains(char::is_whitespace)) {
+        job.push("engine.unsetEnv", literal(&at.with(variable)));
+    }
+    if service.at("healthcheck.test").items().first().is_some_and(|form| form.text() == "CMD-SHELL") {
+        job.put("engine.imageShell", true);
+    }
+    // Docker Compose itself acts only on containers that have more of its labels.
+    let labels =
+        [("com.docker.compose.project", cx.model.name.as_str()), ("com.docker.compose.service", *name)];
+    for (key, value) in labels.into_iter().filter(|_| !deploy::is_for_swarm(cx, service)) {
+        *job.slot("containerLabels").slot(key) = service.with(value);
+    }
 }
 
 fn security(cx: &mut Context<'_>, draft: &mut Draft<'_>) {

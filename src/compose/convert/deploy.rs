@@ -17,6 +17,28 @@ pub(super) fn is_global(service: &Node) -> bool {
     service.at("deploy.mode").text().starts_with("global")
 }
 
+/// Whether its tasks must run on several nodes.
+pub(super) fn is_spread(service: &Node) -> bool {
+    let placement = service.at("deploy.placement");
+    is_global(service)
+        || ["max_replicas_per_node", "preferences"].iter().any(|key| placement.get(key).is_some())
+}
+
+/// Whether it was written for Swarm, and so expects a virtual address. Compose honours `replicas` and `restart_policy` too, and
+/// its users add constraints here.
+pub(super) fn is_for_swarm(cx: &Context<'_>, service: &Node) -> bool {
+    let root = &cx.model.root;
+    let has_overlay = root.at("networks").children().any(|network| network.at("driver").text() == "overlay");
+    let has_swarm_key = is_spread(service)
+        || ["mode", "update_config", "rollback_config", "labels"]
+            .iter()
+            .any(|key| service.at("deploy").get(key).is_some());
+    let is_stack_format = root.at("version").scalar().is_ok_and(|version| version.starts_with('3'));
+    service.get("deploy.endpoint_mode").is_some()
+        || has_overlay
+        || (follows_swarm(service) && (has_swarm_key || is_stack_format))
+}
+
 /// Whether Swarm's defaults apply where they differ from Compose's.
 pub(super) fn follows_swarm(service: &Node) -> bool {
     service.get("restart").is_none() && service.at("deploy").entries().any(|(key, _)| key != "resources")

@@ -6,17 +6,21 @@ use quorate_jobfile::document::{Format, Problems, Source};
 use quorate_jobfile::{LoadOptions, is_container_field, load_sources};
 use quorate_model::{Name, RestartCondition};
 
-use super::{Context, Document, Draft, container, copy, data, deploy, mounts, networks, ports, traefik};
+use super::{
+    Context, Document, Draft, HTTPS_ROUTES, SHARED_PATHS, container, copy, data, deploy, mounts, neighbors,
+    networks, ports, traefik,
+};
 use crate::keys::{KEYS, Support};
 use crate::load::merge;
 use crate::tree::Node;
-use crate::{SERVICE_LABEL, Service, names};
+use crate::{FORM_LABEL, SERVICE_LABEL, Service, names};
 
 /// The name of the container in a job file's single-container form.
 const MAIN: &str = "app";
 
 pub(super) fn all(cx: &mut Context<'_>) {
     let model = cx.model;
+    check_settings(cx);
     let (mut jobs, mut guests) = (BTreeMap::new(), BTreeMap::<&str, Vec<&str>>::new());
     for (name, service) in model.root.at("services").entries() {
         let (host, job) = (cx.host_of(name), cx.job_of(name));
@@ -37,6 +41,7 @@ pub(super) fn all(cx: &mut Context<'_>) {
         }
         let mut draft = start(cx, name, names::slug(MAIN));
         deploy::apply(cx, &mut draft);
+        neighbors::apply(cx, &mut draft);
         networks::join(cx, &mut draft);
         ports::apply(cx, &mut draft);
         traefik::apply(cx, &mut draft);
@@ -44,6 +49,18 @@ pub(super) fn all(cx: &mut Context<'_>) {
             add_sidecar(cx, &mut draft, guest);
         }
         finish(cx, draft);
+    }
+}
+
+fn check_settings(cx: &mut Context<'_>) {
+    let paths = cx.setting(SHARED_PATHS);
+    let are_absolute = paths.is_list() && paths.items().iter().all(|path| path.text().starts_with('/'));
+    if !paths.is_null() && !are_absolute {
+        cx.report.error(paths, "expected a list of absolute paths, such as [/mnt/nfs]");
+    }
+    let https = cx.setting(HTTPS_ROUTES);
+    if !https.is_null() && !https.is(true) && !https.is(false) {
+        cx.report.error(https, "expected true or false");
     }
 }
 
@@ -106,7 +123,11 @@ fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>)
         job.put("namespace", cx.project.namespace.as_str());
     }
     *job.slot("labels").slot(SERVICE_LABEL) = service.with(name);
+    if cx.is_current() {
+        *job.slot("labels").slot(FORM_LABEL) = service.with("2");
+    }
     extend(cx, &mut job, &model.root);
+    job.retain(&|key, _| ![SHARED_PATHS, HTTPS_ROUTES].contains(&key));
     // Defaults for all services must not make the one-shot ones invalid.
     if job.at("type").text().ends_with("batch") {
         job.retain(&|key, _| !matches!(key, "update" | "migrate"));

@@ -1,5 +1,6 @@
 //! Converts a loaded project to job files, which the job file parser then validates.
 
+mod as_configs;
 mod container;
 mod data;
 mod deploy;
@@ -8,12 +9,14 @@ mod document;
 mod job;
 mod local;
 mod mounts;
+mod neighbors;
 mod networks;
 mod ports;
 mod swarm;
 mod traefik;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 pub(crate) use document::Document;
 use quorate_model::{InvalidList, Name, template};
@@ -23,17 +26,26 @@ use crate::keys::{self, Shape, Support};
 use crate::load::Model;
 use crate::report::Report;
 use crate::tree::{Node, Value};
-use crate::{Options, Project, job_name, names};
+use crate::{Cluster, Form, Options, Project, job_name, names};
+
+/// The paths that every node has, on a network file system.
+const SHARED_PATHS: &str = "sharedPaths";
+/// Whether every route from Traefik's labels is served over HTTPS.
+const HTTPS_ROUTES: &str = "httpsRoutes";
 
 /// The state of one conversion.
 struct Context<'a> {
     model: &'a Model,
     files: &'a Files,
+    cluster: &'a Cluster,
     report: &'a mut Report,
     project: Project,
     uses: Uses<'a>,
     /// The service that publishes each port, by number and protocol.
     published: BTreeMap<(i64, String), ports::Claim<'a>>,
+    /// The project's own paths that a service writes.
+    written_paths: BTreeSet<PathBuf>,
+    neighbors: neighbors::Neighbors<'a>,
 }
 
 /// How services use each other and their resources. It covers unselected services too.
@@ -61,10 +73,7 @@ impl<'a> Uses<'a> {
             let awaited =
                 awaited.filter(|(_, how)| how.at("condition").text() == "service_completed_successfully");
             uses.one_shot.extend(awaited.map(|(other, _)| other));
-            let spread = deploy::is_global(service)
-                || ["max_replicas_per_node", "preferences"]
-                    .iter()
-                    .any(|key| service.at("deploy.placement").get(key).is_some());
+            let spread = deploy::is_spread(service);
             for mount in service.at("volumes").items() {
                 let source = mount.at("source");
                 if source.relative && !mount.at("read_only").is(true) {
@@ -101,7 +110,13 @@ struct Draft<'a> {
     job: Node,
 }
 
-pub(crate) fn project(model: &Model, options: &Options, files: &Files, report: &mut Report) -> Project {
+pub(crate) fn project(
+    model: &Model,
+    options: &Options,
+    files: &Files,
+    cluster: &Cluster,
+    report: &mut Report,
+) -> Project {
     report_unsupported(&model.visible(), "", report);
     let namespace =
         options.namespace.clone().or_else(|| model.root.at("x-quorate.namespace").text().parse().ok());
@@ -114,9 +129,25 @@ pub(crate) fn project(model: &Model, options: &Options, files: &Files, report: &
         volumes: Vec::new(),
         data: Vec::new(),
         builds: Vec::new(),
+        uploads: Vec::new(),
         diagnostics: Vec::new(),
+        input: None,
     };
-    let mut cx = Context { model, files, report, project, uses: Uses::of(model), published: BTreeMap::new() };
+    let mut cx = Context {
+        model,
+        files,
+        cluster,
+        report,
+        project,
+        uses: Uses::of(model),
+        published: BTreeMap::new(),
+        written_paths: BTreeSet::new(),
+        neighbors: BTreeMap::new(),
+    };
+    if cx.is_current() {
+        cx.written_paths = local::written(&cx);
+        cx.neighbors = neighbors::of_project(&cx);
+    }
     networks::declare(&mut cx);
     data::declare(&mut cx);
     job::all(&mut cx);
@@ -138,6 +169,16 @@ fn report_unsupported(group: &Node, prefix: &str, report: &mut Report) {
 }
 
 impl<'a> Context<'a> {
+    /// Whether the jobs may differ from those that release 0.2.0 made.
+    fn is_current(&self) -> bool {
+        self.cluster.form != Form::Released
+    }
+
+    /// One of the settings in the top-level `x-quorate` that are no job fields.
+    fn setting(&self, key: &str) -> &'a Node {
+        self.model.root.at("x-quorate").at(key)
+    }
+
     /// The service whose task runs `service`: another one if it shares that one's network.
     fn host_of(&self, service: &'a str) -> &'a str {
         let next = |name: &&'a str| {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{Context, Draft, copy, deploy, job, literal, local, swarm};
+use super::{Context, Draft, SHARED_PATHS, as_configs, copy, deploy, job, literal, local, swarm};
 use crate::load::scalar;
 use crate::tree::Node;
-use crate::{Volume, names};
+use crate::{Form, Volume, names};
 
 /// What is mounted from here describes the node. It is not a service's data.
 const SYSTEM_PATHS: [&str; 10] =
@@ -27,7 +27,10 @@ pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
             _ if !mount.at("target").text().starts_with('/') => {
                 cx.report.error(mount, "needs an absolute target path")
             }
-            ("bind", Some(source)) if source.relative => local::apply(cx, draft, mount, &mounts),
+            ("bind", Some(source)) if source.relative => match cx.cluster.form {
+                Form::Current => local::apply(cx, draft, mount, &mounts),
+                Form::FilesAsConfigs | Form::Released => as_configs::apply(cx, draft, mount, &mounts),
+            },
             ("bind", Some(_)) => bind(cx, draft, mount, mount.at("bind.create_host_path").is(true)),
             ("bind", None) => cx.report.error(mount, "a bind mount needs a source"),
             ("volume", Some(source)) => named(cx, draft, mount, source.text()),
@@ -110,15 +113,22 @@ pub(super) fn bind(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, cr
     } else if create {
         options.put("createSource", true);
     }
-    let system = source == "/"
-        || source.ends_with(".sock")
-        || SYSTEM_PATHS.iter().any(|path| Path::new(source).starts_with(path));
-    if create && !system && !mount.at("read_only").is(true) && !deploy::is_global(draft.service) {
+    // Release 0.2.0 left a path alone unless the short syntax named it.
+    let is_declared = create || (cx.is_current() && !mount.at("source").relative);
+    let is_written = !mount.at("read_only").is(true);
+    if is_declared && is_written && is_data_path(cx, source) && !deploy::is_global(draft.service) {
         options.put("holdsData", true);
         cx.report
             .note(mount, format!("{source} is a path on the task's node, so the task stays on that node"));
     }
     attach(draft, mount, source, volume, options);
+}
+
+/// Whether an absolute path may hold data that only one node has.
+pub(super) fn is_data_path(cx: &Context<'_>, source: &str) -> bool {
+    let is_below = |outer: &str| Path::new(source).starts_with(outer);
+    let is_system = source == "/" || source.ends_with(".sock") || SYSTEM_PATHS.into_iter().any(is_below);
+    !is_system && !cx.setting(SHARED_PATHS).items().iter().any(|shared| is_below(shared.text()))
 }
 
 /// A volume of the cluster if it is `managed`, or else of each node's engine.

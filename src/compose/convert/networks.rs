@@ -3,15 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::network::DEFAULT_NETWORK;
+use quorate_model::options::{Format, format};
 
-use super::{Context, Draft, literal};
+use super::{Context, Draft, deploy, literal};
 use crate::tree::Node;
 use crate::{Network, names};
+
+/// How many of a service's names also get the form `NAME.NETWORK`.
+const MAX_QUALIFIED: usize = 16;
 
 /// The engine's own networks, which stack files join as external ones.
 fn builtin(network: &Node) -> Option<&str> {
     Some(network.at("name").text())
         .filter(|name| network.at("external").is(true) && ["host", "none", "bridge"].contains(name))
+}
+
+fn is_alias(name: &str) -> bool {
+    format::canonical(Format::Alias, name).is_ok()
 }
 
 pub(super) fn declare(cx: &mut Context<'_>) {
@@ -65,6 +73,12 @@ pub(super) fn join(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         }
         return set_mode(cx, draft, mode);
     }
+    let has_compose_names = cx.is_current() && !deploy::is_for_swarm(cx, service);
+    if has_compose_names {
+        let stem =
+            Some(format!("{}-{}", model.name, draft.name)).filter(|stem| is_alias(&format!("{stem}-100")));
+        draft.job.put("service.replicaName", stem.unwrap_or_else(|| cx.job_of(draft.name).to_string()));
+    }
     // The last is Swarm's name for the service.
     let mut common = BTreeSet::from([draft.name.to_owned(), format!("{}_{}", model.name, draft.name)]);
     common.retain(|name| name.len() <= 63 || name == draft.name);
@@ -78,6 +92,10 @@ pub(super) fn join(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         }
         let (mut reference, mut aliases) = (attachment.mapping(), common.clone());
         aliases.extend(attachment.at("aliases").strings().into_iter().filter(|alias| !alias.is_empty()));
+        if has_compose_names {
+            let qualified = aliases.iter().map(|alias| format!("{alias}.{}", network.at("name").text()));
+            aliases.extend(qualified.filter(|name| is_alias(name)).take(MAX_QUALIFIED).collect::<Vec<_>>());
+        }
         reference.put("name", names::slug(network.at("name").text()).as_str());
         reference.put(
             "aliases",

@@ -15,8 +15,13 @@ fn check(file: &str) {
         let directory = root.path().join("shop");
         let (mut options, mut expected) = (options(&directory), Vec::new());
         let (mut files, mut current) = (BTreeMap::<&str, String>::new(), "compose.yaml");
+        let mut cluster = crate::Cluster::default();
         for line in body.lines().filter(|line| !line.is_empty()) {
             match line.split_once(' ') {
+                Some(("$", "released")) => cluster.form = crate::Form::Released,
+                Some(("$", option)) if let Some(name) = option.strip_prefix("volume ") => {
+                    cluster.volumes.insert(name.into());
+                }
                 Some(("--", path)) => current = path,
                 Some(("$", option)) => set(&mut options, option),
                 Some((sign @ ("+" | "!"), text)) => expected.push((sign, text)),
@@ -25,7 +30,7 @@ fn check(file: &str) {
         }
         files.iter().for_each(|(path, content)| write(&directory.join(path), content));
         assert!(!expected.is_empty(), "{title}");
-        let result = crate::load(&options);
+        let result = crate::load(&options).and_then(|project| project.for_cluster(&cluster));
         let shown = describe(&result);
         expected.retain(|(sign, text)| shown.contains(text) != (*sign == "+"));
         if !expected.is_empty() || result.is_err() != (file == "errors.txt") {

@@ -63,7 +63,7 @@ fn isolated_text_reaches_no_file() {
 }
 
 #[test]
-fn large_directories_and_links_that_leave_them_do_not_travel() {
+fn large_directories_and_links_that_leave_them_do_not_travel_as_configs() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name);
     write(&path("compose.yaml"), "services: {a: {image: a, volumes: ['./many:/a:ro', './linked:/b:ro']}}");
@@ -71,6 +71,9 @@ fn large_directories_and_links_that_leave_them_do_not_travel() {
     write(&path("linked/a"), "x");
     std::os::unix::fs::symlink(path("compose.yaml"), path("linked/b")).unwrap();
     let project = crate::load(&options(root.path())).unwrap();
+    assert_eq!((project.uploads.len(), project.diagnostics.len()), (2, 0));
+    let without_root = crate::Cluster { form: crate::Form::FilesAsConfigs, ..crate::Cluster::default() };
+    let project = project.for_cluster(&without_root).unwrap();
     assert_eq!(
         (project.data.len(), project.summary().as_str()),
         (0, "1 service, 0 warnings, 2 unsupported keys")

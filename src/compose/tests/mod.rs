@@ -37,7 +37,7 @@ fn describe(result: &Result<Project, Problems>) -> String {
     let text = match result {
         Err(problems) => format!("error: {problems}"),
         Ok(project) => {
-            let Project { inactive, networks, volumes, data, builds, diagnostics, .. } = project;
+            let Project { inactive, networks, volumes, data, builds, uploads, diagnostics, .. } = project;
             let remarks: Vec<_> =
                 diagnostics.iter().map(|one| format!("{}: {one}", one.level.as_str())).collect();
             let values: Vec<_> = data
@@ -48,6 +48,9 @@ fn describe(result: &Result<Project, Problems>) -> String {
             let inactive: Vec<_> = inactive.iter().map(|name| name.as_str()).collect();
             let objects =
                 format!("inactive {inactive:?} {networks:?} {volumes:?} {data:?} {values:?} {builds:?}");
+            let skipped =
+                uploads.iter().flat_map(|one| one.skipped.iter().filter_map(|path| path.file_name()));
+            let objects = format!("{objects} skipped {:?}", skipped.collect::<Vec<_>>());
             [project.to_yaml(), remarks.join("\n"), objects].join("\n")
         }
     };

@@ -49,6 +49,9 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         });
         json!({"volumes": {"x": volume}, "containers": {"x": container}})
     };
+    let mut delivered = tuned(json!({"type": "volume", "managed": true}));
+    delivered["containers"]["x"]["mountOptions"][0]["files"] = json!({"source": "./x"});
+    delivered["containers"]["x"]["secrets"] = json!([{"name": "shop_site"}]);
     let variants = [
         json!({}),
         json!({"type": "batch"}),
@@ -69,6 +72,7 @@ fn set(path: &str, yaml: &str) -> (JobSpec, JobSpec) {
         tuned(json!({"type": "tmpfs"})),
         tuned(json!({"type": "bind", "source": "/x"})),
         json!({"volumes": {}, "containers": {"main": {"image": "a"}, "x": {"image": "a", "hook": "prestart"}}}),
+        delivered,
     ];
     let mut errors = Vec::new();
     for variant in variants {

@@ -1,4 +1,4 @@
-//! The blobs of uploaded images, as files named `NAMESPACE/DIGEST`. A file gets that name only once it is verified.
+//! The blobs of uploaded images and project files, as files named `NAMESPACE/DIGEST`. A file gets that name only once it is verified.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,13 +11,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_base::{sync::lock, time::Timestamp};
 use quorate_model::{
     Name,
+    files::{FileListing, FilePack, MAX_LISTING_BYTES},
     image::{CHUNK_BYTES, is_digest},
 };
 use quorate_pki::Checksum;
-use quorate_state::{ErrorKind, Rejection};
+use quorate_state::{ErrorKind, Rejection, pb::ImageRecord};
 use quorate_wire::{common::ImageBlob, status::ApiError};
 
 /// Blobs must leave this much space for the Raft log.
@@ -88,13 +90,60 @@ impl Blobs {
 
     /// Marks blobs as wanted at `now`, and returns whether all exist.
     pub(super) async fn touch(&self, namespace: &Name, digests: &[String], now: Timestamp) -> bool {
-        for digest in digests {
-            let touch = move |path: &Path| File::open(path)?.set_modified(system_time(now));
-            if self.with_file((namespace, digest), touch).await.is_err() {
-                return false;
-            }
+        self.missing(namespace, digests, Some(now)).await.is_empty()
+    }
+
+    /// The blobs that this manager lacks. The others are marked as wanted at `now`, if that is given.
+    pub(super) async fn missing(
+        &self,
+        namespace: &Name,
+        digests: &[String],
+        now: Option<Timestamp>,
+    ) -> Vec<String> {
+        let directory = self.root.join(namespace.as_str());
+        let is_present = move |digest: &String| {
+            let touch = |file: File| now.map_or(Ok(()), |now| file.set_modified(system_time(now)));
+            is_digest(digest) && File::open(directory.join(digest)).and_then(touch).is_ok()
+        };
+        let all = digests.to_vec();
+        let search = move || all.into_iter().filter(|digest| !is_present(digest)).collect();
+        tokio::task::spawn_blocking(search).await.unwrap_or_else(|_| digests.to_vec())
+    }
+
+    /// The packs that listings of project files name.
+    pub(super) async fn packs(
+        &self,
+        namespace: &Name,
+        listings: &[ImageBlob],
+    ) -> Result<Vec<FilePack>, ApiError> {
+        let mut packs = Vec::new();
+        let mut allowance = MAX_LISTING_BYTES;
+        for listing in listings {
+            let read = move |path: &Path| {
+                let mut bytes = Vec::new();
+                if File::open(path)?.take(allowance + 1).read_to_end(&mut bytes)? as u64 > allowance {
+                    return Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "the listings are larger than 64 MiB",
+                    ));
+                }
+                Ok((bytes.len() as u64, FileListing::decode(Bytes::from(bytes))?.packs))
+            };
+            let (bytes, named) = self.with_file((namespace, &listing.digest), read).await?;
+            allowance -= bytes;
+            packs.extend(named);
         }
-        true
+        Ok(packs)
+    }
+
+    /// All blobs of an upload. For project files, this needs their listings.
+    pub(super) async fn all_of(
+        &self,
+        namespace: &Name,
+        upload: &ImageRecord,
+    ) -> Result<Vec<ImageBlob>, ApiError> {
+        let packs = if upload.files { self.packs(namespace, &upload.blobs).await? } else { Vec::new() };
+        Ok(upload.blobs.iter().cloned().chain(packs.into_iter().filter_map(|pack| pack.blob)).collect())
     }
 
     /// Whether a blob was written or touched since `time`.

@@ -12,6 +12,7 @@ use quorate_wire::{
     api::{
         self as pb, image_service_client::ImageServiceClient, image_service_server::ImageService, namespace,
     },
+    common::ImageBlob,
     status::ApiError,
 };
 use tonic::{Request, Response, Status};
@@ -20,6 +21,8 @@ use super::{StorageApi, blobs::digests};
 use crate::api::{LeaderRequest, invalid, request_hash_of, version_gate};
 
 const FEATURE: &str = "uploaded images";
+/// Bounds a response. The next call lists the rest.
+const MAX_MISSING: usize = 20_000;
 
 impl LeaderRequest for pb::CheckImageRequest {}
 
@@ -46,11 +49,31 @@ impl StorageApi {
         let mut response = pb::CheckImageResponse { meta: Some(self.core.meta(&view)), ..Default::default() };
         if let Some(image) = view.get::<ImageRecord>(&request.reference) {
             // The caller is about to use it, so it must not be collected now.
-            response.present =
-                self.blobs.touch(&namespace, &digests(&image.blobs), self.core.clock.now()).await;
-            response.replicated = response.present && self.majority_has(&namespace, &image.blobs).await;
+            let blobs = self.blobs.all_of(&namespace, image).await.unwrap_or_default();
+            response.present = !blobs.is_empty()
+                && self.blobs.touch(&namespace, &digests(&blobs), self.core.clock.now()).await;
+            response.replicated = response.present && self.majority_has(&namespace, &blobs).await;
+        }
+        if !request.listings.is_empty() {
+            check_blobs("listings", &request.listings).map_err(invalid)?;
+            response.missing = self.missing_files(&namespace, &request.listings).await?;
         }
         Ok(response)
+    }
+
+    /// The listings that the leader lacks or, if it has them all, their packs.
+    async fn missing_files(&self, namespace: &Name, listings: &[ImageBlob]) -> Result<Vec<String>, ApiError> {
+        let now = Some(self.core.clock.now());
+        let missing = self.blobs.missing(namespace, &digests(listings), now).await;
+        if !missing.is_empty() {
+            return Ok(missing);
+        }
+        let packs = self.blobs.packs(namespace, listings).await?;
+        quorate_model::files::check(&packs).map_err(|why| invalid(Invalid::new("listings", why)))?;
+        let named: Vec<String> = packs.into_iter().filter_map(|pack| Some(pack.blob?.digest)).collect();
+        let mut missing = self.blobs.missing(namespace, &named, now).await;
+        missing.truncate(MAX_MISSING);
+        Ok(missing)
     }
 
     async fn upload(
@@ -77,7 +100,18 @@ impl StorageApi {
                 return Err(Rejection::new(ErrorKind::NotFound, message).into());
             }
         }
-        let image = ImageRecord { reference: request.reference, blobs: request.blobs, created_ms: 0 };
+        if request.files
+            && let Some(pack) = self.missing_files(&namespace, &request.blobs).await?.first()
+        {
+            let message = format!("the leader does not have blob {pack}: upload it first");
+            return Err(Rejection::new(ErrorKind::NotFound, message).into());
+        }
+        let image = ImageRecord {
+            reference: request.reference,
+            blobs: request.blobs,
+            created_ms: 0,
+            files: request.files,
+        };
         let revision = self.write(&request.request_id, Action::CreateImage(image).into()).await?;
         Ok(pb::CreateImageResponse { meta: Some(self.core.meta(&self.core.node.view())), revision })
     }

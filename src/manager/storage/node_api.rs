@@ -39,7 +39,7 @@ fn image_for(view: &State, request: &pb::DescribeImageRequest) -> Result<(Name, 
         .filter(|task| task.holds_resources() && task.node == Some(node.id));
     let spec = task.and_then(|task| view.spec_of(task)).filter(|spec| {
         namespace_of(reference).as_ref() == Some(&spec.namespace)
-            && spec.containers.values().any(|container| container.image.as_ref() == Some(reference))
+            && spec.uploads().any(|upload| upload == reference)
     });
     let spec =
         spec.ok_or_else(|| ApiError::new(Reason::PermissionDenied, "no task of this node uses the image"))?;
@@ -55,17 +55,18 @@ impl NodeStorageService for StorageApi {
         request: Request<pb::SyncVolumesRequest>,
     ) -> Result<Response<pb::SyncVolumesResponse>, Status> {
         speaks_for(request.extensions().get::<Identity>(), &request.get_ref().node)?;
-        let pb::SyncVolumesRequest { node, agent_id, classes, volumes, deleted, known } =
+        let pb::SyncVolumesRequest { node, agent_id, classes, volumes, deleted, known, found } =
             request.into_inner();
         classes.keys().try_for_each(|class| name("classes", class).map(drop))?;
         let mut applied = self.core.node.applied();
         let mut view = self.core.view(None).await?;
         let member = node_of(&view, &node, &agent_id)?;
         let (actor, enabled) = (Actor::Agent(member.name.clone()), member.facts.supports(ClusterVersion::V2));
-        let report = StorageReport { node: node.clone(), classes, volumes, deleted };
+        let report = StorageReport { node: node.clone(), classes, volumes, deleted, found };
         if let Some(mut report) = volume::changes(&view, report).filter(|_| enabled) {
             report.volumes.truncate(MAX_REPORTED);
             report.deleted.truncate(MAX_REPORTED);
+            report.found.truncate(MAX_REPORTED);
             Box::pin(self.submit(actor, None, Action::Report(report).into())).await?;
         } else if known == Some(volume::orders(&view, &node)) {
             let changed = async {
@@ -73,7 +74,9 @@ impl NodeStorageService for StorageApi {
                     let before = std::mem::replace(&mut view, self.core.node.view());
                     let supported =
                         volume::node(&view, &node).is_some_and(|one| one.facts.supports(ClusterVersion::V2));
+                    // A newer cluster version may keep volumes that this report has found.
                     if supported != enabled
+                        || view.settings().version != before.settings().version
                         || (view.storage_changed_since(&before)
                             && known != Some(volume::orders(&view, &node)))
                     {
@@ -105,7 +108,12 @@ impl NodeStorageService for StorageApi {
         let (body, image) = (request.get_ref(), request.get_ref().image.clone().unwrap_or_default());
         speaks_for(request.extensions().get::<Identity>(), &image.node)?;
         let (namespace, blobs) = image_for(&self.core.node.view(), &image)?;
-        if !blobs.iter().any(|blob| blob.digest == body.digest) {
+        let named = match blobs.iter().find(|blob| blob.digest == body.listing) {
+            Some(listing) => self.blobs.packs(&namespace, std::slice::from_ref(listing)).await?,
+            None => Vec::new(),
+        };
+        let packs = named.iter().filter_map(|pack| pack.blob.as_ref());
+        if !blobs.iter().chain(packs).any(|blob| blob.digest == body.digest) {
             return Err(ApiError::new(Reason::PermissionDenied, "the blob is not part of the image").into());
         }
         Ok(Response::new(pb::ReadImageResponse {

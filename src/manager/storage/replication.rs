@@ -94,10 +94,16 @@ impl StorageApi {
     /// Copies missing blobs from peers whenever the records change.
     pub(super) async fn replicate(&self) {
         let (mut applied, mut reported) = (self.core.node.applied(), BTreeSet::new());
+        // Only the periodic check looks at these again.
+        let mut completed = BTreeSet::new();
         loop {
             let mut view = self.core.node.view();
             let mut failures = BTreeSet::new();
             for image in images(&view) {
+                let identity = (image.reference.clone(), image.created_ms);
+                if completed.contains(&identity) {
+                    continue;
+                }
                 if let Err(error) = self.complete(&image).await {
                     if !reported.contains(&image.reference) {
                         tracing::warn!(
@@ -107,6 +113,8 @@ impl StorageApi {
                         );
                     }
                     failures.insert(image.reference);
+                } else {
+                    completed.insert(identity);
                 }
             }
             reported = failures;
@@ -120,20 +128,38 @@ impl StorageApi {
                     }
                 }
             };
-            let _due = timeout(if reported.is_empty() { INTERVAL } else { RETRY }, changed).await;
+            let is_due = timeout(if reported.is_empty() { INTERVAL } else { RETRY }, changed).await.is_err();
+            if is_due && reported.is_empty() {
+                completed.clear();
+            }
         }
     }
 
     async fn complete(&self, image: &ImageRecord) -> Result<(), String> {
         let namespace = namespace_of(&image.reference).ok_or("the reference is malformed")?;
-        for blob in &image.blobs {
-            if self.blobs.size(&namespace, &blob.digest).await.is_some() {
+        self.copy_missing(&namespace, &image.blobs).await?;
+        if image.files {
+            let blobs = self.blobs.all_of(&namespace, image).await.map_err(|error| error.message)?;
+            self.copy_missing(&namespace, &blobs).await?;
+        }
+        Ok(())
+    }
+
+    async fn copy_missing(&self, namespace: &Name, blobs: &[ImageBlob]) -> Result<(), String> {
+        let missing = BTreeSet::from_iter(self.blobs.missing(namespace, &digests(blobs), None).await);
+        let mut last_holder = None;
+        for blob in blobs.iter().filter(|blob| missing.contains(&blob.digest)) {
+            // Project files have thousands of blobs, and one peer usually has them all.
+            if let Some(holder) = last_holder.clone()
+                && self.copy(holder, namespace, blob).await.is_ok()
+            {
                 continue;
             }
-            let ask = |peer| self.holder(peer, &namespace, std::slice::from_ref(blob));
+            let ask = |peer| self.holder(peer, namespace, std::slice::from_ref(blob));
             let calls: FuturesUnordered<_> = self.peers(false).into_iter().map(ask).collect();
             let holder = calls.filter_map(ready).next().await.ok_or("no reachable manager has it")?;
-            self.copy(holder, &namespace, blob).await.map_err(|status| status.message().to_owned())?;
+            last_holder = Some(holder.clone());
+            self.copy(holder, namespace, blob).await.map_err(|status| status.message().to_owned())?;
         }
         Ok(())
     }
@@ -174,7 +200,10 @@ impl StorageApi {
                 else {
                     continue;
                 };
-                keep.extend(image.blobs.iter().map(|blob| Path::new(namespace.as_str()).join(&blob.digest)));
+                // Packs that an unreadable listing names are copied again, once it is.
+                let blobs =
+                    self.blobs.all_of(&namespace, &image).await.unwrap_or_else(|_| image.blobs.clone());
+                keep.extend(blobs.iter().map(|blob| Path::new(namespace.as_str()).join(&blob.digest)));
                 let unused = leads
                     && !used.contains(image.reference.as_str())
                     && image.created_ms < before.as_millis();

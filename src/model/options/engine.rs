@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{EngineOptions, MountOptions};
+use super::{EngineOptions, FilesOptions, MountOptions};
 use crate::{ContainerSpec, InvalidList, JobSpec, Volume, secret::is_valid_target, template};
 
 /// The flags of a tmpfs that give no access to the node. `bind` and `dev` would.
@@ -45,6 +45,10 @@ pub(super) fn check(spec: &JobSpec, out: &mut InvalidList) {
                 out.push(format!("{path}.target"), format!("{target:?} is listed twice"));
             } else if let Some(volume) = mount.and_then(|mount| spec.volumes.get(&mount.volume)) {
                 check_mount(&path, options, volume, out);
+                if let Some(files) = &options.files {
+                    let read_only = mount.is_some_and(|mount| mount.read_only);
+                    check_files(&format!("{path}.files"), files, volume, read_only, out);
+                }
             }
         }
     }
@@ -136,5 +140,19 @@ fn check_mount(path: &str, options: &MountOptions, volume: &Volume, out: &mut In
     ];
     for (field, _, reason) in rules.into_iter().filter(|(_, holds, _)| !holds) {
         out.push(format!("{path}.{field}"), reason);
+    }
+}
+
+fn check_files(path: &str, files: &FilesOptions, volume: &Volume, read_only: bool, out: &mut InvalidList) {
+    let can_hold_files = match volume {
+        Volume::Named { options, .. } => !options.has_driver(),
+        Volume::Tmpfs { .. } => read_only,
+        Volume::Bind { .. } => false,
+    };
+    if !can_hold_files {
+        out.push(path, "needs a volume without a driver, or a read-only tmpfs");
+    }
+    if !crate::files::is_valid_path(files.path.as_bytes()) {
+        out.push(format!("{path}.path"), "must be a relative path within the directory");
     }
 }

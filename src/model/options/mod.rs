@@ -11,8 +11,8 @@ mod tests;
 
 pub use quorate_proto::{
     common::{
-        ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions, GrpcProbe,
-        HealthOptions, Hook, HttpProbe, ImagePullOptions, JobAffinity, JobOptions, LogOptions,
+        ContainerOptions, DataReference, Dependency, DeviceClaim, DnsOptions, EngineOptions, FilesOptions,
+        GrpcProbe, HealthOptions, Hook, HttpProbe, ImagePullOptions, JobAffinity, JobOptions, LogOptions,
         MigrateOptions, MountOptions, NetworkOptions, NetworkReference, NodeAffinity, NodeLossOptions,
         PlacementOptions, PortOptions, Probe, PublishOptions, RollbackOptions, Route, RouteTls,
         SecurityOptions, ServiceOptions, Spread, StopOptions, TaskOptions, TcpProbe, UpdateOptions,

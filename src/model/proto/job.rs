@@ -144,6 +144,7 @@ impl From<&JobSpec> for TaskSpec {
             options: options::if_set(&value.task_options),
             single_instance: value.single_instance(),
             network: None,
+            image_volumes: None,
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use quorate_proto::agent::{MapEndpoint, NetworkMap};
+use quorate_proto::agent::{MapEndpoint, MapService, NetworkMap};
 
 use crate::plan;
 
@@ -14,6 +14,8 @@ enum Selector {
     Service,
     Tasks,
     Slot(u32),
+    /// The slot of a named replica.
+    Replica(u32),
 }
 
 /// An index of the map.
@@ -22,9 +24,12 @@ pub(crate) struct Zone {
     map: Arc<NetworkMap>,
     /// The networks and services of each lower-case name.
     names: BTreeMap<String, Vec<(u32, u32)>>,
+    /// The same for the stems of the names of replicas.
+    stems: BTreeMap<String, Vec<(u32, u32)>>,
     by_service: BTreeMap<u32, Vec<u64>>,
+    /// A task's own address, and the stable one of its slot.
     by_address: BTreeMap<Ipv4Addr, u64>,
-    by_hostname: BTreeMap<String, Vec<Ipv4Addr>>,
+    by_hostname: BTreeMap<String, Vec<u64>>,
 }
 
 impl Zone {
@@ -38,17 +43,20 @@ impl Zone {
                         zone.names.entry(name).or_default().push((network.id, *id));
                     }
                 }
+                if !service.replica_name.is_empty() {
+                    let stem = service.replica_name.to_ascii_lowercase();
+                    zone.stems.entry(stem).or_default().push((network.id, *id));
+                }
             }
         }
         for (id, endpoint) in &map.endpoints {
             zone.by_service.entry(endpoint.service).or_default().push(*id);
             if endpoint.primary && !endpoint.hostname.is_empty() {
-                zone.by_hostname
-                    .entry(endpoint.hostname.clone())
-                    .or_default()
-                    .extend(endpoint.address.parse::<Ipv4Addr>());
+                zone.by_hostname.entry(endpoint.hostname.clone()).or_default().push(*id);
             }
-            zone.by_address.extend(endpoint.address.parse::<Ipv4Addr>().map(|address| (address, *id)));
+            for address in [&endpoint.address, &endpoint.replica_address] {
+                zone.by_address.extend(address.parse::<Ipv4Addr>().map(|address| (address, *id)));
+            }
         }
         zone
     }
@@ -59,46 +67,99 @@ impl Zone {
 
     /// The addresses of a lower-case name, possibly none. Returns `None` if the client's networks lack the name.
     pub(crate) fn resolve(&self, client: &MapEndpoint, name: &str) -> Option<BTreeSet<Ipv4Addr>> {
-        let slot = |number: &str| number.parse().ok().map(Selector::Slot);
-        let readings = [
-            Some((name, Selector::Service)),
-            name.strip_prefix("tasks.").map(|name| (name, Selector::Tasks)),
-            name.split_once('.').and_then(|(number, name)| Some((name, slot(number)?))),
-            name.rsplit_once('-').and_then(|(name, number)| Some((name, slot(number)?))),
-        ];
-        let mut found = readings.into_iter().flatten().map(|(name, selector)| {
-            let visible =
-                self.names.get(name)?.iter().filter(|(network, _)| client.networks.contains(network));
-            let mut visible = visible.peekable();
-            visible.peek()?;
-            Some(visible.flat_map(|(_, service)| self.select(client, *service, selector)).collect())
-        });
-        // A host name such as `db-1` outranks the slot that it looks like.
-        found.next().flatten().or_else(|| self.hosts(client, name)).or_else(|| found.flatten().next())
+        let by_name = |name: &str, selector| self.lookup(client, self.names.get(name)?, selector);
+        let by_slot = |name: &str, number: &str| by_name(name, Selector::Slot(number.parse().ok()?));
+        let by_replica_name = || {
+            // Compose also knows a container as NAME.NETWORK.
+            let qualified = name.rsplit_once('.').filter(|(_, network)| self.is_network_of(client, network));
+            let (stem, number) = qualified.map_or(name, |(own, _)| own).rsplit_once('-')?;
+            let slot = number.parse::<u32>().ok()?.checked_sub(1)?;
+            self.lookup(client, self.stems.get(stem)?, Selector::Replica(slot))
+        };
+        // A host name or the name of a replica, such as `db-1`, outranks the slot that it looks like.
+        by_name(name, Selector::Service)
+            .or_else(|| self.hosts(client, name))
+            .or_else(by_replica_name)
+            .or_else(|| by_name(name.strip_prefix("tasks.")?, Selector::Tasks))
+            .or_else(|| name.split_once('.').and_then(|(number, name)| by_slot(name, number)))
+            .or_else(|| name.rsplit_once('-').and_then(|(name, number)| by_slot(name, number)))
+    }
+
+    /// Whether `name`, in Compose's spelling or the cluster's, is one of the client's networks.
+    fn is_network_of(&self, client: &MapEndpoint, name: &str) -> bool {
+        let networks = self.map.services.get(&client.service).map(|service| service.networks.as_slice());
+        networks.unwrap_or_default().iter().any(|network| network.name == name.replace('_', "-"))
+    }
+
+    /// The addresses of those `candidates` that the client can see. `None` if it sees none.
+    fn lookup(
+        &self,
+        client: &MapEndpoint,
+        candidates: &[(u32, u32)],
+        selector: Selector,
+    ) -> Option<BTreeSet<Ipv4Addr>> {
+        let visible = candidates.iter().filter(|(network, _)| client.networks.contains(network));
+        let services =
+            self.prefer_own_stack(client, visible.map(|(_, service)| *service).collect(), |id| *id);
+        let addresses = services.iter().flat_map(|service| self.select(client, *service, selector));
+        (!services.is_empty()).then(|| addresses.collect())
+    }
+
+    /// Two stacks in one network may use the same name. Each then means its own.
+    fn prefer_own_stack<T>(
+        &self,
+        client: &MapEndpoint,
+        mut all: Vec<T>,
+        service: impl Fn(&T) -> u32,
+    ) -> Vec<T> {
+        let stack =
+            |id: u32| self.map.services.get(&id).map(|one| &one.stack).filter(|stack| !stack.is_empty());
+        let own = stack(client.service);
+        let is_own = |one: &T| own.is_some() && stack(service(one)) == own;
+        if all.iter().any(is_own) {
+            all.retain(is_own);
+        }
+        all
     }
 
     /// The tasks in the client's networks that have this host name.
     fn hosts(&self, client: &MapEndpoint, name: &str) -> Option<BTreeSet<Ipv4Addr>> {
-        let reachable =
-            |address: &Ipv4Addr| self.task(*address).is_some_and(|task| share_network(client, task));
-        let found: BTreeSet<Ipv4Addr> =
-            self.by_hostname.get(name)?.iter().copied().filter(reachable).collect();
-        (!found.is_empty()).then_some(found)
+        let tasks = self.by_hostname.get(name)?.iter().filter_map(|id| self.map.endpoints.get(id));
+        let reachable = tasks.filter(|task| !task.address.is_empty() && share_network(client, task));
+        let tasks = self.prefer_own_stack(client, reachable.collect(), |task| task.service);
+        (!tasks.is_empty()).then(|| tasks.iter().filter_map(|task| self.known_address(task)).collect())
     }
 
-    fn select(&self, client: &MapEndpoint, service: u32, selector: Selector) -> Vec<Ipv4Addr> {
-        let vip = self.map.services.get(&service).and_then(|service| service.vip.parse().ok());
-        if let (Selector::Service, Some(vip)) = (selector, vip) {
-            return vec![vip];
+    /// The address by which other tasks know a task.
+    fn known_address(&self, task: &MapEndpoint) -> Option<Ipv4Addr> {
+        task.replica_address.parse().ok().or_else(|| plan::address_of(&self.map, task))
+    }
+
+    fn select(&self, client: &MapEndpoint, id: u32, selector: Selector) -> Vec<Ipv4Addr> {
+        let Some(service) = self.map.services.get(&id) else { return Vec::new() };
+        let addresses = |wanted: &dyn Fn(&MapEndpoint) -> bool| -> Vec<Ipv4Addr> {
+            let tasks =
+                self.by_service.get(&id).into_iter().flatten().filter_map(|id| self.map.endpoints.get(id));
+            let reachable = tasks.filter(|task| task.address.is_empty() || share_network(client, task));
+            reachable.filter(|task| wanted(task)).filter_map(|task| self.known_address(task)).collect()
+        };
+        match selector {
+            Selector::Service if !service.replica_name.is_empty() => {
+                let started = || addresses(&|task| task.ready || plan::is_started(&self.map, task));
+                // Members must meet before they are healthy, and a proxy that resolves once must learn every replica.
+                let wants_all = client.service == id || service.starting || service.updating;
+                let preferred = if wants_all { started() } else { addresses(&|task| task.ready) };
+                or_else(or_else(preferred, started), || first_address(service))
+            }
+            Selector::Service if let Ok(vip) = service.vip.parse() => vec![vip],
+            Selector::Service | Selector::Tasks => addresses(&|task| task.ready),
+            Selector::Slot(slot) => addresses(&|task| task.primary && task.slot == slot),
+            Selector::Replica(slot) => or_else(addresses(&|task| task.primary && task.slot == slot), || {
+                // Between two tasks of an update, the replica still exists.
+                let stable = service.replica_addresses.get(&slot).filter(|_| service.updating);
+                stable.and_then(|address| address.parse().ok()).into_iter().collect()
+            }),
         }
-        let tasks =
-            self.by_service.get(&service).into_iter().flatten().filter_map(|id| self.map.endpoints.get(id));
-        let selected = tasks.filter(|task| match selector {
-            Selector::Service | Selector::Tasks => task.ready,
-            Selector::Slot(slot) => task.primary && task.slot == slot,
-        });
-        let reachable = selected.filter(|task| task.address.is_empty() || share_network(client, task));
-        reachable.filter_map(|task| plan::address_of(&self.map, task)).collect()
     }
 
     /// Whether the address is in one of the cluster's ranges.
@@ -122,11 +183,25 @@ impl Zone {
         }
     }
 
-    /// The slot name of a task that the client can reach.
+    /// The name of a replica that the client can reach.
     pub(crate) fn reverse(&self, client: &MapEndpoint, address: Ipv4Addr) -> Option<String> {
         let task = self.task(address).filter(|task| share_network(client, task))?;
-        Some(format!("{}.{}.", task.slot, self.map.services.get(&task.service)?.name))
+        let service = self.map.services.get(&task.service)?;
+        if service.replica_name.is_empty() {
+            return Some(format!("{}.{}.", task.slot, service.name));
+        }
+        Some(format!("{}-{}.", service.replica_name, u64::from(task.slot) + 1))
     }
+}
+
+fn or_else(first: Vec<Ipv4Addr>, other: impl FnOnce() -> Vec<Ipv4Addr>) -> Vec<Ipv4Addr> {
+    if first.is_empty() { other() } else { first }
+}
+
+/// An address that will lead to a service which has no task at the moment. A client that resolves once needs it.
+fn first_address(service: &MapService) -> Vec<Ipv4Addr> {
+    let address = service.replica_addresses.values().next().unwrap_or(&service.vip);
+    address.parse().into_iter().collect()
 }
 
 fn share_network(one: &MapEndpoint, other: &MapEndpoint) -> bool {

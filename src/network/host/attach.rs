@@ -17,11 +17,18 @@ pub fn is_attached(pid: u32) -> bool {
     routes.lines().any(|route| route.starts_with("eth0\t"))
 }
 
-/// Gives the namespace of `pid` a routed veth pair. The pair and its route disappear with the namespace.
+/// Gives the namespace of `pid` a routed veth pair. The pair and its route disappear with the namespace. If the task's slot
+/// has a `stable` address, the interface shows that one instead of `address`.
 ///
 /// # Errors
 /// The process has ended, or a command failed. Calling it again starts over.
-pub async fn attach(pid: u32, address: Ipv4Addr, gateway: Ipv4Addr, mtu: u32) -> Result<(), String> {
+pub async fn attach(
+    pid: u32,
+    address: Ipv4Addr,
+    stable: Option<Ipv4Addr>,
+    gateway: Ipv4Addr,
+    mtu: u32,
+) -> Result<(), String> {
     let namespace = File::open(format!("/proc/{pid}/ns/net"))
         .map_err(|error| format!("cannot open the network namespace of process {pid}: {error}"))?;
     let own = fs::metadata("/proc/thread-self/ns/net").map(|own| own.ino()).ok();
@@ -47,11 +54,19 @@ pub async fn attach(pid: u32, address: Ipv4Addr, gateway: Ipv4Addr, mtu: u32) ->
             .map_err(|error| format!("cannot enter the network namespace of process {pid}: {error}"))?;
         let _without_ipv6 = super::sysctl("ipv6/conf/eth0/disable_ipv6", "1");
         super::sysctl("ipv4/conf/eth0/route_localnet", "1")?;
-        run("nft -f -", &rules::inside_task(address, gateway)).await?;
+        run("nft -f -", &rules::inside_task(address, stable, gateway)).await?;
+        super::conntrack::outlast_half_closed();
+        let mut addresses = format!("address add {}/32 dev eth0", stable.unwrap_or(address));
+        if stable.is_some() {
+            // The task must answer ARP requests for its own address, which no interface has.
+            addresses += &format!("\nroute add local {address} dev lo");
+            super::sysctl("ipv4/conf/all/arp_ignore", "0")?;
+            super::sysctl("ipv4/conf/eth0/arp_ignore", "0")?;
+        }
         // The route comes last, because it marks the task as attached. The neighbour entry makes the host's ARP
         // settings irrelevant.
         let inside = format!(
-            "link set lo up\naddress add {address}/32 dev eth0\nlink set eth0 up\n\
+            "link set lo up\n{addresses}\nlink set eth0 up\n\
              neighbour replace {gateway} lladdr {host_mac} dev eth0 nud permanent\n\
              route add default via {gateway} dev eth0 onlink\n"
         );

@@ -1,4 +1,4 @@
-//! Deletes stale UDP flows in the background.
+//! Connection tracking: deletes stale UDP flows in the background, and keeps half-closed TCP connections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,20 @@ use crate::plan::{Topology, flows};
 
 /// The minimum interval between sweeps, each of which walks the kernel's whole table.
 const INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a half-closed connection may be silent. The kernel's default is one minute.
+const HALF_CLOSED_SECONDS: u32 = 3600;
+
+/// Keeps the translation of a connection whose client has finished sending, so that a late response still arrives. Applies to
+/// the calling thread's network namespace, and lowers nothing.
+pub(crate) fn outlast_half_closed() {
+    const NAME: &str = "netfilter/nf_conntrack_tcp_timeout_close_wait";
+    let current = std::fs::read_to_string(format!("/proc/sys/net/{NAME}")).unwrap_or_default();
+    let is_long_enough = current.trim().parse::<u32>().is_ok_and(|seconds| seconds >= HALF_CLOSED_SECONDS);
+    if !is_long_enough && let Err(error) = super::sysctl(NAME, &HALF_CLOSED_SECONDS.to_string()) {
+        tracing::debug!(error, "half-closed connections keep the kernel's timeout");
+    }
+}
 
 /// What the current rules were planned from.
 pub(crate) type Loaded = Option<Arc<(Topology, Arc<NetworkMap>, Ports)>>;

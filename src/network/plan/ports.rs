@@ -43,10 +43,10 @@ pub(crate) type Ports = BTreeMap<Port, Target>;
 /// The cluster's ingress ports, and the host ports of the node's overlay tasks.
 pub(crate) fn plan(desired: &Desired) -> Ports {
     let (map, listen) = (&*desired.map, desired.listen());
-    let (ready, mut ports) = (super::ready(map), Ports::new());
+    let (serving, mut ports) = (super::serving(map), Ports::new());
     for (id, service) in &map.services {
         for ingress in &service.ingress {
-            let endpoints = ready.get(id).into_iter().flatten();
+            let endpoints = serving.get(id).into_iter().flatten();
             let backends = endpoints.filter_map(|endpoint| map.ingress_target(endpoint, ingress)).collect();
             let (ip, target) = (ingress.host_ip.parse().ok().or(listen), Target { backends, owner: None });
             ports.extend(expand(ip, ingress.port, ingress.count, ingress.udp, &target));

@@ -15,6 +15,7 @@ pub(crate) fn plan(topology: &Topology, map: &NetworkMap, ports: &Ports) -> Rule
     let vips =
         vips.map(|(vip, backends)| (vip.to_string(), backends.iter().map(ToString::to_string).collect()));
     balancer(&mut table, "vip", ("ip daddr", "ipv4_addr"), "ip daddr", vips.collect());
+    replicas(&mut table, topology, map);
     published(&mut table, topology, ports);
     membership(&mut table, topology, map);
     translation(&mut table, topology);
@@ -48,6 +49,28 @@ fn balancer(
         table.map(&name, &format!("typeof {key} : {value}"), targets);
         table.chain(&name, "", format!("{guard} dnat ip to {key} map @{name}"));
     }
+}
+
+/// What the stable addresses of replicas need beyond their entries among the virtual addresses.
+fn replicas(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
+    let mut peers = BTreeMap::new();
+    let mut absent = Vec::new();
+    for replica in super::replicas::all(map).iter().filter(|replica| !replica.stand_ins.is_empty()) {
+        let local = replica.members.iter().filter(|task| task.node == topology.node);
+        for member in local.filter_map(|task| task.address.parse::<Ipv4Addr>().ok()) {
+            let pair = format!("{member} . {}", replica.address);
+            match replica.own.first() {
+                Some(own) => drop(peers.insert(pair, own.to_string())),
+                None => absent.push(pair),
+            }
+        }
+    }
+    table.map("replica_peers", "type ipv4_addr . ipv4_addr : ipv4_addr", peers);
+    table.set("absent_peers", "ipv4_addr . ipv4_addr", absent.iter());
+    let stable = members(map).filter_map(|(address, task)| {
+        Some((address.to_string(), task.replica_address.parse::<Ipv4Addr>().ok()?.to_string()))
+    });
+    table.map("replica_sources", "type ipv4_addr : ipv4_addr", stable.collect());
 }
 
 /// Traffic that is not translated here reaches the port's userspace proxy: loopback, IPv6 and backends outside the overlay.
@@ -118,6 +141,8 @@ fn translation(table: &mut Ruleset, topology: &Topology) {
     let (gateway, tunnel) = (topology.gateway(), topology.tunnel());
     let services = format!(
         "ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}:{DNS_PORT}
+         dnat ip to ip saddr . ip daddr map @replica_peers
+         ip saddr . ip daddr @absent_peers return
          ip daddr vmap @vips"
     );
     table.chain("services", "", services);
@@ -131,6 +156,7 @@ fn translation(table: &mut Ruleset, topology: &Topology) {
     // Traffic to a published port crosses the tunnel as the node's own, so that the reply comes back this way.
     let source = format!(
         r#"ip saddr . ip daddr @hairpin snat ip to {gateway}
+           oifname "qr-t*" ct original ip daddr {{ {task_range}, {service_range} }} snat ip to ip saddr map @replica_sources
            oifname "{tunnel}" ip saddr != {subnet} snat ip to {gateway} fully-random
            oifname "{tunnel}" ct status dnat ct original ip daddr != {service_range} snat ip to {gateway} fully-random
            ip saddr {subnet} ip daddr != {task_range} oifname != "lo" masquerade"#
@@ -205,13 +231,27 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
     table.chain("deliver", "", deliver);
 }
 
-/// The rules inside a task, which make Docker's resolver address work for configurations that name it.
-pub(crate) fn inside_task(address: Ipv4Addr, gateway: Ipv4Addr) -> String {
+/// The rules inside a task. They make Docker's resolver address work for configurations that name it, and hide `address`
+/// from a task that has the `stable` address of its slot.
+pub(crate) fn inside_task(address: Ipv4Addr, stable: Option<Ipv4Addr>, gateway: Ipv4Addr) -> String {
     let mut table = Ruleset::default();
     let redirect =
         format!("ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}");
     table.chain("nat_output", "nat hook output priority -100", redirect);
     let source = format!("ip saddr 127.0.0.0/8 ip daddr {gateway} snat ip to {address}");
     table.chain("nat_postrouting", "nat hook postrouting priority 100", source);
+    if let Some(stable) = stable {
+        // Only the first translation at a hook counts. A container's own redirects must win, and its masquerading must not.
+        table.chain(
+            "inbound",
+            "nat hook prerouting priority -99",
+            format!("ip daddr {address} dnat ip to {stable}"),
+        );
+        table.chain(
+            "outbound",
+            "nat hook postrouting priority 99",
+            format!("oifname \"eth0\" snat ip to {address}"),
+        );
+    }
     table.replacement()
 }

@@ -4,6 +4,7 @@ mod dns;
 mod links;
 mod listeners;
 mod proxy;
+mod replicas;
 mod rules;
 
 use std::sync::Arc;

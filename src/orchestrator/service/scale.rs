@@ -7,6 +7,7 @@ use quorate_model::{JobSpec, JobVersion, Node, NodeId, NodeStatus, Slot, Task, T
 use quorate_state::{
     Command,
     pb::{Deployment, DeploymentStatus, SlotAction, SlotChange},
+    volume::image_volumes,
 };
 
 use super::{
@@ -91,7 +92,11 @@ pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], replicas: &[Replic
     }
     let Some(version) = version(cx, replicas) else { return Vec::new() };
     // Where a slot's identity matters, its new task waits for the old one instead of taking another number.
-    let reuse = cx.spec.kind.is_global() || cx.spec.has_local_volume() || cx.spec.single_instance();
+    let reuse = cx.spec.kind.is_global()
+        || cx.spec.has_local_volume()
+        || cx.spec.single_instance()
+        || cx.spec.replica_name().is_some()
+        || !image_volumes::of_job(cx.view, cx.spec).is_empty();
     let used: BTreeSet<Slot> =
         slots.iter().filter(|s| is_open(s) || (!reuse && s.is_stopping(cx.view))).map(|s| s.id).collect();
     let numbers: Box<dyn Iterator<Item = u32> + '_> = if cx.spec.kind.is_global() {

@@ -82,7 +82,8 @@ impl Turns<'_> {
     pub(super) fn is_stranded(&mut self, replica: &Replica<'_>, spec: &JobSpec) -> bool {
         let view = self.cx.view;
         let task = replica.primary;
-        let pinned = replica.ready && spec.stays_on_node() && is_pinned(view, spec, task);
+        let stays = spec.stays_on_node() || view.has_undeclared_data(task);
+        let pinned = replica.ready && stays && is_pinned(view, spec, task);
         let Some(node) = view.node_of(task).filter(|_| pinned) else { return false };
         let why = match spec.placement.violated_by(node) {
             Some(constraint) => format!("does not satisfy {constraint}"),

@@ -26,6 +26,7 @@ const CONFIDENTIAL: &[(&str, &str)] = &[
     ("api", "GetUnlockKeyResponse"),
     ("api", "UpdateKeyringResponse"),
     ("api", "UnlockKeyringRequest"),
+    ("common", "SealedFiles"),
     ("agent", "FetchSecretsResponse"),
     ("agent", "GatewayCertificate"),
     ("agent", "ResolveOrder"),

@@ -14,7 +14,7 @@ use self::archive::Archive;
 use crate::failure::Failure;
 
 /// A new leader lacks what the old one received, so an upload may have to start again.
-const ATTEMPTS: usize = 3;
+pub(crate) const ATTEMPTS: usize = 3;
 const POLL: Duration = Duration::from_millis(100);
 /// How long the managers may take to copy an image among themselves.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
@@ -36,6 +36,7 @@ pub(crate) async fn push(
     let image = CheckImageRequest {
         namespace: namespace.to_owned(),
         reference: reference(namespace, name, image_id),
+        listings: Vec::new(),
     };
     if Box::pin(is_stored(client, &image)).await? {
         return Ok(());
@@ -47,7 +48,7 @@ pub(crate) async fn push(
     let blobs: Vec<_> = archive.blobs.iter().map(|(_, blob)| blob.clone()).collect();
     check_blobs(name, &blobs).map_err(|invalid| Failure::new(5, invalid.to_string()))?;
     let (namespace, reference) = (image.namespace.clone(), image.reference.clone());
-    let create = CreateImageRequest { namespace, reference, blobs, request_id: String::new() };
+    let create = CreateImageRequest { namespace, reference, blobs, request_id: String::new(), files: false };
     let mut failure =
         Failure::new(9, format!("the leader kept changing during the upload of {name}: try again"));
     for _ in 0..ATTEMPTS {
@@ -62,7 +63,7 @@ pub(crate) async fn push(
 }
 
 /// Whether the cluster has the image. Waits while the managers copy it.
-async fn is_stored(client: &Client, image: &CheckImageRequest) -> Result<bool, Failure> {
+pub(crate) async fn is_stored(client: &Client, image: &CheckImageRequest) -> Result<bool, Failure> {
     let poll = async {
         loop {
             let found = client.check_image(image.clone()).await?;

@@ -42,7 +42,7 @@ impl Leftovers {
             )));
         }
         if let Some(docker) = config.runtimes.docker.clone() {
-            let docker = DockerRuntime::new(docker, Clock::system());
+            let docker = DockerRuntime::new(docker.in_data_dir(data_dir), Clock::system());
             match docker.probe().await {
                 Ok(_) => runtimes.push(Box::new(docker)),
                 Err(error) => {

@@ -203,7 +203,10 @@ fn tint(kind: TaskEventKind) -> Tint {
         | TaskEventKind::OutOfMemory
         | TaskEventKind::Fault
         | TaskEventKind::Unhealthy => Tint::Bad,
-        TaskEventKind::Exited | TaskEventKind::Restarting | TaskEventKind::Stopping => Tint::Warn,
+        TaskEventKind::Exited
+        | TaskEventKind::Restarting
+        | TaskEventKind::Stopping
+        | TaskEventKind::Conflict => Tint::Warn,
         TaskEventKind::Started | TaskEventKind::Healthy | TaskEventKind::Adopted => Tint::Good,
         _ => Tint::None,
     }

@@ -82,7 +82,9 @@ fn state(volume: &Volume) -> String {
 }
 
 fn class(volume: &Volume) -> String {
-    if volume.driver.is_empty() {
+    if !volume.location.is_empty() {
+        "(location)".to_owned()
+    } else if volume.driver.is_empty() {
         volume.storage_class.clone()
     } else {
         format!("driver {}", printable(&volume.driver))

@@ -205,8 +205,10 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
     let pull_secret = image_pull.as_ref().is_some_and(|ImagePullOptions { secret }| !secret.is_empty());
     // A suffix can name a volume that another job created with a driver. Other mount options need a bind mount to reach the node.
     let suffix = mount_options.iter().any(|options| !options.name_suffix.is_empty());
+    let files = mount_options.iter().any(|options| options.files.is_some());
     security.iter().flat_map(of_security).chain(engine.as_deref().into_iter().flat_map(of_engine)).chain([
         (suffix, Permission::UseHostDriver, "mountOptions"),
+        (files, Permission::UseConfig, "mountOptions"),
         (!devices.is_empty(), Permission::UseHostDevice, "devices"),
         (pid == "host", Permission::UseHostNamespace, "pid"),
         (ipc == "host", Permission::UseHostNamespace, "ipc"),
@@ -240,6 +242,8 @@ fn of_engine(engine: &EngineOptions) -> [Field; 10] {
         unlimited_swap: _,
         swappiness: _,
         io_weight: _,
+        unset_env: _,
+        image_shell: _,
     } = engine;
     [
         (!oci_runtime.is_empty(), Permission::UseHostDriver, "engine.ociRuntime"),

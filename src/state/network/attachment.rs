@@ -8,6 +8,7 @@ use quorate_proto::common::TaskPort;
 use super::{
     claims, networks,
     peers::{address_pool, node_key},
+    replicas,
     settings::port_pool,
 };
 use crate::{
@@ -44,6 +45,7 @@ pub struct NetworkNeed {
 pub(crate) struct Allocation {
     attachment: Option<NetworkAttachment>,
     dynamic: std::ops::Range<u32>,
+    slot: u32,
 }
 
 /// A spec's ports, without the numbers that the cluster chooses.
@@ -177,8 +179,16 @@ impl State {
             address: address.unwrap_or(0),
             networks: networks::memberships(self, spec, service.is_some_and(|service| service.joins_default)),
             ports: self.resolve_ports(spec, service, first),
+            replica_address: service
+                .filter(|_| need.address)
+                .and_then(|service| replicas::address(self, spec, service, task.slot))
+                .unwrap_or(0),
         };
-        Some(Allocation { attachment: Some(attachment), dynamic: first..first + need.ports })
+        Some(Allocation {
+            attachment: Some(attachment),
+            dynamic: first..first + need.ports,
+            slot: task.slot.0,
+        })
     }
 
     /// A task's ports, with dynamic host ports numbered from `next`.
@@ -208,7 +218,10 @@ impl State {
 
     /// Stores the allocation of a task of `job`.
     pub(crate) fn attach_network(&mut self, job: JobId, allocation: Allocation) {
-        let Allocation { attachment: Some(attachment), dynamic } = allocation else { return };
+        let Allocation { attachment: Some(attachment), dynamic, slot } = allocation else { return };
+        if attachment.replica_address != 0 {
+            replicas::keep(self, job, slot, attachment.replica_address);
+        }
         let node = NodeId(attachment.node);
         if let Some(pool) = address_pool(self, node).filter(|_| attachment.address != 0) {
             pool.advance(self, attachment.address);

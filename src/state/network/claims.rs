@@ -72,6 +72,7 @@ pub(super) fn gateway_ports(settings: &NetworkSettings, routes: &[HttpRoute]) ->
 pub(super) fn keys(service: &ServiceRecord) -> BTreeSet<String> {
     let mut keys: BTreeSet<_> = service.ingress.iter().flat_map(ports_of).map(ingress_key).collect();
     keys.extend((service.vip != 0).then(|| vip_key(service.vip)));
+    keys.extend(service.replica_addresses.values().copied().map(vip_key));
     keys.extend(service.routes.iter().chain(&service.reserved_routes).map(route_key));
     let listeners = service.routes.iter().flat_map(|route| [false, route.has_tls()]);
     keys.extend(listeners.map(|tls| format!("{}{}", gateway_prefix(tls), service.job)));

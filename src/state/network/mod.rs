@@ -5,6 +5,7 @@ mod claims;
 mod networks;
 mod peers;
 mod pool;
+mod replicas;
 pub(crate) mod service;
 mod settings;
 

@@ -13,7 +13,7 @@ use quorate_proto::common::{HttpRoute, IngressPort};
 use super::{
     NETWORKING_OFF,
     claims::{self, Others, PortId, port_text, ports_of},
-    networks, settings,
+    networks, replicas, settings,
 };
 use crate::{
     Rejection, Resource, State,
@@ -251,6 +251,7 @@ fn update(tx: &mut Transaction<'_>, job: &Job, old: &ServiceRecord) {
         if job.version > JobVersion(1) && state.deployment(job).is_some_and(|d| d.is_open() && !d.initial) {
             retain(state, spec, old, &mut new);
         }
+        replicas::carry_over(state, spec, old, &mut new);
     }
     if new == *old {
         return;

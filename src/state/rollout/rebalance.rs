@@ -77,6 +77,9 @@ impl State {
         if let Some(why) = spec.rebalance_obstacle(self.settings().strategy) {
             return Some(why);
         }
+        if self.tasks_of(job.id).any(|task| self.has_undeclared_data(task)) {
+            return Some("its tasks have data on their nodes");
+        }
         if self.has_followers(job) {
             return Some("another job must run beside it");
         }

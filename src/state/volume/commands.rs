@@ -76,7 +76,8 @@ pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<
     let lost = tasks.iter().filter(|(_, task)| task.is_live() && task.node.is_some());
     let lost: Vec<_> = lost.map(|(_, task)| task.id).collect();
     crate::apply::task::set_desired(tx.state, tx.edit, TaskState::Shutdown, &lost, tx.events)?;
-    for node in record.nodes.keys() {
+    let holds_data = record.spec().location.is_empty();
+    for node in record.nodes.keys().filter(|_| holds_data) {
         let mut storage = storage_of(tx.state, node);
         storage.deleting.push(record.spec().clone());
         tx.put(storage);

@@ -4,14 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::{ErrorKind, Rejection, State, apply::Transaction, pb::ImageRecord};
 
-/// The images of every retained job version, so that a revert or a rollback finds its image.
+/// The images and project files of every retained job version, so that a revert or a rollback finds its image.
 #[must_use]
 pub fn in_use(state: &State) -> BTreeSet<&str> {
     let specs = state.jobs().flat_map(|job| job.specs.values());
-    specs
-        .flat_map(|spec| spec.containers.values())
-        .filter_map(|container| container.image.as_deref())
-        .collect()
+    specs.flat_map(|spec| spec.uploads()).collect()
 }
 
 pub(super) fn create(tx: &mut Transaction<'_>, image: &ImageRecord) -> Result<(), Rejection> {

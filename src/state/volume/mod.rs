@@ -1,16 +1,18 @@
 //! Cluster volumes, the storage that nodes offer, and the records of uploaded images.
 
 mod commands;
+pub mod image_volumes;
 pub mod images;
+pub mod locations;
 mod placement;
 mod reports;
 mod submit;
 
-use quorate_model::{Name, Node, Task};
+use quorate_model::{ClusterVersion, Name, Node, Task};
 
 pub(crate) use self::placement::{bind, fits, home};
 pub use self::{
-    placement::{Demand, Trial},
+    placement::{Demand, Trial, has_demand},
     reports::{changes, orders},
     submit::resolve,
 };
@@ -82,11 +84,15 @@ pub fn node<'a>(state: &'a State, name: &str) -> Option<&'a Node> {
 pub fn users<'a>(state: &'a State, namespace: &str) -> Vec<(String, &'a Task)> {
     let Ok(namespace) = namespace.parse::<Name>() else { return Vec::new() };
     let jobs = state.jobs().filter(|job| job.namespace == namespace);
-    let jobs = jobs.filter(|job| job.specs.values().any(|spec| spec.volume_requests().next().is_some()));
+    let jobs = jobs.filter(|job| {
+        job.specs.values().any(|spec| spec.volume_requests().next().is_some() || spec.keeps_image_volumes())
+    });
     let mut users = Vec::new();
     for task in jobs.flat_map(|job| state.tasks_of(job.id)).filter(|task| !task.status.state.is_terminal()) {
         let Some(spec) = state.spec_of(task) else { continue };
         users.extend(spec.volume_requests().map(|request| (request.name(spec, task.slot), task.as_ref())));
+        let inherited = image_volumes::of_task(state, task);
+        users.extend(inherited.map(|record| (record.spec().name.clone(), task.as_ref())));
     }
     users
 }
@@ -104,6 +110,16 @@ impl From<Action> for Command {
     }
 }
 
+/// The cluster version from which the operation may be proposed.
+pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
+    match &operation.action {
+        Some(Action::Locate(_)) => ClusterVersion::V3,
+        Some(Action::CreateImage(image)) if image.files => ClusterVersion::V3,
+        Some(Action::Report(report)) if !report.found.is_empty() => ClusterVersion::V3,
+        _ => ClusterVersion::V2,
+    }
+}
+
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Result<Receipt, Rejection> {
     match &operation.action {
         Some(Action::Create(create)) => commands::create(tx, create)?,
@@ -111,6 +127,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &VolumeOperation) -> Re
         Some(Action::Report(report)) => reports::apply(tx, report),
         Some(Action::CreateImage(image)) => images::create(tx, image)?,
         Some(Action::DeleteImage(reference)) => images::delete(tx, reference)?,
+        Some(Action::Locate(locate)) => locations::create(tx, locate)?,
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
     Ok(Receipt::Done)
@@ -124,6 +141,7 @@ pub(crate) fn summary(operation: &VolumeOperation) -> String {
         Some(Action::Report(report)) => format!("record the storage of {}", report.node),
         Some(Action::CreateImage(image)) => format!("create image {}", image.reference),
         Some(Action::DeleteImage(reference)) => format!("delete image {reference}"),
+        Some(Action::Locate(locate)) => format!("record the node of {:?}", locate.location),
         None => String::new(),
     }
 }

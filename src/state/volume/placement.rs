@@ -8,7 +8,7 @@ use quorate_model::{
 };
 use quorate_proto::agent::NodeVolume;
 
-use super::storage_of;
+use super::{image_volumes, locations, storage_of};
 use crate::{
     Resource as _, State,
     apply::{Edit, Transaction},
@@ -36,6 +36,17 @@ impl Demand {
             let name = request.name(spec, slot);
             demand.add(state, (spec.namespace.as_str(), &name), request.options, &spec.job_options.stack);
         }
+        // Elsewhere, the task would start on an empty directory.
+        let mut undeclared =
+            image_volumes::of_slot(state, spec, slot).into_iter().chain(locations::of_spec(state, spec));
+        let orphaned = undeclared.find_map(|record| {
+            let home = record.home().filter(|home| super::node(state, home).is_none())?;
+            let name = &record.spec().name;
+            Some(format!(
+                "volume {name} is on {home}, which was removed: to start afresh, run quorate volume rm"
+            ))
+        });
+        demand.conflict = demand.conflict.or(orphaned);
         demand
     }
 
@@ -131,6 +142,9 @@ pub(super) fn conflict(name: &str, stored: Option<&NodeVolume>, wanted: &VolumeO
             .external
             .then(|| format!("volume {name} does not exist: create it with quorate volume create"));
     };
+    if !stored.location.is_empty() {
+        return Some(format!("volume {name} only records where {} is: mount that instead", stored.location));
+    }
     let difference = if !wanted.class.is_empty() && wanted.class != stored.class {
         "another storage class"
     } else if wanted.has_driver()
@@ -157,7 +171,7 @@ fn driver(options: &VolumeOptions) -> &str {
     }
 }
 
-fn new_record(
+pub(super) fn new_record(
     state: &State,
     (namespace, name): (&str, &str),
     options: &VolumeOptions,
@@ -182,6 +196,8 @@ fn new_record(
         shared: !options.is_local(),
         stack: labels.get(STACK_LABEL).cloned().unwrap_or_default(),
         labels,
+        image: None,
+        location: String::new(),
     };
     VolumeRecord { volume: Some(volume), created_ms: state.now().as_millis(), nodes: BTreeMap::new() }
 }
@@ -193,36 +209,57 @@ pub struct Trial(pub State);
 impl Trial {
     /// Binds volumes that fit the node.
     pub fn bind(&mut self, demand: Demand, node: &Node) {
-        commit_on(&mut self.0, demand, node.name.as_str(), &mut Vec::new());
+        change(&mut self.0, &mut Vec::new(), |tx| demand.commit(tx, Some(node.name.as_str())));
     }
 }
 
-/// Commits outside a user's command. Volumes record no author.
-fn commit_on(state: &mut State, demand: Demand, node: &str, events: &mut Vec<crate::Event>) {
+/// Changes the state outside a user's command. Volumes record no author.
+fn change(state: &mut State, events: &mut Vec<crate::Event>, work: impl FnOnce(&mut Transaction<'_>)) {
     let edit = &Edit { at: state.applied().index, by: "".into(), trace: None };
-    demand.commit(&mut Transaction { state, edit, events }, Some(node));
+    work(&mut Transaction { state, edit, events });
+}
+
+/// Whether volumes or locations have a say in where the spec's tasks may run.
+#[must_use]
+pub fn has_demand(state: &State, spec: &JobSpec) -> bool {
+    spec.volume_requests().next().is_some()
+        || !spec.data_neighbors().is_empty()
+        || !image_volumes::of_job(state, spec).is_empty()
 }
 
 /// Whether the task's volumes can be on the node.
 pub(crate) fn fits(state: &State, node: &Node, task: &Task, spec: &JobSpec) -> bool {
-    spec.volume_requests().next().is_none() || Demand::of(state, spec, task.slot).room(state, node).is_ok()
+    !has_demand(state, spec) || Demand::of(state, spec, task.slot).room(state, node).is_ok()
 }
 
 /// Creates, binds or grows the volumes of a task that is being assigned to `node`.
 pub(crate) fn bind(state: &mut State, task: &Task, node: NodeId, events: &mut Vec<crate::Event>) {
-    let Some(spec) = state.spec_of(task).filter(|spec| spec.volume_requests().next().is_some()) else {
-        return;
-    };
+    let Some(spec) = state.spec_of(task).filter(|spec| has_demand(state, spec)).cloned() else { return };
     let Some(node) = state.node(node).cloned() else { return };
-    let demand = Demand::of(state, spec, task.slot);
-    commit_on(state, demand, node.name.as_str(), events);
+    let demand = Demand::of(state, &spec, task.slot);
+    change(state, events, |tx| {
+        demand.commit(tx, Some(node.name.as_str()));
+        locations::bind(tx, &spec, node.name.as_str());
+    });
 }
 
-/// The node that holds one of the task's cluster volumes.
+/// The node that holds the task's data, or else the data that it follows.
 pub(crate) fn home(state: &State, task: &Task) -> Option<NodeId> {
     let spec = state.spec_of(task)?;
-    spec.volume_requests().find_map(|request| {
-        let record = state.volume(spec.namespace.as_str(), &request.name(spec, task.slot))?;
-        Some(super::node(state, record.home()?)?.id)
-    })
+    let namespace = spec.namespace.as_str();
+    let requested =
+        spec.volume_requests().filter_map(|request| state.volume(namespace, &request.name(spec, task.slot)));
+    // Image volumes come first, because `Demand` refuses another node only for the requested ones.
+    let mut own = image_volumes::of_task(state, task).chain(requested);
+    let own = own.find_map(|record| super::node(state, record.home()?));
+    Some(own.or_else(|| locations::neighbor_node(state, spec))?.id)
+}
+
+impl State {
+    /// Whether a task is tied to a node by data that its spec does not declare as a volume.
+    #[must_use]
+    pub fn has_undeclared_data(&self, task: &Task) -> bool {
+        image_volumes::of_task(self, task).next().is_some()
+            || self.spec_of(task).is_some_and(|spec| locations::neighbor_node(self, spec).is_some())
+    }
 }

@@ -6,7 +6,7 @@ use quorate_model::{
 };
 use quorate_proto::agent::{NodeVolume, VolumeOrders, VolumeStatus};
 
-use super::storage_of;
+use super::{image_volumes, storage_of};
 use crate::{
     State,
     apply::Transaction,
@@ -17,7 +17,7 @@ use crate::{
 #[must_use]
 pub fn orders(state: &State, node: &str) -> VolumeOrders {
     let keep = state.list::<VolumeRecord>("").filter_map(|record| {
-        record.nodes.get(node)?;
+        record.nodes.get(node).filter(|_| record.spec().location.is_empty())?;
         // A node that does not see the data of a shared volume must not start an empty copy.
         let created = record.nodes.values().any(|copy| copy.created);
         Some(VolumeStatus { volume: record.volume.clone(), created, ..VolumeStatus::default() })
@@ -31,8 +31,9 @@ pub fn changes(state: &State, mut report: StorageReport) -> Option<StorageReport
     let storage = storage_of(state, &report.node);
     report.volumes.retain(|status| updated(state, &storage, status).is_some());
     report.deleted.retain(|volume| storage.deleting.iter().any(|one| same(one, volume)));
-    (storage.classes != report.classes || !report.volumes.is_empty() || !report.deleted.is_empty())
-        .then_some(report)
+    report.found.retain(|found| image_volumes::adopted(state, &report.node, found).is_some());
+    let has_volumes = !report.volumes.is_empty() || !report.deleted.is_empty() || !report.found.is_empty();
+    (storage.classes != report.classes || has_volumes).then_some(report)
 }
 
 pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
@@ -40,6 +41,11 @@ pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
     storage.classes.clone_from(&report.classes);
     for status in &report.volumes {
         if let Some(record) = updated(tx.state, &storage, status) {
+            tx.put(record);
+        }
+    }
+    for found in &report.found {
+        if let Some(record) = image_volumes::adopted(tx.state, &report.node, found) {
             tx.put(record);
         }
     }
@@ -92,7 +98,9 @@ fn recovered(state: &State, volume: &NodeVolume) -> Option<VolumeRecord> {
         && names.iter().all(|name| check_name("name", name, MAX_ID).is_ok())
         && volume.size_bytes <= MAX_SIZE
         && volume.driver.is_empty()
-        && volume.driver_options.is_empty();
+        && volume.driver_options.is_empty()
+        && volume.location.is_empty()
+        && volume.image.as_ref().is_none_or(|image| state.has_safeguards() && image_volumes::is_valid(image));
     let name =
         names.into_iter().find(|name| valid && state.volume(&volume.namespace, name).is_none())?.clone();
     let volume = Some(NodeVolume { name, ..volume.clone() });

@@ -29,6 +29,8 @@ pub struct Workload {
     pub single_instance: bool,
     /// How the task is connected; `None` if it joins no network, or shares the node's.
     pub network: Option<pb::TaskNetwork>,
+    /// What it inherits for the `VOLUME`s of its images; `None` if its job does not keep them.
+    pub image_volumes: Option<pb::ImageVolumes>,
 }
 
 /// A task as an agent receives it.
@@ -101,6 +103,7 @@ impl TryFrom<pb::TaskSpec> for Workload {
             options: value.options.unwrap_or_default(),
             single_instance: value.single_instance,
             network: value.network,
+            image_volumes: value.image_volumes,
         };
         out.into_result().map(|()| workload)
     }

@@ -15,6 +15,7 @@ impl From<&Workload> for pb::TaskSpec {
             options: options::if_set(&value.options),
             single_instance: value.single_instance,
             network: value.network.clone(),
+            image_volumes: value.image_volumes.clone(),
         }
     }
 }
@@ -71,6 +72,7 @@ mod tests {
             )]),
             restart: RestartPolicy { attempts: 0, ..RestartPolicy::default() },
             single_instance: true,
+            image_volumes: Some(pb::ImageVolumes { names: vec!["0a1b".to_owned()], may_overlap: true }),
             network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
             options: serde_json::from_str(r#"{"network": {"mode": "host"}}"#).unwrap(),
         };

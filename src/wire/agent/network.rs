@@ -4,11 +4,16 @@ mod last_known;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_model::{JobId, NodeId, NodeStatus, SlotRole, Task, TaskId, options::if_set, template};
+use quorate_model::{
+    JobId, NodeId, NodeStatus, SlotRole, Task, TaskId,
+    network::{default_hostname, name_of_replica},
+    options::if_set,
+    template,
+};
 use quorate_state::{
     State,
     network::{address_text, declared_ports},
-    pb::{NetworkPeer, ServiceRecord},
+    pb::{Deployment, NetworkPeer, ServiceRecord},
 };
 
 use self::last_known::MapEndpoints;
@@ -38,6 +43,11 @@ pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb:
             address: address_text(attachment.address),
             gateway: address_text(peer.map_or(0, |peer| peer.subnet + 1)),
             networks: attachment.networks.clone(),
+            replica_address: address_text(attachment.replica_address),
+            replica_name: source
+                .replica_name()
+                .map(|stem| name_of_replica(stem, task.slot.0))
+                .unwrap_or_default(),
         });
     }
     spec
@@ -55,8 +65,17 @@ fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
 }
 
 fn service(state: &State, id: u32) -> Option<pb::MapService> {
-    let service = state.service(state.job(JobId(id))?)?;
+    let job = state.job(JobId(id))?;
+    let service = state.service(job)?;
+    let spec = job.spec()?;
+    let deployment = spec.replica_name().and_then(|_| state.deployment(job)).filter(|one| one.is_open());
+    let addresses = service.replica_addresses.iter().map(|(slot, address)| (*slot, address_text(*address)));
     Some(pb::MapService {
+        stack: spec.job_options.stack.clone(),
+        replica_name: spec.replica_name().unwrap_or_default().to_owned(),
+        replica_addresses: addresses.collect(),
+        starting: deployment.is_some_and(|one| one.initial),
+        updating: deployment.is_some_and(|one| !one.initial),
         namespace: service.namespace.clone(),
         name: service.name.clone(),
         vip: address_text(service.vip),
@@ -97,7 +116,9 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
         ports: &spec.ports,
     };
     let hostname = spec.main_container().and_then(|main| template::hostname(main, &context));
+    let hostname = hostname.or_else(|| spec.replica_name().map(|_| default_hostname(&spec.name, task.id)));
     Some(pb::MapEndpoint {
+        replica_address: address_text(attachment.map_or(0, |attachment| attachment.replica_address)),
         hostname: hostname.unwrap_or_default().to_ascii_lowercase(),
         service: service.job,
         slot: task.slot.0,
@@ -147,8 +168,10 @@ pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdat
     }
     // Both directions, because a name may have passed to another job.
     let records = [now.changed_since::<ServiceRecord>(before), before.changed_since(now)];
-    let jobs: BTreeSet<u32> = records.iter().flatten().map(|service| service.job).collect();
-    for job in jobs.iter().filter(|job| service(before, **job).is_none() || service(now, **job).is_none()) {
+    let mut jobs: BTreeSet<u32> = records.iter().flatten().map(|service| service.job).collect();
+    jobs.extend(now.jobs_changed_since(before).map(|job| job.0));
+    jobs.extend(now.changed_since::<Deployment>(before).iter().map(|deployment| deployment.job_id));
+    for job in jobs.iter().filter(|job| service(before, **job).is_some() != service(now, **job).is_some()) {
         tasks.extend(now.tasks_of(JobId(*job)).map(|task| task.id.0));
     }
     tasks.extend(lost_siblings(before, now, &tasks));

@@ -1,9 +1,12 @@
 //! Names the cluster volumes of an assignment.
 
 use quorate_model::{JobSpec, Task};
-use quorate_state::State;
+use quorate_state::{State, volume::image_volumes};
 
-use crate::{common::volume::Source, generated::agent::TaskSpec};
+use crate::{
+    common::volume::Source,
+    generated::agent::{ImageVolumes, TaskSpec},
+};
 
 /// Replaces the source of each cluster volume with its name in the engine. A volume that was deleted keeps its source,
 /// which the agent does not know and never mounts.
@@ -15,5 +18,10 @@ pub(super) fn bound(state: &State, task: &Task, spec: &JobSpec, mut sent: TaskSp
             named.source = record.spec().engine_name();
         }
     }
+    let newest = state.job(task.job).and_then(|job| job.spec());
+    sent.image_volumes = newest.filter(|newest| newest.keeps_image_volumes()).map(|newest| ImageVolumes {
+        names: image_volumes::of_task(state, task).map(|record| record.spec().engine_name()).collect(),
+        may_overlap: newest.update_policy().overlap_field().is_some(),
+    });
     sent
 }

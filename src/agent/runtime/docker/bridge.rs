@@ -19,11 +19,19 @@ fn name(unit: &Unit, network: &NetworkMembership) -> String {
     format!("{}-{}-{}-{}", unit.owner.prefix(), unit.namespace, network.name, network.id)
 }
 
-fn endpoint(unit: &Unit, network: &NetworkMembership) -> EndpointSettings {
+fn endpoint(work: &Work, network: &NetworkMembership) -> EndpointSettings {
+    let unit = &work.unit;
     let names = std::iter::once(unit.job.as_str()).chain(network.aliases.iter().map(String::as_str));
     let aliases =
         names.flat_map(|name| [name.to_owned(), format!("tasks.{name}"), format!("{}.{name}", unit.slot)]);
-    EndpointSettings { aliases: Some(aliases.collect()), ..EndpointSettings::default() }
+    let replica = work.sandbox.replica_name().into_iter().flat_map(|name| {
+        // Compose's network `shop_default` is `shop-default` here.
+        let qualified = network.aliases.iter().filter_map(|alias| alias.rsplit_once('.'));
+        let suffixes =
+            qualified.map(|(_, suffix)| suffix).filter(|suffix| suffix.replace('_', "-") == network.name);
+        suffixes.take(1).map(move |suffix| format!("{name}.{suffix}")).chain([name.to_owned()])
+    });
+    EndpointSettings { aliases: Some(aliases.chain(replica).collect()), ..EndpointSettings::default() }
 }
 
 /// Puts the container in one of its networks. Older engines accept no more in a create request.
@@ -33,7 +41,7 @@ pub(super) fn apply(body: &mut ContainerCreateBody, work: &Work) {
     let name = name(&work.unit, first);
     body.host_config.get_or_insert_default().network_mode = Some(name.clone());
     body.networking_config =
-        Some(NetworkingConfig { endpoints_config: Some([(name, endpoint(&work.unit, first))].into()) });
+        Some(NetworkingConfig { endpoints_config: Some([(name, endpoint(work, first))].into()) });
 }
 
 impl DockerRuntime {
@@ -88,7 +96,7 @@ impl DockerRuntime {
             if !joined.is_some_and(|joined| joined.contains_key(&name)) {
                 let request = NetworkConnectRequest {
                     container: container.id.clone().unwrap_or_default(),
-                    endpoint_config: Some(endpoint(&work.unit, network)),
+                    endpoint_config: Some(endpoint(work, network)),
                 };
                 let connected = engine.connect_network(&name, request).await;
                 connected.map_err(|error| Operation::Network(&network.name).fault(&error))?;

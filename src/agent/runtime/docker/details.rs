@@ -45,6 +45,7 @@ impl DockerRuntime {
                 .map(IpAddr::V4)
                 .or_else(|| address(connected))
                 .filter(|_| self.is_local()),
+            shell: container.config.as_ref().and_then(|config| config.shell.clone()).unwrap_or_default(),
             impaired: impairment(&container, connected),
             lost_holder: main.is_some()
                 && holder::run_of(&container)

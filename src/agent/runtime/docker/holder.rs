@@ -13,7 +13,7 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
 };
-use quorate_model::task::cut;
+use quorate_model::network::default_hostname;
 
 use super::fault::{Operation, is_status};
 use super::{DockerRuntime, bridge, create, inspect};
@@ -97,15 +97,19 @@ fn body(mut own: ContainerCreateBody, main: &Work) -> ContainerCreateBody {
     host.mounts = Some(main.volumes.keys().filter_map(mount).collect());
     if let Some((address, network)) = main.sandbox.address().zip(main.sandbox.network.as_ref()) {
         let Unit { job, task, .. } = &main.unit;
-        let hostname = body.hostname.get_or_insert_with(|| format!("{}-{task}", cut(job.as_str(), 41)));
-        if let Some(domain) = &body.domainname {
-            host.extra_hosts.get_or_insert_default().push(format!("{hostname}.{domain}:{address}"));
-        }
-        host.extra_hosts.get_or_insert_default().push(format!("{hostname}:{address}"));
+        let hostname = body.hostname.get_or_insert_with(|| default_hostname(job, *task));
+        let address = main.sandbox.replica_address().unwrap_or(address);
+        // `hostname -f` prints the first name of the line that has the short one.
+        let full_name =
+            body.domainname.as_ref().map(|domain| format!("{hostname}.{domain} ")).unwrap_or_default();
+        host.extra_hosts.get_or_insert_default().push(format!("{full_name}{hostname}:{address}"));
         // The network daemon publishes the ports and resolves names.
         (host.network_mode, host.port_bindings) = (Some("none".to_owned()), None);
         host.dns = Some(vec![network.gateway.clone()]);
-        host.dns_search.get_or_insert_with(|| vec![".".to_owned()]);
+        // As under Compose, a named replica gets the node's search list.
+        if main.sandbox.replica_name().is_none() {
+            host.dns_search.get_or_insert_with(|| vec![".".to_owned()]);
+        }
         host.dns_options.get_or_insert_default().insert(0, "ndots:0".to_owned());
     }
     body

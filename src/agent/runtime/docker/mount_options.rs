@@ -51,6 +51,8 @@ fn adjust(mount: &mut Mount, options: MountOptions) -> Option<String> {
         tmpfs_flags,
         // For the scheduler.
         holds_data: _,
+        // The runner delivers them.
+        files: _,
     } = options;
     if mount.typ == Some(MountType::VOLUME) {
         mount.source.iter_mut().for_each(|source| source.push_str(&name_suffix));

@@ -23,7 +23,12 @@ use crate::step::Fault;
 const COPY_TIMES: Range<u64> = 347_155_200..599_616_000;
 const SQLITE_HEADER: &[u8] = b"SQLite format 3\0";
 /// The endings of the files that SQLite keeps beside a database.
-const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
+pub(crate) const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
+
+/// The modification time of a copy of `content`, in seconds since the epoch.
+pub(crate) fn copy_time(content: &[u8]) -> u64 {
+    COPY_TIMES.start + u64::from(crc32fast::hash(content)) % (COPY_TIMES.end - COPY_TIMES.start)
+}
 
 /// Whether the file at `target` is copied instead of mounted.
 pub(super) fn is_copied(spec: &ContainerSpec, target: &str) -> bool {
@@ -42,7 +47,6 @@ pub(super) async fn copy(engine: &Docker, records: &Records, work: &Work) -> Res
     if copies.is_empty() {
         return Ok(());
     }
-    let records = records.lock().await;
     let mut container = Container { engine, name: work.unit.to_string(), directories: BTreeSet::new() };
     let mut updated: BTreeMap<String, Record> = BTreeMap::new();
     for (source, target) in copies {
@@ -54,7 +58,7 @@ pub(super) async fn copy(engine: &Docker, records: &Records, work: &Work) -> Res
             let record = match updated.entry(volume) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => {
-                    let stored = records.read(unknown.key()).await;
+                    let stored = records.lock().await.read(unknown.key()).await;
                     unknown.insert(stored)
                 }
             };
@@ -70,9 +74,13 @@ pub(super) async fn copy(engine: &Docker, records: &Records, work: &Work) -> Res
             container.upload(source, &content, target).await?;
         }
     }
+    // The lock is not held during the copies, because one slow container would delay every other start.
+    let records = records.lock().await;
     for (volume, record) in updated {
-        if records.read(&volume).await != record {
-            records.write(&volume, record).await;
+        let stored = records.read(&volume).await;
+        let merged: Record = stored.clone().into_iter().chain(record).collect();
+        if merged != stored {
+            records.write(&volume, merged).await;
         }
     }
     Ok(())
@@ -195,9 +203,7 @@ fn archive(source: &Path, content: &[u8], path: &Path) -> io::Result<Vec<u8>> {
     let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
     header.set_uid(metadata.uid().into());
     header.set_gid(metadata.gid().into());
-    header.set_mtime(
-        COPY_TIMES.start + u64::from(crc32fast::hash(content)) % (COPY_TIMES.end - COPY_TIMES.start),
-    );
+    header.set_mtime(copy_time(content));
     header.set_entry_type(tar::EntryType::Directory);
     header.set_mode(0o755);
     header.set_size(0);

@@ -19,6 +19,12 @@ const EXTENSION: &str = "json";
 /// The checksum of each file that was copied, by its path in the volume. `None` if only the path is known.
 pub(super) type Record = BTreeMap<PathBuf, Option<u32>>;
 
+/// The paths that were copied into a volume, by the records in `directory`. Blocks.
+pub(crate) fn copied_paths(directory: &Path, volume: &str) -> Vec<PathBuf> {
+    let stored = std::fs::read(directory.join(format!("{volume}.{EXTENSION}"))).unwrap_or_default();
+    serde_json::from_slice::<Record>(&stored).unwrap_or_default().into_keys().collect()
+}
+
 /// A file in one of the engine's volumes.
 #[derive(Debug)]
 pub(super) struct Location {

@@ -35,6 +35,9 @@ pub(super) fn apply(body: &mut ContainerCreateBody, options: EngineOptions) {
         device_rules,
         device_requests,
         storage_options,
+        unset_env,
+        // For the health checks, which the runner runs.
+        image_shell: _,
     } = options;
     let bytes = |amount: u64| if_set(i64::try_from(amount).unwrap_or(i64::MAX));
     body.open_stdin = if_set(stdin_open);
@@ -42,6 +45,10 @@ pub(super) fn apply(body: &mut ContainerCreateBody, options: EngineOptions) {
     if no_entrypoint {
         // Unlike one empty string, an empty list keeps the image's command.
         body.entrypoint.get_or_insert_default();
+    }
+    if !unset_env.is_empty() {
+        // To the engine, a name without a value removes the image's variable.
+        body.env.get_or_insert_default().extend(unset_env);
     }
     let host = body.host_config.get_or_insert_default();
     host.runtime = if_set(oci_runtime);

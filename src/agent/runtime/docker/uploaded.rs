@@ -140,8 +140,12 @@ impl Archive<'_> {
     async fn content(&self, digest: &str, size: u64) -> Result<(), Fault> {
         let (image, mut checksum, mut offset) = (&self.request.reference, Checksum::default(), 0);
         while offset < size {
-            let read =
-                ReadImageRequest { image: Some(self.request.clone()), digest: digest.to_owned(), offset };
+            let read = ReadImageRequest {
+                image: Some(self.request.clone()),
+                digest: digest.to_owned(),
+                offset,
+                listing: String::new(),
+            };
             let read = self.client.call(|mut rpc| Box::pin(async move { rpc.read_image(read).await })).await;
             let data = read.map_err(|status| fault(image, &status))?.data;
             if data.is_empty() || data.len() as u64 > size - offset {

@@ -1,17 +1,23 @@
 //! The engine's side of cluster volumes.
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
 
+use bollard::Docker;
 use bollard::errors::Error;
 use bollard::models::{ContainerSummary, VolumeCreateRequest};
 use bollard::query_parameters::{
     ListContainersOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
+use quorate_model::ContainerSpec;
+use quorate_model::image::is_digest;
+use quorate_wire::agent::ImageVolume;
 
 use super::fault::{Operation, is_status};
-use super::{DockerRuntime, create};
-use crate::runtime::Unit;
+use super::{DockerRuntime, create, reference};
+use crate::runtime::{Owner, Unit};
 use crate::step::Fault;
+use crate::volumes::has_record;
 
 fn fault(error: &Error) -> Fault {
     match error {
@@ -53,14 +59,67 @@ impl DockerRuntime {
         for container in self.mounting(name, true).await? {
             if let (Some(id), Some(_)) = (&container.id, unit(&container)) {
                 // This fails for a running container, and then so does the removal of the volume.
-                let options = RemoveContainerOptionsBuilder::new().v(true).build();
-                let _reported_below = engine.remove_container(id, Some(options)).await;
+                let _reported_below = self.remove_container(&engine, id).await;
             }
         }
         match engine.remove_volume(name, None::<RemoveVolumeOptions>).await {
             Err(error) if !is_status(&error, 404) => Err(fault(&error)),
             _ => Ok(()),
         }
+    }
+
+    /// Removes a container with its anonymous volumes, except those that have become cluster volumes.
+    pub(super) async fn remove_container(&self, engine: &Docker, container: &str) -> Result<(), Error> {
+        let is_kept =
+            |name: &String| self.config.volumes_dir.as_ref().is_some_and(|dir| has_record(dir, name));
+        let found = engine.inspect_container(container, None).await?;
+        let requested = found.host_config.and_then(|host| host.mounts).unwrap_or_default();
+        let is_named = |name: &String| requested.iter().any(|mount| mount.source.as_ref() == Some(name));
+        let names = found.mounts.into_iter().flatten().filter_map(|mount| mount.name);
+        let (kept, private): (Vec<String>, Vec<String>) =
+            names.filter(|name| is_digest(name) && !is_named(name)).partition(is_kept);
+        let options = RemoveContainerOptionsBuilder::new().v(kept.is_empty()).build();
+        engine.remove_container(container, Some(options)).await?;
+        for volume in private.iter().filter(|_| !kept.is_empty()) {
+            if let Err(error) = engine.remove_volume(volume, None::<RemoveVolumeOptions>).await {
+                tracing::warn!(volume, %error, "cannot remove an anonymous volume");
+            }
+        }
+        Ok(())
+    }
+
+    /// The paths that the container's image declares with `VOLUME`. None if the engine lacks the image.
+    pub(crate) async fn declared_volumes(&self, spec: &ContainerSpec) -> Result<Vec<String>, Fault> {
+        let image = match self.engine().await?.inspect_image(&reference::pinned(spec)).await {
+            Err(error) if is_status(&error, 404) => return Ok(Vec::new()),
+            found => found.map_err(|error| fault(&error))?,
+        };
+        let paths = image.config.and_then(|config| config.volumes).unwrap_or_default();
+        Ok(paths
+            .iter()
+            .map(|path| Path::new("/").join(path).components().collect::<PathBuf>().display().to_string())
+            .collect())
+    }
+
+    /// The anonymous volumes of a node's containers.
+    pub(crate) async fn anonymous_volumes(&self, owner: &Owner) -> Result<Vec<ImageVolume>, Fault> {
+        let filters = HashMap::from([("label", create::owner_labels(owner))]);
+        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        let listed = self.engine().await?.list_containers(Some(options)).await;
+        let mut found = Vec::new();
+        for container in listed.map_err(|error| Operation::List.fault(&error))? {
+            let Some(unit) = unit(&container) else { continue };
+            found.extend(container.mounts.into_iter().flatten().filter_map(|mount| {
+                Some(ImageVolume {
+                    // The engine names an anonymous volume like a digest.
+                    engine_name: mount.name.filter(|name| is_digest(name))?,
+                    task_id: unit.task.0,
+                    container: unit.container.to_string(),
+                    path: mount.destination?,
+                })
+            }));
+        }
+        Ok(found)
     }
 
     /// The running containers that mount a volume. `None` stands for one that is not a task's.

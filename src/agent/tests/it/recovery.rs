@@ -204,7 +204,8 @@ async fn a_fleet_keeps_a_session_for_each_of_its_agents() {
     for task in 1..=50 {
         let mut conn = manager.accept_as_leader(1).await;
         conn.complete(vec![fake_task(task, &[])]).await;
-        assert_eq!(conn.hello.facts.as_ref().unwrap().capabilities, Vec::from_iter(capability::supported()));
+        let capabilities = &conn.hello.facts.as_ref().unwrap().capabilities;
+        assert!(capability::supported().iter().all(|one| capabilities.contains(one)), "{capabilities:?}");
         nodes.insert(conn.hello.node.clone(), conn);
     }
     assert_eq!((nodes.len(), nodes.contains_key("load-50")), (50, true));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use rule::Match;
 
-use super::{Context, Draft, ports};
+use super::{Context, Draft, HTTPS_ROUTES, ports};
 use crate::tree::{NULL, Node};
 
 /// The label that cannot be carried over, and why.
@@ -37,7 +37,11 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
         cx.report.warn(router.at("rule"), "the host is empty, so it matches no request, as in Traefik");
     }
     labels.slot("http").slot("routers").retain(&|_, router| !has_no_host(router));
-    let routes = routers(&labels, draft.service).and_then(|routers| match (routers.first(), cx.uses.proxy) {
+    let secure = |router| {
+        if cx.setting(HTTPS_ROUTES).is(true) { Router { tls: true, plain: false, ..router } } else { router }
+    };
+    let routers = routers(&labels, draft.service).map(|all| all.into_iter().map(secure).collect::<Vec<_>>());
+    let routes = routers.and_then(|routers| match (routers.first(), cx.uses.proxy) {
         (Some(router), Some(proxy)) => Err((
             router.rule,
             format!("{proxy} takes the gateway's port 80 or 443, and Traefik cannot discover tasks; remove {proxy}"),
@@ -49,12 +53,18 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
     });
     for (Match { host, path }, router) in routes.unwrap_or_default() {
         let mut route = router.rule.mapping();
-        let how = if router.tls { "HTTPS, with a certificate from ACME" } else { "HTTP" };
         let address = format!("{}{path}", if host.is_empty() { "*" } else { &host });
-        cx.report.note(
-            router.rule,
-            format!("the gateway serves {address} over {how}; Traefik's own configuration does not apply"),
-        );
+        let serves = |how| {
+            format!("the gateway serves {address} over {how}; Traefik's own configuration does not apply")
+        };
+        if router.tls {
+            cx.report.note(router.rule, serves("HTTPS, with a certificate from ACME"));
+        } else {
+            let remedy = format!(
+                "If that has TLS on the entry point, set `x-quorate: {{{HTTPS_ROUTES}: true}}` at the top level"
+            );
+            cx.report.warn(router.rule, format!("{}. {remedy}", serves("HTTP")));
+        }
         let protocol = if router.h2c { "h2c" } else { "" };
         route.put("port", router.port);
         [("host", host.as_str()), ("path", &path), ("protocol", protocol)]

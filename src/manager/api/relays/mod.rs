@@ -7,6 +7,7 @@ mod admission;
 mod exec;
 mod follow;
 mod forward;
+mod locate;
 mod logs;
 mod merge;
 mod pin;

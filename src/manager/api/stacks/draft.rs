@@ -10,7 +10,7 @@ use quorate_state::{
     Command, Receipt, Resource as _, State,
     pb::{
         AuditContext, NetworkOperation, NetworkRecord, RolloutRestart, SecretWrite, network_operation,
-        rollout_operation, secret_operation::Action,
+        rollout_operation, secret_operation::Action, volume_operation,
     },
     secret::DataId,
 };
@@ -19,10 +19,13 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::input::{Errors, STACK_LABEL, Stack};
+use super::{
+    input::{Errors, STACK_LABEL, Stack},
+    survey::{self, Survey},
+};
 use crate::{
     access::{authorize_step, check_spec},
-    api::{apply_to, jobs::settle_stop_signals},
+    api::{apply_to, invalid, jobs::settle_stop_signals},
     secrets::sealing,
 };
 
@@ -51,6 +54,7 @@ impl Step {
 /// The steps of a stack, in order, and the state after them.
 pub(super) struct Draft<'a> {
     stack: &'a Stack,
+    survey: &'a Survey,
     now: Timestamp,
     pub(super) state: State,
     pub(super) steps: Vec<Step>,
@@ -62,9 +66,10 @@ impl<'a> Draft<'a> {
         stack: &'a Stack,
         view: &State,
         key: Option<&DataKey>,
+        survey: &'a Survey,
         now: Timestamp,
     ) -> Result<Self, ApiError> {
-        let mut draft = Self { stack, now, state: view.clone(), steps: Vec::new() };
+        let mut draft = Self { stack, survey, now, state: view.clone(), steps: Vec::new() };
         let mut errors = Errors::default();
         // Orphans go first, so that their successors can take their ports and host names.
         for job in view.jobs_by_name(Some(&stack.namespace), None).filter(|job| is_orphan(stack, job)) {
@@ -234,6 +239,7 @@ impl<'a> Draft<'a> {
         step.audit = self.authorize("JobService/ApplyJob", request.encode_to_vec())?;
         check_spec(&self.state, &spec)?;
         settle_stop_signals(&self.state, &mut spec);
+        let before = self.state.clone();
         let old = self.state.job_named(&namespace, &name).cloned();
         let mut expect = self.expected(name.as_str(), old.as_deref());
         if let Some((old, stored)) = old.as_ref().and_then(|old| Some((old, old.spec()?))) {
@@ -255,8 +261,31 @@ impl<'a> Draft<'a> {
             let changed = !step.commands.is_empty();
             step.change.set_action(if changed { StackAction::Update } else { StackAction::Unchanged });
         }
+        if !step.commands.is_empty() {
+            self.place_data(before, &spec, &mut step.change.warnings)?;
+        }
         step.spec = Some(spec);
         Ok(step)
+    }
+
+    /// Adds the steps that give a changing job's paths their nodes, and checks that its data can be on one. `before` is the
+    /// state without the change.
+    fn place_data(
+        &mut self,
+        mut before: State,
+        spec: &JobSpec,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ApiError> {
+        self.survey.check_room(&before, spec).map_err(invalid)?;
+        for locate in self.survey.locate(&before, spec, warnings) {
+            let mut step = Step::new("location", &locate.location, StackAction::Create);
+            (step.hash, step.bytes) = (pb::fingerprint("ApplyStack", &locate.location), locate.encoded_len());
+            let command = Command::from(volume_operation::Action::Locate(locate));
+            apply_to(&mut before, self.now, command.clone())?;
+            self.run(&mut step, "locate", command)?;
+            self.steps.push(step);
+        }
+        survey::check_nodes(&before, spec, warnings).map_err(invalid)
     }
 
     /// Whether a spec pins an earlier version of one of the stack's own secrets or configs.

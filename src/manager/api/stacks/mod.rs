@@ -2,6 +2,7 @@
 
 mod draft;
 mod input;
+mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,7 @@ use tonic::{Request, Response, Status};
 use self::{
     draft::{Draft, Step},
     input::Stack,
+    survey::Survey,
 };
 use crate::{
     api::{
@@ -41,13 +43,14 @@ struct Prepared {
     key: Option<DataKey>,
     /// The warnings of each job.
     warnings: BTreeMap<String, Vec<String>>,
+    survey: Survey,
 }
 
 impl Prepared {
     fn steps(&self, now: Timestamp) -> Result<Vec<Step>, ApiError> {
-        let mut steps = Draft::new(&self.stack, &self.view, self.key.as_ref(), now)?.steps;
+        let mut steps = Draft::new(&self.stack, &self.view, self.key.as_ref(), &self.survey, now)?.steps;
         for change in steps.iter_mut().map(|step| &mut step.change).filter(|change| change.kind == "job") {
-            change.warnings = self.warnings.get(&change.name).cloned().unwrap_or_default();
+            change.warnings.extend(self.warnings.get(&change.name).cloned().unwrap_or_default());
             let job =
                 change.name.parse().ok().and_then(|name| self.view.job_named(&self.stack.namespace, &name));
             change.job = job.map(|job| pb::Job { spec: None, ..pb::job(&self.view, job) });
@@ -84,7 +87,9 @@ impl JobApi {
             key = Some(found);
         }
         stack.jobs.iter_mut().for_each(|spec| copy_stored_digests(&view, spec));
-        let Draft { state, steps, .. } = Draft::new(&stack, &view, key.as_ref(), now)?;
+        let Draft { state, steps, .. } = Draft::new(&stack, &view, key.as_ref(), &Survey::default(), now)?;
+        // The draft has checked that the caller may mount what the nodes are asked about.
+        let survey = self.survey(&view, &steps).await;
         let changed: BTreeSet<String> = steps
             .into_iter()
             .filter(|step| step.spec.is_some() && resolve.contains(&step.change.action()))
@@ -98,7 +103,17 @@ impl JobApi {
             }
         }
         let warnings = join_all(lookups).await.into_iter().collect();
-        Ok(Prepared { stack, view, key, warnings })
+        Ok(Prepared { stack, view, key, warnings, survey })
+    }
+
+    /// Asks the nodes about the data of the jobs that change.
+    async fn survey(&self, view: &State, steps: &[Step]) -> Survey {
+        let changed = steps.iter().filter(|step| !step.commands.is_empty());
+        let jobs: Vec<&JobSpec> = changed.filter_map(|step| step.spec.as_deref()).collect();
+        match survey::question(view, &jobs) {
+            Some(locations) => Survey(self.relays.locate(&survey::nodes(view), locations).await),
+            None => Survey::default(),
+        }
     }
 
     /// Fills in the digests of a job, and returns its name and warnings. A failed lookup keeps the stored digest.
@@ -120,12 +135,13 @@ impl JobApi {
         let stack = Stack::accept(request.spec, &BTreeMap::new())?;
         let view = self.core.view(request.read.as_ref()).await?;
         let (meta, now) = (Some(self.core.meta(&view)), self.core.clock.now());
+        let capabilities = survey::common_capabilities(&view);
         let prepared = self.prepare(stack, view, &[StackAction::Update]).await?;
         let steps = prepared.steps(now)?;
         let placed = tokio::task::spawn_blocking(move || with_placement(prepared.view, steps, now)).await;
         let changes =
             placed.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))??;
-        Ok(pb::PlanStackResponse { meta, changes })
+        Ok(pb::PlanStackResponse { meta, changes, capabilities })
     }
 
     async fn apply_whole(&self, request: pb::ApplyStackRequest) -> Result<pb::ApplyStackResponse, ApiError> {

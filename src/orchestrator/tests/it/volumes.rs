@@ -217,8 +217,11 @@ fn a_forgotten_volume_is_recovered_and_a_deleted_one_is_not() {
 #[test]
 fn an_uploaded_image_is_immutable_and_kept_while_a_job_version_uses_it() {
     let (mut s, reference) = (scenario(&[0]), "quorate.internal/default/web:0a");
-    let mut image =
-        pb::ImageRecord { reference: reference.into(), blobs: vec![Default::default()], created_ms: 0 };
+    let mut image = pb::ImageRecord {
+        reference: reference.into(),
+        blobs: vec![Default::default()],
+        ..Default::default()
+    };
     s.run(Action::CreateImage(image.clone()), 0);
     image.blobs[0].digest = "other".into();
     has(&s.refused(Action::CreateImage(image)), "other content");
@@ -229,4 +232,62 @@ fn an_uploaded_image_is_immutable_and_kept_while_a_job_version_uses_it() {
     s.wait(5);
     s.run(Action::DeleteImage(reference.into()), 0);
     assert_eq!(s.cluster.lab.state.count::<pb::ImageRecord>(), 0);
+}
+
+/// What a node reports when the engine has created a volume for `/data` of a task's image.
+fn found(node: u32, task: quorate_model::TaskId) -> Action {
+    let mut report = storage(node as usize, 1);
+    report.found.push(Default::default());
+    let volume = &mut report.found[0];
+    (volume.engine_name, volume.task_id) = ("a".repeat(64), task.0);
+    (volume.container, volume.path) = ("app".into(), "/data".into());
+    Action::Report(report)
+}
+
+#[test]
+fn a_replica_follows_the_volume_of_its_image_unless_it_discards_it() {
+    let mut s = scenario(&[1, 1, 1]);
+    s.run(apply(service(1)), 20);
+    s.run(found(s.nodes()[0], s.ids()[0]), 0);
+    assert_eq!(homes(&s), "");
+
+    let mut keeping = service(1);
+    keeping.job_options.image_volumes = "keep".into();
+    s.run(apply(keeping.clone()), 20);
+    let home = s.nodes()[0];
+    s.run(found((home + 1) % 3, s.ids()[0]), 0);
+    assert_eq!(homes(&s), "", "only the task's own node has its volume");
+    s.run(found(home, s.ids()[0]), 0);
+    has(&homes(&s), "web.image.0.app-data-");
+
+    s.run(drain(&format!("n{home}"), None), 60);
+    assert_eq!(s.nodes(), [home]);
+    keeping.job_options.image_volumes = "discard".into();
+    s.run(apply(with_image(keeping, "app:2")), 60);
+    assert_ne!(s.nodes(), [home]);
+    has(&homes(&s), &format!("@n{home}"));
+}
+
+#[test]
+fn a_path_keeps_its_node_when_its_job_is_gone_and_no_node_hears_of_it() {
+    let mut s = scenario(&[1, 1, 1]);
+    let locate = |location: &str, node: &str| {
+        let (location, node) = (location.into(), node.into());
+        Action::Locate(pb::VolumeLocate { namespace: "default".into(), location, node })
+    };
+    let following = |path: &str| {
+        let mut spec = service(2);
+        spec.job_options.placement.get_or_insert_default().with_data = vec![path.into()];
+        spec
+    };
+    s.run(locate("/srv/media", "n2"), 0);
+    s.run(locate("/srv/media", "n1"), 0);
+    for path in ["/srv/media", "/srv/media/photos", "/srv"] {
+        s.cluster.delete("web", true);
+        s.wait(20);
+        s.job = s.cluster.submit(following(path));
+        s.wait(20);
+        assert_eq!(s.nodes(), [2, 2], "{path}");
+    }
+    assert!(orders(&s.cluster.lab.state, "n2").keep.is_empty());
 }

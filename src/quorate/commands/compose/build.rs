@@ -22,9 +22,30 @@ use crate::render::words::printable;
 const TAIL_LINES: usize = 30;
 
 /// An image on the user's engine.
-pub(super) struct Built {
+struct Built {
     job: String,
     id: String,
+}
+
+/// The built images of a project.
+pub(super) struct Images {
+    built: Vec<Built>,
+    /// The cluster's name for each tag.
+    references: BTreeMap<String, String>,
+}
+
+impl Images {
+    /// Makes the jobs refer to the images by content.
+    pub(super) fn apply(&self, project: &mut Project) {
+        for container in project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut())
+        {
+            if let Some(reference) =
+                container.image.as_deref().and_then(|image| self.references.get(&tagged(image)))
+            {
+                (container.image, container.pull) = (Some(reference.clone()), ImagePull::Never);
+            }
+        }
+    }
 }
 
 /// Where the images of services with `build` come from.
@@ -38,15 +59,11 @@ pub(super) enum Source {
     Existing,
 }
 
-/// Builds or looks up the project's images, and makes the jobs refer to them by content.
+/// Builds or looks up the project's images.
 ///
 /// Builds run one at a time: two that share steps would otherwise miss each other's cache, and a later run would get
 /// different image IDs.
-pub(super) async fn all(
-    context: &Context,
-    project: &mut Project,
-    source: Source,
-) -> Result<Vec<Built>, Failure> {
+pub(super) async fn all(context: &Context, project: &Project, source: Source) -> Result<Images, Failure> {
     let (mut built, mut references) = (Vec::new(), BTreeMap::new());
     for build in &project.builds {
         // The tag that a service gets without `image` has neither a repository nor a version.
@@ -69,17 +86,12 @@ pub(super) async fn all(
             .extend(build.tags.iter().chain([&build.image]).map(|tag| (tagged(tag), reference.clone())));
         built.push(Built { job: build.job.to_string(), id });
     }
-    for container in project.services.iter_mut().flat_map(|service| service.spec.containers.values_mut()) {
-        if let Some(reference) = container.image.as_deref().and_then(|image| references.get(&tagged(image))) {
-            (container.image, container.pull) = (Some(reference.clone()), ImagePull::Never);
-        }
-    }
-    Ok(built)
+    Ok(Images { built, references })
 }
 
 /// Sends the images that the cluster lacks.
-pub(super) async fn push(context: &Context, namespace: &str, built: &[Built]) -> Result<(), Failure> {
-    for Built { job, id } in built {
+pub(super) async fn push(context: &Context, namespace: &str, all: &Images) -> Result<(), Failure> {
+    for Built { job, id } in &all.built {
         let mut display = Display::new(context);
         let mut progress = |sent: u64, total: u64| {
             display.line(context, format!("sending the image of {job}: {}%", sent * 10 / total.max(1) * 10));

@@ -40,7 +40,9 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConvertArgs) -> Res
     let mut options = Options { allow_missing_files: true, ..outer.merge(args.project).options(namespace)? };
     options.files.extend(args.paths);
     if args.resolved {
-        return Printer::new(global).document(&quorate_compose::resolve(&options)?);
+        let mut resolved = quorate_compose::resolve(&options)?;
+        escape_dollars(&mut resolved);
+        return Printer::new(global).document(&resolved);
     }
     let project = quorate_compose::load(&options)?;
     match global.output() {
@@ -55,6 +57,16 @@ pub(super) fn run(global: &Global, outer: ProjectArgs, args: ConvertArgs) -> Res
         say(&format!("Converted {}", project.summary()));
     }
     Ok(())
+}
+
+/// Makes the result a Compose file with the same meaning, as `docker compose config` does.
+fn escape_dollars(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = text.replace('$', "$$"),
+        Value::Array(items) => items.iter_mut().for_each(escape_dollars),
+        Value::Object(entries) => entries.values_mut().for_each(escape_dollars),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }
 
 fn document(project: &Project) -> Value {

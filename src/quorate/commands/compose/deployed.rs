@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use quorate_model::Name;
+use quorate_model::{JobSpec, Name};
 use quorate_wire::api::{Job, ListJobsRequest, ListServicesRequest, ListVolumesRequest, Volume};
 
 use super::project::ProjectArgs;
@@ -18,6 +18,15 @@ pub(super) struct Stack {
     pub(super) name: String,
 }
 
+/// The specs of a stack's jobs.
+pub(super) struct Deployed(pub(super) Vec<JobSpec>);
+
+impl Deployed {
+    pub(super) fn spec(&self, job: &str) -> Option<&JobSpec> {
+        self.0.iter().find(|spec| spec.name.as_str() == job)
+    }
+}
+
 impl fmt::Display for Stack {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
@@ -30,6 +39,15 @@ impl Stack {
         let name = quorate_compose::stack_name(&project.options(context.namespace.clone())?)?;
         let namespace = context.namespace.clone().unwrap_or_else(Name::default_namespace);
         Ok(Self { namespace: namespace.to_string(), name: name.to_string() })
+    }
+
+    pub(super) fn of(project: &quorate_compose::Project) -> Self {
+        Self { namespace: project.namespace.to_string(), name: project.name.to_string() }
+    }
+
+    pub(super) async fn deployed(&self, context: &Context) -> Result<Deployed, Failure> {
+        let specs = self.jobs(context, &[]).await?.into_iter().filter_map(|job| job.spec);
+        Ok(Deployed(specs.filter_map(|spec| JobSpec::try_from(spec).ok()).collect()))
     }
 
     pub(super) fn key(&self, job: &str) -> JobKey {

@@ -4,10 +4,14 @@ mod build;
 mod convert;
 mod deployed;
 mod down;
+mod files;
 mod list;
 mod logs;
 pub(super) mod plan;
+mod prepare;
 pub(super) mod project;
+mod released;
+mod started;
 pub(super) mod up;
 
 use std::time::Duration;

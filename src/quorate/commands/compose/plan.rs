@@ -9,7 +9,8 @@ use quorate_model::secret::DataKind;
 use quorate_wire::api::{self, PlanStackResponse, StackAction, StackSpec};
 use quorate_wire::status::Reason;
 
-use super::build;
+use super::prepare::{Prepared, prepare};
+use super::up::UpArgs;
 use crate::cli::context::Context;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
@@ -22,10 +23,9 @@ use crate::render;
 const MAX_DATA_BYTES: usize = 3 << 20;
 
 /// `plan` for a Compose file. Returns whether anything would change, and whether any task would be unplaced.
-pub(crate) async fn preview(context: &Context, mut project: Project) -> Result<(bool, bool), Failure> {
-    check(context, &project).await?;
-    build::all(context, &mut project, build::Source::Trial).await?;
-    let plan = request(context, &project, stack_spec(&project)).await?;
+pub(crate) async fn preview(context: &Context, project: Project) -> Result<(bool, bool), Failure> {
+    let args = UpArgs { dry_run: true, ..UpArgs::default() };
+    let Prepared { project, plan, .. } = Box::pin(prepare(context, &project, &args)).await?;
     show(context, &project, &plan)?;
     let unplaced = plan.changes.iter().filter_map(|change| change.plan.as_ref()).any(|job| job.unplaced > 0);
     Ok((has_writes(&plan), unplaced))
@@ -75,7 +75,7 @@ pub(super) fn stack_spec(project: &Project) -> StackSpec {
     }
 }
 
-fn undeployable(project: &Project, exit: u8, problems: Vec<Problem>) -> Result<(), Failure> {
+pub(super) fn undeployable(project: &Project, exit: u8, problems: Vec<Problem>) -> Result<(), Failure> {
     if problems.is_empty() {
         return Ok(());
     }
@@ -83,19 +83,26 @@ fn undeployable(project: &Project, exit: u8, problems: Vec<Problem>) -> Result<(
         .with_problems(problems))
 }
 
+fn size(data: &Data) -> usize {
+    data.content.as_ref().map_or(0, Vec::len)
+}
+
+pub(super) fn fits_one_request(project: &Project) -> bool {
+    project.data.iter().map(size).sum::<usize>() <= MAX_DATA_BYTES
+}
+
+pub(super) fn check_size(project: &Project) -> Result<(), Failure> {
+    let message = format!(
+        "the stack's secrets, configs and confidential files exceed {} MiB: move some into an image; this is the largest",
+        MAX_DATA_BYTES >> 20
+    );
+    let largest = project.data.iter().max_by_key(|data| size(data)).filter(|_| !fits_one_request(project));
+    undeployable(project, 5, largest.map(|data| data.origin.problem(message)).into_iter().collect())
+}
+
 /// The checks that the stack request does not cover.
 pub(super) async fn check(context: &Context, project: &Project) -> Result<(), Failure> {
-    let size = |data: &Data| data.content.as_ref().map_or(0, Vec::len);
     let mut problems = Vec::new();
-    if project.data.iter().map(size).sum::<usize>() > MAX_DATA_BYTES {
-        let message = format!(
-            "the stack's secrets, configs and mounted files exceed {} MiB: move some into an image; this is the largest",
-            MAX_DATA_BYTES >> 20
-        );
-        problems.extend(
-            project.data.iter().max_by_key(|data| size(data)).map(|data| data.origin.problem(message)),
-        );
-    }
     for volume in project.volumes.iter().filter(|volume| volume.external) {
         let name = &volume.name;
         if !external_volume_exists(context, project, name).await? {
@@ -123,10 +130,23 @@ async fn external_volume_exists(context: &Context, project: &Project, name: &str
         Err(error) if has_reason(&error, Reason::ResourceNotFound) => {}
         Err(error) => return Err(error.into()),
     }
+    let locations =
+        api::ListVolumesRequest { namespace: project.namespace.to_string(), ..Default::default() };
+    if crate::cli::pages::volumes(context, locations)
+        .await?
+        .volumes
+        .iter()
+        .any(|volume| volume.location == name)
+    {
+        return Ok(true);
+    }
     let mut inspect = tokio::process::Command::new("docker");
     inspect.args(["volume", "inspect", "--", name]).stdin(Stdio::null());
     let local = inspect.output().await.is_ok_and(|output| output.status.success());
-    if local {
+    // The leader looks for a volume that a job follows, and says if a task cannot run where it is.
+    let is_followed =
+        project.services.iter().any(|service| service.spec.data_neighbors().iter().any(|one| one == name));
+    if local && !is_followed {
         let warning = format!(
             "external volume {name} belongs to this machine's Docker engine; a task on another node gets an empty \
              one, so constrain its placement"

@@ -12,8 +12,9 @@ use quorate_wire::api::{
 };
 
 use super::deployed::Stack;
+use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report};
-use super::{build, down, plan};
+use super::{build, down, files, plan, started};
 use crate::cli::context::Context;
 use crate::cli::print::{confirm, print, say};
 use crate::cli::wait::display::succeeded;
@@ -45,7 +46,7 @@ pub(crate) struct UpArgs {
     pub(crate) services: Vec<String>,
     #[command(flatten)]
     pub(crate) project: ProjectArgs,
-    /// Return once the cluster has accepted the stack
+    /// Return once the containers have started, healthy or not
     #[arg(short, long)]
     pub(crate) detach: bool,
     /// Wait until the services are healthy, even with --detach (the default)
@@ -98,18 +99,19 @@ fn scale_arg(text: &str) -> Result<(String, u32), &'static str> {
 pub(super) async fn run(context: &Context, args: UpArgs) -> Result<(), Failure> {
     let options =
         Options { services: args.services.clone(), ..args.project.options(context.namespace.clone())? };
-    let mut project = quorate_compose::load(&options)?;
+    let project = quorate_compose::load(&options)?;
     report(&context.global, &project);
-    args.adjust(&mut project)?;
+    // A mistake in the flags needs no cluster to be found.
+    args.adjust(&mut project.clone())?;
     deploy(context, project, &args).await
 }
 
 impl UpArgs {
-    fn names(&self, service: &Service) -> bool {
+    pub(super) fn names(&self, service: &Service) -> bool {
         self.services.is_empty() || self.services.contains(&service.name)
     }
 
-    const fn image_source(&self) -> build::Source {
+    pub(super) const fn image_source(&self) -> build::Source {
         if self.no_build {
             build::Source::Existing
         } else if self.dry_run {
@@ -119,7 +121,7 @@ impl UpArgs {
         }
     }
 
-    fn adjust(&self, project: &mut Project) -> Result<(), Failure> {
+    pub(super) fn adjust(&self, project: &mut Project) -> Result<(), Failure> {
         if self.no_deps {
             let others = project.services.extract_if(.., |service| !self.names(service));
             project.inactive.extend(others.map(|service| service.spec.name));
@@ -145,23 +147,14 @@ impl UpArgs {
 }
 
 /// Validates, applies and waits for a loaded project.
-pub(crate) async fn deploy(context: &Context, mut project: Project, args: &UpArgs) -> Result<(), Failure> {
+pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -> Result<(), Failure> {
     if project.services.is_empty() {
         return Err(
             Failure::new(5, "no service is selected").hint("name a service, or enable one with --profile")
         );
     }
     let (began, name) = (context.clock.monotonic(), plan::full_name(&project));
-    plan::check(context, &project).await?;
-    let built = build::all(context, &mut project, args.image_source()).await?;
-    let recreate = project.services.iter().filter(|service| args.force_recreate && args.names(service));
-    let spec = StackSpec {
-        remove_orphans: args.remove_orphans,
-        recreate: recreate.map(|service| service.spec.name.to_string()).collect(),
-        pull: args.pull == Some(Pull::Always),
-        ..plan::stack_spec(&project)
-    };
-    let plan = plan::request(context, &project, spec.clone()).await?;
+    let Prepared { project, images, files, spec, plan } = Box::pin(prepare(context, &project, args)).await?;
     plan::check_host_ports(&project, &plan)?;
     let text = !context.json() && !context.names_only();
     if text || args.dry_run {
@@ -174,17 +167,25 @@ pub(crate) async fn deploy(context: &Context, mut project: Project, args: &UpArg
     if args.plan_first && writes {
         confirm(&context.global, "Apply this plan?")?;
     }
-    build::push(context, project.namespace.as_str(), &built).await?;
+    build::push(context, project.namespace.as_str(), &images).await?;
+    Box::pin(files::push(context, &project, &files)).await?;
     let applied = apply(context, &project, spec, plan, args.plan_first).await?;
     if !text {
         context.printer.object(&applied, &name)?;
     }
-    if args.detach && !args.wait {
-        succeeded(context, &format!("stack {name} was accepted; quorate compose ps shows its progress"));
+    let stack = Stack::of(&project);
+    let waits_until_healthy = !args.detach || args.wait;
+    let outcome = if waits_until_healthy {
+        settle(context, &project, &stack, &applied, began).await
+    } else {
+        Box::pin(await_start(context, &stack, &applied)).await
+    };
+    // A file that was not delivered may be why a service has failed.
+    let reported = Box::pin(files::report_conflicts(context, &project)).await;
+    outcome.and(reported)?;
+    if !waits_until_healthy {
         return Ok(());
     }
-    let stack = Stack { namespace: project.namespace.to_string(), name: project.name.to_string() };
-    settle(context, &project, &stack, &applied, began).await?;
     if args.remove_orphans {
         down::prune(context, &stack, &applied.changes).await?;
     }
@@ -220,6 +221,23 @@ async fn apply(
         }
     }
     Ok(applied)
+}
+
+/// Waits until the containers of every job that has changed have started.
+async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackResponse) -> Result<(), Failure> {
+    let changed = applied
+        .changes
+        .iter()
+        .filter(|change| matches!(change.action(), StackAction::Create | StackAction::Update));
+    let versions =
+        changed.filter_map(|change| Some((change.name.clone(), deployed_version(change.job.as_ref())?)));
+    let outcome = if started::wait(context, stack, &versions.collect()).await? {
+        "has started"
+    } else {
+        "was accepted"
+    };
+    succeeded(context, &format!("stack {stack} {outcome}; quorate compose ps shows its progress"));
+    Ok(())
 }
 
 /// Waits for every job that has changed or is not healthy.

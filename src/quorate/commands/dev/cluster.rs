@@ -112,7 +112,8 @@ impl DevCluster {
         }
         let ready = self.applied(|| {
             self.manager.node().view().node_named(&self.name).is_some_and(|node| {
-                node.status == NodeStatus::Ready && node.facts.capabilities == capability::supported()
+                node.status == NodeStatus::Ready
+                    && node.facts.capabilities.is_superset(&capability::supported())
             })
         });
         self.startup_step("node", ready).await

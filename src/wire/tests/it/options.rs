@@ -15,8 +15,16 @@ fn options_survive_the_api_and_reach_the_agent() {
     let spec = service_with_options();
     assert_eq!(spec.set_fields().len(), 6);
     assert_eq!(JobSpec::try_from(api::JobSpec::from(&spec)).unwrap(), spec);
-    let Workload { containers, volumes, ports, restart, options, single_instance, network: _ } =
-        TaskSpec::from(&spec).try_into().unwrap();
+    let Workload {
+        containers,
+        volumes,
+        ports,
+        restart,
+        options,
+        single_instance,
+        network: _,
+        image_volumes: _,
+    } = TaskSpec::from(&spec).try_into().unwrap();
     assert_eq!(single_instance, spec.single_instance());
     assert_eq!(JobSpec { containers, volumes, ports, restart, task_options: options, ..spec.clone() }, spec);
 }

@@ -1,0 +1,214 @@
+//! Deliveries into real directories.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use prost::Message as _;
+use quorate_model::files::{FileEntry, FileKind, FileListing, FilePack};
+use quorate_pki::Checksum;
+use quorate_wire::common::ImageBlob;
+
+use super::deliver;
+use super::record::Delivery;
+use super::upload::Source;
+use crate::runtime::docker::seed::copy_time;
+
+const TIME_NS: i64 = 1_700_000_000_123_456_789;
+
+/// A volume, and the number of its last task.
+struct Volume {
+    root: tempfile::TempDir,
+    task: u64,
+    copied: Vec<PathBuf>,
+}
+
+/// `dir/` is a directory, `path -> target` a link, and `path=content` a file.
+fn entry(text: &str) -> (FileEntry, &str) {
+    let (path, kind, content, target) = match (text.split_once(" -> "), text.split_once('=')) {
+        (Some((path, target)), _) => (path, FileKind::Link, "", target),
+        (_, Some((path, content))) => (path, FileKind::File, content, ""),
+        _ => (text.trim_end_matches('/'), FileKind::Directory, "", ""),
+    };
+    let mut checksum = Checksum::default();
+    checksum.update(content.as_bytes());
+    let entry = FileEntry {
+        path: path.to_owned().into(),
+        kind: kind.into(),
+        mode: if kind == FileKind::File { 0o640 } else { 0o750 },
+        uid: nix::unistd::geteuid().as_raw(),
+        gid: nix::unistd::getegid().as_raw(),
+        modified_ns: TIME_NS,
+        size_bytes: content.len() as u64,
+        digest: if kind == FileKind::File { checksum.hex() } else { String::new() },
+        target: target.to_owned().into(),
+        sealed: false,
+    };
+    (entry, content)
+}
+
+impl Volume {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        fs::create_dir(root.path().join("data")).unwrap();
+        Self { root, task: 0, copied: Vec::new() }
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.root.path().join("data").join(path)
+    }
+
+    fn write(&self, path: &str, content: &str) {
+        fs::write(self.path(path), content).unwrap();
+    }
+
+    /// Delivers for a new task of the job `web`, and returns the conflicts.
+    fn up(&mut self, entries: &[&str]) -> Vec<String> {
+        self.task += 1;
+        self.deliver("web", self.task, entries, false)
+    }
+
+    fn deliver(&self, job: &str, task: u64, entries: &[&str], adds_only: bool) -> Vec<String> {
+        let store = tempfile::tempdir().unwrap();
+        let (listed, contents): (Vec<FileEntry>, String) =
+            [&["/"], entries].concat().into_iter().map(entry).unzip();
+        fs::write(store.path().join("pack"), &contents).unwrap();
+        let blob = Some(ImageBlob { digest: "pack".into(), size_bytes: contents.len() as u64 });
+        let listing = FileListing { packs: vec![FilePack { blob, entries: listed }], adds_only };
+        fs::write(store.path().join("listing"), listing.encode_to_vec()).unwrap();
+        let source = Source { listing: store.path().join("listing"), packs: store.path().to_owned() };
+        let delivery = Delivery { upload: entries.join(" "), task, ..Delivery::default() };
+        let data = self.root.path().join("data");
+        let conflicts = deliver::once(&data, job, delivery, &self.copied, || source.open(&[])).unwrap();
+        conflicts.into_iter().map(|path| String::from_utf8(path).unwrap()).collect()
+    }
+
+    /// The content in the notation of [`entry`].
+    fn list(&self) -> Vec<String> {
+        fn walk(root: &Path, directory: &Path, all: &mut Vec<String>) {
+            for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+                let name = path.strip_prefix(root).unwrap().display();
+                if let Ok(target) = fs::read_link(&path) {
+                    all.push(format!("{name} -> {}", target.display()));
+                } else if path.is_dir() {
+                    all.push(format!("{name}/"));
+                    walk(root, &path, all);
+                } else {
+                    all.push(format!("{name}={}", fs::read_to_string(&path).unwrap()));
+                }
+            }
+        }
+        let mut all = Vec::new();
+        walk(&self.path(""), &self.path(""), &mut all);
+        all.sort();
+        all
+    }
+}
+
+#[test]
+fn a_tree_arrives_with_its_links_modes_and_times() {
+    let mut volume = Volume::new();
+    let tree = ["a/", "a/b=1", "empty/", "link -> a/b", "none="];
+    assert!(volume.up(&tree).is_empty());
+    assert_eq!(volume.list(), tree);
+    for (path, mode) in [("", 0o750), ("a", 0o750), ("a/b", 0o640)] {
+        let metadata = fs::metadata(volume.path(path)).unwrap();
+        assert_eq!(metadata.mode() & 0o7777, mode, "{path}");
+        assert_eq!(metadata.mtime() * 1_000_000_000 + metadata.mtime_nsec(), TIME_NS, "{path}");
+    }
+}
+
+#[test]
+fn the_changes_of_both_sides_are_merged() {
+    let mut volume = Volume::new();
+    volume.up(&["edited=1", "gone/", "gone/a=1", "kind=1", "old-name=x", "theirs=1", "unwanted=1"]);
+    volume.write("theirs", "2");
+    volume.write("upload", "new");
+    fs::remove_file(volume.path("unwanted")).unwrap();
+    fs::set_permissions(volume.path("edited"), fs::Permissions::from_mode(0o600)).unwrap();
+    assert!(volume.up(&["edited=2", "kind/", "kind/a=1", "new-name=x", "theirs=1", "unwanted=1"]).is_empty());
+    assert_eq!(volume.list(), ["edited=2", "kind/", "kind/a=1", "new-name=x", "theirs=2", "upload=new"]);
+    assert_eq!(fs::metadata(volume.path("edited")).unwrap().mode() & 0o777, 0o600);
+    assert_eq!(fs::read_to_string(volume.root.path().join("quorate-files/removed/gone/a")).unwrap(), "1");
+}
+
+#[test]
+fn a_conflict_overwrites_nothing_and_is_reported_until_it_is_resolved() {
+    let mut volume = Volume::new();
+    volume.up(&["both=1", "deleted=1", "dir/"]);
+    for path in ["both", "deleted", "dir/upload", "new"] {
+        volume.write(path, "c");
+    }
+    let wanted = ["both=2", "new=2"];
+    assert_eq!(volume.up(&wanted), ["both", "deleted", "dir", "new"]);
+    assert_eq!(volume.list(), ["both=c", "deleted=c", "dir/", "dir/upload=c", "new=c"]);
+    assert_eq!(volume.up(&wanted), ["both", "new"]);
+    fs::remove_file(volume.path("both")).unwrap();
+    volume.write("new", "2");
+    assert!(volume.up(&wanted).is_empty());
+    assert_eq!(fs::read_to_string(volume.path("both")).unwrap(), "2");
+}
+
+#[test]
+fn a_database_that_a_container_has_written_gets_no_file() {
+    let mut volume = Volume::new();
+    volume.up(&["app.db=1", "app.db-wal=1", "pg/", "pg/PG_VERSION=17", "pg/a=1", "pg/b=1", "ro.db=1"]);
+    volume.write("app.db", "22");
+    fs::remove_file(volume.path("app.db-wal")).unwrap();
+    volume.write("pg/a", "22");
+    let conflicts =
+        volume.up(&["app.db=1", "app.db-wal=3", "pg/", "pg/PG_VERSION=17", "pg/a=1", "pg/c=3", "ro.db=3"]);
+    assert_eq!(conflicts, ["app.db", "pg"]);
+    assert_eq!(volume.list(), ["app.db=22", "pg/", "pg/PG_VERSION=17", "pg/a=22", "pg/b=1", "ro.db=3"]);
+}
+
+#[test]
+fn a_link_that_a_container_has_planted_is_not_followed() {
+    let mut volume = Volume::new();
+    let outside = tempfile::tempdir().unwrap();
+    fs::write(outside.path().join("a"), "1").unwrap();
+    volume.up(&["dir/", "dir/a=1", "file=1"]);
+    fs::remove_dir_all(volume.path("dir")).unwrap();
+    fs::remove_file(volume.path("file")).unwrap();
+    symlink(outside.path(), volume.path("dir")).unwrap();
+    symlink(outside.path().join("a"), volume.path("file")).unwrap();
+    assert_eq!(volume.up(&["dir/", "dir/b=2", "file=2"]), ["dir/b", "file"]);
+    assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 1);
+    assert_eq!(fs::read_to_string(outside.path().join("a")).unwrap(), "1");
+}
+
+#[test]
+fn an_older_task_or_another_job_undoes_no_edit() {
+    let volume = Volume::new();
+    volume.deliver("web", 1, &["a=1"], false);
+    volume.deliver("worker", 2, &["a=1"], false);
+    volume.deliver("web", 3, &["a=2"], false);
+    volume.deliver("web", 1, &["a=1"], false);
+    volume.deliver("worker", 4, &["a=1"], false);
+    assert_eq!(volume.list(), ["a=2"]);
+    volume.deliver("web", 5, &["a=1"], false);
+    assert_eq!(volume.list(), ["a=1"], "a rollback");
+}
+
+#[test]
+fn a_checkout_without_the_data_deletes_nothing() {
+    let volume = Volume::new();
+    volume.deliver("web", 1, &["photo=1"], false);
+    volume.deliver("web", 2, &[".gitkeep="], true);
+    assert_eq!(volume.list(), [".gitkeep=", "photo=1"]);
+}
+
+#[test]
+fn a_volume_that_0_2_0_has_filled_keeps_what_its_containers_did() {
+    let mut volume = Volume::new();
+    volume.write("untouched", "1");
+    let copied_at = SystemTime::UNIX_EPOCH + Duration::from_secs(copy_time(b"1"));
+    fs::File::open(volume.path("untouched")).unwrap().set_modified(copied_at).unwrap();
+    volume.write("app.db", "1003");
+    volume.copied = vec!["deleted".into()];
+    let wanted = ["app.db=3", "app.db-wal=3", "deleted=1", "new=1", "untouched=2"];
+    assert_eq!(volume.up(&wanted), ["app.db"]);
+    assert_eq!(volume.list(), ["app.db=1003", "new=1", "untouched=2"]);
+    assert!(volume.up(&wanted).is_empty());
+}

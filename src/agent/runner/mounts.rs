@@ -1,0 +1,87 @@
+//! Provides what a container mounts: cluster volumes, the volumes of its image, and project files.
+
+use quorate_model::task::MAX_DETAIL;
+use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId};
+
+use super::Core;
+use crate::files::{Files, Staged};
+use crate::runtime::Work;
+use crate::step::Fault;
+use crate::volumes::Volumes;
+
+/// A task keeps few events. The agent's log has every conflict.
+const MAX_CONFLICT_EVENTS: usize = 4;
+
+/// Must live until the engine has created or started the container.
+#[derive(Default)]
+pub(super) struct Mounted {
+    _staged: Vec<Staged>,
+    pub(super) has_new_image_volume: bool,
+}
+
+impl Core {
+    fn storage_for(&self, work: &Work) -> Option<(&Volumes, &Files)> {
+        self.volumes.as_ref().zip(self.files.as_ref()).filter(|_| work.spec.runtime == RuntimeKind::Docker)
+    }
+
+    /// Fetches a container's project files ahead of its creation. Cancel safe.
+    pub(super) async fn fetch_files(&self, work: &Work) -> Result<(), Fault> {
+        match self.storage_for(work) {
+            Some((volumes, files)) => files.fetch(volumes, work).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Makes the container's mounts usable, and adds to `work` those that only the node can name.
+    pub(super) async fn mount(&self, work: &mut Work) -> Result<Mounted, Fault> {
+        let Some((volumes, files)) = self.storage_for(work) else { return Ok(Mounted::default()) };
+        volumes.prepare(work).await?;
+        let has_new_image_volume = volumes.inherit(work).await?;
+        let task = work.unit.task;
+        let staged = files.mount(volumes, work, &|conflicts| self.report_conflicts(task, conflicts)).await?;
+        Ok(Mounted { _staged: staged, has_new_image_volume })
+    }
+
+    fn report_conflicts(&self, task: TaskId, paths: &[String]) {
+        for path in paths {
+            tracing::warn!(%task, ?path, "conflict: the container's version of a project file stays");
+        }
+        for text in summarize(paths) {
+            let detail = Some(text.into());
+            let event = TaskEvent { kind: TaskEventKind::Conflict, at: self.clock.now(), code: None, detail };
+            self.amend(task, |status| status.with_event(event));
+        }
+    }
+}
+
+/// The details of the events for these conflicts: as many paths as fit, and then the number of the others.
+fn summarize(paths: &[String]) -> Vec<String> {
+    let mut details: Vec<String> = Vec::new();
+    for (index, path) in paths.iter().enumerate() {
+        // The end of a path says more than its start.
+        let path = &path[path.ceil_char_boundary(path.len().saturating_sub(MAX_DETAIL))..];
+        let is_full = details.len() == MAX_CONFLICT_EVENTS - 1;
+        match details.last_mut() {
+            Some(last) if last.len() + ", ".len() + path.len() <= MAX_DETAIL => last.extend([", ", path]),
+            _ if is_full => {
+                details.push(format!("{} more, which the agent's log names", paths.len() - index));
+                break;
+            }
+            _ => details.push(path.to_owned()),
+        }
+    }
+    details
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_conflict_is_named_or_counted() {
+        assert_eq!(summarize(&["./a".to_owned(), "./b".to_owned()]), ["./a, ./b"]);
+        let details = summarize(&vec!["é".repeat(MAX_DETAIL); 10]);
+        assert_eq!(details[0].len(), MAX_DETAIL);
+        assert_eq!(details[MAX_CONFLICT_EVENTS - 1..], ["7 more, which the agent's log names"]);
+    }
+}

@@ -1,0 +1,61 @@
+//! The volumes that images declare with `VOLUME`. The engine creates them, and the leader decides which to keep.
+
+use std::collections::BTreeSet;
+
+use quorate_model::{Mount, Volume, VolumeOptions};
+use quorate_wire::agent::ImageVolume;
+
+use super::Volumes;
+use crate::runtime::{Owner, Work};
+use crate::step::Fault;
+
+impl Volumes {
+    /// Mounts the slot's image volumes where the container's image still declares them. Returns whether the engine will
+    /// create a further one that the leader must hear of.
+    pub(crate) async fn inherit(&self, work: &mut Work) -> Result<bool, Fault> {
+        let wanted = work.sandbox.image_volumes.clone();
+        // A container that is created again gets the volumes of its earlier self.
+        let own = self.all().into_iter().filter_map(|held| held.volume.image);
+        let mut names: BTreeSet<String> =
+            own.filter(|image| image.task_id == work.unit.task.0).map(|image| image.engine_name).collect();
+        names.extend(wanted.iter().flat_map(|wanted| wanted.names.clone()));
+        if wanted.is_none() && names.is_empty() {
+            return Ok(false);
+        }
+        let mut paths = self.engine.declared_volumes(&work.spec).await?;
+        paths.retain(|path| work.spec.mounts.iter().all(|mount| mount.target.trim_end_matches('/') != path));
+        let exclusive = !wanted.is_some_and(|wanted| wanted.may_overlap);
+        for name in names {
+            let is_unused = |image: &ImageVolume| {
+                image.container != work.unit.container.as_str() || !paths.contains(&image.path)
+            };
+            let image = || self.get(&name).and_then(|held| held.volume.image);
+            if paths.is_empty() || image().as_ref().is_some_and(is_unused) {
+                continue;
+            }
+            Box::pin(self.attach(&name, &work.unit, 0, exclusive))
+                .await
+                .map_err(|fault| Fault { message: format!("a volume of the image: {fault}"), ..fault })?;
+            let Some(image) = image().filter(|image| !is_unused(image)) else { continue };
+            paths.retain(|path| *path != image.path);
+            let key = work.unused_volume_key()?;
+            work.volumes
+                .insert(key.clone(), Volume::Named { source: name, options: VolumeOptions::default() });
+            work.spec.mounts.push(Mount { volume: key, target: image.path, read_only: false });
+        }
+        Ok(!paths.is_empty())
+    }
+
+    /// Has the leader told about the image volumes of a new container.
+    pub(crate) fn report_image_volumes(&self) {
+        self.image_volume_created.notify_one();
+    }
+
+    /// The anonymous volumes of the node's containers that are no cluster volumes.
+    pub(super) async fn unclaimed(&self, owner: &Owner) -> Vec<ImageVolume> {
+        // The next report tries again.
+        let mut found = self.engine.anonymous_volumes(owner).await.unwrap_or_default();
+        found.retain(|one| self.get(&one.engine_name).is_none());
+        found
+    }
+}

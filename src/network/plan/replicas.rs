@@ -1,0 +1,64 @@
+//! Where the stable addresses of replicas lead.
+//!
+//! A task with such an address sees no other. Its packets travel under its own address, and are translated at both ends.
+
+use std::net::Ipv4Addr;
+
+use quorate_proto::agent::{MapEndpoint, MapService, NetworkMap};
+
+use super::{address_of, by_service, is_started};
+
+/// One stable address.
+pub(crate) struct Replica<'m> {
+    pub(crate) address: Ipv4Addr,
+    /// The tasks of its slot that it leads to.
+    pub(crate) own: Vec<Ipv4Addr>,
+    /// Other replicas, which answer for it while it is replaced on purpose. A client that has cached the address then sees no
+    /// failure.
+    pub(crate) stand_ins: Vec<Ipv4Addr>,
+    /// All tasks of the service. They never get a stand-in: a member of a cluster would meet the wrong peer, or itself.
+    pub(crate) members: Vec<&'m MapEndpoint>,
+}
+
+impl Replica<'_> {
+    /// Where it leads for the tasks of other services.
+    pub(crate) fn backends(&self) -> &[Ipv4Addr] {
+        if self.stand_ins.is_empty() { &self.own } else { &self.stand_ins }
+    }
+}
+
+/// The stable addresses of all services.
+pub(crate) fn all(map: &NetworkMap) -> Vec<Replica<'_>> {
+    let has_addresses = |id: u32| map.services.get(&id).is_some_and(|one| !one.replica_addresses.is_empty());
+    let mut replicas = Vec::new();
+    for (id, tasks) in by_service(map, |task| has_addresses(task.service)) {
+        let Some(service) = map.services.get(&id) else { continue };
+        for (slot, address) in &service.replica_addresses {
+            replicas.extend(address.parse().map(|address| replica(map, service, &tasks, *slot, address)));
+        }
+    }
+    replicas
+}
+
+fn replica<'m>(
+    map: &NetworkMap,
+    service: &MapService,
+    tasks: &[&'m MapEndpoint],
+    slot: u32,
+    address: Ipv4Addr,
+) -> Replica<'m> {
+    let addresses = |wanted: &dyn Fn(&MapEndpoint) -> bool| -> Vec<Ipv4Addr> {
+        tasks.iter().filter(|task| wanted(task)).filter_map(|task| address_of(map, task)).collect()
+    };
+    let ready = addresses(&|task| task.slot == slot && task.ready);
+    if !ready.is_empty() {
+        return Replica { address, own: ready, stand_ins: Vec::new(), members: Vec::new() };
+    }
+    let own = addresses(&|task| task.slot == slot && is_started(map, task));
+    let is_stopping = own.is_empty() && tasks.iter().any(|task| task.slot == slot && !task.primary);
+    // After a crash nobody stands in, so that whoever watches the replica notices.
+    if !service.updating && !is_stopping {
+        return Replica { address, own, stand_ins: Vec::new(), members: Vec::new() };
+    }
+    Replica { address, own, stand_ins: addresses(&|task| task.ready), members: tasks.to_vec() }
+}

@@ -1,0 +1,91 @@
+//! The stable addresses of replicas, in the name server and in the rules.
+
+use std::net::Ipv4Addr;
+
+use quorate_proto::agent::{MapEndpoint, NetworkMap};
+
+use super::{endpoint, sample, topology};
+use crate::Desired;
+use crate::dns::zone::Zone;
+use crate::plan::{self, ports, rules};
+
+const FIRST: &str = "10.211.0.10";
+const SECOND: &str = "10.211.0.11";
+
+/// `web` has named replicas: task 2 in slot 0 and task 3 in slot 1. Task 4 is their client.
+fn named(change: impl FnOnce(&mut NetworkMap)) -> Desired {
+    sample(|map| {
+        let web = map.services.get_mut(&1).unwrap();
+        web.replica_name = "shop-web".into();
+        web.replica_addresses = [(0, FIRST.into()), (1, SECOND.into())].into();
+        for (id, slot, address) in [(2, 0, FIRST), (3, 1, SECOND)] {
+            task(map, id).slot = slot;
+            task(map, id).replica_address = address.into();
+        }
+        task(map, 4).networks.push(1);
+        change(map);
+    })
+}
+
+fn task(map: &mut NetworkMap, id: u64) -> &mut MapEndpoint {
+    map.endpoints.get_mut(&id).unwrap()
+}
+
+fn resolve(desired: &Desired, client: u64, name: &str) -> Vec<String> {
+    let addresses = Zone::new(&desired.map).resolve(&desired.map.endpoints[&client], name);
+    addresses.into_iter().flatten().map(|address| address.to_string()).collect()
+}
+
+fn backends(desired: &Desired, address: &str) -> Vec<String> {
+    let vips = plan::vips(&desired.map);
+    vips.get(&address.parse::<Ipv4Addr>().unwrap()).into_iter().flatten().map(ToString::to_string).collect()
+}
+
+#[test]
+fn clients_get_the_ready_replicas_and_members_get_all() {
+    assert_eq!(resolve(&named(|_| {}), 4, "web"), [FIRST, SECOND]);
+    let one_ready = named(|map| task(map, 2).ready = false);
+    assert_eq!(resolve(&one_ready, 4, "web"), [SECOND]);
+    assert_eq!(resolve(&one_ready, 3, "web"), [FIRST, SECOND]);
+    assert_eq!(resolve(&one_ready, 4, "shop-web-1"), [FIRST]);
+    assert_eq!(backends(&one_ready, FIRST), ["10.210.1.2"]);
+}
+
+#[test]
+fn a_service_resolves_without_a_ready_task_and_without_any() {
+    let none_ready = named(|map| [2, 3].into_iter().for_each(|id| task(map, id).ready = false));
+    assert_eq!(resolve(&none_ready, 4, "web"), [FIRST, SECOND]);
+    let no_task = named(|map| map.endpoints.retain(|id, _| *id == 4));
+    assert_eq!(resolve(&no_task, 4, "web"), [FIRST]);
+    assert!(resolve(&no_task, 4, "shop-web-1").is_empty());
+}
+
+#[test]
+fn a_replica_has_a_stand_in_during_an_update_but_not_after_a_crash() {
+    let crashed = named(|map| drop(map.endpoints.remove(&3)));
+    assert!(backends(&crashed, SECOND).is_empty());
+    let updating = named(|map| {
+        map.endpoints.remove(&3);
+        map.services.get_mut(&1).unwrap().updating = true;
+    });
+    assert_eq!(backends(&updating, SECOND), ["10.210.1.2"]);
+    // The first replica must not meet itself at its peer's address.
+    let table = rules::plan(&topology(&updating), &updating.map, &ports::plan(&updating));
+    assert_eq!(Vec::from_iter(table.sets["absent_peers"].elements.keys()), ["10.210.1.2 . 10.211.0.11"]);
+}
+
+#[test]
+fn a_name_that_two_stacks_use_means_the_callers_own() {
+    let desired = named(|map| {
+        let mut other = map.services[&1].clone();
+        other.stack = "staging".into();
+        map.services.insert(3, other);
+        map.endpoints.extend([endpoint(5, 3, 2)]);
+        task(map, 5).networks = vec![1];
+        for id in [1, 2] {
+            map.services.get_mut(&id).unwrap().stack = "production".into();
+        }
+    });
+    assert_eq!(resolve(&desired, 4, "web"), [FIRST, SECOND]);
+    assert_eq!(resolve(&desired, 5, "web"), ["10.210.2.5"]);
+}

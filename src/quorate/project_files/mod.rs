@@ -1,0 +1,85 @@
+//! Reads the directories and files that a Compose project mounts, and uploads them to the managers.
+
+mod cache;
+mod pack;
+mod scan;
+mod send;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use prost::Message as _;
+use prost::bytes::Bytes;
+use quorate_model::files::{FileEntry, SealedFiles};
+use quorate_pki::Checksum;
+
+pub(crate) use self::scan::scan;
+pub(crate) use self::send::send;
+
+/// The length of each half of a tag.
+const HALF_TAG: usize = 16;
+
+/// A directory or file as it was read.
+#[derive(Debug, Default)]
+pub(crate) struct Tree {
+    /// The directory, or the single file.
+    root: PathBuf,
+    is_single_file: bool,
+    /// In the order of their paths.
+    entries: Vec<FileEntry>,
+    /// Whether it has no files of its own, as in a checkout that lacks the data. It then deletes none.
+    adds_only: bool,
+    /// The contents of the sealed entries, in order.
+    sealed: Vec<Bytes>,
+    /// The contents of small files that have just changed. They may well change again before they are sent, as a log does.
+    recent: BTreeMap<Bytes, Bytes>,
+    /// What the user should know.
+    pub(crate) warnings: Vec<String>,
+}
+
+fn digest(bytes: &[u8]) -> String {
+    let mut checksum = Checksum::default();
+    checksum.update(bytes);
+    checksum.hex()
+}
+
+impl Tree {
+    /// The tag of its upload. The first half leaves out the times, which differ between two checkouts of the same files.
+    pub(crate) fn tag(&self) -> String {
+        let mut content = Checksum::default();
+        let mut times = Checksum::default();
+        content.update(&[u8::from(self.adds_only)]);
+        for entry in &self.entries {
+            content.update(&FileEntry { modified_ns: 0, ..entry.clone() }.encode_length_delimited_to_vec());
+            times.update(&entry.modified_ns.to_le_bytes());
+        }
+        format!("{:.HALF_TAG$}{:.HALF_TAG$}", content.hex(), times.hex())
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.entries.iter().map(|entry| entry.size_bytes).sum()
+    }
+
+    /// The value of the secret with its confidential files, if it has any.
+    pub(crate) fn secret(&self) -> Option<Vec<u8>> {
+        (!self.sealed.is_empty()).then(|| SealedFiles { contents: self.sealed.clone() }.encode_to_vec())
+    }
+
+    /// Where an entry is on this machine.
+    fn path_of(&self, entry: &FileEntry) -> PathBuf {
+        use std::os::unix::ffi::OsStrExt as _;
+        if self.is_single_file {
+            self.root.clone()
+        } else {
+            self.root.join(std::ffi::OsStr::from_bytes(&entry.path))
+        }
+    }
+}
+
+/// Whether two uploads differ in their times at most.
+pub(crate) fn has_same_content(one: &str, other: &str) -> bool {
+    let content = |version: &str| version.len().saturating_sub(HALF_TAG);
+    one.get(..content(one)) == other.get(..content(other))
+}

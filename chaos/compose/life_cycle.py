@@ -136,7 +136,7 @@ def crashes(p: Project) -> None:
     p.observe("the container's files after one crash", p.holds("app", "test -e /marker"))
     for number in (2, 3, 4):
         crash_and_wait(number)
-    p.observe("its files after four", p.holds("app", "test -e /marker"), Differs("repeated-crashes", False))
+    p.observe("its files after four", p.holds("app", "test -e /marker"))
     p.observe("the image's volume", p.tree("app", "/data"))
     p.observe("the directory", p.tree("app", "/files"))
     p.observe("starts", count_lines(p, "app", "/log/app"))

@@ -164,6 +164,26 @@ def rolling_update(p: Project) -> None:
 
 
 @scenario()
+def long_connections(p: Project) -> None:
+    """A monitor keeps a connection to each replica, and reconnects when one breaks. The replicas are updated."""
+    server = service("exec nc -ll -p 7 -e sh -c 'while read -r _; do hostname -i; done'", scale=2)
+    server["healthcheck"] = healthcheck("test $(($(date +%s) - $(stat -c %Y /etc/hostname))) -gt 2")
+    p.define({"web": server, "monitor": service()})
+    p.up()
+    for replica in (1, 2):
+        name = f"{p.name}-web-{replica}"
+        connect = f"while echo; do sleep 0.2; done | nc {name} 7 | while read -r peer; do echo $peer >/{replica}; done"
+        p.sh("monitor", f"(while true; do {connect}; sleep 0.1; done) >/dev/null 2>&1 </dev/null &")
+    p.update("web")
+    p.sh("monitor", "rm -f /1 /2")
+
+    def reaches_its_replica() -> list[bool]:
+        return [p.read("monitor", f"/{replica}") == p.sh("web", "hostname -i", replica) for replica in (1, 2)]
+
+    p.observe_soon("each connection leads to its replica", reaches_its_replica, [True, True])
+
+
+@scenario()
 def two_projects(p: Project) -> None:
     """Two projects with a service of the same name share an external network."""
     shared = p.external("network")

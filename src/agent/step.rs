@@ -22,6 +22,13 @@ pub use observed::{Cause, Exit, Observed};
 
 /// Maximum attempts tracked. A policy that allows more within its window is effectively unlimited.
 const MAX_REMEMBERED: usize = 256;
+/// Endless restarts are for a program that exits. If the node cannot start it, another node must get its turn.
+const MAX_START_ATTEMPTS: u32 = 7;
+
+/// Whether a restart policy allows more attempts than are ever counted.
+fn is_endless(attempts: u32) -> bool {
+    attempts as usize > MAX_REMEMBERED
+}
 
 /// Exit times kept: the final exit and the two that delimit the previous run.
 const MAX_ENDS: usize = 3;
@@ -449,13 +456,14 @@ impl Transition<'_> {
             self.end(TaskState::Failed, &text);
             return Action::Rest;
         }
-        match self.grant(failure) {
+        match self.grant(failure, self.goal.restart.attempts) {
             Some((attempt, wait)) => {
                 self.record.status.restarts = self.record.status.restarts.saturating_add(1);
                 // The state cannot go backwards, so clearing `running_since` marks the task as down.
                 self.record.status.running_since = None;
                 let max = self.goal.restart.attempts;
-                let when = format!("in {} ({attempt} of {max})", format_duration(wait));
+                let count = if is_endless(max) { String::new() } else { format!(" ({attempt} of {max})") };
+                let when = format!("in {}{count}", format_duration(wait));
                 self.reason(&format!("{text}, restarting {when}"));
                 self.event(TaskEventKind::Restarting, None, &when);
                 Action::Wait(wait)
@@ -501,6 +509,8 @@ impl Transition<'_> {
         if fault.class != FaultClass::Unavailable || !running {
             self.event(TaskEventKind::Fault, None, &fault.message);
         }
+        let attempts = self.goal.restart.attempts;
+        let max = if is_endless(attempts) { MAX_START_ATTEMPTS } else { attempts };
         match fault.class {
             FaultClass::Unavailable => {
                 // A running task is unaffected by a brief failure.
@@ -513,9 +523,8 @@ impl Transition<'_> {
                 self.end(end, &fault.message);
                 Action::Inspect
             }
-            FaultClass::Transient => match self.grant(true) {
+            FaultClass::Transient => match self.grant(true, max) {
                 Some((attempt, wait)) => {
-                    let max = self.goal.restart.attempts;
                     self.reason(&format!(
                         "{}; trying again in {} ({attempt} of {max})",
                         fault.message,
@@ -532,12 +541,12 @@ impl Transition<'_> {
     }
 
     /// Grants a retry if the policy allows one. Returns its number within the window and its delay.
-    fn grant(&mut self, failure: bool) -> Option<(u32, Duration)> {
+    fn grant(&mut self, failure: bool, attempts: u32) -> Option<(u32, Duration)> {
         let policy = self.goal.restart;
         self.record.retry_at = None;
         self.record.recent.retain(|at| self.now.since(*at) < policy.window);
         let used = u32::try_from(self.record.recent.len()).unwrap_or(u32::MAX);
-        if !policy.covers(failure) || used >= policy.attempts {
+        if !policy.covers(failure) || used >= attempts {
             return None;
         }
         let attempt = used.saturating_add(1);

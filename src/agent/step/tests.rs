@@ -115,6 +115,18 @@ fn faults_before_starting_reject_and_after_it_fail() {
 }
 
 #[test]
+fn endless_restarts_do_not_keep_a_task_on_a_node_that_cannot_start_it() {
+    let restart = RestartPolicy { attempts: 10_000, ..RestartPolicy::default() };
+    let goal = Goal { restart, ..goal(TaskState::Running) };
+    let mut record = record(TaskState::Preparing);
+    for _ in 0..=MAX_START_ATTEMPTS {
+        assert_eq!(record.status.state, TaskState::Preparing);
+        record = step(&goal, &record, &fault(FaultClass::Transient), NOW).record;
+    }
+    assert_eq!(record.status.state, TaskState::Rejected);
+}
+
+#[test]
 fn a_transient_fault_is_tried_again_with_the_reason_shown() {
     let got =
         step(&goal(TaskState::Running), &record(TaskState::Preparing), &fault(FaultClass::Transient), NOW);

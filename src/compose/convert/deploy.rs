@@ -13,6 +13,11 @@ const HEALTHY_DEADLINE: Duration = Duration::from_secs(300);
 /// The longest duration of a job file.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// More than an agent counts, so that it never gives up.
+const ENDLESS_RESTARTS: i64 = 10_000;
+/// As in Docker.
+const FIRST_RESTART_DELAY: &str = "100ms";
+
 pub(super) fn is_global(service: &Node) -> bool {
     service.at("deploy.mode").text().starts_with("global")
 }
@@ -112,9 +117,17 @@ fn restart(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>, bat
     if duration(policy.at("delay").text()).is_some_and(|delay| !delay.is_zero()) {
         copy(policy, job, &[("delay", "reschedule.maxDelay")]);
     }
+    // Docker restarts the same container however often it exits, so its files stay.
+    let restarts_in_place = cx.is_current() && !batch && condition != "never" && !is_for_swarm(cx, service);
     let window = policy.get("window").filter(|window| window.text() != "0s");
     match policy.at("max_attempts").int().or(limit.parse().ok()) {
         None => cx.report.error(short, "expected a number of attempts, as in on-failure:3"),
+        Some(0) if restarts_in_place => {
+            job.put("restart.attempts", ENDLESS_RESTARTS);
+            if policy.get("delay").is_none() {
+                job.put("restart.delay", FIRST_RESTART_DELAY);
+            }
+        }
         Some(0) => {}
         Some(attempts) => {
             job.put("restart.attempts", attempts);

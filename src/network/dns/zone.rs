@@ -147,7 +147,8 @@ impl Zone {
             Selector::Service if !service.replica_name.is_empty() => {
                 let started = || addresses(&|task| task.ready || plan::is_started(&self.map, task));
                 // Members must meet before they are healthy, and a proxy that resolves once must learn every replica.
-                let wants_all = client.service == id || service.starting || service.updating;
+                let has_stand_ins = service.updating && !service.replicas_have_data;
+                let wants_all = client.service == id || service.starting || has_stand_ins;
                 let preferred = if wants_all { started() } else { addresses(&|task| task.ready) };
                 or_else(or_else(preferred, started), || first_address(service))
             }

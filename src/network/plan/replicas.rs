@@ -16,6 +16,9 @@ pub(crate) struct Replica<'m> {
     /// Other replicas, which answer for it while it is replaced on purpose. A client that has cached the address then sees no
     /// failure.
     pub(crate) stand_ins: Vec<Ipv4Addr>,
+    /// All tasks of its slot, if the service has other replicas and no update is under way. A connection to any other task is
+    /// left over from a stand-in.
+    pub(crate) settled: Vec<Ipv4Addr>,
     /// All tasks of the service. They never get a stand-in: a member of a cluster would meet the wrong peer, or itself.
     pub(crate) members: Vec<&'m MapEndpoint>,
 }
@@ -51,14 +54,16 @@ fn replica<'m>(
         tasks.iter().filter(|task| wanted(task)).filter_map(|task| address_of(map, task)).collect()
     };
     let ready = addresses(&|task| task.slot == slot && task.ready);
-    if !ready.is_empty() {
-        return Replica { address, own: ready, stand_ins: Vec::new(), members: Vec::new() };
-    }
-    let own = addresses(&|task| task.slot == slot && is_started(map, task));
+    let is_ready = !ready.is_empty();
+    let own = if is_ready { ready } else { addresses(&|task| task.slot == slot && is_started(map, task)) };
     let is_stopping = own.is_empty() && tasks.iter().any(|task| task.slot == slot && !task.primary);
     // After a crash nobody stands in, so that whoever watches the replica notices.
-    if !service.updating && !is_stopping {
-        return Replica { address, own, stand_ins: Vec::new(), members: Vec::new() };
+    let is_replaced = !is_ready && (service.updating || is_stopping);
+    if is_replaced && !service.replicas_have_data {
+        let stand_ins = addresses(&|task| task.ready);
+        return Replica { address, own, stand_ins, settled: Vec::new(), members: tasks.to_vec() };
     }
-    Replica { address, own, stand_ins: addresses(&|task| task.ready), members: tasks.to_vec() }
+    let is_settled = is_ready && !service.updating && service.replica_addresses.len() > 1;
+    let settled = addresses(&|task| is_settled && task.slot == slot);
+    Replica { address, own, stand_ins: Vec::new(), settled, members: Vec::new() }
 }

@@ -55,7 +55,12 @@ fn balancer(
 fn replicas(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
     let mut peers = BTreeMap::new();
     let mut absent = Vec::new();
-    for replica in super::replicas::all(map).iter().filter(|replica| !replica.stand_ins.is_empty()) {
+    let all = super::replicas::all(map);
+    let settled = || all.iter().filter(|replica| !replica.settled.is_empty());
+    let own = settled().flat_map(|one| one.settled.iter().map(|task| format!("{} . {task}", one.address)));
+    table.set("settled_replicas", "ipv4_addr", settled().map(|replica| replica.address));
+    table.set("replica_tasks", "ipv4_addr . ipv4_addr", own);
+    for replica in all.iter().filter(|replica| !replica.stand_ins.is_empty()) {
         let local = replica.members.iter().filter(|task| task.node == topology.node);
         for member in local.filter_map(|task| task.address.parse::<Ipv4Addr>().ok()) {
             let pair = format!("{member} . {}", replica.address);
@@ -208,8 +213,13 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
     table.chain("filter_input", "filter hook input priority -10", input);
     // A virtual address that was not translated has no ready backend.
     let unbalanced = format!("ip daddr {service_range} ct state new goto refuse");
+    // A connection to a stand-in ends with the client's next request, so that no response is lost. Otherwise a monitor would
+    // watch the wrong replica forever.
+    let left_over = "ct original ip daddr @settled_replicas ct direction original tcp flags & psh == psh \
+                     ct original ip daddr . ip daddr != @replica_tasks goto refuse";
     let forward = format!(
         r#"udp dport {port} jump tunnel_forward
+           {left_over}
            ct state established,related accept
            iifname "qr-*" ct state invalid drop
            {unbalanced}

@@ -75,6 +75,29 @@ fn a_replica_has_a_stand_in_during_an_update_but_not_after_a_crash() {
 }
 
 #[test]
+fn a_replica_with_its_own_data_has_no_stand_in() {
+    let updating = named(|map| {
+        task(map, 3).ready = false;
+        let web = map.services.get_mut(&1).unwrap();
+        (web.updating, web.replicas_have_data) = (true, true);
+    });
+    assert_eq!(backends(&updating, SECOND), ["10.210.2.3"]);
+    assert_eq!(resolve(&updating, 4, "web"), [FIRST]);
+}
+
+#[test]
+fn connections_to_a_stand_in_end_only_after_the_update() {
+    let pairs = |updating| {
+        let desired = named(|map| map.services.get_mut(&1).unwrap().updating = updating);
+        let table = rules::plan(&topology(&desired), &desired.map, &ports::plan(&desired));
+        let elements = |set: &str| Vec::from_iter(table.sets[set].elements.keys().cloned());
+        [elements("settled_replicas"), elements("replica_tasks")].concat()
+    };
+    assert!(pairs(true).is_empty());
+    assert_eq!(pairs(false), [FIRST, SECOND, "10.211.0.10 . 10.210.1.2", "10.211.0.11 . 10.210.2.3"]);
+}
+
+#[test]
 fn a_name_that_two_stacks_use_means_the_callers_own() {
     let desired = named(|map| {
         let mut other = map.services[&1].clone();

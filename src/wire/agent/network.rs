@@ -70,7 +70,11 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
     let spec = job.spec()?;
     let deployment = spec.replica_name().and_then(|_| state.deployment(job)).filter(|one| one.is_open());
     let addresses = service.replica_addresses.iter().map(|(slot, address)| (*slot, address_text(*address)));
+    let replicas_have_data = spec.replica_name().is_some()
+        && (spec.volume_requests().any(|request| request.options.per_slot)
+            || !quorate_state::volume::image_volumes::of_job(state, spec).is_empty());
     Some(pb::MapService {
+        replicas_have_data,
         stack: spec.job_options.stack.clone(),
         replica_name: spec.replica_name().unwrap_or_default().to_owned(),
         replica_addresses: addresses.collect(),

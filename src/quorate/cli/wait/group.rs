@@ -1,6 +1,7 @@
 //! Waits for several jobs at once, with one line of progress for each.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -21,6 +22,8 @@ use crate::render::{job, task, words};
 const TICK: Duration = Duration::from_millis(200);
 /// A replica that fails this often during the wait ends it.
 const MAX_FAILURES: u32 = 3;
+/// How long a container that is restarted in place may keep exiting. Many programs do so until their database is up.
+const RESTART_PATIENCE: Duration = Duration::from_secs(15);
 
 /// One job of the group.
 pub(crate) struct Member {
@@ -109,13 +112,18 @@ async fn hopeless(context: &Context, row: &Row<'_>, all: &[Row<'_>], revision: u
             // A job that was rolled back is healthy again.
             && !is_serving(&other.observed.borrow().job)
     };
+    let began = context.clock.monotonic();
+    let mut restarts = Restarts::default();
     loop {
         context.clock.sleep(TICK).await;
         let observed = row.observed.borrow();
+        let looping = restarts.looping(&observed, context.clock.monotonic().since(began));
         if let Some(failed) = all.iter().find(blocks).filter(|_| !observed.job.waiting_for.is_empty()) {
             return Failure::new(FAILED, format!("job {name} is waiting for {}", failed.member.key.name));
         }
-        if let Some(one) = broken(&observed, revision).filter(|_| row.member.goal == Goal::Settled) {
+        if let Some(one) =
+            broken(&observed, revision).or(looping).filter(|_| row.member.goal == Goal::Settled)
+        {
             return Failure::new(
                 FAILED,
                 format!("job {name} did not become healthy; the cluster keeps trying"),
@@ -126,9 +134,33 @@ async fn hopeless(context: &Context, row: &Row<'_>, all: &[Row<'_>], revision: u
     }
 }
 
-/// The task that shows why a service does not come up. Updates and batches have their own policies for giving up.
+/// Updates and batches have their own policies for giving up.
+fn gives_up_by_itself(observed: &Observation) -> bool {
+    observed.update().is_some() || job::completions(&observed.job).is_some()
+}
+
+/// The restarts of each task, when the wait first saw it and when it last did.
+#[derive(Default)]
+struct Restarts(BTreeMap<String, (u32, u32)>);
+
+impl Restarts {
+    /// A task that has just exited yet again, although it has had its time.
+    fn looping<'o>(&mut self, observed: &'o Observation, waited: Duration) -> Option<&'o Task> {
+        let mut looping = None;
+        for one in &observed.tasks {
+            let (first, last) = self.0.entry(one.id.clone()).or_insert((one.restarts, one.restarts));
+            if one.restarts > *last && one.restarts >= *first + MAX_FAILURES {
+                looping = Some(one);
+            }
+            *last = one.restarts;
+        }
+        looping.filter(|_| waited >= RESTART_PATIENCE && !gives_up_by_itself(observed))
+    }
+}
+
+/// The task that shows why a service does not come up.
 fn broken(observed: &Observation, revision: u64) -> Option<&Task> {
-    if observed.update().is_some() || job::completions(&observed.job).is_some() {
+    if gives_up_by_itself(observed) {
         return None;
     }
     let version = observed.deployment().filter(|one| one.previous_version == 0).map_or(0, |one| one.version);
@@ -192,6 +224,19 @@ mod tests {
     use quorate_wire::api::TaskState;
 
     use super::*;
+
+    #[test]
+    fn a_container_that_restarts_in_place_ends_the_wait_only_by_exiting_after_its_time() {
+        let mut restarts = Restarts::default();
+        let mut is_looping = |count, seconds| {
+            let tasks = vec![Task { id: "t1".into(), restarts: count, ..Task::default() }];
+            restarts
+                .looping(&Observation { tasks, ..Observation::default() }, Duration::from_secs(seconds))
+                .is_some()
+        };
+        let seen = [(40, 0), (47, 14), (47, 20), (48, 26)].map(|(count, seconds)| is_looping(count, seconds));
+        assert_eq!(seen, [false, false, false, true]);
+    }
 
     #[test]
     fn only_failures_during_the_wait_make_a_service_broken() {

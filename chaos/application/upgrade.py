@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import upgrade_data
 from engines import containers, expect_untouched
 from load import GATEWAY_PORT, Load, Result, expect_no_failures, expect_rows_kept, request
 from tasks import job
@@ -176,6 +177,7 @@ def main() -> None:
     expect(old.version != new.version, f"both executables are version {old.version}")
 
     deploy(old)
+    upgrade_data.deploy(old.run)
     before = containers()
     versions = old.job_versions()
     gateway_load = Load(["m1", "m2"])
@@ -190,6 +192,7 @@ def main() -> None:
 
     for cli in (new, old):
         cli.compose_up()
+        upgrade_data.up(cli.run)
         expect(cli.job_versions() == versions, f"compose up with the {cli.version} CLI changed a job")
     # A node that is wrongly declared down shows only after a lease.
     time.sleep(options.lease + 2)
@@ -200,6 +203,7 @@ def main() -> None:
     results = without_idle_closes(gateway_load.stop()) + ingress_load.stop()
     passed(expect_no_failures("The upgrade", results))
     passed(expect_rows_kept(AGENT, results))
+    upgrade_data.update_and_check(new.run)
     passed(f"Afterwards, {compare_digests(new)}")
 
 

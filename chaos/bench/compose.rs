@@ -1,5 +1,6 @@
 //! `compose up` on one node, compared with `docker compose up --wait` on the same engine.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -39,10 +40,16 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     scratch.note_cluster(&api.status().await?.cluster_id)?;
     let mut rows =
         vec![["", "Quorate", "Docker Compose", "ratio", "log entries"].map(ToOwned::to_owned).to_vec()];
-    for (what, services, chained) in
-        [("1 service", 1, 0), ("5 services, 3 checked in a chain", 5, 3), ("20 services", 20, 0)]
-    {
-        std::fs::write(scratch.path().join("compose.yaml"), project(services, chained).to_string())?;
+    write_site(&scratch.path().join("site"))?;
+    let mut with_files = project(1, 0);
+    with_files["services"]["s0"]["volumes"] = json!(["./site:/site:ro"]);
+    for (what, project) in [
+        ("1 service", project(1, 0)),
+        ("5 services, 3 checked in a chain", project(5, 3)),
+        ("20 services", project(20, 0)),
+        ("1 service with 20,000 files", with_files),
+    ] {
+        std::fs::write(scratch.path().join("compose.yaml"), project.to_string())?;
         let (mut ours, mut theirs) = (Times::default(), Times::default());
         term.step(what, async |_| {
             for _ in 0..plan.rounds {
@@ -64,6 +71,18 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     term.heading(&format!("quorate dev and Docker Compose on one engine, medians of {} rounds", plan.rounds));
     columns(&rows).iter().for_each(|line| term.quote(line));
     process.stop(dev::LIMIT).await
+}
+
+/// 200 directories with 100 files of 4 KiB each.
+fn write_site(root: &Path) -> Result<()> {
+    for directory in 0..200 {
+        let path = root.join(directory.to_string());
+        std::fs::create_dir_all(&path)?;
+        for file in 0..100 {
+            std::fs::write(path.join(file.to_string()), format!("{directory:04}{file:04}").repeat(512))?;
+        }
+    }
+    Ok(())
 }
 
 /// Web servers with a config. Each of the first `chained` has a health check and waits for the one before.

@@ -1,6 +1,7 @@
 """The environment, command and other settings of a container."""
 
 import json
+import shutil
 
 from .differences import Differs
 from .project import Project, healthcheck, literal, scenario, service
@@ -144,8 +145,10 @@ def engine_view(p: Project) -> None:
     p.observe("the service's name", labels.get("com.docker.compose.service"))
     default_driver = host.docker("info", "--format={{.LoggingDriver}}")
     p.observe("the log driver is the engine's", inspected["HostConfig"]["LogConfig"]["Type"] == default_driver)
-    host.run("docker-compose", f"--project-name={p.name}", "down", "--remove-orphans").checked()
-    p.observe("docker compose down leaves the container", bool(host.docker("ps", "--quiet", selector)), Differs("compose-down", True))
+    # The hosts of the test bed have another PATH.
+    host.run(str(shutil.which("docker-compose")), f"--project-name={p.name}", "down", "--remove-orphans").checked()
+    is_running = bool(host.docker("ps", "--quiet", selector))
+    p.observe("docker compose down leaves the container", is_running, Differs("compose-down", True))
 
 
 @scenario()

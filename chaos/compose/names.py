@@ -104,7 +104,8 @@ def unhealthy_replicas(p: Project) -> None:
     for replica in (1, 2):
         p.sh("web", f"echo {replica} >/www/index.html; touch /marker", replica)
     sicken("web", 1)
-    p.observe_soon("with one unhealthy replica", reachable, ["1", "2"], Differs("unhealthy-replicas", ["2"]))
+    only_healthy = Differs("unhealthy-replicas", ["2"], cluster_only=True)
+    p.observe_soon("with one unhealthy replica", reachable, ["1", "2"], only_healthy)
     p.observe("the unhealthy replica by its own name", p.fetch("client", f"{p.name}-web-1"))
     sicken("web", 2)
     p.observe_soon("with no healthy replica", reachable, ["1", "2"])
@@ -159,26 +160,27 @@ def rolling_update(p: Project) -> None:
     p.wait_for("client", "grep -q 'revision 1' /responses")
     p.sh("client", "touch /stop")
     p.wait_for("client", "test -e /stopped")
-    p.observe("a request failed", p.holds("client", "grep -q failed /responses"), Differs("rolling-update", False))
+    has_failed = p.holds("client", "grep -q failed /responses")
+    p.observe("a request failed", has_failed, Differs("rolling-update", False, cluster_only=True))
     p.observe("the replicas", [p.fetch("client", f"{p.name}-web-{replica}") for replica in (1, 2, 3)])
 
 
 @scenario()
 def long_connections(p: Project) -> None:
     """A monitor keeps a connection to each replica, and reconnects when one breaks. The replicas are updated."""
-    server = service("exec nc -ll -p 7 -e sh -c 'while read -r _; do hostname -i; done'", scale=2)
+    server = service("exec nc -ll -p 7 -e sh -c 'while read -r _; do hostname; done'", scale=2)
+    # It is unhealthy at first, so that the monitor reconnects while another replica could answer.
     server["healthcheck"] = healthcheck("test $(($(date +%s) - $(stat -c %Y /etc/hostname))) -gt 2")
     p.define({"web": server, "monitor": service()})
     p.up()
     for replica in (1, 2):
         name = f"{p.name}-web-{replica}"
-        connect = f"while echo; do sleep 0.2; done | nc {name} 7 | while read -r peer; do echo $peer >/{replica}; done"
+        connect = f"while echo; do sleep 0.2; done | nc -w 1 {name} 7 >>/{replica} || true"
         p.sh("monitor", f"(while true; do {connect}; sleep 0.1; done) >/dev/null 2>&1 </dev/null &")
     p.update("web")
-    p.sh("monitor", "rm -f /1 /2")
 
     def reaches_its_replica() -> list[bool]:
-        return [p.read("monitor", f"/{replica}") == p.sh("web", "hostname -i", replica) for replica in (1, 2)]
+        return [p.sh("monitor", f"tail -n 1 /{replica}") == p.sh("web", "hostname", replica) for replica in (1, 2)]
 
     p.observe_soon("each connection leads to its replica", reaches_its_replica, [True, True])
 

@@ -25,6 +25,7 @@ use quorate_model::Volume;
 use quorate_model::options::{FilesOptions, MountOptions};
 use quorate_pki::Checksum;
 
+use self::deliver::{Conflict, Conflicts};
 use self::record::Delivery;
 pub(crate) use self::staging::{Staged, remove_unused_mount_points};
 use self::store::Store;
@@ -106,7 +107,14 @@ impl Files {
         for one in &all {
             let (data, conflicts) =
                 Box::pin(self.deliver(volumes, work, one)).await.map_err(about(&one.files))?;
-            let shown = conflicts.iter().map(|path| shown_path(&one.files, path));
+            let shown = conflicts.iter().map(|(path, why)| {
+                let remark = match why {
+                    Conflict::Changed => "",
+                    Conflict::Database => " (part of a database)",
+                    Conflict::Shared => " (another service uses newer files)",
+                };
+                shown_path(&one.files, path) + remark
+            });
             report(&shown.collect::<Vec<_>>());
             delivered.push(data);
         }
@@ -137,11 +145,11 @@ impl Files {
         volumes: &Volumes,
         work: &Work,
         Wanted { files, volume, .. }: &Wanted,
-    ) -> Result<(PathBuf, Vec<Vec<u8>>), Fault> {
+    ) -> Result<(PathBuf, Conflicts), Fault> {
         if files.version.is_empty() {
             let whole_volume = volume.as_ref().filter(|_| files.path.is_empty());
             let not_uploaded = || Fault::permanent("it was not uploaded: deploy with quorate compose up");
-            return Ok((volumes.data_dir(whole_volume.ok_or_else(not_uploaded)?).await?, Vec::new()));
+            return Ok((volumes.data_dir(whole_volume.ok_or_else(not_uploaded)?).await?, Conflicts::new()));
         }
         let sealed = match sealed_file(work, files) {
             Some(file) => tokio::fs::read(file).await.map_err(failed)?,
@@ -213,6 +221,9 @@ fn source_of(
     if one.volume.is_none() {
         // No container can change a copy, so the path stays what `handle` has checked.
         return Ok(Some(data.join(&one.files.path)));
+    }
+    if !handle.is_directory()? {
+        deliver::keep_inode(data, &handle)?;
     }
     let mount = Staged::new(&volumes.staging_dir(), &work.unit, one.index, &handle)?;
     let source = mount.path().to_owned();

@@ -22,6 +22,8 @@ pub struct Cluster {
     pub form: Form,
     /// The names of the stack's volumes.
     pub volumes: BTreeSet<String>,
+    /// The project's paths that these volumes hold, as far as [`crate::SOURCE_LABEL`] tells.
+    pub volume_sources: BTreeSet<String>,
     /// The project's paths that deployed jobs mount writable from their nodes, as release 0.2.0 did with large directories.
     pub node_paths: BTreeSet<PathBuf>,
 }

@@ -31,6 +31,8 @@ pub use tree::Origin;
 
 /// A job label that the jobs of release 0.2.0 lack.
 pub const FORM_LABEL: &str = "quorate.form";
+/// The label of a volume that says which of the project's paths it holds.
+pub const SOURCE_LABEL: &str = "quorate.source";
 const MAX_TEXT_BYTES: usize = 1 << 20;
 
 /// What the command line contributes to a project.

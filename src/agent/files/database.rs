@@ -28,6 +28,9 @@ const MARKERS: [&[&str]; 8] = [
     &["appendonly.aof.manifest"],
 ];
 
+/// A database's settings may lie among its data, but are valid on their own.
+const SETTINGS_SUFFIXES: [&str; 2] = [".conf", ".cnf"];
+
 pub(super) type Entries = BTreeMap<Vec<u8>, FileEntry>;
 
 /// The databases of one delivery. It remembers its answers, so it must be asked before anything is changed.
@@ -44,11 +47,14 @@ impl<'a> Databases<'a> {
         Self { tree, delivered, wanted, directories: BTreeMap::new() }
     }
 
-    /// The main file or the directory of the database that `path` is part of, if a container has written to that database.
-    pub(super) fn written(&mut self, path: &[u8]) -> io::Result<Option<Vec<u8>>> {
+    /// Whether `path` is part of a database that a container has written to.
+    pub(super) fn has_written(&mut self, path: &[u8]) -> io::Result<bool> {
+        if SETTINGS_SUFFIXES.iter().any(|suffix| path.ends_with(suffix.as_bytes())) {
+            return Ok(false);
+        }
         for directory in ancestors(path).into_iter().chain([path]) {
             if self.is_written_directory(directory)? {
-                return Ok(Some(directory.to_vec()));
+                return Ok(true);
             }
         }
         let main =
@@ -56,8 +62,7 @@ impl<'a> Databases<'a> {
         let members = [""].iter().chain(&SQLITE_SUFFIXES).map(|suffix| [main, suffix.as_bytes()].concat());
         let members: Vec<Vec<u8>> = members.filter(|member| self.is_known(member)).collect();
         // A single file needs no more care than any other.
-        let is_written = members.len() > 1 && members.iter().any(|member| self.differs(member));
-        Ok(is_written.then(|| main.to_vec()))
+        Ok(members.len() > 1 && members.iter().any(|member| self.differs(member)))
     }
 
     fn found(&self, path: &[u8]) -> Option<FileEntry> {

@@ -16,12 +16,34 @@ use super::database::{Databases, Entries};
 use super::merge::{Step, attributes, decide, is_same};
 use super::record::{Delivery, Record};
 use super::store::require_room;
-use super::tree::{Tree, ancestors};
+use super::tree::{Handle, Tree, ancestors};
 use super::upload::Upload;
 use crate::runtime::docker::seed::copy_time;
 
 /// The directory beside the data, where no container sees it. It goes when the volume does.
 const STATE_DIR: &str = "quorate-files";
+/// In the state directory: an empty file for each inode that a container has mounted on its own.
+const MOUNTED_DIR: &str = "mounted";
+
+/// Why a path keeps the version that the volume has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Conflict {
+    /// A container has changed it too.
+    Changed,
+    /// It is part of a database that a container has written to.
+    Database,
+    /// One job returns to an earlier upload while another uses the current one.
+    Shared,
+}
+
+pub(super) type Conflicts = BTreeMap<Vec<u8>, Conflict>;
+
+/// Notes that a container mounts this file of `data` on its own. It would not see a file that takes the name.
+pub(super) fn keep_inode(data: &Path, file: &Handle) -> io::Result<()> {
+    let mounted = data.with_file_name(STATE_DIR).join(MOUNTED_DIR);
+    fs::create_dir_all(&mounted)?;
+    fs::write(mounted.join(file.inode()?.to_string()), "")
+}
 
 /// Delivers an upload into `data`, unless the record shows that it is not due. Returns the paths that are in conflict. `copied`
 /// lists what release 0.2.0 has copied there.
@@ -31,11 +53,16 @@ pub(super) fn once(
     delivery: Delivery,
     copied: &[PathBuf],
     open: impl FnOnce() -> io::Result<Upload>,
-) -> io::Result<Vec<Vec<u8>>> {
+) -> io::Result<Conflicts> {
     let state = data.with_file_name(STATE_DIR);
-    let record = Record::load(&state.join("record"))?;
+    let mut record = Record::load(&state.join("record"))?;
     if record.as_ref().is_some_and(|record| !record.is_due(job, &delivery)) {
-        return Ok(Vec::new());
+        return Ok(Conflicts::new());
+    }
+    if let Some(record) = record.as_mut().filter(|record| record.would_revert_others(job, &delivery)) {
+        record.jobs.insert(job.to_owned(), delivery);
+        record.save(&state.join("record"))?;
+        return Ok([(Vec::new(), Conflict::Shared)].into());
     }
     let tree = Tree::open(data)?;
     let upload = open()?;
@@ -54,19 +81,20 @@ pub(super) fn once(
         upload: &upload,
         incoming: Tree::open(&incoming)?,
         removed: state.join("removed"),
+        mounted: state.join(MOUNTED_DIR),
         is_first: record.is_none(),
         is_adoption,
         delivered,
-        conflicts: BTreeSet::new(),
+        conflicts: Conflicts::new(),
     };
     let merged = merge.run(&incoming);
     let _swept_next_time = fs::remove_dir_all(&incoming);
     merged?;
-    let mut jobs = record.map(|record| record.jobs).unwrap_or_default();
-    let upload = delivery.upload.clone();
-    jobs.insert(job.to_owned(), delivery);
-    Record { entries: merge.delivered.into_values().collect(), upload, jobs }.save(&state.join("record"))?;
-    Ok(merge.conflicts.into_iter().collect())
+    let mut record = record.unwrap_or_default();
+    record.entries = merge.delivered.into_values().collect();
+    record.add(job, delivery);
+    record.save(&state.join("record"))?;
+    Ok(merge.conflicts)
 }
 
 /// Deletes the record of a directory.
@@ -100,11 +128,12 @@ struct Merge<'a> {
     incoming: Tree,
     /// Keeps the files that the user has deleted. The user may only be deploying from an incomplete checkout.
     removed: PathBuf,
+    mounted: PathBuf,
     is_first: bool,
     /// Whether there is data, but no record to tell which side has changed it.
     is_adoption: bool,
     delivered: Entries,
-    conflicts: BTreeSet<Vec<u8>>,
+    conflicts: Conflicts,
 }
 
 impl Merge<'_> {
@@ -175,16 +204,13 @@ impl Merge<'_> {
         let mut open = Vec::new();
         let mut closed = Vec::new();
         for path in changed {
-            match databases.written(&path)? {
-                Some(database) => closed.push((path, database)),
-                None => open.push(path),
-            }
+            if databases.has_written(&path)? { closed.push(path) } else { open.push(path) }
         }
-        for (path, database) in closed {
+        for path in closed {
             if is_same(self.delivered.get(&path), self.upload.entries.get(&path)) {
                 self.settle(&path);
             } else {
-                self.conflict(&path, database);
+                self.conflict(&path, Conflict::Database);
             }
         }
         Ok(open)
@@ -219,7 +245,7 @@ impl Merge<'_> {
         if is_done {
             self.settle(path);
         } else {
-            self.conflict(path, path.to_vec());
+            self.conflict(path, Conflict::Changed);
         }
         let has_attributes = is_done && matches!(step, Step::Write | Step::Adjust);
         Ok(merged.filter(|merged| has_attributes && merged.kind() == FileKind::Directory))
@@ -277,6 +303,13 @@ impl Merge<'_> {
         };
         let Some(staged) = staged else { return fs::create_dir(place.path()).map(|()| true) };
         let new = self.incoming.place(staged.as_bytes())?;
+        if found.is_some_and(|found| found.kind() == FileKind::File) && entry.kind() == FileKind::File {
+            let old = self.tree.handle(path)?;
+            if self.mounted.join(old.inode()?.to_string()).exists() {
+                old.overwrite(&new.path())?;
+                return place.set_attributes(entry).map(|()| true);
+            }
+        }
         new.set_attributes(entry)?;
         // Whoever has the old file open keeps it.
         fs::rename(new.path(), place.path()).map(|()| true)
@@ -302,9 +335,9 @@ impl Merge<'_> {
         };
     }
 
-    /// Reports a path as `shown`. It is reported again with every new task, as long as the user's change is known to be missing.
-    fn conflict(&mut self, path: &[u8], shown: Vec<u8>) {
-        self.conflicts.insert(shown);
+    /// Reports a path. It is reported again with every new task, as long as the user's change is known to be missing.
+    fn conflict(&mut self, path: &[u8], why: Conflict) {
+        self.conflicts.insert(path.to_vec(), why);
         if self.is_adoption || !self.upload.entries.contains_key(path) {
             self.settle(path);
         }

@@ -10,6 +10,9 @@ use quorate_model::files::FileEntry;
 use crate::durable;
 use crate::runtime::Unit;
 
+/// How many earlier uploads a record remembers.
+const MAX_EARLIER: usize = 16;
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Record {
     /// The user's version of each path when it was last delivered or settled.
@@ -21,6 +24,9 @@ pub(super) struct Record {
     /// The last delivery of each job.
     #[prost(btree_map = "string, message", tag = "3")]
     pub(super) jobs: BTreeMap<String, Delivery>,
+    /// The uploads before the last one, oldest first.
+    #[prost(string, repeated, tag = "4")]
+    earlier: Vec<String>,
 }
 
 /// An upload, and the task that brings it.
@@ -54,6 +60,21 @@ impl Record {
 
     pub(super) fn save(&self, file: &Path) -> io::Result<()> {
         durable::replace(file, &self.encode_to_vec())
+    }
+
+    /// Records a delivery.
+    pub(super) fn add(&mut self, job: &str, delivery: Delivery) {
+        self.earlier.push(std::mem::replace(&mut self.upload, delivery.upload.clone()));
+        self.earlier.retain(|upload| *upload != delivery.upload);
+        self.earlier.drain(..self.earlier.len().saturating_sub(MAX_EARLIER));
+        self.jobs.insert(job.to_owned(), delivery);
+    }
+
+    /// Whether a job's return to an earlier upload, as in a rollback, would take the current one away from another job.
+    pub(super) fn would_revert_others(&self, job: &str, new: &Delivery) -> bool {
+        let mut others =
+            self.jobs.iter().filter(|(other, last)| *other != job && last.cluster == new.cluster);
+        self.earlier.contains(&new.upload) && others.any(|(_, last)| last.upload == self.upload)
     }
 
     /// Whether a job's task is to deliver its upload. Several jobs and versions share a volume, and none may undo what a newer

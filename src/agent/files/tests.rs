@@ -81,7 +81,7 @@ impl Volume {
         let delivery = Delivery { upload: entries.join(" "), task, ..Delivery::default() };
         let data = self.root.path().join("data");
         let conflicts = deliver::once(&data, job, delivery, &self.copied, || source.open(&[])).unwrap();
-        conflicts.into_iter().map(|path| String::from_utf8(path).unwrap()).collect()
+        conflicts.into_keys().map(|path| String::from_utf8(path).unwrap()).collect()
     }
 
     /// The content in the notation of [`entry`].
@@ -159,7 +159,7 @@ fn a_database_that_a_container_has_written_gets_no_file() {
     volume.write("pg/a", "22");
     let conflicts =
         volume.up(&["app.db=1", "app.db-wal=3", "pg/", "pg/PG_VERSION=17", "pg/a=1", "pg/c=3", "ro.db=3"]);
-    assert_eq!(conflicts, ["app.db", "pg"]);
+    assert_eq!(conflicts, ["app.db-wal", "pg/b", "pg/c"]);
     assert_eq!(volume.list(), ["app.db=22", "pg/", "pg/PG_VERSION=17", "pg/a=22", "pg/b=1", "ro.db=3"]);
 }
 
@@ -208,7 +208,42 @@ fn a_volume_that_0_2_0_has_filled_keeps_what_its_containers_did() {
     volume.write("app.db", "1003");
     volume.copied = vec!["deleted".into()];
     let wanted = ["app.db=3", "app.db-wal=3", "deleted=1", "new=1", "untouched=2"];
-    assert_eq!(volume.up(&wanted), ["app.db"]);
+    assert_eq!(volume.up(&wanted), ["app.db", "app.db-wal"]);
     assert_eq!(volume.list(), ["app.db=1003", "new=1", "untouched=2"]);
     assert!(volume.up(&wanted).is_empty());
+}
+
+#[test]
+fn the_settings_of_a_database_are_delivered() {
+    let mut volume = Volume::new();
+    volume.up(&["PG_VERSION=17", "postgresql.conf=1"]);
+    volume.write("rows", "1");
+    assert!(volume.up(&["PG_VERSION=17", "postgresql.conf=2"]).is_empty());
+    assert_eq!(volume.list(), ["PG_VERSION=17", "postgresql.conf=2", "rows=1"]);
+}
+
+#[test]
+fn a_file_that_a_container_has_mounted_keeps_its_inode() {
+    let mut volume = Volume::new();
+    volume.up(&["state=long"]);
+    let data = volume.root.path().join("data");
+    let mounted = super::tree::Tree::open(&data).unwrap().handle(b"state").unwrap();
+    deliver::keep_inode(&data, &mounted).unwrap();
+    assert!(volume.up(&["state=2"]).is_empty());
+    assert_eq!(fs::read_to_string(mounted.path()).unwrap(), "2");
+    assert_eq!(volume.list(), ["state=2"]);
+}
+
+#[test]
+fn a_rollback_waits_for_the_other_jobs_that_have_the_newer_files() {
+    let volume = Volume::new();
+    for (job, task, entry) in
+        [("web", 1, "a=1"), ("worker", 2, "a=1"), ("worker", 3, "a=2"), ("web", 4, "a=2")]
+    {
+        volume.deliver(job, task, &[entry], false);
+    }
+    assert_eq!(volume.deliver("web", 5, &["a=1"], false), [""]);
+    assert_eq!(volume.list(), ["a=2"]);
+    assert!(volume.deliver("worker", 6, &["a=1"], false).is_empty());
+    assert_eq!(volume.list(), ["a=1"]);
 }

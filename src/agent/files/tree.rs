@@ -181,6 +181,21 @@ impl Handle {
         Ok(self.0.metadata()?.is_dir())
     }
 
+    pub(super) fn inode(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.ino())
+    }
+
+    /// Gives a regular file the content of `source`.
+    pub(super) fn overwrite(&self, source: &Path) -> io::Result<()> {
+        if !self.0.metadata()?.is_file() {
+            return Err(io::Error::other("it is no longer a regular file"));
+        }
+        let mut file = File::options().write(true).open(self.path())?;
+        // The file is cut last, so that it is never empty and its blocks are reused.
+        let length = io::copy(&mut File::open(source)?, &mut file)?;
+        file.set_len(length)
+    }
+
     /// SHA-256 of a file's content.
     pub(super) fn digest(&self) -> io::Result<String> {
         let mut file = File::open(self.path())?;

@@ -12,7 +12,10 @@ use super::mounts::{self, Mounts};
 use super::{Context, Draft, deploy, literal};
 use crate::files::join;
 use crate::tree::Node;
-use crate::{Upload, names};
+use crate::{SOURCE_LABEL, Upload, names};
+
+/// The longest value of a label.
+const MAX_LABEL_BYTES: usize = 256;
 
 pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, all: &Mounts<'_>) {
     if !cx.files.available(mount, cx.report) {
@@ -140,15 +143,19 @@ fn owner_of_path(cx: &Context<'_>, path: &Path) -> Option<PathBuf> {
         |outer: &&Path| *outer == path || (!is_per_node(outer) && cx.files.lies_within(path, outer));
     let is_written = |one: &Path| cx.written_paths.contains(one);
     let candidates: Vec<&Path> = path.ancestors().filter(can_hold).collect();
-    let is_in_use = |outer: &Path| outer == path || is_written(path) || is_written(outer);
-    let existing = candidates.iter().find(|outer| is_in_use(outer) && has_volume(cx, outer));
+    let existing = candidates.iter().find(|outer| has_volume(cx, outer));
     existing.or_else(|| candidates.iter().rfind(|outer| is_written(outer))).map(|owner| owner.to_path_buf())
 }
 
 /// The paths below `path` that have volumes of their own.
 pub(super) fn volumes_below(cx: &Context<'_>, path: &Path) -> BTreeSet<PathBuf> {
-    let below =
-        cx.written_paths.iter().filter(|inner| inner.starts_with(path) && cx.files.lies_within(inner, path));
+    let existing: Vec<PathBuf> =
+        cx.cluster.volume_sources.iter().map(|source| join(&cx.model.directory, source)).collect();
+    let below = cx
+        .written_paths
+        .iter()
+        .chain(&existing)
+        .filter(|inner| inner.starts_with(path) && cx.files.lies_within(inner, path));
     let owners = below.filter_map(|inner| owner_of_path(cx, inner));
     owners.filter(|owner| owner.starts_with(path) && owner != path).collect()
 }
@@ -217,7 +224,10 @@ fn keep(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, path: &Path, 
     let name = object_name(cx, owner);
     let source = relative(cx, owner);
     let managed = !owner.to_str().is_some_and(|owner| cx.uses.per_node.contains(owner));
-    let volume = mounts::volume(cx, mount, &name, managed);
+    let mut volume = mounts::volume(cx, mount, &name, managed);
+    if managed && source.len() <= MAX_LABEL_BYTES && !source.contains(char::is_control) {
+        *volume.slot("labels").slot(SOURCE_LABEL) = literal(&mount.with(source.as_str()));
+    }
     let mut options = options(cx, mount, path, owner);
     // Like a bind mount, it hides the image's files.
     options.put("noCopy", true);

@@ -23,6 +23,9 @@ fn check(file: &str) {
                     cluster.volumes.insert(name.into());
                 }
                 Some(("--", path)) => current = path,
+                Some(("$", option)) if let Some(path) = option.strip_prefix("source ") => {
+                    cluster.volume_sources.insert(path.into());
+                }
                 Some(("$", option)) => set(&mut options, option),
                 Some((sign @ ("+" | "!"), text)) => expected.push((sign, text)),
                 _ => files.entry(current).or_default().extend([line, "\n"]),

@@ -176,22 +176,31 @@ fn identify(
 }
 
 fn identify_large(path: &Path, listed: &Metadata) -> Result<Known, String> {
-    let hash = || -> io::Result<(String, Metadata)> {
+    let hash = || -> io::Result<(Known, Metadata)> {
         let mut file = File::open(path)?;
+        let mut is_secret = None;
         let mut checksum = Checksum::default();
         let mut buffer = vec![0; 256 << 10];
         loop {
             match file.read(&mut buffer)? {
-                0 => return Ok((checksum.hex(), file.metadata()?)),
-                length => checksum.update(&buffer[..length]),
+                0 => {
+                    return Ok((
+                        Known { digest: checksum.hex(), is_secret: is_secret == Some(true) },
+                        file.metadata()?,
+                    ));
+                }
+                length => {
+                    is_secret.get_or_insert_with(|| is_secret_content(path, &buffer[..length]));
+                    checksum.update(&buffer[..length]);
+                }
             }
         }
     };
-    let (digest, after) = hash().map_err(|error| unreadable(path, &error))?;
+    let (known, after) = hash().map_err(|error| unreadable(path, &error))?;
     if stamp(&after) != stamp(listed) {
         return Err(changed(path));
     }
-    Ok(Known { digest, is_secret: false })
+    Ok(known)
 }
 
 /// Moves the confidential files into the secret. If they do not all fit, those that only their mode protects stay out.
@@ -200,12 +209,16 @@ fn seal(tree: &mut Tree, secret: &[bool]) -> Result<(), String> {
     let is_private = |index: &usize| tree.entries[*index].mode & 0o004 == 0;
     let confidential: Vec<usize> =
         (0..secret.len()).filter(has_content).filter(|index| secret[*index] || is_private(index)).collect();
-    let keys: Vec<usize> = confidential.iter().copied().filter(|index| secret[*index]).collect();
+    // A file that is too large on its own must not keep the others out.
+    let is_small =
+        |index: &usize| tree.entries[*index].size_bytes + SEALED_OVERHEAD <= MAX_VALUE_BYTES as u64;
+    let small: Vec<usize> = confidential.iter().copied().filter(is_small).collect();
+    let keys: Vec<usize> = small.iter().copied().filter(|index| secret[*index]).collect();
     let fits = |chosen: &&Vec<usize>| {
         chosen.iter().map(|index| tree.entries[*index].size_bytes + SEALED_OVERHEAD).sum::<u64>()
             <= MAX_VALUE_BYTES as u64
     };
-    let chosen = [&confidential, &keys].into_iter().find(fits).cloned().unwrap_or_default();
+    let chosen = [&small, &keys].into_iter().find(fits).cloned().unwrap_or_default();
     if chosen.len() < confidential.len() {
         tree.warnings.push(format!(
             "{} private files of {} exceed the size of a secret, so the managers store them unencrypted",

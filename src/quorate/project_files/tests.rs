@@ -116,3 +116,13 @@ fn what_cannot_be_sent_is_named() {
     assert!(scan(root.path(), &[], None, LATER).unwrap_err().contains("has more than 1 GiB"));
     assert_eq!(scan(root.path(), &[large], None, LATER).unwrap().size(), 2);
 }
+
+#[test]
+fn a_confidential_file_that_is_too_large_is_reported_and_keeps_no_other_out() {
+    let root = tempfile::tempdir().unwrap();
+    write(root.path(), "big.env", vec![b'a'; 600 << 10], 0o644);
+    write(root.path(), "key", "secret", 0o600);
+    let tree = read(root.path());
+    assert_eq!(tree.sealed, ["secret"]);
+    assert!(tree.warnings[0].contains("unencrypted"), "{:?}", tree.warnings);
+}

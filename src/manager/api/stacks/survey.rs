@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
-    ClusterVersion, Invalid, JobSpec, Name, Node, NodeStatus, RuntimeKind, Slot, explain::abbreviate,
-    quantity::memory,
+    ClusterVersion, Invalid, JobKind, JobSpec, Name, Node, NodeStatus, RuntimeKind, Slot,
+    explain::abbreviate, quantity::memory,
 };
 use quorate_state::{
     State,
@@ -188,6 +188,51 @@ impl Survey {
     }
 }
 
+/// The image volumes of a job, without those of the replicas that it no longer has.
+fn image_volumes_in_use<'a>(state: &'a State, spec: &JobSpec) -> Vec<&'a VolumeRecord> {
+    let JobKind::Service { replicas } = spec.kind else { return Vec::new() };
+    let is_in_use = |record: &&VolumeRecord| {
+        let slot = record.spec().name.split('.').nth(2).and_then(|slot| slot.parse::<u32>().ok());
+        slot.is_some_and(|slot| slot < replicas)
+    };
+    image_volumes::of_job(state, spec).into_iter().filter(is_in_use).collect()
+}
+
+/// Refuses a change after which a replica could not run on the node that has the volumes of its image.
+fn check_image_volumes(state: &State, spec: &JobSpec, stored: Option<&JobSpec>) -> Result<(), Invalid> {
+    let is_new =
+        |source: &str| stored.is_none_or(|stored| stored.volume_requests().all(|old| old.source != source));
+    let common = spec.volume_requests().filter(|one| one.options.is_local() && !one.options.per_slot);
+    let added: Vec<&str> = common.map(|request| request.source).filter(|source| is_new(source)).collect();
+    let mut first_home = None;
+    for record in image_volumes_in_use(state, spec) {
+        let Some(home) = record.home() else { continue };
+        let refuse = |path: &str, obstacle: String| {
+            let advice = "copy its data, or set `x-quorate: {imageVolumes: discard}` to start without it";
+            let volume = &record.spec().name;
+            Err(Invalid::new(
+                path,
+                format!("volume {volume} of the image is on {home}, {obstacle}: {advice}"),
+            ))
+        };
+        let node = quorate_state::volume::node(state, home);
+        let excludes = |spec: &JobSpec| node.is_some_and(|node| spec.placement.violated_by(node).is_some());
+        if excludes(spec) && !stored.is_some_and(excludes) {
+            return refuse("placement.constraints", "which the constraints exclude".to_owned());
+        }
+        // A volume that does not exist yet is created where the first replica runs.
+        let first_home = *first_home.get_or_insert(home);
+        for source in &added {
+            let existing = state.volume(spec.namespace.as_str(), source);
+            let other = existing.map_or(Some(first_home), VolumeRecord::home);
+            if let Some(other) = other.filter(|other| *other != home) {
+                return refuse("mounts", format!("but volume {source} needs {other}"));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Finds the locations that the job's tasks will not see, because they run elsewhere. That is an error if the job is about to
 /// mount one for the first time.
 pub(super) fn check_nodes(state: &State, spec: &JobSpec, warnings: &mut Vec<String>) -> Result<(), Invalid> {
@@ -195,7 +240,8 @@ pub(super) fn check_nodes(state: &State, spec: &JobSpec, warnings: &mut Vec<Stri
     let stored = state.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec());
     let requested =
         spec.volume_requests().filter_map(|request| state.volume(namespace, &request.name(spec, Slot(0))));
-    let own = image_volumes::of_job(state, spec).into_iter().chain(requested);
+    let own = image_volumes_in_use(state, spec).into_iter().chain(requested);
+    check_image_volumes(state, spec, stored.map(|stored| &**stored))?;
     let describe =
         |record: &VolumeRecord| Some((format!("volume {}", record.spec().name), record.home()?.to_owned()));
     let mut ties: Vec<(String, String)> = own.filter_map(describe).collect();

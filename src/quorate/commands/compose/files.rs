@@ -175,14 +175,12 @@ pub(super) async fn report_conflicts(context: &Context, project: &Project) -> Re
     }
     let level = context.global.style().tint(Tint::Warn, "warning:");
     for (path, node) in &conflicts {
-        say(&format!(
-            "{level} conflict in {}: also changed by a container on {node}, whose version stays",
-            printable(path)
-        ));
+        say(&format!("{level} conflict in {}: the version on {node} stays", printable(path)));
     }
     if !conflicts.is_empty() {
+        say("  a container has changed these too. To deliver an ordinary file, move the container's aside,");
         say(
-            "  to deliver yours, delete or move the container's, then run quorate compose up --force-recreate SERVICE",
+            "  then run quorate compose up --force-recreate SERVICE. Change a database only through its own tools",
         );
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_compose::{Cluster, Form, Project};
+use quorate_compose::{Cluster, Form, Project, SOURCE_LABEL};
 use quorate_model::capability::{VOLUME_FILES, spec_capability};
 use quorate_model::{ClusterVersion, JobSpec, Volume};
 use quorate_wire::api::{PlanStackResponse, StackAction, StackChange, StackSpec};
@@ -53,6 +53,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         Box::pin(released::keep(context, &mut project, &old, pull)).await?;
     }
 
+    warn_of_dropped_volumes(context, &project, &deployed);
     let files = files::read(context, &project).await?;
     files::apply(context, &mut project, &files, &deployed, &recreate).await?;
     plan::check_size(&project)?;
@@ -69,6 +70,23 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
         plan = plan::request(context, &project, spec(&recreate)).await?;
     }
     Ok(Prepared { spec: spec(&recreate), project, images, files, plan })
+}
+
+/// A changed path or name gives a service another volume, and it would otherwise seem to have lost its data.
+fn warn_of_dropped_volumes(context: &Context, project: &Project, deployed: &Deployed) {
+    for service in &project.services {
+        let stored = deployed.spec(service.spec.name.as_str());
+        let is_mounted = |name: &str| service.spec.volume_requests().any(|request| request.source == name);
+        for request in
+            stored.iter().flat_map(|spec| spec.volume_requests()).filter(|old| !is_mounted(old.source))
+        {
+            let job = &service.spec.name;
+            warn(
+                &context.global,
+                &format!("job {job} no longer mounts volume {}, whose data is kept", request.source),
+            );
+        }
+    }
 }
 
 /// What the conversion must know about the cluster.
@@ -97,9 +115,12 @@ async fn cluster(context: &Context, project: &Project, deployed: &Deployed) -> R
     if !has_files {
         return Ok(Cluster { form, ..Cluster::default() });
     }
-    let volumes = stack.volumes(context).await?.into_iter().map(|volume| volume.name).collect();
+    let existing = stack.volumes(context).await?;
+    let volume_sources =
+        existing.iter().filter_map(|volume| volume.labels.get(SOURCE_LABEL).cloned()).collect();
+    let volumes = existing.into_iter().map(|volume| volume.name).collect();
     let node_paths = deployed.0.iter().flat_map(written_project_paths).map(Into::into).collect();
-    Ok(Cluster { form, volumes, node_paths })
+    Ok(Cluster { form, volumes, volume_sources, node_paths })
 }
 
 /// The writable bind mounts of a job that stand for paths of the project. Only an absolute path is created or marked as data.

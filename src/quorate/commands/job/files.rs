@@ -95,3 +95,32 @@ pub(super) fn refused(job: &Loaded, error: ClientError) -> Failure {
     let problems = violations.iter().map(|one| job.problem(&one.path, &one.reason)).collect();
     Failure::from(error).with_problems(problems)
 }
+
+/// Checks for project files that were never uploaded, as in the output of `compose convert`. A whole volume just lacks them, but
+/// any other mount could not start.
+pub(super) fn check_uploads(global: &Global, jobs: &[Loaded]) -> Result<(), Failure> {
+    let mut problems = Vec::new();
+    for job in jobs {
+        for container in job.spec.containers.values() {
+            for options in &container.options.mount_options {
+                let Some(files) = options.files.as_ref().filter(|files| files.version.is_empty()) else {
+                    continue;
+                };
+                let mount = container.mounts.iter().find(|mount| mount.target == options.target);
+                let volume = mount.and_then(|mount| job.spec.volumes.get(&mount.volume));
+                let message = format!("the files of {} are only sent by quorate compose up", files.source);
+                let problem = job.problem("mountOptions", &message);
+                if files.path.is_empty() && matches!(volume, Some(quorate_model::Volume::Named { .. })) {
+                    warn(global, &problem.to_string());
+                } else {
+                    problems.push(problem);
+                }
+            }
+        }
+    }
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(5, "the jobs cannot run").with_problems(problems))
+    }
+}

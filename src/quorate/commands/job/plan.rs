@@ -45,7 +45,10 @@ pub(super) async fn run(context: &Context, args: PlanArgs) -> Result<(), Failure
         return Box::pin(super::outage::run(context, &args.input, &args.outage)).await;
     }
     let (changes, unplaced) = match args.input.load(&context.global, context.namespace.clone())? {
-        Input::Jobs(files) => preview(context, &files.jobs, &args.input.to_arguments()).await?,
+        Input::Jobs(files) => {
+            super::files::check_uploads(&context.global, &files.jobs)?;
+            preview(context, &files.jobs, &args.input.to_arguments()).await?
+        }
         Input::Stack(project) => Box::pin(compose::plan::preview(context, *project)).await?,
     };
     match (args.exit_code, changes, unplaced) {

@@ -4,7 +4,7 @@ use clap::Args;
 use quorate_model::{ImagePull, JobSpec};
 use quorate_wire::api::{ApplyJobRequest, ApplyJobResponse, JobStatus};
 
-use super::files::{Input, JobFileArgs, refused};
+use super::files::{Input, JobFileArgs, check_uploads, refused};
 use super::write::{Accepted, WriteArgs, deployed_version, finish, one_etag};
 use super::{full_name, order, warn};
 use crate::cli::context::{Context, JobKey};
@@ -38,7 +38,10 @@ pub(crate) struct RunArgs {
 pub(super) async fn run(context: &Context, args: RunArgs) -> Result<(), Failure> {
     let start = context.clock.monotonic();
     let jobs = match args.input.load(&context.global, context.namespace.clone())? {
-        Input::Jobs(files) => files.jobs,
+        Input::Jobs(files) => {
+            check_uploads(&context.global, &files.jobs)?;
+            files.jobs
+        }
         Input::Stack(_) if args.write.etag.is_some() => {
             return Err(Failure::new(2, "--etag applies to one job: use --plan-first for a Compose file"));
         }

@@ -23,6 +23,8 @@ from .differences import PAGE, ROOT, Differs, Result, check_marks, compare, list
 from .project import SCENARIOS, Project, Scenario
 
 BACKENDS = ("compose", "dev", "cluster")
+# What Docker Compose showed in the quick scenarios, for machines that cannot install it.
+RECORDING = Path(__file__).with_name("recording.json")
 
 
 @dataclass(frozen=True)
@@ -70,9 +72,12 @@ class Run:
         print("\n".join(lines), flush=True)
         return project
 
-    def on_dev(self) -> dict[str, Result]:
+    def projects_on_dev(self) -> dict[str, Project]:
         with quorate_dev(self.id, os.environ["QUORATE"]) as backend:
-            return {name: project.result for name, project in self.on(backend).items()}
+            return self.on(backend)
+
+    def on_dev(self) -> dict[str, Result]:
+        return {name: project.result for name, project in self.projects_on_dev().items()}
 
     def on_cluster(self) -> dict[str, Result]:
         """Runs this program again as the command of a test bed, and reads its results."""
@@ -116,6 +121,27 @@ def report(backend: str, scenario: str, faults: list[str]) -> int:
     return len(faults)
 
 
+def count_recorded_faults(run: Run) -> int:
+    """Compares `quorate dev` with the recording, and prints each fault."""
+    recording = json.loads(RECORDING.read_text())
+    faults = 0
+    for name, project in run.projects_on_dev().items():
+        differences = compare(Result(recording[name]), project.marks, "dev", project.result)
+        faults += report("dev", name, differences + project.result.errors)
+    return faults
+
+
+def check_recording(run: Run, reference: dict[str, Project]) -> list[str]:
+    """The quick scenarios whose recording is out of date. With QUORATE_UPDATE_RECORDING=1, it rewrites them instead."""
+    recording = json.loads(RECORDING.read_text())
+    observed = {one.name: reference[one.name].result.values for one in run.scenarios if one.quick}
+    if os.environ.get("QUORATE_UPDATE_RECORDING"):
+        RECORDING.write_text(json.dumps(recording | observed, indent=2, ensure_ascii=False) + "\n")
+        return []
+    stale = [name for name, values in observed.items() if recording.get(name) != values]
+    return [f"{name} is out of date: run it with QUORATE_UPDATE_RECORDING=1" for name in stale]
+
+
 def count_faults(run: Run, backends: Sequence[str]) -> int:
     """Runs the reference and then the other backends, and prints each fault."""
     listed = listed_ids()
@@ -126,6 +152,7 @@ def count_faults(run: Run, backends: Sequence[str]) -> int:
     for name, project in reference.items():
         faults += report("compose", name, project.result.errors + check_marks(project.result, project.marks, listed))
         marks += project.marks.values()
+    faults += report("compose", RECORDING.name, check_recording(run, reference))
     if len(run.scenarios) == len(SCENARIOS):
         unused = sorted(listed - {mark.id for mark in marks})
         faults += report("compose", PAGE, [f"no scenario shows `{difference}`" for difference in unused])
@@ -146,6 +173,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--jobs", type=int, default=1, metavar="N", help="scenarios to run at a time (default: 1)")
     parser.add_argument("--verbose", action="store_true", help="print every observation")
     parser.add_argument("--list", action="store_true", help="describe the scenarios instead of running them")
+    parser.add_argument("--recorded", action="store_true", help="with --quick: use a recording of Docker Compose")
     parser.add_argument("--needs", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--record-bed", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
@@ -159,6 +187,8 @@ def parse_arguments() -> argparse.Namespace:
     for name in arguments.selected:
         if name not in known:
             parser.error(f"unknown scenario {name!r}; --list shows them")
+    if arguments.recorded and (not arguments.quick or arguments.backends != ["compose", "dev"]):
+        parser.error("--recorded needs --quick, and its default backends")
     if arguments.jobs < 1:
         parser.error("--jobs must be at least 1")
 
@@ -192,7 +222,7 @@ def main() -> int:
     if arguments.record_bed:
         run.record_bed(arguments.record_bed)
         return 0
-    faults = count_faults(run, arguments.backends)
+    faults = count_recorded_faults(run) if arguments.recorded else count_faults(run, arguments.backends)
     if faults:
         print(f"✗ {faults} faults")
         return 1

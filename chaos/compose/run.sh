@@ -32,7 +32,12 @@ fi
 trap stop_engine EXIT
 if needs cluster; then need_bed; else need_docker; fi
 install_packaged_compose
-need_compose
+if [[ " $* " == *" --quick "* ]] && ! (need_compose); then
+    say "comparing with a recording of Docker Compose instead"
+    set -- "$@" --recorded
+else
+    need_compose
+fi
 have curl || apt_install curl || fail "curl is missing and could not be installed"
 ! needs web || "$ROOT/chaos/images.sh" web
 if needs dev || needs cluster; then need_programs; fi

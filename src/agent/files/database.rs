@@ -88,7 +88,7 @@ impl<'a> Databases<'a> {
         if let Some(known) = self.directories.get(directory) {
             return Ok(*known);
         }
-        if !self.found(directory).is_some_and(|found| found.kind() == FileKind::Directory) {
+        if self.found(directory).is_none_or(|found| found.kind() != FileKind::Directory) {
             return Ok(false);
         }
         let has = |name: &&str| self.is_known(&join(directory, name.as_bytes()));

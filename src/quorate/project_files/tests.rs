@@ -87,10 +87,11 @@ fn confidential_files_are_in_no_blob() {
     assert_eq!(divide(&tree).unwrap().packs.keys().collect::<Vec<_>>(), [&digest(b"hello")]);
     assert!(tree.entries.iter().all(|entry| !entry.sealed || entry.digest.is_empty()));
 
-    write(root.path(), "table", vec![1; 1 << 20], 0o600);
+    write(root.path(), "index", vec![1; 300 << 10], 0o600);
+    write(root.path(), "table", vec![2; 300 << 10], 0o600);
     let tree = read(root.path());
     assert_eq!(tree.sealed, ["A=hunter2"]);
-    assert!(tree.warnings[0].starts_with("2 private files"), "{:?}", tree.warnings);
+    assert!(tree.warnings[0].starts_with("3 private files"), "{:?}", tree.warnings);
 }
 
 #[test]

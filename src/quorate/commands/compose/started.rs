@@ -40,7 +40,8 @@ fn progress(job: &Job, version: u32, tasks: &[Task]) -> Progress {
     let mut slots: Vec<u32> = current().filter(has_run).map(|one| one.slot).collect();
     slots.sort_unstable();
     slots.dedup();
-    let is_rolled_back = deployment.is_some_and(|deployment| deployment.rollback_of >= version);
+    let is_rolled_back =
+        version > 0 && deployment.is_some_and(|deployment| deployment.rollback_of >= version);
     if let Some(deployment) = deployment.filter(|_| is_rolled_back) {
         return Progress::Failed(format!("version {} was rolled back", deployment.rollback_of));
     }

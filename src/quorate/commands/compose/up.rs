@@ -225,12 +225,15 @@ async fn apply(
 
 /// Waits until the containers of every job that has changed have started.
 async fn await_start(context: &Context, stack: &Stack, applied: &ApplyStackResponse) -> Result<(), Failure> {
-    let changed = applied
-        .changes
-        .iter()
-        .filter(|change| matches!(change.action(), StackAction::Create | StackAction::Update));
-    let versions =
-        changed.filter_map(|change| Some((change.name.clone(), deployed_version(change.job.as_ref())?)));
+    let versions = applied.changes.iter().filter(|change| change.kind == "job").filter_map(|change| {
+        let version = match change.action() {
+            StackAction::Create | StackAction::Update => deployed_version(change.job.as_ref())?,
+            // It may never have started, and any of its tasks shows that it has.
+            StackAction::Unchanged => 0,
+            _ => return None,
+        };
+        Some((change.name.clone(), version))
+    });
     let outcome = if started::wait(context, stack, &versions.collect()).await? {
         "has started"
     } else {

@@ -32,7 +32,8 @@ fn a_stack_is_created_updated_and_removed_as_one_unit() {
     home.exits(11, &dev.line("plan compose.yaml --exit-code"));
     assert_eq!(ok("compose ls -q"), "");
     assert!(ok("run compose.yaml -d").starts_with("stack default/shop: 4 to create"));
-    assert!(ok("compose up -d").contains("no changes"));
+    let again = ok("compose up -d");
+    assert!(again.contains("no changes") && !again.contains("has started"), "{again}");
     ok("plan - --exit-code < compose.yaml");
     assert!(ok("plan . --var TAG=2").contains("\"db:1\" → \"db:2\""));
 

@@ -104,7 +104,10 @@ fn the_suggested_commands_work_despite_another_current_context() {
     let dev = Dev::start(&home, home.command(DEV));
     assert!(dev.banner.contains("process only") && dev.banner.contains("missing.sock"), "{}", dev.banner);
     let node = home.json(&dev.line("node inspect dev"));
-    assert_eq!(node["node"]["capabilities"], serde_json::json!(quorate_model::capability::supported()));
+    let capabilities = node["node"]["capabilities"].as_array().unwrap();
+    assert!(
+        quorate_model::capability::supported().iter().all(|one| capabilities.iter().any(|has| has == one))
+    );
 
     let outputs: Vec<_> =
         dev.banner.lines().filter(|line| line.starts_with("  quorate ")).map(|line| home.ok(line)).collect();

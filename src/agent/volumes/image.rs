@@ -46,7 +46,7 @@ impl Volumes {
         Ok(!paths.is_empty())
     }
 
-    /// Has the leader told about the image volumes of a new container.
+    /// Reports the image volumes of a new container to the leader.
     pub(crate) fn report_image_volumes(&self) {
         self.image_volume_created.notify_one();
     }

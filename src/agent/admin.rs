@@ -4,7 +4,7 @@ use axum::Router;
 use axum::extract::State as Shared;
 use axum::http::HeaderMap;
 use axum::response::Response;
-use quorate_base::{TaskKind, format_duration};
+use quorate_base::format_duration;
 use quorate_model::Resources;
 use quorate_pki::{Listener, Security};
 use quorate_telemetry::logging::LogHandle;
@@ -42,8 +42,7 @@ impl Agent {
         let routes = admin::expose(self.admin_routes(log)?, exposure);
         tracing::info!(address = %listener.local_addr(), "admin server listening");
         self.set_admin_address(listener.local_addr().to_string());
-        let server = async move { axum::serve(listener.into_tcp(), routes).await };
-        self.watched().1.spawn(TaskKind::critical("admin server"), server);
+        admin::serve(listener.into_tcp(), routes, self.watched().1);
         Ok(())
     }
 

@@ -107,7 +107,7 @@ impl Agent {
         let (data_dir, identity, ledger) = open_storage(&config, &clock, &mut rng)?;
         let storage = Arc::new(StorageClient::new(&config, &identity.agent_id));
         let runtimes = Runtimes::new(
-            build_runtimes(&config, &storage, data_dir.as_ref(), &clock, &tasks),
+            build_runtimes(&config, &storage, data_dir.as_ref(), &ledger, &clock, &tasks),
             clock.clone(),
         );
         let core = Arc::new(Core {
@@ -238,6 +238,7 @@ fn build_runtimes(
     config: &AgentConfig,
     storage: &Arc<StorageClient>,
     data_dir: Option<&DataDir>,
+    ledger: &Ledger,
     clock: &Clock,
     tasks: &TaskGroup,
 ) -> Vec<Arc<dyn Runtime>> {
@@ -245,8 +246,16 @@ fn build_runtimes(
     if let Some(docker) = &config.runtimes.docker {
         let docker = data_dir.map_or_else(|| docker.clone(), |data_dir| docker.in_data_dir(data_dir.path()));
         let runtime = DockerRuntime::new(docker, clock.clone()).with_storage(Arc::clone(storage));
+        let contents = ledger.read();
+        let containers = contents.tasks.values().flat_map(|entry| {
+            let specs = entry.assigned.workload.iter().flat_map(|workload| workload.spec.containers.values());
+            specs.map(|spec| (&entry.assigned.namespace, &**spec))
+        });
         all.push(Arc::new(match data_dir {
-            Some(data_dir) => runtime.with_image_list(data_dir.images()).with_copy_records(data_dir.copies()),
+            Some(data_dir) => runtime
+                .with_image_list(data_dir.images())
+                .with_image_access(data_dir.image_access(), containers)
+                .with_copy_records(data_dir.copies()),
             None => runtime,
         }));
     }

@@ -243,6 +243,11 @@ impl DataDir {
         self.path.join("images.json")
     }
 
+    /// The path of the record of private images.
+    pub(crate) fn image_access(&self) -> PathBuf {
+        self.path.join("image-access.json")
+    }
+
     /// The directory with the records of the files that were copied into volumes.
     pub(crate) fn copies(&self) -> PathBuf {
         self.path.join("copies")

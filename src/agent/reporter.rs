@@ -75,6 +75,16 @@ impl Reporter {
         batch
     }
 
+    /// Requeues statuses that were taken but not sent.
+    pub(crate) fn put_back(&self, unsent: Vec<(TaskId, TaskStatus)>) {
+        let mut sent = lock(&self.sent);
+        for (task, _) in &unsent {
+            sent.remove(task);
+        }
+        drop(sent);
+        self.waiting.put_back(unsent);
+    }
+
     /// Requeues unacknowledged statuses after a session ends.
     pub(crate) fn rewind(&self) {
         let sent = std::mem::take(&mut *lock(&self.sent));
@@ -163,6 +173,8 @@ mod tests {
         for task in 0..5 {
             reporter.report(TaskId(task), status(1));
         }
+        reporter.put_back(reporter.take(4));
+        assert_eq!(reporter.sent(), 0);
         assert_eq!(reporter.take(3).len(), 3);
         assert_eq!(reporter.take(3).len(), 2);
     }

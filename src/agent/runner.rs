@@ -155,10 +155,10 @@ impl Runner {
         runtime: Arc<dyn Runtime>,
         intent: watch::Receiver<Intent>,
     ) -> Self {
-        let pull = workload.containers.get(&unit.container).is_some_and(|spec| spec.image.is_some());
-        let role = workload.containers.get(&unit.container).map_or(Role::Main, |spec| spec.role());
-        let restart = restart_policy(role, workload.restart);
-        let holds = workload.containers.len() == 1 && Sandbox::of(&workload).address().is_some();
+        let pull = workload.spec.containers.get(&unit.container).is_some_and(|spec| spec.image.is_some());
+        let role = workload.spec.containers.get(&unit.container).map_or(Role::Main, |spec| spec.role());
+        let restart = restart_policy(role, workload.spec.restart);
+        let holds = workload.spec.containers.len() == 1 && Sandbox::of(&workload).address().is_some();
         let goal = Goal { desired: TaskState::Ready, removed: false, restart, pull, restarts_asked: 0 };
         let backoff = FAULT_BACKOFF.delays(core.fork("trouble"));
         let id = unit.task;
@@ -206,7 +206,7 @@ impl Runner {
             (self.goal.desired, self.goal.removed) = (desired, removed);
             self.goal.restarts_asked = restarts_asked;
             self.view.outage = self.outage();
-            self.view.lease_lapsed = self.workload.single_instance.then(|| self.core.lease.is_lapsed());
+            self.view.lease_lapsed = self.workload.spec.single_instance.then(|| self.core.lease.is_lapsed());
             let Some(Decision { action, durable, over, change }) = self.decide() else { return };
             if durable {
                 // A slow disk must not keep a single instance running past its lease.

@@ -9,9 +9,11 @@ mod store;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use quorate_base::sync::lock;
+use quorate_model::Name;
 use quorate_pki::{Profile, Security};
 use quorate_wire::agent::secret_delivery_service_client::SecretDeliveryServiceClient;
 use quorate_wire::agent::{FetchSecretsRequest, FetchSecretsResponse};
@@ -28,7 +30,9 @@ pub use store::{read_env, release_node};
 /// The time limit of one attempt, including the wait for a session.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent fetches, each of which has a connection.
-const MAX_FETCHES: usize = 4;
+const MAX_FETCHES: usize = 8;
+/// How many of them one namespace may have.
+const MAX_NAMESPACE_FETCHES: usize = 4;
 /// Enough for the maximum number of values of the maximum size.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
@@ -62,6 +66,7 @@ pub(crate) struct Secrets {
     agent_id: String,
     session: OnceLock<watch::Receiver<SessionState>>,
     fetches: Semaphore,
+    namespace_fetches: Mutex<BTreeMap<Name, Arc<Semaphore>>>,
 }
 
 impl Secrets {
@@ -72,6 +77,7 @@ impl Secrets {
             agent_id: agent_id.to_owned(),
             session: OnceLock::new(),
             fetches: Semaphore::new(MAX_FETCHES),
+            namespace_fetches: Mutex::default(),
         }
     }
 
@@ -100,8 +106,17 @@ impl Secrets {
         self.store.remove(unit);
     }
 
+    fn share_of(&self, namespace: &Name) -> Arc<Semaphore> {
+        let mut shares = lock(&self.namespace_fetches);
+        shares.retain(|_, share| Arc::strong_count(share) > 1);
+        let new = || Arc::new(Semaphore::new(MAX_NAMESPACE_FETCHES));
+        Arc::clone(shares.entry(namespace.clone()).or_insert_with(new))
+    }
+
     async fn fetch(&self, unit: &Unit) -> Result<FetchSecretsResponse, String> {
+        let share = self.share_of(&unit.namespace);
         let call = async {
+            let _own = share.acquire().await;
             let _permit = self.fetches.acquire().await;
             let address = self.manager().await.ok_or("the agent is stopping")?;
             let dialer = self.security.dialer(Profile::Agent, &address).map_err(|error| error.to_string())?;

@@ -57,7 +57,7 @@ const MAX_PARALLEL_DIALS: usize = 3;
 const MAX_REDIRECTS: u32 = 3;
 /// Number of failure reasons remembered to deduplicate log messages.
 const MAX_REASONS: usize = 32;
-/// Maximum inbound message size, enough for a very large complete set.
+/// Maximum inbound message size. Managers split assignments to fit it.
 const MAX_BYTES: usize = 64 << 20;
 
 /// The state of the session.
@@ -395,6 +395,7 @@ impl Session {
             fence: Some(contents.fence),
             standby: false,
             shares_specs: true,
+            caches_specs: true,
             boot_id: crate::lease::boot_id().to_owned(),
             holds_set: lock(&self.set).is_applied(),
         }

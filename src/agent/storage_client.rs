@@ -16,6 +16,8 @@ use crate::session::SessionState;
 
 /// The time limit of a call. It exceeds the leader's wait for new orders.
 const TIMEOUT: Duration = Duration::from_secs(45);
+/// An older manager sends all volume orders in one message.
+const MAX_BYTES: usize = 64 << 20;
 
 /// Calls the manager that holds the agent's session.
 #[derive(Debug)]
@@ -61,7 +63,8 @@ impl StorageClient {
                 .ok()
                 .and_then(|state| manager(&state).cloned());
             let address = address.ok_or_else(lost)?;
-            let client = NodeStorageServiceClient::new(self.channel(&address)?);
+            let client =
+                NodeStorageServiceClient::new(self.channel(&address)?).max_decoding_message_size(MAX_BYTES);
             let moved = async { session.wait_for(|state| manager(state) != Some(&address)).await.is_ok() };
             tokio::select! {
                 response = call(client) => response.map(Response::into_inner),

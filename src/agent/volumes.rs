@@ -20,7 +20,7 @@ use quorate_base::Clock;
 use quorate_base::sync::lock;
 use quorate_model::{RuntimeKind, Volume};
 use quorate_wire::agent::NodeVolume;
-use tokio::sync::{Notify, OwnedMutexGuard, watch};
+use tokio::sync::{OwnedMutexGuard, watch};
 
 use self::classes::Classes;
 pub use self::classes::StorageClass;
@@ -47,8 +47,10 @@ pub(crate) struct Volumes {
     engine: DockerRuntime,
     held: watch::Sender<BTreeMap<String, Held>>,
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
-    /// Signals that the engine has created a volume for an image.
-    image_volume_created: Notify,
+    /// Counts the requests to report the volumes that the engine has created for images.
+    reports_asked: watch::Sender<u64>,
+    /// The last of those requests that the leader has responded to, with its orders carried out.
+    reports_done: watch::Sender<u64>,
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(
@@ -97,7 +99,8 @@ impl Volumes {
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
             held: watch::Sender::new(held.collect()),
             turns: Mutex::default(),
-            image_volume_created: Notify::new(),
+            reports_asked: watch::Sender::new(0),
+            reports_done: watch::Sender::new(0),
             root,
         })
     }

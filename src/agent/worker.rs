@@ -44,6 +44,8 @@ pub(crate) struct Changes {
     pub(crate) assigned: Vec<AssignedTask>,
     pub(crate) removals: Vec<TaskId>,
     pub(crate) unreadable: Vec<Unreadable>,
+    /// The tasks of the set whose specs have yet to arrive.
+    pub(crate) awaited: BTreeSet<TaskId>,
 }
 
 /// A task's container and runtime, or the reason it cannot run here.
@@ -62,6 +64,8 @@ pub(crate) struct Worker {
     version: AtomicU32,
     /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
     synced_epoch: watch::Sender<Option<u64>>,
+    /// See [`Changes::awaited`]. Their containers are no orphans.
+    awaited: Mutex<BTreeSet<TaskId>>,
 }
 
 impl Worker {
@@ -75,6 +79,7 @@ impl Worker {
             tasks,
             intents: Mutex::default(),
             synced_epoch,
+            awaited: Mutex::default(),
         }
     }
 
@@ -98,7 +103,9 @@ impl Worker {
     pub(crate) fn needs_lease(&self) -> bool {
         let contents = self.core.ledger.read();
         let mut live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-        live.any(|entry| entry.assigned.workload.as_ref().is_some_and(|workload| workload.single_instance))
+        live.any(|entry| {
+            entry.assigned.workload.as_ref().is_some_and(|workload| workload.spec.single_instance)
+        })
     }
 
     /// Reports health again when the cluster version rises, because version 1 discards it.
@@ -147,7 +154,11 @@ impl Worker {
         }
         let adopted = self.adoptable(&changes).await;
         let complete_epoch = changes.complete.then_some(changes.fence.epoch);
+        // A task stays awaited until it is in the ledger, so that no sweep sees it in neither.
+        let awaited = changes.awaited.clone();
+        lock(&self.awaited).extend(&awaited);
         let (touched, change) = self.core.ledger.change(|contents| self.merge(contents, changes, &adopted));
+        *lock(&self.awaited) = awaited;
         self.core.ledger.durable(change).await;
         if complete_epoch.is_some() && complete_epoch != *self.synced_epoch.borrow() {
             // Runners must know the orphans in their slots before they start anything.
@@ -176,7 +187,8 @@ impl Worker {
         if !changes.assigned.iter().any(is_new) {
             return Vec::new();
         }
-        if !changes.complete {
+        let was_awaited = |task: &AssignedTask| lock(&self.awaited).contains(&task.id);
+        if !changes.complete && !changes.assigned.iter().any(was_awaited) {
             return self.core.orphans.units();
         }
         let found = self.core.runtimes.list(&self.owner()).await;
@@ -200,7 +212,8 @@ impl Worker {
         }
         for assigned in changes.assigned {
             let id = assigned.id;
-            if self.merge_one(contents, assigned, changes.complete, adopted) {
+            let must_wait = changes.awaited.contains(&id) && !contents.tasks.contains_key(&id);
+            if !must_wait && self.merge_one(contents, assigned, changes.complete, adopted) {
                 touched.insert(id, false);
             }
         }
@@ -272,7 +285,7 @@ impl Worker {
             self.core.reporter.report(entry.assigned.id, status.clone());
         }
         if let Some(workload) = &entry.assigned.workload {
-            entry.members = Members::new(&workload.containers, &entry.record);
+            entry.members = Members::new(&workload.spec.containers, &entry.record);
         }
         contents.tasks.insert(entry.assigned.id, entry);
         true
@@ -341,7 +354,7 @@ impl Worker {
         let own = intent.clone();
         lock(&self.intents).insert(id, sender);
         let (core, unit) = (Arc::clone(&self.core), work.unit);
-        let run = if workload.containers.len() > 1 {
+        let run = if workload.spec.containers.len() > 1 {
             GroupRunner { core, unit, workload, runtime, intent }.run(trace).boxed()
         } else {
             let mut runner = Runner::new(core, unit, workload, trace, runtime, intent);
@@ -381,7 +394,7 @@ impl Worker {
         let (Some(unit), Some(workload)) = (self.unit(entry, &cluster), &entry.assigned.workload) else {
             return Err("the task needs exactly one container without a hook".to_owned());
         };
-        let work = Work::new(unit.sibling(group::select(&workload.containers, container)?), workload);
+        let work = Work::new(unit.sibling(group::select(&workload.spec.containers, container)?), workload);
         let runtime = self.core.runtimes.get(work.spec.runtime);
         let Some(runtime) = runtime else {
             return Err(format!("this node offers no {} runtime", work.spec.runtime.as_str()));
@@ -413,7 +426,7 @@ fn containers_of(entry: &TaskEntry) -> impl Iterator<Item = (&Name, &ContainerSp
         .assigned
         .workload
         .iter()
-        .flat_map(|workload| &workload.containers)
+        .flat_map(|workload| &workload.spec.containers)
         .map(|(name, spec)| (name, &**spec))
 }
 

@@ -40,11 +40,14 @@ pub enum NodeCondition {
     MemoryPressure = 2,
     /// A runtime does not respond. Tasks of other runtimes can still be placed.
     RuntimeUnavailable = 3,
+    /// The agent is connected, but does not apply its assignments. The leader sets this one.
+    Stalled = 4,
 }
 
 impl NodeCondition {
     /// All of them, by number.
-    pub const ALL: [Self; 3] = [Self::DiskPressure, Self::MemoryPressure, Self::RuntimeUnavailable];
+    pub const ALL: [Self; 4] =
+        [Self::DiskPressure, Self::MemoryPressure, Self::RuntimeUnavailable, Self::Stalled];
 
     /// Whether it prevents all placement on the node.
     #[must_use]
@@ -71,6 +74,7 @@ impl NodeCondition {
             Self::DiskPressure => "disk-pressure",
             Self::MemoryPressure => "memory-pressure",
             Self::RuntimeUnavailable => "runtime-unavailable",
+            Self::Stalled => "stalled",
         }
     }
 
@@ -116,7 +120,9 @@ impl NodeFacts {
     /// The cluster version needed to store these facts.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.kernel.is_empty()
+        if self.conditions.contains_key(&NodeCondition::Stalled) {
+            ClusterVersion::V3
+        } else if self.kernel.is_empty()
             && self.capabilities.is_empty()
             && self.devices.is_empty()
             && !self.conditions.contains_key(&NodeCondition::RuntimeUnavailable)
@@ -130,6 +136,9 @@ impl NodeFacts {
     /// These facts without what a cluster of `version` cannot store.
     #[must_use]
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
+        if version < ClusterVersion::V3 {
+            self.conditions.remove(&NodeCondition::Stalled);
+        }
         if version < ClusterVersion::V2 {
             self.capabilities.clear();
             self.devices.clear();

@@ -2,6 +2,7 @@
 
 mod access;
 mod logs;
+mod server;
 
 use axum::Router;
 use axum::handler::Handler;
@@ -11,6 +12,7 @@ use axum::routing::{MethodRouter, get};
 use quorate_base::TaskGroup;
 
 pub use self::access::{Exposure, call, expose, foreign_host};
+pub use self::server::serve;
 use crate::logging::LogHandle;
 use crate::metrics::Metric;
 use crate::process::Process;

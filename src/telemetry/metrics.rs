@@ -67,7 +67,7 @@ impl Metric {
         })
     }
 
-    fn describe(&self) {
+    pub(crate) fn describe(&self) {
         let (name, unit, help) = (self.name.into(), Some(self.unit), self.help.into());
         with_recorder(|recorder| match self.kind {
             Kind::Counter => recorder.describe_counter(name, unit, help),
@@ -365,21 +365,6 @@ metrics! {
 /// Records the version, commit and compiler of this build.
 pub fn record_build_info(version: &str, commit: Option<&str>) {
     build_info(version, commit.unwrap_or("unknown"), env!("QUORATE_RUSTC"), true);
-}
-
-/// Records [`TASK_CPU`]. Task metrics repeat `job` as `job_name`, because Prometheus reserves `job` for the target.
-pub fn task_cpu(namespace: &str, job: &str, seconds: u64) {
-    task_cpu_series(namespace, job, job, seconds);
-}
-
-/// Records [`TASK_MEMORY`].
-pub fn task_memory(namespace: &str, job: &str, bytes: u64) {
-    task_memory_series(namespace, job, job, bytes);
-}
-
-/// Records [`TASK_RESTARTS`].
-pub fn task_restarts(namespace: &str, job: &str, count: u64) {
-    task_restarts_series(namespace, job, job, count);
 }
 
 /// The gauges of Raft and of the replicated state. An agent hides them: if its process also runs or ran a manager,

@@ -5,9 +5,14 @@ mod devices;
 mod ledger;
 mod network;
 mod payload;
+pub mod volume_pages;
 mod volumes;
+mod workload;
 
 pub use crate::generated::agent::*;
-pub use assignment::{AssignedTask, Wanted, Workload, assignment, member_hash, set_hash};
-pub use network::{endpoint, network_map, network_update};
+pub use assignment::{
+    AssignedTask, Wanted, assignment, bare_assignment, bindings, member_hash, set_hash, shared_spec,
+};
+pub use network::{PartJoiner, endpoint, needs_complete_map, network_map, network_update, split_response};
 pub use quorate_state::Report;
+pub use workload::{SharedSpec, Workload};

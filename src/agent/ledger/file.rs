@@ -9,7 +9,7 @@ use prost::Message as _;
 use quorate_base::Timestamp;
 use quorate_model::{Epoch, Name, TaskId, TaskState};
 use quorate_wire::agent;
-use quorate_wire::agent::{AssignedTask, Report};
+use quorate_wire::agent::{AssignedTask, Report, SharedSpec, Workload};
 use thiserror::Error;
 
 use super::{Contents, TaskEntry};
@@ -20,6 +20,8 @@ use crate::step::group::Members;
 const MAGIC: &[u8; 8] = b"QRTLEDG1";
 /// Magic, length (8 bytes) and CRC-32 (4 bytes), little-endian.
 const HEADER: usize = 20;
+/// A larger spec is stored once for all its tasks. Smaller ones are repeated, so that an older agent can read the file.
+const MAX_REPEATED_BYTES: usize = 8 << 10;
 
 /// An unreadable ledger. The agent rebuilds its state from the managers and its runtimes.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -41,6 +43,9 @@ struct Snapshot {
     managers: Vec<String>,
     #[prost(message, repeated, tag = "4")]
     tasks: Vec<Task>,
+    /// The specs that `Assignment.spec_id` refers to.
+    #[prost(btree_map = "uint64, message", tag = "5")]
+    specs: BTreeMap<u64, agent::TaskSpec>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -74,11 +79,13 @@ struct Task {
 
 /// Encodes the whole file.
 pub(super) fn encode(contents: &Contents) -> Vec<u8> {
+    let (ids, specs) = shared_specs(contents);
     let snapshot = Snapshot {
         cluster: contents.cluster.to_string(),
         fence: Some(contents.fence),
         managers: contents.managers.clone(),
-        tasks: contents.tasks.iter().map(|(id, entry)| encode_task(*id, entry)).collect(),
+        tasks: contents.tasks.iter().map(|(id, entry)| encode_task(*id, entry, &ids)).collect(),
+        specs,
     };
     let mut bytes = vec![0; HEADER];
     snapshot.encode_raw(&mut bytes);
@@ -90,10 +97,37 @@ pub(super) fn encode(contents: &Contents) -> Vec<u8> {
     bytes
 }
 
-fn encode_task(id: TaskId, entry: &TaskEntry) -> Task {
+/// The IDs of the specs that are stored once, by their addresses.
+type SpecIds = BTreeMap<*const SharedSpec, u64>;
+
+fn shared_specs(contents: &Contents) -> (SpecIds, BTreeMap<u64, agent::TaskSpec>) {
+    let mut users = BTreeMap::<*const SharedSpec, u32>::new();
+    let mut ids = SpecIds::new();
+    let mut specs = BTreeMap::new();
+    for workload in contents.tasks.values().filter_map(|entry| entry.assigned.workload.as_ref()) {
+        let count = users.entry(Arc::as_ptr(&workload.spec)).or_default();
+        *count += 1;
+        let spec = (*count == 2).then(|| agent::TaskSpec::from(&*workload.spec));
+        if let Some(spec) = spec.filter(|spec| spec.encoded_len() > MAX_REPEATED_BYTES) {
+            let id = specs.len() as u64 + 1;
+            ids.insert(Arc::as_ptr(&workload.spec), id);
+            specs.insert(id, spec);
+        }
+    }
+    (ids, specs)
+}
+
+fn encode_assignment(assigned: &AssignedTask, ids: &SpecIds) -> agent::Assignment {
+    let shared = assigned.workload.as_ref().and_then(|one| Some((one, *ids.get(&Arc::as_ptr(&one.spec))?)));
+    let Some((workload, spec_id)) = shared else { return assigned.into() };
+    let bare = agent::Assignment::from(&AssignedTask { workload: None, ..assigned.clone() });
+    agent::Assignment { spec_id, bindings: Some(workload.bindings()), ..bare }
+}
+
+fn encode_task(id: TaskId, entry: &TaskEntry, ids: &SpecIds) -> Task {
     let Members { records, holder_since } = &entry.members;
     Task {
-        assignment: Some((&entry.assigned).into()),
+        assignment: Some(encode_assignment(&entry.assigned, ids)),
         epoch: entry.epoch.0,
         members: records.iter().map(|(name, record)| (name.to_string(), encode_record(id, record))).collect(),
         holder_since: holder_since.map(Timestamp::as_millis),
@@ -138,7 +172,15 @@ fn decode(bytes: &[u8]) -> Result<Contents, String> {
         return Err("checksum mismatch".to_owned());
     }
     let snapshot = Snapshot::decode(body).map_err(|error| error.to_string())?;
-    let tasks = snapshot.tasks.into_iter().map(decode_task).collect::<Result<BTreeMap<_, _>, _>>()?;
+    let mut specs = BTreeMap::new();
+    for (id, spec) in snapshot.specs {
+        specs.insert(id, Arc::new(SharedSpec::try_from(spec).map_err(|error| error.to_string())?));
+    }
+    let tasks = snapshot
+        .tasks
+        .into_iter()
+        .map(|task| decode_task(task, &specs))
+        .collect::<Result<BTreeMap<_, _>, _>>()?;
     Ok(Contents {
         cluster: Arc::from(snapshot.cluster),
         fence: snapshot.fence.unwrap_or_default(),
@@ -147,9 +189,17 @@ fn decode(bytes: &[u8]) -> Result<Contents, String> {
     })
 }
 
-fn decode_task(mut task: Task) -> Result<(TaskId, TaskEntry), String> {
-    let assignment = task.assignment.take().ok_or("a task without an assignment")?;
-    let assigned = AssignedTask::try_from(assignment).map_err(|error| error.to_string())?;
+fn decode_task(
+    mut task: Task,
+    specs: &BTreeMap<u64, Arc<SharedSpec>>,
+) -> Result<(TaskId, TaskEntry), String> {
+    let mut assignment = task.assignment.take().ok_or("a task without an assignment")?;
+    let shared = specs.get(&assignment.spec_id).zip(assignment.bindings.take());
+    let mut assigned = AssignedTask::try_from(assignment).map_err(|error| error.to_string())?;
+    if let Some((spec, bindings)) = shared {
+        let workload = Workload::new(Arc::clone(spec), bindings).map_err(|error| error.to_string())?;
+        assigned.workload = Some(Arc::new(workload));
+    }
     let mut members =
         Members { holder_since: task.holder_since.map(Timestamp::from_millis), ..Members::default() };
     for (name, member) in std::mem::take(&mut task.members) {

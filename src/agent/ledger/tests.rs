@@ -3,7 +3,7 @@
 use super::*;
 use quorate_base::Timestamp;
 use quorate_model::{ContainerSpec, JobVersion, Name, Port, RestartPolicy, Slot, TaskState, Volume};
-use quorate_wire::agent::Workload;
+use quorate_wire::agent::{SharedSpec, TaskBindings, Workload};
 use serde_json::{from_value, json};
 
 fn contents() -> Contents {
@@ -14,16 +14,15 @@ fn contents() -> Contents {
     let volume = Volume::Named { source: "data".to_owned(), options };
     let options = from_value(json!({"count": 2})).unwrap();
     let port = Port { container: 80, host: None, udp: false, options };
-    let workload = Workload {
-        image_volumes: None,
+    let spec = SharedSpec {
         containers: BTreeMap::from([(name("main"), Box::new(container))]),
         volumes: [(name("data"), volume)].into(),
         ports: [(name("http"), port)].into(),
         options: from_value(json!({"network": {"mode": "host"}})).unwrap(),
         restart: RestartPolicy::default(),
         single_instance: true,
-        network: None,
     };
+    let workload = Workload::new(Arc::new(spec), TaskBindings::default()).unwrap();
     let assigned = AssignedTask {
         id: TaskId(7),
         namespace: name("default"),
@@ -75,6 +74,29 @@ async fn everything_is_there_after_a_restart() {
     let ((), change) = ledger.change(|all| *all = contents());
     write(&ledger, change).await;
     assert_eq!(*Ledger::open(path).0.read(), contents());
+}
+
+#[test]
+fn a_large_spec_is_stored_and_loaded_once() {
+    let mut all = contents();
+    let mut entry = all.tasks.remove(&TaskId(7)).unwrap();
+    let mut spec = (*entry.assigned.workload.take().unwrap().spec).clone();
+    spec.containers.get_mut("main").unwrap().env.insert("A".to_owned(), "a".repeat(100_000));
+    let spec = Arc::new(spec);
+    for id in (0..70).map(TaskId) {
+        let volume_sources = [("data".to_owned(), id.to_string())].into();
+        let workload = Workload::new(spec.clone(), TaskBindings { volume_sources, ..Default::default() });
+        let assigned =
+            AssignedTask { id, workload: Some(workload.unwrap().into()), ..entry.assigned.clone() };
+        all.tasks.insert(id, TaskEntry { assigned, ..entry.clone() });
+    }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let bytes = file::encode(&all);
+    assert!(bytes.len() < 200_000, "{}", bytes.len());
+    std::fs::write(file.path(), bytes).unwrap();
+    let read = file::read(file.path()).unwrap();
+    assert!(read == all);
+    assert_eq!(Arc::strong_count(&read.tasks[&TaskId(0)].assigned.workload.as_ref().unwrap().spec), 70);
 }
 
 #[tokio::test]

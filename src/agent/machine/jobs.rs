@@ -1,15 +1,19 @@
 //! Per-job resource usage metrics.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_model::{Name, TaskId};
-use quorate_telemetry::metrics;
+use quorate_telemetry::job_metrics::{self, Usage};
 
 use crate::runtime::Counters;
 
-/// Maximum number of jobs with their own series. Series are never removed, so later jobs share one.
+/// Maximum number of jobs with their own series. Later jobs share one.
 const MAX_JOBS: usize = 1_000;
+/// The jobs of each namespace that get their own series even beyond that, up to twice as many in all.
+const RESERVED_JOBS: usize = 50;
+/// How many samples a job's series outlast its tasks, so that their last values are scraped.
+const MAX_IDLE_SAMPLES: u32 = 30;
 /// The label of the shared series. It is not a valid job name.
 const OTHERS: &str = "(others)";
 
@@ -35,13 +39,14 @@ struct Used {
     cpu: Duration,
     restarts: u64,
     memory_bytes: u64,
+    /// Samples since it last had a task here.
+    idle: u32,
 }
 
 /// Counts by job.
 #[derive(Debug, Default)]
 pub(super) struct Jobs {
     tasks: Option<BTreeMap<TaskId, Last>>,
-    named: BTreeSet<(Name, Name)>,
     used: BTreeMap<(String, String), Used>,
 }
 
@@ -52,7 +57,10 @@ impl Jobs {
         task_infos: &BTreeMap<TaskId, TaskInfo>,
         counters: &BTreeMap<TaskId, Counters>,
     ) {
-        self.used.values_mut().for_each(|used| used.memory_bytes = 0);
+        for used in self.used.values_mut() {
+            used.memory_bytes = 0;
+            used.idle += 1;
+        }
         let before = self.tasks.take();
         let mut tasks = BTreeMap::new();
         for (id, part) in task_infos {
@@ -65,6 +73,7 @@ impl Jobs {
             let spent = if last.cpu <= cpu { cpu.saturating_sub(last.cpu) } else { cpu };
             let key = self.key(&part.job);
             let used = self.used.entry(key).or_default();
+            used.idle = 0;
             used.cpu = used.cpu.saturating_add(spent);
             used.restarts += u64::from(part.restarts.saturating_sub(last.restarts));
             used.memory_bytes += counted.map_or(0, |counted| counted.memory_bytes);
@@ -73,22 +82,33 @@ impl Jobs {
         self.tasks = Some(tasks);
     }
 
-    fn key(&mut self, job: &(Name, Name)) -> (String, String) {
-        if self.named.contains(job) || self.named.len() < MAX_JOBS {
-            self.named.insert(job.clone());
-            return (job.0.to_string(), job.1.to_string());
+    fn key(&self, job: &(Name, Name)) -> (String, String) {
+        let key = (job.0.to_string(), job.1.to_string());
+        let has_reserve = || {
+            let own =
+                self.used.range((key.0.clone(), String::new())..).take_while(|(other, _)| other.0 == key.0);
+            self.used.len() < 2 * MAX_JOBS && own.take(RESERVED_JOBS).count() < RESERVED_JOBS
+        };
+        if self.used.len() < MAX_JOBS || self.used.contains_key(&key) || has_reserve() {
+            return key;
         }
         (OTHERS.to_owned(), OTHERS.to_owned())
     }
 
     /// Exports usage since the last call. Fractions of a CPU second carry over.
     pub(super) fn export(&mut self) {
+        for ((namespace, job), _) in self.used.extract_if(.., |_, used| used.idle > MAX_IDLE_SAMPLES) {
+            job_metrics::remove(&namespace, &job);
+        }
         for ((namespace, job), used) in &mut self.used {
             let seconds = used.cpu.as_secs();
             used.cpu = used.cpu.saturating_sub(Duration::from_secs(seconds));
-            metrics::task_cpu(namespace, job, seconds);
-            metrics::task_restarts(namespace, job, std::mem::take(&mut used.restarts));
-            metrics::task_memory(namespace, job, used.memory_bytes);
+            let restarts = std::mem::take(&mut used.restarts);
+            job_metrics::record(
+                namespace,
+                job,
+                Usage { cpu_seconds: seconds, restarts, memory_bytes: used.memory_bytes },
+            );
         }
     }
 }
@@ -129,6 +149,11 @@ mod tests {
         assert_eq!(usage(&mut jobs), [4, 2, 1]);
         jobs.sample(&BTreeMap::new(), &BTreeMap::new());
         assert_eq!(usage(&mut jobs), [4, 2, 0], "nothing runs");
+        for _ in 0..MAX_IDLE_SAMPLES {
+            jobs.sample(&BTreeMap::new(), &BTreeMap::new());
+        }
+        jobs.export();
+        assert!(jobs.used.is_empty() && !recorder.render().contains("job=\"web\""));
     }
 
     #[test]
@@ -138,5 +163,7 @@ mod tests {
             (0..MAX_JOBS as u64 + 50).map(|id| (TaskId(id), part(&format!("job-{id}"), 0))).collect();
         jobs.sample(&task_infos, &BTreeMap::new());
         assert_eq!(jobs.used.len(), MAX_JOBS + 1);
+        let other = ("shop".parse().unwrap(), "db".parse().unwrap());
+        assert_eq!(jobs.key(&other).1, "db", "one namespace cannot use them up");
     }
 }

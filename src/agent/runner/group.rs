@@ -65,7 +65,7 @@ impl GroupRunner {
     /// Runs until the task is removed or the worker drops its sender.
     pub(crate) async fn run(mut self, trace: Option<TraceContext>) {
         let (shared, mut intents, mut runs) = (Arc::<Shared>::default(), Intents::new(), Vec::new());
-        for (name, spec) in &self.workload.containers {
+        for (name, spec) in &self.workload.spec.containers {
             let waiting =
                 Intent { desired: TaskState::Ready, removed: false, restarts_asked: 0, disowned: None };
             let (sender, intent) = watch::channel(waiting);
@@ -93,7 +93,7 @@ impl GroupRunner {
         let mut backoff = FAULT_BACKOFF.delays(self.core.fork("release"));
         let mut release_tried = false;
         loop {
-            let lapsed = self.workload.single_instance.then(|| self.core.lease.is_lapsed());
+            let lapsed = self.workload.spec.single_instance.then(|| self.core.lease.is_lapsed());
             let (inspected, stopped, given_up) = {
                 let Seen { running, given_up } = &*seen.borrow_and_update();
                 (running.len() == intents.len(), !running.values().any(|runs| *runs), *given_up)
@@ -139,10 +139,10 @@ impl GroupRunner {
     /// entry changed.
     fn update(&self, entry: &mut TaskEntry, now: Situation, intents: &Intents) -> Option<(bool, bool)> {
         let Intent { desired, removed, restarts_asked, disowned } = now.intent;
-        let group = Group::new(&self.workload.containers, &entry.members, desired, restarts_asked)?;
+        let group = Group::new(&self.workload.spec.containers, &entry.members, desired, restarts_asked)?;
         let status = &mut entry.record.status;
         let given_up =
-            now.given_up && group.is_ending() && (group.has_ended() || !self.workload.single_instance);
+            now.given_up && group.is_ending() && (group.has_ended() || !self.workload.spec.single_instance);
         // The task ends after its holder is removed, so that its replacement finds the host ports free.
         let new =
             if now.release_tried || given_up { group.final_status(status) } else { group.status(status) };

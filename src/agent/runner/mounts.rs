@@ -1,7 +1,7 @@
 //! Provides what a container mounts: cluster volumes, the volumes of its image, and project files.
 
 use quorate_model::task::MAX_DETAIL;
-use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId};
+use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState};
 
 use super::Core;
 use crate::files::{Files, Staged};
@@ -16,7 +16,7 @@ const MAX_CONFLICT_EVENTS: usize = 4;
 #[derive(Default)]
 pub(super) struct Mounted {
     _staged: Vec<Staged>,
-    pub(super) has_new_image_volume: bool,
+    has_new_image_volume: bool,
 }
 
 impl Core {
@@ -40,6 +40,20 @@ impl Core {
         let task = work.unit.task;
         let staged = files.mount(volumes, work, &|conflicts| self.report_conflicts(task, conflicts)).await?;
         Ok(Mounted { _staged: staged, has_new_image_volume })
+    }
+
+    /// Has the new image volumes of a container recorded before it writes to them.
+    pub(super) async fn keep_image_volumes(&self, task: TaskId, mounted: &Mounted) -> Result<(), Fault> {
+        let Some(volumes) = self.volumes.as_ref().filter(|_| mounted.has_new_image_volume) else {
+            return Ok(());
+        };
+        let state = self.ledger.read().tasks.get(&task).map(|entry| entry.record.status.state);
+        if state >= Some(TaskState::Running) {
+            // A restart must not depend on the managers.
+            volumes.report_image_volumes();
+            return Ok(());
+        }
+        volumes.record_image_volumes().await
     }
 
     fn report_conflicts(&self, task: TaskId, paths: &[String]) {

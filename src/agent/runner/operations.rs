@@ -28,15 +28,12 @@ impl Runner {
             Action::Create => {
                 // Variables are expanded only here, so changing a node label cannot fail a running task.
                 let expanded = self.work().expand(&self.core.facts).map(Box::new);
-                let Some((work, mounted)) = Box::pin(self.with_mounts(expanded)).await else { return };
+                let Some((work, _mounted)) = Box::pin(self.with_mounts(expanded)).await else { return };
                 if !Box::pin(self.create_holder()).await {
                     return;
                 }
                 let part = self.start.as_ref().map(|start| start.begin("create"));
                 let seen = self.call("creating the container", runtime.create(&work)).await;
-                if let Some(volumes) = self.core.volumes.as_ref().filter(|_| mounted.has_new_image_volume) {
-                    volumes.report_image_volumes();
-                }
                 self.phase(part, "created", &seen);
                 self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
                 // If the container disappears later, its image may be gone too.
@@ -45,9 +42,12 @@ impl Runner {
             }
             Action::Start => {
                 let work = self.core.orphans.vacate(&unit).map(|()| self.work());
-                let Some((work, _mounted)) = Box::pin(self.with_mounts(work)).await else { return };
+                let Some((work, mounted)) = Box::pin(self.with_mounts(work)).await else { return };
+                if let Err(fault) = Box::pin(self.core.keep_image_volumes(self.id, &mounted)).await {
+                    return self.cannot_proceed(fault);
+                }
                 if !Box::pin(self.connect()).await
-                    || (self.workload.single_instance && self.core.lease.is_lapsed())
+                    || (self.workload.spec.single_instance && self.core.lease.is_lapsed())
                 {
                     return;
                 }
@@ -144,7 +144,7 @@ impl Runner {
         let run = self.call("running the preStop hook", run);
         let result = tokio::select! {
             biased;
-            () = self.core.lease.changed_from(self.workload.single_instance.then_some(false)) => return,
+            () = self.core.lease.changed_from(self.workload.spec.single_instance.then_some(false)) => return,
             result = run => result,
         };
         match result {

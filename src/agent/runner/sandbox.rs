@@ -56,7 +56,11 @@ impl Runner {
         if group.is_some() {
             core.ledger.change(|contents| {
                 if let Some(entry) = contents.tasks.get_mut(&self.id) {
-                    entry.members.follow_holder(&self.workload.containers, holder.since, core.clock.now());
+                    entry.members.follow_holder(
+                        &self.workload.spec.containers,
+                        holder.since,
+                        core.clock.now(),
+                    );
                 }
             });
             self.notify_group(false);
@@ -64,7 +68,7 @@ impl Runner {
             tokio::task::yield_now().await;
         }
         if let Some(address) = work.sandbox.address() {
-            let containers = self.workload.containers.values();
+            let containers = self.workload.spec.containers.values();
             let servers = containers.flat_map(|spec| &spec.options.dns).flat_map(|dns| &dns.servers);
             let dns = servers.filter_map(|server| server.parse().ok()).collect();
             let attached = tokio::select! {
@@ -85,7 +89,7 @@ impl Runner {
         if self.role == Role::Main {
             tokio::select! {
                 biased;
-                () = self.core.lease.changed_from(self.workload.single_instance.then_some(false)) => {}
+                () = self.core.lease.changed_from(self.workload.spec.single_instance.then_some(false)) => {}
                 () = self.core.network.withdrawn(self.id, WITHDRAWAL) => {}
             }
         }

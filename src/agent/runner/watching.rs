@@ -73,7 +73,7 @@ impl Runner {
 
     /// The time limit of the current run, if it has one, and how much of it is left.
     fn time_limit(&self) -> Option<(Duration, Duration)> {
-        let limit = self.workload.containers.get(&self.unit.container)?.time_limit()?;
+        let limit = self.workload.spec.containers.get(&self.unit.container)?.time_limit()?;
         let Some(Observed::Running { since: Some(since), .. }) = self.view.seen else { return None };
         Some((limit, limit.saturating_sub(self.core.clock.now().since(since))))
     }

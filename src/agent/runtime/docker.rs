@@ -3,6 +3,7 @@
 //! Containers are identified by name and labels. They are kept after they exit, so a restarted agent can still
 //! read the exit code. Exits are detected with the engine's wait call, without polling.
 
+mod access;
 mod auth;
 mod bridge;
 mod collect;
@@ -14,10 +15,12 @@ mod fault;
 mod holder;
 mod image;
 mod inspect;
+mod layer;
 mod logs;
 mod mount_options;
 mod oom;
 mod options;
+mod platform;
 pub(crate) mod reference;
 pub(crate) mod seed;
 mod seed_owner;
@@ -29,7 +32,7 @@ mod unused;
 mod uploaded;
 mod volumes;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 use std::time::Duration;
@@ -44,7 +47,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::Clock;
-use quorate_model::{ContainerSpec, RuntimeKind, StopPolicy, TaskId};
+use quorate_model::{ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
 
@@ -74,6 +77,7 @@ pub struct DockerRuntime {
     /// Cached from the last connection.
     host: RwLock<Host>,
     images: image::Images,
+    access: access::Access,
     references: reference::Parser,
     ooms: oom::Ooms,
     pulled: collect::PulledImages,
@@ -96,6 +100,10 @@ struct Host {
     index: String,
     /// The number of processors.
     cpus: Option<i64>,
+    /// The architecture, as images name it.
+    architecture: String,
+    /// Whether containerd keeps the images.
+    has_containerd_store: bool,
 }
 
 impl DockerRuntime {
@@ -109,6 +117,7 @@ impl DockerRuntime {
             engine: RwLock::new(None),
             host: RwLock::default(),
             images: image::Images::default(),
+            access: access::Access::default(),
             ooms: oom::Ooms::default(),
             pulled: collect::PulledImages::default(),
             copies: seed_record::Records::default(),
@@ -123,6 +132,25 @@ impl DockerRuntime {
     #[must_use]
     pub fn with_image_list(self, file: PathBuf) -> Self {
         Self { pulled: collect::PulledImages::open(file), ..self }
+    }
+
+    /// Records in `file` which images are private. If it is missing, that is derived from the containers that the agent
+    /// has, each with its namespace.
+    #[must_use]
+    pub fn with_image_access<'a>(
+        self,
+        file: PathBuf,
+        containers: impl IntoIterator<Item = (&'a Name, &'a ContainerSpec)>,
+    ) -> Self {
+        let pulling = containers.into_iter().filter(|(_, spec)| spec.runtime == RuntimeKind::Docker);
+        let uses: BTreeSet<_> = pulling
+            .map(|(namespace, spec)| access::ImageUse {
+                namespace: namespace.clone(),
+                reference: reference::pinned(spec),
+                has_secret: spec.registry_secret().is_some(),
+            })
+            .collect();
+        Self { access: access::Access::open(file, uses), ..self }
     }
 
     /// Records in `directory` which files were copied into each volume, so that deleted ones are not copied again.
@@ -143,9 +171,16 @@ impl DockerRuntime {
         let client = client.negotiate_version().await.map_err(|error| Operation::Connect.fault(&error))?;
         let version = client.version().await.map_err(|error| Operation::Connect.fault(&error))?;
         let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
+        let mut driver = info.driver_status.iter().flatten().flatten();
+        let has_containerd_store = driver.any(|value| value.starts_with("io.containerd.snapshotter"));
         let (root, index) = (info.docker_root_dir.map(PathBuf::from), info.index_server_address);
-        *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
-            Host { root, index: index.unwrap_or_default(), cpus: info.ncpu };
+        *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Host {
+            root,
+            index: index.unwrap_or_default(),
+            cpus: info.ncpu,
+            architecture: version.arch.unwrap_or_default(),
+            has_containerd_store,
+        };
         *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client);
         Ok(version.version.unwrap_or_default())
     }
@@ -232,6 +267,8 @@ impl DockerRuntime {
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
         let options = options.platform(tuning::platform(&work.spec)).build();
         let mut body = create::body(work, self.config.logs)?;
+        let (image, image_id) = Box::pin(self.image_for(&engine, work)).await?;
+        body.image = Some(image);
         create::fit_cpu_limit(body.host_config.get_or_insert_default(), self.host().cpus);
         let _in_use = match work.sandbox.holder(&work.unit) {
             Some(main) => {
@@ -247,10 +284,20 @@ impl DockerRuntime {
             }
         };
         match engine.create_container(Some(options), body).await {
-            Ok(_) => Ok(Observed::Created),
+            Ok(_) => self.confirm_image(&work.unit, &image_id).await,
             Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
             Err(error) => Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error)),
         }
+    }
+
+    /// Removes a new container unless it has the image that was authorized. Another pull may have moved the tag meanwhile.
+    async fn confirm_image(&self, unit: &Unit, image_id: &str) -> Result<Observed, Fault> {
+        let created = self.inspect_container(unit).await?;
+        if created.is_some_and(|created| created.image.as_deref() != Some(image_id)) {
+            self.delete(unit).await?;
+            return Err(Fault::transient("the image changed while the container was created"));
+        }
+        Ok(Observed::Created)
     }
 
     async fn launch(&self, work: &Work) -> Result<Observed, Fault> {

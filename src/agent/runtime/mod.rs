@@ -121,23 +121,12 @@ pub struct Work {
 impl Work {
     /// Copies the container that `unit` names out of its task's workload.
     pub(crate) fn new(unit: Unit, workload: &Workload) -> Self {
-        let Workload {
-            containers,
-            volumes,
-            ports,
-            options,
-            restart: _,
-            single_instance: _,
-            network: _,
-            image_volumes: _,
-        } = workload;
-        let spec = containers.get(&unit.container).map(|spec| (**spec).clone()).unwrap_or_default();
         Self {
+            spec: workload.container(&unit.container).unwrap_or_default(),
             unit,
-            spec,
-            volumes: volumes.clone(),
-            ports: ports.clone(),
-            options: options.clone(),
+            volumes: workload.volumes(),
+            ports: workload.ports(),
+            options: workload.spec.options.clone(),
             secrets: Delivered::default(),
             sandbox: Sandbox::of(workload),
         }

@@ -35,14 +35,14 @@ pub struct Holder {
 
 impl Sandbox {
     pub(crate) fn of(workload: &Workload) -> Self {
-        let main = group::main(&workload.containers).filter(|_| workload.containers.len() > 1);
-        let mounts = || workload.containers.values().flat_map(|container| &container.mounts);
+        let main = group::main(&workload.spec.containers).filter(|_| workload.spec.containers.len() > 1);
+        let mounts = || workload.spec.containers.values().flat_map(|container| &container.mounts);
         let is_written = |volume: &Name| mounts().any(|mount| mount.volume == *volume && !mount.read_only);
         Self {
             main: main.map(|(name, _)| name.clone()),
             network: workload.network.clone(),
             image_volumes: workload.image_volumes.clone(),
-            unwritten: workload.volumes.keys().filter(|volume| !is_written(volume)).cloned().collect(),
+            unwritten: workload.spec.volumes.keys().filter(|volume| !is_written(volume)).cloned().collect(),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use prost::Message as _;
 use quorate_base::sync::lock;
 use quorate_base::{Mono, Timestamp};
 use quorate_model::TaskId;
@@ -21,8 +22,10 @@ use super::{End, Handover, Session, SessionState, Welcome};
 use crate::machine::MachineState;
 use crate::worker::Changes;
 
-/// Maximum statuses per message, a few hundred kilobytes.
+/// Maximum statuses per message.
 const BATCH: usize = 500;
+/// The size at which a batch is full. It becomes one log entry.
+const BATCH_BYTES: usize = 512 << 10;
 /// Maximum unacknowledged batches per heartbeat interval.
 const MAX_OPEN: u32 = 2;
 
@@ -281,15 +284,27 @@ impl Session {
     }
 
     fn batch(&self) -> StatusBatch {
-        let batch = self.core.reporter.take(BATCH);
-        let statuses = batch.into_iter().map(|(task, status)| (&Report { task, status }).into()).collect();
+        let mut taken = self.core.reporter.take(BATCH).into_iter();
+        let mut statuses = Vec::new();
+        let mut bytes = 0;
+        while bytes < BATCH_BYTES
+            && let Some((task, status)) = taken.next()
+        {
+            let status = quorate_wire::agent::TaskStatus::from(&Report { task, status });
+            bytes += status.encoded_len();
+            statuses.push(status);
+        }
+        self.core.reporter.put_back(taken.collect());
         StatusBatch { statuses }
     }
 
     fn take(&self, address: &str, message: session_response::Body) -> Result<Effect, End> {
         match message {
             session_response::Body::Complete(complete) => self.changes(complete, true),
-            session_response::Body::Increment(_) if lock(&self.set).awaits_complete() => Ok(Effect::Passed),
+            session_response::Body::Increment(increment) if lock(&self.set).awaits_complete() => {
+                lock(&self.set).skip(increment);
+                Ok(Effect::Passed)
+            }
             session_response::Body::Increment(increment) => self.changes(increment, false),
             session_response::Body::Check(check) => {
                 self.check_fence(check.fence.unwrap_or_default())?;

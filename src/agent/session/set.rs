@@ -1,11 +1,13 @@
 //! Tracks the assignment set: a complete set, then chained increments. The next session reuses it if the leader's
 //! hash matches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::{InvalidList, TaskId, TaskState};
-use quorate_wire::agent::{AssignedTask, Assignment, AssignmentSet, SetCheck, Wanted, Workload, member_hash};
+use quorate_wire::agent::{
+    AssignedTask, Assignment, AssignmentSet, SetCheck, SharedSpec, Wanted, Workload, member_hash,
+};
 
 use crate::worker::{Changes, Unreadable};
 
@@ -26,6 +28,10 @@ pub(super) struct Set {
     applied: bool,
     /// Whether a complete set has been requested.
     asked: bool,
+    /// The specs that this session has carried, by ID.
+    specs: BTreeMap<u64, Result<Arc<SharedSpec>, InvalidList>>,
+    /// The members whose specs have yet to arrive. They would not in another session that only checks the set.
+    awaited: BTreeSet<TaskId>,
 }
 
 impl Set {
@@ -35,12 +41,13 @@ impl Set {
     }
 
     /// Whether there is an applied set for the next leader to check.
-    pub(super) const fn is_applied(&self) -> bool {
-        self.applied
+    pub(super) fn is_applied(&self) -> bool {
+        self.applied && self.awaited.is_empty()
     }
 
-    /// Resets the sequence number for a new session.
-    pub(super) const fn begin(&mut self) {
+    /// Resets the sequence number and the specs for a new session.
+    pub(super) fn begin(&mut self) {
+        self.specs.clear();
         (self.number, self.asked) = (None, false);
     }
 
@@ -52,7 +59,7 @@ impl Set {
     /// Compares the set with the leader's, and adopts the leader's sequence number if they match.
     pub(super) fn fits(&mut self, check: &SetCheck) -> bool {
         let epoch = check.fence.unwrap_or_default().epoch;
-        let fits = self.applied && (self.epoch, self.hash) == (epoch, check.set_hash);
+        let fits = self.is_applied() && (self.epoch, self.hash) == (epoch, check.set_hash);
         (self.number, self.asked) = (fits.then_some(check.results_in), !fits);
         fits
     }
@@ -62,13 +69,40 @@ impl Set {
         self.asked
     }
 
+    /// Takes only the specs of an increment, to which the pending complete set may refer.
+    pub(super) fn skip(&mut self, mut message: AssignmentSet) {
+        self.add_specs(&mut message);
+        self.release_specs(&message.released_specs);
+    }
+
+    fn add_specs(&mut self, message: &mut AssignmentSet) {
+        let specs = std::mem::take(&mut message.specs).into_iter();
+        self.specs.extend(specs.map(|(id, spec)| (id, SharedSpec::try_from(spec).map(Arc::new))));
+    }
+
+    fn release_specs(&mut self, ids: &[u64]) {
+        for id in ids {
+            self.specs.remove(id);
+        }
+    }
+
+    /// The workload of an assignment that refers to one of the session's specs.
+    fn bind(&self, assignment: &mut Assignment) -> Result<Decoded, String> {
+        let id = assignment.spec_id;
+        let spec = self.specs.get(&id).ok_or_else(|| format!("spec {id} was not sent in this session"))?;
+        let bindings = assignment.bindings.take().unwrap_or_default();
+        Ok(Some(spec.clone().and_then(|spec| Workload::new(spec, bindings)).map(Arc::new)))
+    }
+
     /// Applies a message to the set.
     ///
     /// # Errors
     /// A description of the mismatch. The set is then invalid and the caller must request a complete one.
-    pub(super) fn take(&mut self, message: AssignmentSet, complete: bool) -> Result<Changes, String> {
+    pub(super) fn take(&mut self, mut message: AssignmentSet, complete: bool) -> Result<Changes, String> {
         self.applied = false;
+        self.add_specs(&mut message);
         if complete {
+            self.awaited.clear();
             (self.members, self.hash, self.asked) = (BTreeMap::new(), 0, false);
         } else if self.number != Some(message.applies_to) {
             let have = self.number.map_or("none".to_owned(), |number| number.to_string());
@@ -85,9 +119,15 @@ impl Set {
             if let Some(spec) = assignment.spec.take() {
                 last = Some(Workload::try_from(spec).map(Arc::new));
             }
-            self.assign(assignment, last.clone().filter(|_| has_spec), &mut changes)?;
+            let spec = match assignment.spec_id {
+                0 => last.clone().filter(|_| has_spec),
+                _ => self.bind(&mut assignment)?,
+            };
+            self.assign(assignment, spec, &mut changes)?;
         }
+        self.release_specs(&message.released_specs);
         for id in message.removals.into_iter().map(TaskId) {
+            self.awaited.remove(&id);
             if let Some(wanted) = self.members.remove(&id) {
                 self.hash = self.hash.wrapping_sub(member_hash(id, wanted));
             }
@@ -97,6 +137,7 @@ impl Set {
             return Err(format!("set {} does not match the leader's hash", message.results_in));
         }
         (self.number, self.epoch) = (Some(message.results_in), changes.fence.epoch);
+        changes.awaited.clone_from(&self.awaited);
         Ok(changes)
     }
 
@@ -111,6 +152,11 @@ impl Set {
             self.hash = self.hash.wrapping_sub(member_hash(id, old));
         }
         self.hash = self.hash.wrapping_add(member_hash(id, wanted));
+        if assignment.spec_follows {
+            self.awaited.insert(id);
+        } else {
+            self.awaited.remove(&id);
+        }
         match AssignedTask::try_from(assignment)
             .and_then(|task| Ok(AssignedTask { workload: spec.transpose()?, ..task }))
         {
@@ -164,8 +210,39 @@ mod tests {
         }
         (sent.assignments[0].same_spec, sent.assignments[4].same_spec) = (true, true);
         let tasks = Set::default().take(sent, true).unwrap().assigned;
-        let specs: Vec<_> = tasks.iter().map(|task| Some(task.workload.as_ref()?.single_instance)).collect();
+        let specs: Vec<_> =
+            tasks.iter().map(|task| Some(task.workload.as_ref()?.spec.single_instance)).collect();
         assert_eq!(specs, [None, Some(false), Some(true), None, Some(true)]);
+    }
+
+    #[test]
+    fn tasks_share_a_spec_of_the_session_until_it_is_released() {
+        let referring = |mut sent: AssignmentSet| {
+            sent.assignments.iter_mut().for_each(|one| one.spec_id = 7);
+            sent
+        };
+        let mut set = Set::default();
+        set.skip(AssignmentSet { specs: [(7, Default::default())].into(), ..AssignmentSet::default() });
+        let first = set.take(referring(message(0, &[1], &[], &[1])), true).unwrap();
+        let last = AssignmentSet { released_specs: vec![7], ..referring(message(1, &[2], &[], &[1, 2])) };
+        let second = set.take(last, false).unwrap();
+        let specs = [first, second].map(|changes| changes.assigned[0].workload.clone().unwrap().spec.clone());
+        assert!(Arc::ptr_eq(&specs[0], &specs[1]));
+        let late = set.take(referring(message(2, &[3], &[], &[1, 2, 3])), false);
+        assert_eq!(late.unwrap_err(), "spec 7 was not sent in this session");
+    }
+
+    #[test]
+    fn a_set_that_lacks_specs_passes_no_check() {
+        let mut set = Set::default();
+        let mut sent = message(0, &[1], &[], &[1]);
+        sent.assignments[0].spec_follows = true;
+        assert_eq!(set.take(sent, true).unwrap().awaited, [TaskId(1)].into());
+        set.applied();
+        assert!(!set.is_applied());
+        assert!(set.take(message(1, &[1], &[], &[1]), false).unwrap().awaited.is_empty());
+        set.applied();
+        assert!(set.is_applied());
     }
 
     #[test]

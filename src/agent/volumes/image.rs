@@ -48,7 +48,18 @@ impl Volumes {
 
     /// Reports the image volumes of a new container to the leader.
     pub(crate) fn report_image_volumes(&self) {
-        self.image_volume_created.notify_one();
+        self.reports_asked.send_modify(|asked| *asked += 1);
+    }
+
+    /// Reports the image volumes of a new container, and waits until those that the leader keeps are recorded here. Until
+    /// then they would be removed with the container.
+    pub(crate) async fn record_image_volumes(&self) -> Result<(), Fault> {
+        self.report_image_volumes();
+        let request = *self.reports_asked.borrow();
+        let mut done = self.reports_done.subscribe();
+        let recorded = async { done.wait_for(|done| *done >= request).await.map(drop) };
+        let late = |_| Fault::unavailable("waiting for the managers to record the volumes of the image");
+        tokio::time::timeout(super::ORDER_WAIT, recorded).await.map(drop).map_err(late)
     }
 
     /// The anonymous volumes of the node's containers that are no cluster volumes.

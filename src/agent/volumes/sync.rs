@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_base::{Backoff, Clock, Rng};
-use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, VolumeOrders};
+use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, SyncVolumesResponse, VolumeOrders, volume_pages};
+use tonic::Status;
 
 use super::Volumes;
 use super::inventory::Held;
@@ -27,10 +28,15 @@ impl Volumes {
         rng: Rng,
     ) {
         let classes = self.classes.offers(&self.all());
-        let (mut delays, mut known) = (RETRY.delays(rng), None::<VolumeOrders>);
+        let mut delays = RETRY.delays(rng);
+        let mut known = SyncVolumesResponse::default();
+        let mut reports_asked = self.reports_asked.subscribe();
+        let mut answered = 0;
         loop {
-            let orders = known.clone().unwrap_or_default();
+            let orders = known.orders.clone().unwrap_or_default();
             let deleted = self.obey(&orders).await;
+            self.reports_done.send_replace(answered);
+            let asked = *reports_asked.borrow_and_update();
             let mut held = self.held.subscribe();
             let volumes: Vec<_> = self.all().into_iter().map(Held::into_status).collect();
             let failing =
@@ -39,18 +45,31 @@ impl Volumes {
                 Ok(node) => self.unclaimed(&Owner { cluster: cluster(), node }).await,
                 Err(_) => Vec::new(),
             };
-            let (node, agent_id, classes) = (client.node.clone(), client.agent_id.clone(), classes.clone());
-            let request =
-                SyncVolumesRequest { node, agent_id, classes, volumes, deleted, known: known.clone(), found };
+            // A task waits for the response, which comes at once to an agent that knows no orders.
+            let is_urgent = asked > answered;
+            let request = SyncVolumesRequest {
+                node: client.node.clone(),
+                agent_id: client.agent_id.clone(),
+                classes: classes.clone(),
+                volumes,
+                deleted,
+                found,
+                known: known.orders.clone().filter(|_| known.orders_hash == 0 && !is_urgent),
+                known_hash: Some(if is_urgent { 0 } else { known.orders_hash }),
+                ..SyncVolumesRequest::default()
+            };
             let response = tokio::select! {
-                response = client.call(|mut rpc| Box::pin(async move { rpc.sync_volumes(request).await })) => response,
-                _ = held.changed() => continue,
-                () = self.image_volume_created.notified() => continue,
-                () = clock.sleep(ORDER_RETRY), if failing => continue,
+                response = exchange(client, request) => response,
+                _ = held.changed(), if !is_urgent => continue,
+                _ = reports_asked.changed(), if !is_urgent => continue,
+                () = clock.sleep(ORDER_RETRY), if failing && !is_urgent => continue,
             };
             match response {
                 Ok(response) => {
-                    known = response.orders;
+                    if !response.recorded {
+                        answered = asked;
+                    }
+                    known = response;
                     delays.reset();
                 }
                 Err(status) => {
@@ -85,4 +104,37 @@ impl Volumes {
         join_all(pending).await;
         deleted
     }
+}
+
+/// Sends a report in parts, and collects the pages of the orders.
+async fn exchange(client: &StorageClient, report: SyncVolumesRequest) -> Result<SyncVolumesResponse, Status> {
+    let call = |request: SyncVolumesRequest| {
+        client.call(move |mut rpc| Box::pin(async move { rpc.sync_volumes(request).await }))
+    };
+    let next_page = SyncVolumesRequest {
+        node: report.node.clone(),
+        agent_id: report.agent_id.clone(),
+        classes: report.classes.clone(),
+        known_hash: Some(0),
+        ..SyncVolumesRequest::default()
+    };
+    let mut response = SyncVolumesResponse::default();
+    for part in volume_pages::report_parts(report) {
+        response = call(part.clone()).await?;
+        while part.continued && response.recorded {
+            response = call(part.clone()).await?;
+        }
+    }
+    // If the orders change meanwhile, the hash of the first page makes the next call return at once.
+    let mut orders = response.orders.take().unwrap_or_default();
+    while response.more {
+        let skip = (orders.delete.len() + orders.keep.len()) as u64;
+        let page = call(SyncVolumesRequest { skip, ..next_page.clone() }).await?;
+        let VolumeOrders { keep, delete } = page.orders.unwrap_or_default();
+        orders.keep.retain(|order| order.volume.as_ref().is_none_or(|volume| !delete.contains(volume)));
+        orders.keep.extend(keep);
+        orders.delete.extend(delete);
+        response.more = page.more;
+    }
+    Ok(SyncVolumesResponse { orders: Some(orders), ..response })
 }

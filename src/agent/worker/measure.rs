@@ -1,10 +1,11 @@
 //! Resource usage, pull progress and image collection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use futures::future::join_all;
 use quorate_base::{Clock, Rng};
+use quorate_model::task::{MAX_REASON, cut};
 use quorate_model::{ContainerSpec, RuntimeKind, TaskId, TaskState};
 use quorate_wire::common::TaskProgress;
 
@@ -70,7 +71,8 @@ impl Worker {
         let needed: Vec<ContainerSpec> = {
             let contents = self.core.ledger.read();
             let live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-            live.flat_map(specs_of).cloned().collect()
+            let mut seen = BTreeSet::new();
+            live.flat_map(specs_of).filter(|spec| seen.insert(std::ptr::from_ref(*spec))).cloned().collect()
         };
         for runtime in self.core.runtimes.all() {
             if !self.core.runtimes.is_down(runtime.kind()) {
@@ -83,7 +85,7 @@ impl Worker {
     pub(crate) fn task_infos(&self) -> BTreeMap<TaskId, TaskInfo> {
         let contents = self.core.ledger.read();
         let part = |entry: &TaskEntry| TaskInfo {
-            // Series are never removed, so the runs of a job share one.
+            // Runs are short and many, so those of a job share one series.
             job: (
                 entry.assigned.namespace.clone(),
                 quorate_model::batch::run_stem(&entry.assigned.job)
@@ -103,7 +105,7 @@ impl Worker {
                 .find_map(|spec| Some((spec, self.core.runtimes.get(spec.runtime)?.pulling(spec)?)))?;
             Some(TaskProgress {
                 task_id: id.0,
-                activity: format!("pulling {}", spec.image.as_deref().unwrap_or_default()),
+                activity: format!("pulling {}", cut(spec.image.as_deref().unwrap_or_default(), MAX_REASON)),
                 done_bytes: pull.done_bytes,
                 total_bytes: pull.total_bytes,
             })

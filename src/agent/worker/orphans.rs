@@ -181,7 +181,8 @@ impl Worker {
 
     pub(super) async fn sweep(self: &Arc<Self>) {
         let owner = self.owner();
-        let found = self.core.runtimes.list(&owner).await;
+        let mut found = self.core.runtimes.list(&owner).await;
+        found.retain(|(_, unit)| !lock(&self.awaited).contains(&unit.task));
         let kinds = found.iter().map(|(runtime, unit)| (unit.clone(), runtime.kind())).collect();
         let now = (self.core.clock.now(), self.core.clock.monotonic());
         let due = self.core.orphans.update(&kinds, &self.assigned_units(), now);

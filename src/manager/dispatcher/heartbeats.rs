@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
+use prost::Message as _;
 use quorate_base::sync::lock;
 use quorate_model::{NodeId, task::cut};
 use quorate_wire::{
@@ -11,6 +12,8 @@ use quorate_wire::{
 
 /// The maximum number of usage, progress or orphan entries per node.
 const MAX_ENTRIES: usize = 100;
+/// The maximum size of a progress or orphan entry.
+const MAX_ENTRY_BYTES: usize = 1024;
 /// The maximum length of a `host:port` address, in bytes.
 const MAX_ADDRESS: usize = 260;
 
@@ -34,12 +37,16 @@ pub(crate) struct HeartbeatData {
 pub(crate) struct HeartbeatCache(Mutex<BTreeMap<NodeId, HeartbeatData>>);
 
 impl HeartbeatCache {
-    /// Records a heartbeat.
-    pub(super) fn record(&self, node: NodeId, beat: pb::Heartbeat) {
+    /// Records a heartbeat, without what it says of tasks that are not the node's own.
+    pub(super) fn record(&self, node: NodeId, mut beat: pb::Heartbeat, is_own: impl Fn(u64) -> bool) {
+        beat.progress.retain(|task| is_own(task.task_id) && task.encoded_len() <= MAX_ENTRY_BYTES);
+        beat.orphans.retain(|orphan| orphan.encoded_len() <= MAX_ENTRY_BYTES);
         let mut nodes = lock(&self.0);
         let data = nodes.entry(node).or_default();
         if let Some(mut usage) = beat.usage {
+            usage.tasks.retain(|task| is_own(task.task_id));
             usage.tasks.truncate(MAX_ENTRIES);
+            usage.tasks.shrink_to_fit();
             data.usage = Some(usage);
         }
         (data.progress, data.orphans) = (beat.progress, beat.orphans);
@@ -51,7 +58,9 @@ impl HeartbeatCache {
         data.warnings =
             warnings.map(|text| cut(text, quorate_model::node::MAX_CONDITION).to_owned()).collect();
         data.progress.truncate(MAX_ENTRIES);
+        data.progress.shrink_to_fit();
         data.orphans.truncate(MAX_ENTRIES);
+        data.orphans.shrink_to_fit();
     }
 
     /// Drops a node's data when its session ends.
@@ -90,16 +99,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_node_reports_only_on_its_own_tasks() {
+        let cache = HeartbeatCache::default();
+        let usage = NodeUsage { tasks: vec![Default::default()], ..NodeUsage::default() };
+        let progress = [0, 7].map(|task_id| TaskProgress { task_id, ..TaskProgress::default() }).to_vec();
+        let beat = pb::Heartbeat { usage: Some(usage), progress, ..pb::Heartbeat::default() };
+        cache.record(NodeId(1), beat, |task| task == 7);
+        let data = cache.of(NodeId(1));
+        assert_eq!((data.usage.unwrap().tasks.len(), data.progress.len()), (0, 1));
+    }
+
+    #[test]
     fn a_measurement_stays_and_is_bounded_and_the_rest_is_replaced() {
         let (cache, node) = (HeartbeatCache::default(), NodeId(1));
         let usage = NodeUsage { tasks: vec![Default::default(); 500], ..NodeUsage::default() };
         let orphans = vec![pb::Orphan::default(); 300];
-        cache.record(node, pb::Heartbeat { usage: Some(usage), orphans, ..pb::Heartbeat::default() });
+        cache.record(node, pb::Heartbeat { usage: Some(usage), orphans, ..pb::Heartbeat::default() }, |_| {
+            true
+        });
         assert_eq!(
             (cache.of(node).usage.unwrap().tasks.len(), cache.orphans(node)),
             (MAX_ENTRIES, MAX_ENTRIES)
         );
-        cache.record(node, pb::Heartbeat::default());
+        cache.record(node, pb::Heartbeat::default(), |_| true);
         assert!(cache.of(node).usage.is_some(), "not every heartbeat measures");
         assert_eq!(cache.orphans(node), 0);
         cache.forget(node);

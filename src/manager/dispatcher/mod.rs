@@ -5,6 +5,7 @@
 //! increments. It commits reported statuses before acknowledging them.
 
 mod duplicates;
+mod feed;
 pub(crate) mod heartbeats;
 mod orphans;
 pub(crate) mod relay;
@@ -12,6 +13,7 @@ mod secrets;
 mod session;
 mod set;
 mod spans;
+mod stalls;
 mod statuses;
 
 use std::{
@@ -79,6 +81,7 @@ pub struct Dispatcher {
     relays: Arc<relay::Relays>,
     heartbeats: Arc<heartbeats::HeartbeatCache>,
     claims: Arc<duplicates::Claims>,
+    stalls: Arc<stalls::Stalls>,
     /// Limits how many complete sets are built concurrently.
     sets: Arc<Semaphore>,
     /// How often an agent gets the complete set within its session, whether it asks for it or not.
@@ -103,6 +106,7 @@ impl Dispatcher {
             relays,
             heartbeats,
             claims: Arc::default(),
+            stalls: Arc::default(),
             sets,
             resync,
         }
@@ -112,6 +116,7 @@ impl Dispatcher {
     pub(crate) fn start_term(&self, core: &Core, group: &TaskGroup) {
         lock(&self.sessions).clear();
         self.heartbeats.clear();
+        self.stalls.clear();
         let (updates, node) = (core.node.updates(), core.node.clone());
         let wake = wake(self.sessions.clone(), updates, move || node.view());
         group.spawn(TaskKind::critical("dispatch"), wake);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use quorate_base::time::Mono;
-use quorate_model::{Name, NodeId, NodeStatus};
+use quorate_model::{Name, NodeId, NodeStatus, TaskId};
 use quorate_telemetry::metrics;
 use quorate_wire::{
     agent::{self as pb, session_request, session_response},
@@ -17,9 +17,7 @@ use tracing::{info, warn};
 use crate::{
     core::Leading,
     dispatcher::{
-        Dispatcher, Handle, Managers, Outbox, agent_addresses, managers_of,
-        set::{self, TaskSet},
-        statuses,
+        Dispatcher, Handle, Managers, Outbox, agent_addresses, feed::Feed, managers_of, stalls, statuses,
     },
     proposer::WriteError,
 };
@@ -71,18 +69,13 @@ pub(super) struct Session {
     lease: Duration,
     deferred: Option<Box<registration::DeferredFacts>>,
     claim: Option<super::duplicates::Claim>,
-    /// Whether the agent accepts a reference in place of a repeated spec.
-    shares_specs: bool,
 }
 
 /// The agent at the other end of a session.
 struct AgentIdentity {
     node: NodeId,
     name: Name,
-    /// Identity of the agent's data directory.
-    agent: String,
-    /// Whether it already has an assignment set.
-    holds_set: bool,
+    hello: Box<pb::Hello>,
 }
 
 /// The protocol state of an open session.
@@ -91,9 +84,7 @@ struct SessionState {
     name: Name,
     /// Identity of the agent's data directory.
     agent: String,
-    assigned: TaskSet,
-    /// The hash of `assigned`, compared with the agent's heartbeats.
-    hash: u64,
+    feed: Box<Feed>,
     sequence: u64,
     /// The highest sequence number that the agent has applied.
     acked: u64,
@@ -117,7 +108,7 @@ impl Session {
         inbound: Streaming<pb::SessionRequest>,
     ) -> Self {
         let lease = dispatcher.core.node.view().settings().node_lease;
-        Self { dispatcher, leading, outbox, inbound, lease, deferred: None, claim: None, shares_specs: false }
+        Self { dispatcher, leading, outbox, inbound, lease, deferred: None, claim: None }
     }
 
     pub(super) async fn run(mut self, hello: pb::Hello) -> Result<(), SessionError> {
@@ -142,14 +133,7 @@ impl Session {
             return self.send_body(redirect_body(&self.dispatcher)).await;
         }
         info!(node = %name, term = self.leading.fence.term.0, "agent session opened");
-        let identity = AgentIdentity {
-            node,
-            name: name.clone(),
-            agent: hello.agent_id.clone(),
-            holds_set: hello.holds_set,
-        };
-        self.shares_specs = hello.shares_specs;
-        drop(hello);
+        let identity = AgentIdentity { node, name: name.clone(), hello: Box::new(hello) };
         let ended = self.serve(identity, &handle).await;
         self.dispatcher.leave(node, &handle);
         info!(node = %name, "agent session closed");
@@ -217,6 +201,10 @@ impl Session {
                     tokio::time::sleep(DEBOUNCE).await;
                     Box::pin(self.advance(&mut state)).await?;
                 }
+                emptied = drained(&self.outbox), if state.feed.has_backlog() => {
+                    emptied?;
+                    Box::pin(self.advance(&mut state)).await?;
+                }
                 () = &mut resync, if writable => {
                     Box::pin(self.complete(&mut state, "periodic")).await?;
                     resync.set(clock.sleep(self.until_resync()));
@@ -268,7 +256,7 @@ impl Session {
 
     /// Sends the welcome and the initial assignments.
     async fn open(&self, identity: AgentIdentity) -> Result<SessionState, SessionError> {
-        let AgentIdentity { node, name, agent, holds_set } = identity;
+        let AgentIdentity { node, name, hello } = identity;
         let core = &self.dispatcher.core;
         let view = core.node.view();
         let lease = self.lease;
@@ -282,16 +270,13 @@ impl Session {
             node_id: node.0,
         };
         self.send_body(session_response::Body::Welcome(welcome)).await?;
-        let assigned = set::wanted(&view, node);
-        let hash = set::hash(&assigned);
         let beat = core.clock.monotonic().saturating_add(lease / BEATS_PER_LEASE);
         let managers = managers_of(&view);
-        let state = SessionState {
+        let mut state = SessionState {
             node,
             name,
-            agent,
-            assigned,
-            hash,
+            agent: hello.agent_id.clone(),
+            feed: Box::new(Feed::new(&view, node, &hello)),
             sequence: 1,
             acked: 0,
             beat,
@@ -300,7 +285,11 @@ impl Session {
             full_since: None,
             pending_acks: Vec::new(),
         };
-        self.begin(&view, &state, holds_set).await?;
+        // An agent that cannot read its first set never sends a heartbeat.
+        if self.is_still_waiting(node) {
+            self.set_stalled(&state, true).await?;
+        }
+        self.begin(&view, &mut state, hello.holds_set).await?;
         Ok(state)
     }
 
@@ -324,9 +313,15 @@ impl Session {
     async fn take_heartbeat(
         &self,
         state: &mut SessionState,
-        beat: pb::Heartbeat,
+        mut beat: pb::Heartbeat,
     ) -> Result<(), SessionError> {
         let request = beat.lease_request;
+        if beat.applied_sequence > state.acked || beat.applied_sequence >= state.sequence {
+            self.dispatcher.stalls.progressed(state.node);
+            self.set_stalled(state, false).await?;
+        } else if self.is_still_waiting(state.node) && !self.set_stalled(state, true).await? {
+            beat.warnings.insert(0, stalls::WARNING.to_owned());
+        }
         if self.heartbeat(state, beat) {
             self.complete(state, "mismatch").await?;
         }
@@ -337,6 +332,11 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Records a contact without progress, and returns whether there has been none for too long.
+    fn is_still_waiting(&self, node: NodeId) -> bool {
+        self.dispatcher.stalls.waiting(node, self.dispatcher.core.clock.monotonic(), self.lease)
     }
 
     /// Waits for a quorum to confirm this leader. The node's heartbeats go unread meanwhile.
@@ -367,9 +367,9 @@ impl Session {
         state.beat = now.saturating_add(self.lease / BEATS_PER_LEASE);
         let acked = beat.applied_sequence.clamp(state.acked, state.sequence);
         metrics::agent_assignments_acked(acked - std::mem::replace(&mut state.acked, acked));
-        let differs = beat.applied_sequence == state.sequence && beat.set_hash != state.hash;
+        let differs = beat.applied_sequence == state.sequence && beat.set_hash != state.feed.hash();
         beat.warnings.extend(self.claim.as_ref().and_then(|claim| claim.beat(now)));
-        self.dispatcher.heartbeats.record(state.node, beat);
+        self.dispatcher.heartbeats.record(state.node, beat, |task| state.feed.contains(TaskId(task)));
         state.beats += 1;
         if state.beats >= BEATS_PER_ACK {
             self.ack_heartbeats(state, 0);
@@ -416,6 +416,12 @@ impl Session {
             self.outbox.send_timeout(Box::new(pb::SessionResponse { body: Some(body) }), self.lease).await;
         sent.map_err(|_| SessionError::NotReading)
     }
+}
+
+/// Waits until the outbox is empty.
+async fn drained(outbox: &Outbox) -> Result<(), SessionError> {
+    let all = Box::pin(outbox.reserve_many(outbox.max_capacity())).await;
+    all.map(drop).map_err(|_closed| SessionError::NotReading)
 }
 
 /// Discards a superseded session's remaining messages and counts the statuses among them.

@@ -1,56 +1,19 @@
-//! Sets of assignments and their differences: pure.
+//! Sets of assignments: pure.
 
 use std::collections::BTreeMap;
 
 use quorate_model::{NodeId, Task, TaskId};
 use quorate_state::State;
-use quorate_wire::agent::{self as pb, Wanted};
+use quorate_wire::agent::Wanted;
 
 /// The tasks assigned to one node.
 pub(super) type TaskSet = BTreeMap<TaskId, Wanted>;
-
-/// The changes to send to an agent.
-#[derive(Debug, Default)]
-pub(super) struct Difference {
-    pub(super) assignments: Vec<pb::Assignment>,
-    pub(super) removals: Vec<u64>,
-}
-
-impl Difference {
-    pub(super) fn is_empty(&self) -> bool {
-        self.assignments.is_empty() && self.removals.is_empty()
-    }
-}
 
 /// All tasks assigned to `node`.
 ///
 /// A finished task stays in the set until it is removed, so that the agent keeps its container and logs.
 pub(super) fn wanted(view: &State, node: NodeId) -> TaskSet {
     view.tasks_on(node).map(|t| (t.id, Wanted::of(t))).collect()
-}
-
-/// What changed from `assigned` to `wanted`. With `share`, a run of equal specs is sent once.
-pub(super) fn difference(view: &State, assigned: &TaskSet, wanted: &TaskSet, share: bool) -> Difference {
-    let mut last_spec: Option<usize> = None;
-    let mut out = Difference::default();
-    for (id, now) in wanted {
-        let known = assigned.get(id);
-        if known == Some(now) {
-            continue;
-        }
-        let Some(task) = view.task(*id) else { continue };
-        let Some(mut assignment) = quorate_wire::agent::assignment(view, task) else { continue };
-        if known.is_some() {
-            assignment.spec = None;
-        } else if share && last_spec.is_some_and(|at| out.assignments[at].spec == assignment.spec) {
-            (assignment.spec, assignment.same_spec) = (None, true);
-        } else {
-            last_spec = Some(out.assignments.len());
-        }
-        out.assignments.push(assignment);
-    }
-    out.removals = assigned.keys().filter(|id| !wanted.contains_key(id)).map(|id| id.0).collect();
-    out
 }
 
 /// The hash that both sides compare.
@@ -83,19 +46,6 @@ mod tests {
         let placements = lab.state.tasks().map(|task| (task.id, node)).collect();
         lab.done(Command::AssignTasks { placements }).unwrap();
         (lab, node)
-    }
-
-    #[test]
-    fn equal_specs_are_shared_only_with_an_agent_that_asks() {
-        let (lab, node) = assigned();
-        for share in [false, true] {
-            let sent = difference(&lab.state, &TaskSet::new(), &wanted(&lab.state, node), share).assignments;
-            assert_eq!(
-                sent.iter().map(|one| one.same_spec).collect::<Vec<_>>(),
-                [false, share, false, share]
-            );
-            assert!(sent.iter().all(|one| one.spec.is_none() == one.same_spec));
-        }
     }
 
     #[test]

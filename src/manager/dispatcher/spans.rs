@@ -8,7 +8,7 @@ use quorate_wire::agent::Assignment;
 
 /// Records a span for each new task, from its placement until it is sent to the agent.
 pub(super) fn record_dispatch(view: &State, node: &Name, clock: &Clock, assignments: &[Assignment]) {
-    for assignment in assignments.iter().filter(|assignment| !assignment.traceparent.is_empty()) {
+    for assignment in assignments.iter().filter(|one| !one.traceparent.is_empty() && !one.spec_follows) {
         let Some(task) = view.task(TaskId(assignment.task_id)) else { continue };
         let since = task.status.at;
         // In any other state, the agent has already received it.

@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use prost::Message as _;
 use quorate_model::{ClusterVersion, Name, Node, TaskId, image::namespace_of};
 use quorate_pki::Identity;
 use quorate_state::{
     Actor, ErrorKind, Rejection, State,
     pb::{ImageRecord, StorageReport, volume_operation::Action},
-    volume,
+    volume::{self, inventory},
 };
 use quorate_wire::{
-    agent::{self as pb, node_storage_service_server::NodeStorageService},
+    agent::{self as pb, node_storage_service_server::NodeStorageService, volume_pages},
     common::ImageBlob,
     status::{ApiError, Reason},
 };
@@ -25,6 +26,84 @@ const POLL: Duration = Duration::from_secs(30);
 const RECHECK: Duration = Duration::from_millis(50);
 /// The maximum number of volumes in one log entry. The agent's next call reports the rest.
 const MAX_REPORTED: usize = 16;
+/// The maximum size of one reported volume, and of a node's storage classes. Valid ones are smaller.
+const MAX_ENTRY_BYTES: usize = 64 << 10;
+
+/// The orders that an agent has.
+enum Known {
+    /// It reads pages, and names its orders by their hash.
+    Hash(u64),
+    Unpaged(Option<pb::VolumeOrders>),
+}
+
+impl Known {
+    fn is_current(&self, view: &State, node: &str) -> bool {
+        let orders = volume::orders(view, node);
+        match self {
+            Self::Hash(hash) => *hash == volume_pages::orders_hash(&orders),
+            Self::Unpaged(known) => *known == Some(volume_pages::unpaged(orders)),
+        }
+    }
+
+    fn response(&self, view: &State, node: &str, skip: u64) -> pb::SyncVolumesResponse {
+        let orders = volume::orders(view, node);
+        match self {
+            Self::Hash(_) => volume_pages::orders_page(orders, skip),
+            Self::Unpaged(_) => {
+                pb::SyncVolumesResponse { orders: Some(volume_pages::unpaged(orders)), ..Default::default() }
+            }
+        }
+    }
+}
+
+/// The part of a report that the next log entry records, if any.
+fn to_record(view: &State, node: &Node, mut report: StorageReport, is_last: bool) -> Option<StorageReport> {
+    report.volumes.retain(|status| status.encoded_len() <= MAX_ENTRY_BYTES);
+    report.deleted.retain(|volume| volume.encoded_len() <= MAX_ENTRY_BYTES);
+    report.inventory = inventory::current(view, node).filter(|_| is_last);
+    let mut report = volume::changes(view, report)?;
+    let refused = inventory::remove_foreign(view, node, &mut report);
+    if let Some(first) = refused.first() {
+        tracing::warn!(
+            node = %node.name,
+            count = refused.len(),
+            first = ?quorate_model::task::cut(&first.engine_name(), 256),
+            "ignoring volumes that the node was not given: to list them, remove the node and let it join again"
+        );
+    }
+    let mut report = volume::changes(view, report)?;
+    if report.volumes.len() > MAX_REPORTED {
+        report.inventory = None;
+    }
+    report.volumes.truncate(MAX_REPORTED);
+    report.deleted.truncate(MAX_REPORTED);
+    report.found.truncate(MAX_REPORTED);
+    Some(report)
+}
+
+impl StorageApi {
+    /// Waits until the node's orders differ from `known`, or its report may have another effect than in `view`.
+    async fn orders_changed(&self, mut view: State, node: &str, known: &Known) {
+        let is_enabled =
+            |view: &State| volume::node(view, node).is_some_and(|one| one.facts.supports(ClusterVersion::V2));
+        let mut applied = self.core.node.applied();
+        loop {
+            let before = std::mem::replace(&mut view, self.core.node.view());
+            // A newer cluster version may keep volumes that this report has found.
+            if is_enabled(&view) != is_enabled(&before)
+                || view.settings().version != before.settings().version
+                || (view.storage_changed_since(&before) && !known.is_current(&view, node))
+            {
+                return;
+            }
+            drop(before);
+            self.core.clock.sleep(RECHECK).await;
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
 
 fn node_of<'a>(view: &'a State, name: &str, agent: &str) -> Result<&'a Node, ApiError> {
     let node = volume::node(view, name).filter(|node| node.agent == agent);
@@ -55,41 +134,43 @@ impl NodeStorageService for StorageApi {
         request: Request<pb::SyncVolumesRequest>,
     ) -> Result<Response<pb::SyncVolumesResponse>, Status> {
         speaks_for(request.extensions().get::<Identity>(), &request.get_ref().node)?;
-        let pb::SyncVolumesRequest { node, agent_id, classes, volumes, deleted, known, found } =
-            request.into_inner();
+        let pb::SyncVolumesRequest {
+            node,
+            agent_id,
+            classes,
+            volumes,
+            deleted,
+            known,
+            found,
+            continued,
+            known_hash,
+            skip,
+        } = request.into_inner();
         classes.keys().try_for_each(|class| name("classes", class).map(drop))?;
-        let mut applied = self.core.node.applied();
-        let mut view = self.core.view(None).await?;
-        let member = node_of(&view, &node, &agent_id)?;
-        let (actor, enabled) = (Actor::Agent(member.name.clone()), member.facts.supports(ClusterVersion::V2));
-        let report = StorageReport { node: node.clone(), classes, volumes, deleted, found };
-        if let Some(mut report) = volume::changes(&view, report).filter(|_| enabled) {
-            report.volumes.truncate(MAX_REPORTED);
-            report.deleted.truncate(MAX_REPORTED);
-            report.found.truncate(MAX_REPORTED);
-            Box::pin(self.submit(actor, None, Action::Report(report).into())).await?;
-        } else if known == Some(volume::orders(&view, &node)) {
-            let changed = async {
-                while applied.changed().await.is_ok() {
-                    let before = std::mem::replace(&mut view, self.core.node.view());
-                    let supported =
-                        volume::node(&view, &node).is_some_and(|one| one.facts.supports(ClusterVersion::V2));
-                    // A newer cluster version may keep volumes that this report has found.
-                    if supported != enabled
-                        || view.settings().version != before.settings().version
-                        || (view.storage_changed_since(&before)
-                            && known != Some(volume::orders(&view, &node)))
-                    {
-                        return;
-                    }
-                    self.core.clock.sleep(RECHECK).await;
-                }
-            };
-            let _unchanged = tokio::time::timeout(POLL, changed).await;
+        if classes.iter().map(|(name, offer)| name.len() + offer.encoded_len()).sum::<usize>()
+            > MAX_ENTRY_BYTES
+        {
+            return Err(ApiError::new(Reason::ArgumentInvalid, "classes: larger than 64 KiB").into());
         }
-        Ok(Response::new(pb::SyncVolumesResponse {
-            orders: Some(volume::orders(&self.core.node.view(), &node)),
-        }))
+        let known = known_hash.map_or(Known::Unpaged(known), Known::Hash);
+        let view = self.core.view(None).await?;
+        let member = node_of(&view, &node, &agent_id)?;
+        let actor = Actor::Agent(member.name.clone());
+        let report = StorageReport { node: node.clone(), classes, volumes, deleted, found, inventory: None };
+        let has_report = skip == 0 && member.facts.supports(ClusterVersion::V2);
+        let change = has_report.then(|| to_record(&view, member, report, !continued)).flatten();
+        let recorded = change.is_some();
+        if let Some(report) = change {
+            Box::pin(self.submit(actor, None, Action::Report(report).into())).await?;
+        } else if skip == 0 && !continued && known.is_current(&view, &node) {
+            let _unchanged = tokio::time::timeout(POLL, self.orders_changed(view, &node, &known)).await;
+        }
+        let response = if continued {
+            pb::SyncVolumesResponse::default()
+        } else {
+            known.response(&self.core.node.view(), &node, skip)
+        };
+        Ok(Response::new(pb::SyncVolumesResponse { recorded, ..response }))
     }
 
     async fn describe_image(

@@ -13,6 +13,8 @@ use crate::{
 };
 
 const MAX_PATH_BYTES: usize = 1024;
+/// Bounds the records that a node or an image can cause.
+const MAX_PER_SLOT: usize = 256;
 
 /// The start of the names of a job's image volumes.
 fn job_prefix(spec: &JobSpec) -> String {
@@ -66,7 +68,8 @@ pub(super) fn adopted(state: &State, node: &str, found: &ImageVolume) -> Option<
         && state.tasks_of_slot(task.job, task.slot).any(|other| other.id > task.id && other.node.is_some());
     let name = slot_prefix(newest, task.slot) + &name_part(&format!("{}{}", found.container, found.path));
     let namespace = newest.namespace.as_str();
-    if !is_here || is_mounted || is_superseded || state.volume(namespace, &name).is_some() {
+    let is_full = || of_slot(state, newest, task.slot).len() >= MAX_PER_SLOT;
+    if !is_here || is_mounted || is_superseded || state.volume(namespace, &name).is_some() || is_full() {
         return None;
     }
     let mut record =

@@ -32,13 +32,15 @@ pub fn changes(state: &State, mut report: StorageReport) -> Option<StorageReport
     report.volumes.retain(|status| updated(state, &storage, status).is_some());
     report.deleted.retain(|volume| storage.deleting.iter().any(|one| same(one, volume)));
     report.found.retain(|found| image_volumes::adopted(state, &report.node, found).is_some());
+    report.inventory = report.inventory.filter(|inventory| storage.inventory != Some(*inventory));
     let has_volumes = !report.volumes.is_empty() || !report.deleted.is_empty() || !report.found.is_empty();
-    (storage.classes != report.classes || has_volumes).then_some(report)
+    (storage.classes != report.classes || has_volumes || report.inventory.is_some()).then_some(report)
 }
 
 pub(super) fn apply(tx: &mut Transaction<'_>, report: &StorageReport) {
     let mut storage = storage_of(tx.state, &report.node);
     storage.classes.clone_from(&report.classes);
+    storage.inventory = report.inventory.or(storage.inventory);
     for status in &report.volumes {
         if let Some(record) = updated(tx.state, &storage, status) {
             tx.put(record);
@@ -67,12 +69,17 @@ fn same(one: &NodeVolume, other: &NodeVolume) -> bool {
     one.namespace == other.namespace && one.id == other.id
 }
 
+/// The record of a volume that a node names.
+pub(super) fn record_of<'a>(state: &'a State, volume: &NodeVolume) -> Option<&'a VolumeRecord> {
+    let named = [&volume.name, &volume.id].map(|name| state.volume(&volume.namespace, name));
+    named.into_iter().flatten().find(|record| record.spec().id == volume.id)
+}
+
 /// The record after a node's report, if that changes it.
 fn updated(state: &State, storage: &NodeStorage, status: &VolumeStatus) -> Option<VolumeRecord> {
     let volume =
         status.volume.as_ref().filter(|volume| !storage.deleting.iter().any(|one| same(one, volume)))?;
-    let named = [&volume.name, &volume.id].map(|name| state.volume(&volume.namespace, name));
-    let old = named.into_iter().flatten().find(|record| record.spec().id == volume.id);
+    let old = record_of(state, volume);
     let mut record = match old {
         Some(old) if old.nodes.contains_key(&storage.node) => old.clone(),
         // The state was restored from before the volume was bound or created.

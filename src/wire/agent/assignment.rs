@@ -1,37 +1,15 @@
 //! What an agent must run.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use quorate_model::{
-    ContainerSpec, InvalidList, JobVersion, Name, Port, RestartCondition, RestartPolicy, Slot, Task, TaskId,
-    TaskOptions, TaskState, TraceContext, Volume,
-    proto::{containers, ports, restart, volumes},
+    InvalidList, JobSpec, JobVersion, Name, Slot, Task, TaskId, TaskState, TraceContext, proto::by_text,
 };
 use quorate_state::State;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::Workload;
 use crate::generated::agent as pb;
-
-/// The part of a job's specification that an agent needs.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Workload {
-    /// Containers by name.
-    pub containers: BTreeMap<Name, Box<ContainerSpec>>,
-    /// Volumes by name.
-    pub volumes: BTreeMap<Name, Volume>,
-    /// Ports by name.
-    pub ports: BTreeMap<Name, Port>,
-    /// Restarts in place.
-    pub restart: RestartPolicy,
-    /// Settings of the task as a whole.
-    pub options: TaskOptions,
-    /// Whether the task must stop when the agent's lease lapses.
-    pub single_instance: bool,
-    /// How the task is connected; `None` if it joins no network, or shares the node's.
-    pub network: Option<pb::TaskNetwork>,
-    /// What it inherits for the `VOLUME`s of its images; `None` if its job does not keep them.
-    pub image_volumes: Option<pb::ImageVolumes>,
-}
 
 /// A task as an agent receives it.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,11 +38,19 @@ pub struct AssignedTask {
     pub trace: Option<TraceContext>,
 }
 
-/// Builds a task's assignment; `None` if its job is missing, which should not happen.
+/// Builds a task's assignment with its whole spec; `None` if its job is missing, which should not happen.
 #[must_use]
 pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
-    let job = state.job(task.job)?;
     let spec = state.spec_of(task)?;
+    let mut sent = shared_spec(state, task, spec);
+    bind(&mut sent, bindings(state, task, spec));
+    Some(pb::Assignment { spec: Some(sent), ..bare_assignment(state, task)? })
+}
+
+/// Like [`assignment`], without the spec.
+#[must_use]
+pub fn bare_assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
+    let job = state.job(task.job)?;
     Some(pb::Assignment {
         task_id: task.id.0,
         namespace: job.namespace.as_str().to_owned(),
@@ -72,41 +58,52 @@ pub fn assignment(state: &State, task: &Task) -> Option<pb::Assignment> {
         job_version: task.version.0,
         slot: task.slot.0,
         desired_state: task.desired.number().into(),
-        spec: Some(super::volumes::bound(
-            state,
-            task,
-            spec,
-            super::network::connect(
-                state,
-                task,
-                super::devices::named(task, super::payload::task_spec(state, task, spec)),
-            ),
-        )),
         observed_state: task.status.state.number().into(),
         observed_seq: task.status.seq,
-        same_spec: false,
         restarts_asked: task.restarts_asked,
         traceparent: job.trace_of(task).map(|trace| trace.to_string()).unwrap_or_default(),
+        ..pb::Assignment::default()
     })
 }
 
-impl TryFrom<pb::TaskSpec> for Workload {
-    type Error = InvalidList;
+/// What all tasks of this task's job version have in common.
+#[must_use]
+pub fn shared_spec(state: &State, task: &Task, spec: &JobSpec) -> pb::TaskSpec {
+    super::payload::task_spec(state, task, spec)
+}
 
-    fn try_from(value: pb::TaskSpec) -> Result<Self, InvalidList> {
-        let mut out = InvalidList::default();
-        let workload = Self {
-            containers: containers(value.containers, &mut out),
-            volumes: volumes(value.volumes, &mut out),
-            ports: ports(value.ports, &mut out),
-            restart: restart(value.restart, RestartCondition::Any, &mut out),
-            options: value.options.unwrap_or_default(),
-            single_instance: value.single_instance,
-            network: value.network,
-            image_volumes: value.image_volumes,
-        };
-        out.into_result().map(|()| workload)
+/// What a task has of its own.
+#[must_use]
+pub fn bindings(state: &State, task: &Task, spec: &JobSpec) -> pb::TaskBindings {
+    let declared = pb::TaskSpec { ports: by_text(&spec.ports), ..pb::TaskSpec::default() };
+    let mut connected = super::network::connect(state, task, declared.clone());
+    connected.ports.retain(|name, port| declared.ports.get(name) != Some(&*port));
+    pb::TaskBindings {
+        devices: super::devices::variables(task),
+        volume_sources: super::volumes::sources(state, task, spec),
+        ports: connected.ports,
+        network: connected.network,
+        image_volumes: super::volumes::inherited(state, task),
     }
+}
+
+/// Makes one task's spec of a shared one.
+pub(super) fn bind(spec: &mut pb::TaskSpec, bindings: pb::TaskBindings) {
+    let pb::TaskBindings { devices, volume_sources, ports, network, image_volumes } = bindings;
+    for variable in devices {
+        if let Some(container) = spec.containers.get_mut(&variable.container) {
+            container.env.insert(variable.name, variable.value);
+        }
+    }
+    for (key, engine_name) in volume_sources {
+        let source = spec.volumes.get_mut(&key).and_then(|volume| volume.source.as_mut());
+        if let Some(crate::common::volume::Source::Named(named)) = source {
+            named.source = engine_name;
+        }
+    }
+    spec.ports.extend(ports);
+    spec.network = network;
+    spec.image_volumes = image_volumes;
 }
 
 impl TryFrom<pb::Assignment> for AssignedTask {

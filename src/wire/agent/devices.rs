@@ -2,17 +2,19 @@
 
 use quorate_model::{Task, device::variable};
 
-use crate::generated::agent::TaskSpec;
+use crate::generated::agent::DeviceVariable;
 
-/// Lists each container's IDs in its environment, replacing any value from the job. The agent looks them up from there.
-pub(super) fn named(task: &Task, mut sent: TaskSpec) -> TaskSpec {
-    for run in task.tracking.devices().chunk_by(|a, b| a.container == b.container && a.kind == b.kind) {
-        if let Some(first) = run.first()
-            && let Some(container) = sent.containers.get_mut(&first.container)
-        {
-            let ids: Vec<&str> = run.iter().map(|one| one.id.as_str()).collect();
-            container.env.insert(variable(&first.kind), ids.join(","));
-        }
-    }
-    sent
+/// Each container's IDs, for its environment. They replace any value from the job, and the agent looks them up there.
+pub(super) fn variables(task: &Task) -> Vec<DeviceVariable> {
+    let runs = task.tracking.devices().chunk_by(|a, b| a.container == b.container && a.kind == b.kind);
+    runs.filter_map(|run| {
+        let first = run.first()?;
+        let ids: Vec<&str> = run.iter().map(|one| one.id.as_str()).collect();
+        Some(DeviceVariable {
+            container: first.container.clone(),
+            name: variable(&first.kind),
+            value: ids.join(","),
+        })
+    })
+    .collect()
 }

@@ -1,24 +1,7 @@
 //! Encodes assignments for the agent's ledger.
 
-use quorate_model::{options, proto::by_text};
-
-use super::{AssignedTask, Workload};
+use super::AssignedTask;
 use crate::generated::agent as pb;
-
-impl From<&Workload> for pb::TaskSpec {
-    fn from(value: &Workload) -> Self {
-        Self {
-            containers: by_text(&value.containers),
-            volumes: by_text(&value.volumes),
-            ports: by_text(&value.ports),
-            restart: Some((&value.restart).into()),
-            options: options::if_set(&value.options),
-            single_instance: value.single_instance,
-            network: value.network.clone(),
-            image_volumes: value.image_volumes.clone(),
-        }
-    }
-}
 
 impl From<&AssignedTask> for pb::Assignment {
     fn from(value: &AssignedTask) -> Self {
@@ -33,8 +16,8 @@ impl From<&AssignedTask> for pb::Assignment {
             observed_state: value.observed.number().into(),
             observed_seq: value.observed_seq,
             restarts_asked: value.restarts_asked,
-            same_spec: false,
             traceparent: value.trace.map(|trace| trace.to_string()).unwrap_or_default(),
+            ..Self::default()
         }
     }
 }
@@ -42,6 +25,7 @@ impl From<&AssignedTask> for pb::Assignment {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::agent::{SharedSpec, Workload};
     use quorate_model::{
         ContainerSpec, JobVersion, Mount, Name, Port, RestartPolicy, RuntimeKind, Slot, TaskId, TaskState,
         TraceContext, Volume,
@@ -60,7 +44,7 @@ mod tests {
             mounts: vec![mount],
             ..ContainerSpec::default()
         };
-        let workload = Workload {
+        let spec = SharedSpec {
             containers: BTreeMap::from([(name("main"), Box::new(container))]),
             volumes: BTreeMap::from([(
                 name("data"),
@@ -72,10 +56,14 @@ mod tests {
             )]),
             restart: RestartPolicy { attempts: 0, ..RestartPolicy::default() },
             single_instance: true,
-            image_volumes: Some(pb::ImageVolumes { names: vec!["0a1b".to_owned()], may_overlap: true }),
-            network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
             options: serde_json::from_str(r#"{"network": {"mode": "host"}}"#).unwrap(),
         };
+        let bindings = pb::TaskBindings {
+            image_volumes: Some(pb::ImageVolumes { names: vec!["0a1b".to_owned()], may_overlap: true }),
+            network: Some(pb::TaskNetwork { address: "10.210.0.2".to_owned(), ..Default::default() }),
+            ..Default::default()
+        };
+        let workload = Workload::new(spec.into(), bindings).unwrap();
         let task = AssignedTask {
             id: TaskId(7),
             namespace: name("default"),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use super::fault::is_status;
-use super::reference;
+use super::platform;
 use crate::durable;
 
 /// The images that this agent pulled.
@@ -50,9 +50,14 @@ impl PulledImages {
         }
     }
 
+    /// Whether this agent brought the image with this ID.
+    pub(super) async fn contains(&self, id: &str) -> bool {
+        self.images.lock().await.iter().any(|image| image.id == id)
+    }
+
     /// Removes the recorded images that neither `needed` nor a container uses.
     pub(super) async fn collect(&self, engine: &Docker, needed: &[ContainerSpec]) {
-        let needed: BTreeSet<String> = needed.iter().map(reference::pinned).collect();
+        let needed: BTreeSet<String> = needed.iter().flat_map(platform::possible_names).collect();
         let candidates = self.images.lock().await.clone();
         for image in candidates {
             match remove(engine, &image, &needed).await {

@@ -14,12 +14,12 @@ use quorate_base::sync::lock;
 use quorate_base::{Clock, format_duration};
 use quorate_model::{ImagePull, JobVersion, Name};
 
-use super::fault::{Operation, is_status};
-use super::reference;
-use super::{DockerRuntime, collect};
+use super::access::{Local, id_of};
+use super::fault::Operation;
+use super::{DockerRuntime, collect, platform, reference, tuning};
 use crate::runtime::{PullProgress, Work, within};
 use crate::secrets::RegistrySecret;
-use crate::step::Fault;
+use crate::step::{Fault, FaultClass};
 
 /// A pull fails after this long without progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Downloaded and total bytes per layer.
 pub(super) type Layers = Mutex<BTreeMap<String, (u64, u64)>>;
 
-/// Pulls in progress. Tasks that need the same image share one pull and its result.
+/// Pulls in progress. A namespace's tasks that need the same image share one pull and its result.
 #[derive(Debug, Default)]
 pub(super) struct Images {
     pulls: Mutex<BTreeMap<Key, Arc<SharedPull>>>,
@@ -45,8 +45,10 @@ struct Key {
     policy: ImagePull,
     /// Empty for the node's own.
     platform: String,
+    /// What one namespace may use says nothing about another.
+    namespace: Name,
     /// A job with its own credentials shares no result with other jobs.
-    job: Option<(Name, Name, JobVersion)>,
+    job: Option<(Name, JobVersion)>,
 }
 
 /// One shared pull. Whichever waiter holds the lock performs it, so cancelling a task does not fail the others.
@@ -115,9 +117,11 @@ impl DockerRuntime {
     /// As classified by [`Operation::Pull`]. Permanent if the image is missing and the policy forbids pulling.
     pub(super) async fn provide(&self, work: &Work) -> Result<(), Fault> {
         let (engine, unit, secret) = (self.engine().await?, &work.unit, work.secrets.registry.as_ref());
-        let job = secret.map(|_| (unit.namespace.clone(), unit.job.clone(), unit.version));
-        let platform = super::tuning::platform(&work.spec).to_owned();
-        let key = Key { image: reference::pinned(&work.spec), policy: work.spec.pull, platform, job };
+        let job = secret.map(|_| (unit.job.clone(), unit.version));
+        let namespace = unit.namespace.clone();
+        let platform = tuning::platform(&work.spec).to_owned();
+        let key =
+            Key { image: reference::pinned(&work.spec), policy: work.spec.pull, platform, namespace, job };
         let uploaded = super::uploaded::is_uploaded(&key.image, unit)?;
         let pulls = &self.images.pulls;
         // Drop cancelled pulls that have no waiters.
@@ -130,42 +134,59 @@ impl DockerRuntime {
         let done = if uploaded {
             Box::pin(self.load_uploaded(&engine, unit, &key.image, &entry.layers)).await
         } else {
-            self.pull_if_needed(&engine, &key, secret, &entry.layers).await
+            Box::pin(self.pull_if_needed(&engine, &key, secret, &entry.layers)).await
         };
         // Later callers start a new pull. Current waiters share this result.
         lock(pulls).remove(&key);
         result.insert(done).clone()
     }
 
+    /// Whether the node has an image that the task may use instead of pulling it.
+    async fn is_present(
+        &self,
+        engine: &Docker,
+        key: &Key,
+        secret: Option<&RegistrySecret>,
+    ) -> Result<bool, Fault> {
+        let Key { image, policy, platform, namespace, .. } = key;
+        let name = self.local_name(engine, image, platform).await?;
+        let found = match self.local(engine, &name, Some(namespace)).await? {
+            Local::Missing => return Ok(false),
+            Local::Usable(found) => found,
+            Local::Withheld(found) => {
+                if !Box::pin(self.verify(engine, &found, (namespace, image.as_str()), secret)).await? {
+                    tracing::warn!(image, %namespace, "the node has this image only for other namespaces");
+                    return Ok(false);
+                }
+                found
+            }
+        };
+        let (wanted, _) = platform::parse(platform);
+        Ok(*policy == ImagePull::Never || wanted.is_empty() || found.architecture == Some(wanted))
+    }
+
     async fn pull_if_needed(
         &self,
         engine: &Docker,
-        Key { image, policy, platform, .. }: &Key,
+        key: &Key,
         secret: Option<&RegistrySecret>,
         layers: &Layers,
     ) -> Result<(), Fault> {
-        if *policy != ImagePull::Always {
-            match engine.inspect_image(image).await {
-                // The node has another variant of the image.
-                Ok(found)
-                    if *policy != ImagePull::Never
-                        && platform
-                            .split('/')
-                            .nth(1)
-                            .is_some_and(|arch| found.architecture.as_deref() != Some(arch)) => {}
-                Ok(_) => return Ok(()),
-                Err(error) if !is_status(&error, 404) => return Err(Operation::Pull(image).fault(&error)),
-                Err(_) if *policy == ImagePull::Never => {
-                    return Err(Fault::permanent(format!(
-                        "image {image} is not on this node, and the pull policy is never"
-                    )));
-                }
-                Err(_) => {}
-            }
+        let Key { image, policy, platform, namespace, .. } = key;
+        if *policy != ImagePull::Always && self.is_present(engine, key, secret).await? {
+            return Ok(());
+        }
+        if *policy == ImagePull::Never {
+            return Err(Fault::permanent(format!(
+                "image {image} is not on this node, and the pull policy is never"
+            )));
         }
         let parsed = self.references.parse(image).await?;
         let login = self.login(&parsed, secret).await?;
         let before = collect::image_ids(engine).await;
+        // A secret may only serve to raise a rate limit.
+        let private = secret.is_some() && self.ask_registry(engine, image, None).await.is_err();
+        let ticket = self.begin_pull(engine, image, private, self.is_foreign_platform(platform)).await?;
         let options = CreateImageOptionsBuilder::new()
             .from_image(&parsed.repository)
             .tag(&parsed.version)
@@ -174,18 +195,33 @@ impl DockerRuntime {
         // A silent registry must count as a stall, not as an unreachable engine.
         let patient = engine.clone().with_timeout(STALL_TIMEOUT * 2);
         let reports = patient.create_image(Some(options), None, login.credentials.clone()).boxed();
-        self.images
-            .follow(reports, image, layers, &self.clock)
-            .await
-            .map_err(|fault| login.explain(fault))?;
+        let pulled = self.images.follow(reports, image, layers, &self.clock).await;
+        // After another failure the engine may still be at work, so the pull stays in the record as an abandoned one.
+        if !pulled.as_ref().is_err_and(|fault| fault.class != FaultClass::Permanent) {
+            let succeeded = pulled.is_ok().then_some((namespace, image.as_str(), platform.as_str()));
+            self.end_pull(engine, ticket, succeeded).await?;
+        }
+        pulled.map_err(|fault| login.explain(fault))?;
         if let Some(before) = before {
-            self.pulled.record(engine, image, &before).await;
+            self.pulled.record(engine, &self.local_name(engine, image, platform).await?, &before).await;
         }
         Ok(())
     }
 
-    /// Resolves a reference to a digest, from the local image or the registry. `fresh` skips the local image, which may
-    /// be stale.
+    /// The engine's name and the ID of the image that a container may be created from.
+    pub(super) async fn image_for(&self, engine: &Docker, work: &Work) -> Result<(String, String), Fault> {
+        let image = reference::pinned(&work.spec);
+        let name = self.local_name(engine, &image, tuning::platform(&work.spec)).await?;
+        match self.local(engine, &name, Some(&work.unit.namespace)).await? {
+            Local::Usable(found) => Ok((name, id_of(&found).to_owned())),
+            Local::Missing | Local::Withheld(_) => {
+                Err(Fault::permanent(format!("image {image} is not on this node")))
+            }
+        }
+    }
+
+    /// Resolves a reference to a digest, from the local image if anyone may use it, or else from the registry. `fresh`
+    /// skips the local image, which may be stale.
     pub(super) async fn digest(
         &self,
         image: &str,
@@ -193,18 +229,19 @@ impl DockerRuntime {
         secret: Option<&RegistrySecret>,
     ) -> Result<String, Fault> {
         let engine = self.engine().await?;
-        if !fresh {
-            match engine.inspect_image(image).await {
-                Ok(found) => {
-                    return Ok(self
-                        .references
-                        .known_digest(image, &found.repo_digests.unwrap_or_default())
-                        .await);
-                }
-                Err(error) if is_status(&error, 404) => {}
-                Err(error) => return Err(Operation::Pull(image).fault(&error)),
-            }
+        if !fresh && let Local::Usable(found) = self.local(&engine, image, None).await? {
+            return Ok(self.references.known_digest(image, &found.repo_digests.unwrap_or_default()).await);
         }
+        self.ask_registry(&engine, image, secret).await
+    }
+
+    /// The registry's digest for a reference, asked with a job's credentials or else the node's.
+    pub(super) async fn ask_registry(
+        &self,
+        engine: &Docker,
+        image: &str,
+        secret: Option<&RegistrySecret>,
+    ) -> Result<String, Fault> {
         let login = self.login(&self.references.parse(image).await?, secret).await?;
         let asked = engine.inspect_registry_image(image, login.credentials.clone());
         let found = within(&self.clock, RESOLVE_TIMEOUT, asked).await;

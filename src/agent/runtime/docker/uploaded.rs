@@ -22,14 +22,22 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
 use super::DockerRuntime;
+use super::access::{id_of, inspect};
 use super::fault::Operation;
 use super::image::Layers;
-use crate::runtime::Unit;
+use super::layer::{self, Unpacked};
+use crate::runtime::{Unit, within};
 use crate::step::Fault;
 use crate::storage_client::StorageClient;
 
 /// The engine responds only after it has read the whole archive. Each chunk has its own, shorter limit.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+/// How long a task waits for the managers to confirm an image that this agent has loaded before.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// A tag of this length that starts an image's ID identifies the image.
+const ID_TAG_LENGTH: usize = 16;
+/// The configuration is read into memory.
+const MAX_CONFIGURATION_BYTES: u64 = 16 << 20;
 /// The unit of a tar archive.
 const BLOCK: u64 = 512;
 
@@ -52,6 +60,68 @@ fn fault(image: &str, status: &Status) -> Fault {
     if status.code() == Code::NotFound { Fault::permanent(message) } else { Fault::unavailable(message) }
 }
 
+fn malformed(image: &str) -> Fault {
+    Fault::permanent(format!(
+        "{image} lacks the layers that its configuration names: build and upload it again"
+    ))
+}
+
+fn damaged(image: &str, digest: &str) -> Fault {
+    let remedy = "delete that file from the leader's blobs directory";
+    Fault::transient(format!("cannot fetch {image}: blob {digest:.12} is damaged: {remedy}"))
+}
+
+/// Reads a blob from `offset`.
+async fn read(
+    client: &StorageClient,
+    image: &DescribeImageRequest,
+    digest: &str,
+    offset: u64,
+) -> Result<Bytes, Fault> {
+    let request = ReadImageRequest {
+        image: Some(image.clone()),
+        digest: digest.to_owned(),
+        offset,
+        listing: String::new(),
+    };
+    let read = client.call(|mut rpc| Box::pin(async move { rpc.read_image(request).await })).await;
+    Ok(read.map_err(|status| fault(&image.reference, &status))?.data)
+}
+
+/// The digests of the layers that an image's configuration names.
+async fn named_layers(
+    client: &StorageClient,
+    image: &DescribeImageRequest,
+    configuration: &ImageBlob,
+) -> Result<Vec<String>, Fault> {
+    if configuration.size_bytes > MAX_CONFIGURATION_BYTES {
+        return Err(Fault::permanent(format!(
+            "the configuration of {} is larger than 16 MiB",
+            image.reference
+        )));
+    }
+    let mut content = Vec::new();
+    while (content.len() as u64) < configuration.size_bytes {
+        let data = read(client, image, &configuration.digest, content.len() as u64).await?;
+        if data.is_empty() {
+            break;
+        }
+        content.extend_from_slice(&data);
+    }
+    let mut checksum = Checksum::default();
+    checksum.update(&content);
+    if checksum.hex() != configuration.digest {
+        return Err(damaged(&image.reference, &configuration.digest));
+    }
+    layer::named_in(&content).ok_or_else(|| malformed(&image.reference))
+}
+
+/// Adds a piece of a compressed layer. `None` if it cannot be unpacked.
+async fn unpack(so_far: Option<Unpacked>, data: Bytes) -> Option<Unpacked> {
+    let update = move || so_far.map_or_else(|| Unpacked::new(&data), Ok)?.update(&data);
+    tokio::task::spawn_blocking(update).await.ok()?.ok()
+}
+
 impl DockerRuntime {
     /// Fetches uploaded images through `client`.
     pub(crate) fn with_storage(self, client: Arc<StorageClient>) -> Self {
@@ -66,7 +136,10 @@ impl DockerRuntime {
         image: &str,
         layers: &Layers,
     ) -> Result<(), Fault> {
-        if engine.inspect_image(image).await.is_ok() {
+        let (repository, tag) = image.split_once(':').unwrap_or_default();
+        let local = inspect(engine, image).await?;
+        let local_id = local.as_ref().map_or("", id_of);
+        if tag.len() >= ID_TAG_LENGTH && local_id.starts_with(&format!("sha256:{tag}")) {
             return Ok(());
         }
         let client = self
@@ -77,16 +150,39 @@ impl DockerRuntime {
         let request =
             DescribeImageRequest { node, agent_id, task_id: unit.task.0, reference: image.to_owned() };
         let sent = request.clone();
-        let described = client.call(|mut rpc| Box::pin(async move { rpc.describe_image(sent).await })).await;
+        let describe = client.call(|mut rpc| Box::pin(async move { rpc.describe_image(sent).await }));
+        let is_own = self.pulled.contains(local_id).await;
+        let described = if is_own {
+            // A restart must not depend on the managers.
+            let Some(Ok(described)) = within(&self.clock, CONFIRM_TIMEOUT, describe).await else {
+                return Ok(());
+            };
+            Ok(described)
+        } else {
+            describe.await
+        };
         let blobs = described.map_err(|status| fault(image, &status))?.blobs;
-        let (repository, tag) = image.split_once(':').unwrap_or_default();
-        let id = format!("sha256:{}", blobs.first().map_or("", |config| &config.digest));
-        // The engine that built the image needs only the tag.
-        if engine
-            .tag_image(&id, Some(TagImageOptionsBuilder::new().repo(repository).tag(tag).build()))
-            .await
-            .is_err()
+        let (configuration, uploaded) = blobs.split_first().ok_or_else(|| malformed(image))?;
+        let id = format!("sha256:{}", configuration.digest);
+        if local_id == id {
+            return Ok(());
+        }
+        let named = named_layers(client, &request, configuration).await?;
+        if named.len() != uploaded.len() {
+            return Err(malformed(image));
+        }
+        // With the containerd store, an image's ID is not the digest of its configuration.
+        let local_layers = local.and_then(|local| local.root_fs?.layers).unwrap_or_default();
+        if is_own
+            && local_layers.iter().map(|layer| layer.trim_start_matches("sha256:")).eq(&named)
+            && self.host().has_containerd_store
         {
+            return Ok(());
+        }
+        // The engine that built the image needs only the tag, provided that the namespace has the same layers.
+        let has_layers = uploaded.iter().map(|blob| &blob.digest).eq(&named);
+        let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
+        if !has_layers || engine.tag_image(&id, Some(options)).await.is_err() {
             let (sender, receiver) = mpsc::channel(2);
             let patient = engine.clone().with_timeout(LOAD_TIMEOUT);
             let options = ImportImageOptionsBuilder::new().quiet(true).build();
@@ -96,7 +192,7 @@ impl DockerRuntime {
             };
             tokio::try_join!(
                 Box::pin(load),
-                Box::pin(Archive { client, request, sender, layers }.write(&blobs))
+                Box::pin(Archive { client, request, sender, layers }.write(&blobs, &named))
             )?;
         }
         self.pulled.record(engine, image, &std::collections::BTreeSet::new()).await;
@@ -114,7 +210,7 @@ struct Archive<'a> {
 
 impl Archive<'_> {
     /// The manifest comes last, so that the engine loads nothing unless every blob was verified.
-    async fn write(self, blobs: &[ImageBlob]) -> Result<(), Fault> {
+    async fn write(self, blobs: &[ImageBlob], named: &[String]) -> Result<(), Fault> {
         let (mut sizes, mut names) = (BTreeMap::new(), Vec::new());
         for blob in blobs {
             sizes.insert(blob.digest.clone(), (0, blob.size_bytes));
@@ -123,7 +219,13 @@ impl Archive<'_> {
         lock(self.layers).clone_from(&sizes);
         for (digest, (_, size)) in sizes {
             self.header(&digest, size).await?;
-            self.content(&digest, size).await?;
+            let layers = blobs.iter().skip(1).zip(named);
+            let wanted: Vec<&String> =
+                layers.filter(|(blob, _)| blob.digest == digest).map(|(_, id)| id).collect();
+            let actual = self.content(&digest, size, wanted.iter().any(|id| **id != digest)).await?;
+            if wanted.iter().any(|id| **id != actual) {
+                return Err(malformed(&self.request.reference));
+            }
             self.pad(size, 0).await;
         }
         let manifest = serde_json::json!([{
@@ -137,32 +239,27 @@ impl Archive<'_> {
         Ok(())
     }
 
-    async fn content(&self, digest: &str, size: u64) -> Result<(), Fault> {
+    /// Sends a blob, and returns the digest of its uncompressed content.
+    async fn content(&self, digest: &str, size: u64, is_compressed: bool) -> Result<String, Fault> {
+        let mut unpacked = None;
         let (image, mut checksum, mut offset) = (&self.request.reference, Checksum::default(), 0);
         while offset < size {
-            let read = ReadImageRequest {
-                image: Some(self.request.clone()),
-                digest: digest.to_owned(),
-                offset,
-                listing: String::new(),
-            };
-            let read = self.client.call(|mut rpc| Box::pin(async move { rpc.read_image(read).await })).await;
-            let data = read.map_err(|status| fault(image, &status))?.data;
+            let data = read(self.client, &self.request, digest, offset).await?;
             if data.is_empty() || data.len() as u64 > size - offset {
                 break;
             }
             checksum.update(&data);
             offset += data.len() as u64;
             lock(self.layers).insert(digest.to_owned(), (offset, size));
+            if is_compressed {
+                unpacked = Some(unpack(unpacked, data.clone()).await.ok_or_else(|| malformed(image))?);
+            }
             self.send(data).await;
         }
         if offset != size || checksum.hex() != digest {
-            let remedy = "delete that file from the leader's blobs directory";
-            return Err(Fault::transient(format!(
-                "cannot fetch {image}: blob {digest:.12} is damaged: {remedy}"
-            )));
+            return Err(damaged(image, digest));
         }
-        Ok(())
+        Ok(unpacked.map_or_else(|| digest.to_owned(), |unpacked| unpacked.hex()))
     }
 
     async fn header(&self, name: &str, size: u64) -> Result<(), Fault> {

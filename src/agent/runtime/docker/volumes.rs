@@ -14,7 +14,7 @@ use quorate_model::image::is_digest;
 use quorate_wire::agent::ImageVolume;
 
 use super::fault::{Operation, is_status};
-use super::{DockerRuntime, create, reference};
+use super::{DockerRuntime, create, reference, tuning};
 use crate::runtime::{Owner, Unit};
 use crate::step::Fault;
 use crate::volumes::has_record;
@@ -90,7 +90,9 @@ impl DockerRuntime {
 
     /// The paths that the container's image declares with `VOLUME`. None if the engine lacks the image.
     pub(crate) async fn declared_volumes(&self, spec: &ContainerSpec) -> Result<Vec<String>, Fault> {
-        let image = match self.engine().await?.inspect_image(&reference::pinned(spec)).await {
+        let engine = self.engine().await?;
+        let name = self.local_name(&engine, &reference::pinned(spec), tuning::platform(spec)).await?;
+        let image = match engine.inspect_image(&name).await {
             Err(error) if is_status(&error, 404) => return Ok(Vec::new()),
             found => found.map_err(|error| fault(&error))?,
         };

@@ -1,6 +1,6 @@
 //! Resolves image tags to digests at submission, so that every task runs the same image.
 //!
-//! Managers never contact a registry; an agent asks its engine, using the job's or the node's credentials.
+//! Managers never contact a registry; agents ask their engines, using the job's or the node's credentials.
 //! Resolution is best effort, and failures become warnings.
 
 use std::{
@@ -13,6 +13,7 @@ use futures::future::join_all;
 use quorate_model::{
     ClusterVersion, ContainerSpec, ImagePull, Job, JobSpec, Name, Node, NodeId, NodeStatus, Placement,
     RuntimeKind,
+    task::{MAX_REASON, cut},
 };
 use quorate_state::State;
 use quorate_wire::{
@@ -28,7 +29,11 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_millis(5500);
 /// The part of the caller's deadline reserved for the write.
 const WRITE_MARGIN: Duration = Duration::from_millis(500);
 /// Maximum nodes to try per image.
-const MAX_NODES: usize = 2;
+const MAX_NODES: usize = 3;
+/// One node must not choose what others run. It decides alone only if no other could run the job.
+const AGREEING_NODES: usize = 2;
+/// How long to wait for a second node to reconnect.
+const SECOND_NODE_WAIT: Duration = Duration::from_secs(1);
 /// The default explanation: no node was available, or the image was never in a registry.
 const UNKNOWN: &str = "no node could resolve the tag, so tasks may run different images";
 
@@ -143,7 +148,7 @@ impl Relays {
                     container.digest = digest;
                     return None;
                 }
-                Ok(Err(error)) => error.to_string(),
+                Ok(Err(why)) => why,
                 Err(_) => format!("no response within {}", quorate_base::time::format_duration(wait)),
             };
             Some((image, why))
@@ -157,43 +162,97 @@ impl Relays {
         view: &State,
         order: ResolveOrder,
         placement: &Placement,
-    ) -> Result<Option<String>, ApiError> {
-        let mut last = None;
-        // Credentials go only to nodes that could run the job.
-        let allowed = |node: &Node| {
-            order.registry_secret.is_empty()
-                || (node.eligible
-                    && node.facts.supports(ClusterVersion::V2)
-                    && placement.violated_by(node).is_none())
+    ) -> Result<Option<String>, String> {
+        let could_run = |node: &&Node| {
+            node.status == NodeStatus::Ready
+                && node.eligible
+                && node.facts.runtimes.contains_key(&RuntimeKind::Docker)
+                && (order.registry_secret.is_empty() || node.facts.supports(ClusterVersion::V2))
+                && placement.violated_by(node).is_none()
         };
-        for (node, name) in self.resolver_nodes(view, allowed).await {
-            let order = Order::Resolve(order.clone());
-            let asked = async { self.dispatcher.open_relay(node, &name, order).await?.hear().await };
-            match asked.await {
-                Ok(Some(Body::Image(found))) => {
-                    return Ok(Some(found.digest).filter(|digest| !digest.is_empty()));
-                }
-                Ok(_) => {}
-                Err(error) => last = Some(error),
-            }
+        let candidates: Vec<&Node> = view.nodes().map(|node| &**node).filter(could_run).collect();
+        let needed = candidates.len().min(AGREEING_NODES);
+        let nodes = self.connected(&candidates).await;
+        if nodes.is_empty() {
+            return Ok(None);
         }
-        last.map_or(Ok(None), Err)
+        let mut answers = self.poll(&nodes, &order, needed).await;
+        // One node may have an older image under the tag. The registry then decides.
+        let digests = answers.iter().flat_map(|(_, answer)| answer).filter(|digest| !digest.is_empty());
+        if !order.fresh && digests.count() > 1 && agreed(&answers, needed).is_err() {
+            answers = self.poll(&nodes, &ResolveOrder { fresh: true, ..order }, needed).await;
+        }
+        agreed(&answers, needed)
     }
 
-    /// Connected nodes with Docker. After an election, waits for the first agent to reconnect.
-    async fn resolver_nodes(&self, view: &State, allowed: impl Fn(&Node) -> bool) -> Vec<(NodeId, Name)> {
-        let able = |n: &&Arc<Node>| {
-            n.status == NodeStatus::Ready && n.facts.runtimes.contains_key(&RuntimeKind::Docker) && allowed(n)
-        };
-        let mut able: Vec<_> = view.nodes().filter(able).map(|n| (n.id, n.name.clone())).collect();
-        if !able.is_empty() {
-            let ids: Vec<NodeId> = able.iter().map(|(id, _)| *id).collect();
-            self.dispatcher.wait_for_any(&ids).await;
+    /// Asks as many nodes as must agree, and the others only if those do not.
+    async fn poll(&self, nodes: &[&Node], order: &ResolveOrder, needed: usize) -> Vec<Answer> {
+        let mut answers = Vec::new();
+        for group in nodes.chunks(needed.max(1)) {
+            let asked: Vec<_> = group.iter().map(|node| self.ask_digest(node, order.clone())).collect();
+            answers.extend(join_all(asked).await);
+            if agreed(&answers, needed).is_ok() {
+                break;
+            }
         }
-        able.retain(|(id, _)| self.dispatcher.has_session(*id));
-        able.truncate(MAX_NODES);
-        able
+        answers
     }
+
+    async fn ask_digest(&self, node: &Node, order: ResolveOrder) -> Answer {
+        let asked = async {
+            self.dispatcher.open_relay(node.id, &node.name, Order::Resolve(order)).await?.hear().await
+        };
+        let answer = match asked.await {
+            Ok(Some(Body::Image(found))) if is_well_formed(&found.digest) => Ok(found.digest),
+            Ok(_) => Err(format!("node {} returned no valid digest", node.name)),
+            Err(error) => Err(cut(&error.to_string(), MAX_REASON).to_owned()),
+        };
+        (node.name.clone(), answer)
+    }
+
+    /// The first of `nodes` that have a session. After an election, waits for agents to reconnect.
+    async fn connected<'a>(&self, nodes: &[&'a Node]) -> Vec<&'a Node> {
+        let absent = || -> Vec<NodeId> {
+            nodes.iter().map(|node| node.id).filter(|id| !self.dispatcher.has_session(*id)).collect()
+        };
+        let present = || -> Vec<&'a Node> {
+            nodes
+                .iter()
+                .copied()
+                .filter(|node| self.dispatcher.has_session(node.id))
+                .take(MAX_NODES)
+                .collect()
+        };
+        if present().is_empty() && !nodes.is_empty() {
+            let all: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
+            self.dispatcher.wait_for_any(&all).await;
+        }
+        if present().len() < nodes.len().min(AGREEING_NODES) {
+            let _late = tokio::time::timeout(SECOND_NODE_WAIT, self.dispatcher.wait_for_any(&absent())).await;
+        }
+        present()
+    }
+}
+
+/// A node's digest for an image, which is empty if the image has none, or why it has no response.
+type Answer = (Name, Result<String, String>);
+
+fn is_well_formed(digest: &str) -> bool {
+    digest.is_empty() || digest.strip_prefix("sha256:").is_some_and(quorate_model::image::is_digest)
+}
+
+/// The digest that `needed` nodes have returned, or why there is none.
+fn agreed(answers: &[Answer], needed: usize) -> Result<Option<String>, String> {
+    let digests = || answers.iter().flat_map(|(_, answer)| answer);
+    if let Some(digest) = digests().find(|one| digests().filter(|other| other == one).count() >= needed) {
+        return Ok(Some(digest.clone()).filter(|digest| !digest.is_empty()));
+    }
+    let names: Vec<&str> = answers.iter().map(|(name, _)| name.as_str()).collect();
+    let failure = answers.iter().find_map(|(_, answer)| answer.clone().err());
+    Err(failure.unwrap_or_else(|| match names.as_slice() {
+        [only] => format!("no second node could confirm what {only} resolved it to"),
+        _ => format!("nodes {} resolve it to different images", names.join(", ")),
+    }))
 }
 
 /// The resolve request for a container that needs a digest.
@@ -224,6 +283,24 @@ mod tests {
 
     fn container(image: &str) -> ContainerSpec {
         ContainerSpec { image: Some(image.to_owned()), ..ContainerSpec::default() }
+    }
+
+    #[test]
+    fn one_node_does_not_choose_the_digest_for_others() {
+        let verdict = |digests: &[&str], needed| {
+            let answer = |(node, digest): (usize, &&str)| {
+                let digest = if *digest == "!" { Err("away".to_owned()) } else { Ok((*digest).to_owned()) };
+                (format!("n{node}").parse().unwrap(), digest)
+            };
+            agreed(&digests.iter().enumerate().map(answer).collect::<Vec<Answer>>(), needed)
+        };
+        assert_eq!(verdict(&["a"], 1), Ok(Some("a".to_owned())));
+        assert_eq!(verdict(&["a", "b", "b"], 2), Ok(Some("b".to_owned())));
+        assert_eq!(verdict(&["", ""], 2), Ok(None));
+        assert_eq!(verdict(&["a", "!"], 2), Err("away".to_owned()));
+        assert!(verdict(&["a"], 2).unwrap_err().contains("no second node"));
+        assert!(verdict(&["a", ""], 2).unwrap_err().contains("n0, n1 resolve it to different images"));
+        assert!(is_well_formed(&format!("sha256:{}", "0".repeat(64))) && !is_well_formed("sha256:00"));
     }
 
     #[test]

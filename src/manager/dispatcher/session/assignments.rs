@@ -9,10 +9,7 @@ use quorate_telemetry::metrics;
 use quorate_wire::agent::{self as pb, session_response};
 
 use super::{Session, SessionError, SessionState};
-use crate::dispatcher::{
-    set::{self, TaskSet},
-    spans,
-};
+use crate::dispatcher::spans;
 
 impl Session {
     /// Sends the initial check or set. After a leader change most agents already have the right set, and resending all
@@ -20,37 +17,33 @@ impl Session {
     pub(super) async fn begin(
         &self,
         view: &State,
-        state: &SessionState,
+        state: &mut SessionState,
         holds_set: bool,
     ) -> Result<(), SessionError> {
         if !holds_set {
             return self.send_complete_set(view, state).await;
         }
-        let (fence, results_in, set_hash) = (Some(self.fence()), state.sequence, state.hash);
-        let check = pb::SetCheck { fence, results_in, set_hash };
+        let check = pb::SetCheck {
+            fence: Some(self.fence()),
+            results_in: state.sequence,
+            set_hash: state.feed.hash(),
+        };
         self.send_as_leader(state.node, "check", session_response::Body::Check(check)).await
     }
 
-    /// Sends the changes since the last message.
+    /// Sends the changes since the last message, as far as they fit.
     pub(super) async fn advance(&self, state: &mut SessionState) -> Result<(), SessionError> {
         let view = self.dispatcher.core.node.view();
-        let wanted = set::wanted(&view, state.node);
-        let change = set::difference(&view, &state.assigned, &wanted, self.shares_specs);
-        if change.is_empty() {
-            return Ok(());
-        }
-        state.hash = set::hash(&wanted);
+        self.note_drained(state);
+        let Some(change) = state.feed.increment(&view) else { return Ok(()) };
         spans::record_dispatch(&view, &state.name, &self.dispatcher.core.clock, &change.assignments);
         let message = pb::AssignmentSet {
             fence: Some(self.fence()),
             applies_to: state.sequence,
             results_in: state.sequence + 1,
-            assignments: change.assignments,
-            removals: change.removals,
-            set_hash: state.hash,
+            ..change
         };
         state.sequence += 1;
-        state.assigned = wanted;
         // Sending can wait, and a view keeps replaced tasks in memory.
         drop(view);
         self.send_as_leader(state.node, "incremental", session_response::Body::Increment(message)).await
@@ -60,31 +53,29 @@ impl Session {
     pub(super) async fn complete(&self, state: &mut SessionState, reason: &str) -> Result<(), SessionError> {
         metrics::agent_resyncs(reason, 1);
         let view = self.dispatcher.core.node.view();
-        state.assigned = set::wanted(&view, state.node);
-        state.hash = set::hash(&state.assigned);
         state.sequence += 1;
         self.send_complete_set(&view, state).await
     }
 
-    /// Sends all of `state.assigned` with the current sequence number.
-    async fn send_complete_set(&self, view: &State, state: &SessionState) -> Result<(), SessionError> {
+    /// Sends the complete set with the current sequence number.
+    async fn send_complete_set(&self, view: &State, state: &mut SessionState) -> Result<(), SessionError> {
         let complete = {
             // This takes milliseconds per thousand tasks. Limit concurrency so that many agents cannot starve other
             // work.
             let _waiting = self.leading.liveness.unread(state.node);
             let _turn = self.dispatcher.sets.acquire().await;
-            set::difference(view, &TaskSet::new(), &state.assigned, self.shares_specs)
+            self.note_drained(state);
+            state.feed.complete(view)
         };
         spans::record_dispatch(view, &state.name, &self.dispatcher.core.clock, &complete.assignments);
-        let message = pb::AssignmentSet {
-            fence: Some(self.fence()),
-            applies_to: 0,
-            results_in: state.sequence,
-            assignments: complete.assignments,
-            removals: Vec::new(),
-            set_hash: state.hash,
-        };
+        let message = pb::AssignmentSet { fence: Some(self.fence()), results_in: state.sequence, ..complete };
         self.send_as_leader(state.node, "complete", session_response::Body::Complete(message)).await
+    }
+
+    fn note_drained(&self, state: &mut SessionState) {
+        if self.outbox.capacity() == self.outbox.max_capacity() {
+            state.feed.drained();
+        }
     }
 
     /// Sends assignments after confirming leadership, so that a paused or partitioned leader sends none. Agents also

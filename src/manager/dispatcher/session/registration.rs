@@ -1,11 +1,11 @@
 //! Admits an agent and keeps its node's facts up to date.
 
-use quorate_model::{ClusterVersion, InvalidList, Name, NodeFacts, NodeId, NodeStatus};
+use quorate_model::{ClusterVersion, InvalidList, Name, NodeCondition, NodeFacts, NodeId, NodeStatus};
 use quorate_state::{Actor, Command, Receipt, Rejection, State};
 use quorate_wire::{agent as pb, status::Reason};
 
 use super::{Session, SessionError, SessionState};
-use crate::proposer::WriteError;
+use crate::{dispatcher::stalls, proposer::WriteError};
 
 /// Facts that the cluster version did not allow to be stored in full.
 pub(super) struct DeferredFacts {
@@ -49,11 +49,16 @@ impl Session {
             Ok(name) => name,
             Err(invalid) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
         };
-        let facts = match hello.facts.clone().map(NodeFacts::try_from) {
+        let mut facts = match hello.facts.clone().map(NodeFacts::try_from) {
             Some(Ok(facts)) => facts,
             Some(Err(invalid)) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
             None => return self.refuse(Reason::InvalidFacts, "facts: required".to_owned()).await,
         };
+        // Only the leader sets and clears this condition.
+        facts.conditions.remove(&NodeCondition::Stalled);
+        let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
+        let stall = known.and_then(|known| known.facts.conditions.get(&NodeCondition::Stalled));
+        facts.conditions.extend(stall.map(|text| (NodeCondition::Stalled, text.clone())));
         let version = view.settings().version;
         self.deferred = (facts.required_version() > version)
             .then(|| Box::new(DeferredFacts { version, facts: (&facts).into() }));
@@ -65,7 +70,6 @@ impl Session {
         {
             return Ok((known.id, name));
         }
-        let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
         if let Some(message) = known.and_then(|known| unsupported_task(&view, known.id, &facts)) {
             return self.refuse(Reason::InvalidFacts, message).await;
         }
@@ -110,6 +114,40 @@ impl Session {
             ..pb::Hello::default()
         };
         self.register(&hello).await.map(|_| ())
+    }
+
+    /// Sets or clears the node's `stalled` condition. Returns false if the cluster version cannot store it.
+    pub(super) async fn set_stalled(
+        &self,
+        state: &SessionState,
+        stalled: bool,
+    ) -> Result<bool, SessionError> {
+        let core = &self.dispatcher.core;
+        let view = core.node.view();
+        if !view.has_safeguards() {
+            return Ok(false);
+        }
+        let outdated = view.node(state.node).filter(|node| {
+            node.status == NodeStatus::Ready
+                && node.facts.conditions.contains_key(&NodeCondition::Stalled) != stalled
+        });
+        let Some(mut facts) = outdated.map(|node| node.facts.clone()) else { return Ok(true) };
+        drop(view);
+        if stalled {
+            tracing::warn!(node = %state.name, "{}", stalls::DESCRIPTION);
+            facts.conditions.insert(NodeCondition::Stalled, stalls::DESCRIPTION.to_owned());
+        } else {
+            facts.conditions.remove(&NodeCondition::Stalled);
+        }
+        let _unread = self.leading.liveness.unread(state.node);
+        let command = Command::RegisterNode {
+            name: state.name.clone(),
+            agent: state.agent.clone(),
+            facts: facts.into(),
+        };
+        let actor = Actor::Agent(state.name.clone());
+        Box::pin(core.proposer.submit_fenced(actor, self.leading.fence.term, command)).await?;
+        Ok(true)
     }
 
     /// Registers the deferred facts if the cluster version has risen.

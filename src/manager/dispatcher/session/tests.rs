@@ -238,3 +238,35 @@ async fn no_lease_is_granted_while_a_verdict_waits_to_commit() {
     leading.liveness.add_verdict(node);
     assert!(!session.may_grant_lease(node), "the node is still ready, but its successor's wait has begun");
 }
+
+#[tokio::test]
+async fn a_node_that_applies_nothing_takes_no_tasks_until_it_does() {
+    let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
+    let core = alone(&group).await;
+    let term = core.node.leadership().borrow().term;
+    for version in [ClusterVersion::V2, ClusterVersion::V3] {
+        let raise = Command::RaiseVersion { version };
+        core.proposer.submit_fenced(Actor::Manager(core.name.clone()), term, raise).await.unwrap();
+    }
+    let (dispatcher, leading) = leader(&core, term, &group);
+    let (outbox, _responses) = mpsc::channel(8);
+    let mut session = Session::new(dispatcher.clone(), leading, outbox, inbound(Vec::new()));
+    let (node, name) = session.register(&hello()).await.unwrap();
+    let mut state = session.open(AgentIdentity { node, name, hello: Box::new(hello()) }).await.unwrap();
+    let takes_tasks = || core.node.view().node(node).unwrap().takes_tasks();
+    session.take_heartbeat(&mut state, pb::Heartbeat::default()).await.unwrap();
+    assert!(takes_tasks());
+
+    let hour = Duration::from_secs(3600);
+    dispatcher.stalls.waiting(node, core.clock.monotonic().saturating_add(hour), hour);
+    session.take_heartbeat(&mut state, pb::Heartbeat::default()).await.unwrap();
+    assert!(!takes_tasks());
+    session.register(&hello()).await.unwrap();
+    assert!(!takes_tasks(), "a new session proves nothing");
+    assert_eq!(core.node.view().node(node).unwrap().status, NodeStatus::Ready, "its tasks stay");
+
+    let applied =
+        pb::Heartbeat { applied_sequence: 1, set_hash: state.feed.hash(), ..pb::Heartbeat::default() };
+    session.take_heartbeat(&mut state, applied).await.unwrap();
+    assert!(takes_tasks());
+}

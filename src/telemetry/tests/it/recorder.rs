@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use quorate_telemetry::job_metrics;
 use quorate_telemetry::metrics::{self, ALL, Kind};
 use quorate_telemetry::recorder::{BUCKETS, install};
 
@@ -79,7 +80,7 @@ fn buckets_go_from_half_a_millisecond_to_thirty_seconds() {
 #[test]
 fn task_metrics_have_a_job_label_that_prometheus_keeps() {
     let handle = quorate_telemetry::recorder::install().unwrap();
-    quorate_telemetry::metrics::task_memory("shop", "web", 7);
+    job_metrics::record("shop", "web", job_metrics::Usage { memory_bytes: 7, ..Default::default() });
     quorate_telemetry::metrics::raft_voters(3);
     let text = handle.render_without(quorate_telemetry::metrics::manager_gauges());
     assert!(

@@ -91,8 +91,8 @@ fn an_assignment_says_what_to_run_and_what_is_known() {
     assert_eq!((got.desired, got.observed), (TaskState::Running, TaskState::Starting));
     assert!(got.observed_seq > 0);
     let workload = got.workload.unwrap();
-    assert_eq!((&workload.containers, &workload.volumes), (&spec.containers, &spec.volumes));
-    assert_eq!((&workload.ports, workload.restart), (&spec.ports, spec.restart));
+    assert_eq!((&workload.spec.containers, &workload.spec.volumes), (&spec.containers, &spec.volumes));
+    assert_eq!((&workload.spec.ports, workload.spec.restart), (&spec.ports, spec.restart));
 
     let change = agent::Assignment { spec: None, ..sent.clone() };
     assert_eq!(AssignedTask::try_from(change).unwrap().workload, None);

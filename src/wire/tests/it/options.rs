@@ -3,7 +3,7 @@
 use quorate_model::{ClusterVersion, JobKind, JobSpec};
 use quorate_wire::{
     Reason,
-    agent::{TaskSpec, Workload},
+    agent::{SharedSpec, TaskSpec},
     api::{self, accept_spec, check_managers_support, merge_spec, spec_diff},
 };
 use serde_json::{from_value, json};
@@ -15,16 +15,8 @@ fn options_survive_the_api_and_reach_the_agent() {
     let spec = service_with_options();
     assert_eq!(spec.set_fields().len(), 6);
     assert_eq!(JobSpec::try_from(api::JobSpec::from(&spec)).unwrap(), spec);
-    let Workload {
-        containers,
-        volumes,
-        ports,
-        restart,
-        options,
-        single_instance,
-        network: _,
-        image_volumes: _,
-    } = TaskSpec::from(&spec).try_into().unwrap();
+    let SharedSpec { containers, volumes, ports, restart, options, single_instance } =
+        TaskSpec::from(&spec).try_into().unwrap();
     assert_eq!(single_instance, spec.single_instance());
     assert_eq!(JobSpec { containers, volumes, ports, restart, task_options: options, ..spec.clone() }, spec);
 }

@@ -5,12 +5,13 @@ use std::path::Path;
 use quorate_agent::config::DockerConfig;
 use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::runtime::{Runtime as _, Work};
+use quorate_agent::secrets::RegistrySecret;
 use quorate_agent::step::{FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_model::ImagePull;
 
 use crate::support::engine::{Cluster, IMAGE, Registry, docker, engine};
-use crate::support::soon;
+use crate::support::{name, soon};
 
 pub(super) fn pulled(cluster: &Cluster, image: &str) -> Work {
     let mut work = cluster.shell(1, "");
@@ -153,6 +154,71 @@ async fn only_unused_images_that_the_agent_brought_are_collected() {
     runtime().collect_images(&[]).await;
     assert!(!exists(&ours.image) && exists(&theirs.image));
     docker(&["rmi", &theirs.image]);
+}
+
+/// A task of `namespace` that never pulls.
+fn peeking(cluster: &Cluster, namespace: &str, image: &str) -> Work {
+    let mut work = cluster.shell(2, "");
+    work.unit.namespace = name(namespace);
+    work.spec.image = Some(image.to_owned());
+    work
+}
+
+async fn is_withheld(runtime: &DockerRuntime, work: &Work) -> bool {
+    let refusals = [runtime.pull(work).await.err(), runtime.create(work).await.err()];
+    refusals
+        .iter()
+        .all(|fault| fault.as_ref().is_some_and(|fault| fault.message.contains("is not on this node")))
+}
+
+#[tokio::test]
+async fn an_image_that_took_a_secret_is_only_for_those_who_can_pull_it() {
+    let registry = Registry::start_behind(Some("YW5uOnNlY3JldA==")).await;
+    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
+    // Each call stands for a restarted agent.
+    let runtime = || engine().with_image_access(dir.path().join("access.json"), []);
+    let mut own = pulled(&cluster, &registry.image);
+    own.secrets.registry = RegistrySecret::new(b"ann:secret");
+    runtime().pull(&own).await.unwrap();
+    let names = docker(&["inspect", "--format", "{{.Id}} {{index .RepoDigests 0}}", &registry.image]);
+    let (id, digest) = names.split_once(' ').unwrap();
+    for image in [&registry.image, id, &id[7..19], digest] {
+        assert!(is_withheld(&runtime(), &peeking(&cluster, "eve", image)).await, "{image}");
+        assert!(runtime().pull(&peeking(&cluster, "default", image)).await.is_ok(), "{image}");
+    }
+    assert!(runtime().resolve(&registry.image, false).await.unwrap_err().message.contains("login"));
+    let mut other = peeking(&cluster, "eve", &registry.image);
+    other.secrets.registry = RegistrySecret::new(b"ann:wrong");
+    assert!(is_withheld(&runtime(), &other).await);
+    other.secrets.registry = own.secrets.registry.clone();
+    runtime().pull(&other).await.unwrap();
+    docker(&["rmi", &registry.image]);
+}
+
+#[tokio::test]
+async fn a_public_image_stays_public_when_it_is_pulled_with_a_secret() {
+    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let mut own = pulled(&cluster, &registry.image);
+    own.secrets.registry = RegistrySecret::new(b"ann:secret");
+    runtime.pull(&own).await.unwrap();
+    assert_eq!(runtime.create(&peeking(&cluster, "eve", &registry.image)).await, Ok(Observed::Created));
+    drop(cluster);
+    docker(&["rmi", &registry.image]);
+}
+
+#[tokio::test]
+async fn an_uploaded_image_is_withheld_from_other_namespaces_under_every_name() {
+    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    runtime.pull(&pulled(&cluster, &registry.image)).await.unwrap();
+    let id = docker(&["inspect", "--format", "{{.Id}}", &registry.image]);
+    let uploaded = format!("quorate.internal/shop/web:{}", &id[7..23]);
+    docker(&["tag", &id, &uploaded]);
+    docker(&["rmi", &registry.image]);
+    for image in [&format!("docker.io/{uploaded}"), &id, &id[7..19]] {
+        assert!(is_withheld(&runtime, &peeking(&cluster, "eve", image)).await, "{image}");
+    }
+    runtime.pull(&peeking(&cluster, "shop", &uploaded)).await.unwrap();
+    docker(&["rmi", &uploaded]);
 }
 
 #[tokio::test]

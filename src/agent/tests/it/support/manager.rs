@@ -298,6 +298,7 @@ impl Conn {
             assignments,
             removals,
             set_hash: set_hash(self.members.clone()),
+            ..AssignmentSet::default()
         }
     }
 
@@ -445,7 +446,7 @@ pub(crate) fn assignment(id: u64, container: common::ContainerSpec) -> Assignmen
         observed_seq: 0,
         restarts_asked: 0,
         traceparent: String::new(),
-        same_spec: false,
+        ..Assignment::default()
     }
 }
 

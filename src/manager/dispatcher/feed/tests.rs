@@ -1,0 +1,113 @@
+//! What each kind of agent is sent.
+
+use quorate_model::{JobKind, JobVersion, Resources, Slot, TaskState};
+use quorate_state::{Command, NewTasks, lab};
+
+use super::*;
+
+const LARGE: usize = 1_000_000;
+
+struct Bed {
+    lab: lab::Lab,
+    node: NodeId,
+}
+
+impl Bed {
+    fn new() -> Self {
+        let mut lab = lab::Lab::new();
+        let node = lab.node(1, Resources { cpu_millis: 800_000, memory_bytes: 8 << 40 }).unwrap();
+        Self { lab, node }
+    }
+
+    fn feed(&self, shares_specs: bool, caches_specs: bool) -> Feed {
+        Feed::new(&self.lab.state, self.node, &pb::Hello { shares_specs, caches_specs, ..Default::default() })
+    }
+
+    /// Places a job whose spec has a value of `bytes`, and returns its tasks.
+    fn run(&mut self, namespace: &str, name: &str, count: u32, bytes: usize) -> Vec<TaskId> {
+        let mut spec = lab::with_image(lab::spec(name, JobKind::Service { replicas: count }).unwrap(), name);
+        spec.namespace = namespace.parse().unwrap();
+        for container in spec.containers.values_mut() {
+            container.env.insert("A".to_owned(), "a".repeat(bytes));
+        }
+        let job = self.lab.job(spec).unwrap();
+        let groups = vec![NewTasks { first: Slot(0), count, attempt: 0, not_before: self.lab.now }];
+        self.lab.done(Command::CreateTasks { job, version: JobVersion(1), groups }).unwrap();
+        let tasks: Vec<TaskId> = self.lab.state.tasks_of(job).map(|task| task.id).collect();
+        let placements = tasks.iter().map(|task| (*task, self.node)).collect();
+        self.lab.done(Command::AssignTasks { placements }).unwrap();
+        tasks
+    }
+}
+
+#[test]
+fn equal_specs_are_shared_only_with_an_agent_that_asks() {
+    let mut bed = Bed::new();
+    bed.run("shop", "web", 2, 1);
+    bed.run("shop", "db", 2, 1);
+    for share in [false, true] {
+        let sent = bed.feed(share, false).complete(&bed.lab.state).assignments;
+        assert_eq!(sent.iter().map(|one| one.same_spec).collect::<Vec<_>>(), [false, share, false, share]);
+        assert!(sent.iter().all(|one| one.spec.is_none() == one.same_spec));
+    }
+}
+
+#[test]
+fn a_spec_travels_once_per_session_and_is_released_with_its_last_task() {
+    let mut bed = Bed::new();
+    let mut feed = bed.feed(true, true);
+    bed.run("eve", "wide", 70, LARGE);
+    let first = feed.increment(&bed.lab.state).unwrap();
+    assert_eq!((first.assignments.len(), first.specs.len()), (70, 1));
+    assert!(first.encoded_len() < 2 * LARGE && !feed.has_backlog());
+    let again = feed.complete(&bed.lab.state);
+    assert!(again.specs.is_empty() && again.assignments.iter().all(|one| one.spec_id == 1));
+    assert_eq!(feed.increment(&Bed::new().lab.state).unwrap().released_specs, [1]);
+}
+
+#[test]
+fn large_specs_wait_for_the_agent_and_other_orders_do_not() {
+    for caches_specs in [false, true] {
+        let mut bed = Bed::new();
+        let mut feed = bed.feed(true, caches_specs);
+        let large: Vec<_> = (0..5).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
+        assert_eq!(feed.increment(&bed.lab.state).unwrap().assignments.len(), 3);
+        assert!(feed.has_backlog() && feed.increment(&bed.lab.state).is_none());
+        let small = bed.run("shop", "db", 1, 1);
+        bed.lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![large[0]] }).unwrap();
+        let urgent = feed.increment(&bed.lab.state).unwrap().assignments;
+        assert_eq!(urgent.iter().map(|one| TaskId(one.task_id)).collect::<Vec<_>>(), [large[0], small[0]]);
+        feed.drained();
+        let rest = feed.increment(&bed.lab.state).unwrap();
+        assert_eq!(rest.set_hash, set::hash(&set::wanted(&bed.lab.state, bed.node)));
+        assert!(!feed.has_backlog());
+    }
+}
+
+#[test]
+fn a_complete_set_names_every_task_and_the_remaining_specs_follow() {
+    let mut bed = Bed::new();
+    for job in 0..5 {
+        bed.run("eve", &format!("j{job}"), 1, LARGE);
+    }
+    bed.run("shop", "db", 1, 1);
+    let mut feed = bed.feed(true, true);
+    let complete = feed.complete(&bed.lab.state);
+    let follows: Vec<bool> = complete.assignments.iter().map(|one| one.spec_follows).collect();
+    assert_eq!(follows, [false, false, false, true, true, false]);
+    feed.drained();
+    let rest = feed.increment(&bed.lab.state).unwrap();
+    assert_eq!((rest.specs.len(), rest.set_hash), (2, complete.set_hash));
+    assert!(feed.increment(&bed.lab.state).is_none());
+}
+
+#[test]
+fn an_older_agent_gets_a_complete_set_that_it_can_read() {
+    let mut bed = Bed::new();
+    bed.run("eve", "wide", 70, LARGE);
+    bed.run("shop", "db", 1, 1);
+    let complete = bed.feed(false, false).complete(&bed.lab.state);
+    assert!(complete.encoded_len() < 64 << 20);
+    assert_eq!(complete.assignments.len(), 71);
+    assert!(complete.assignments.iter().any(|one| one.job == "db" && one.spec.is_some()));
+}

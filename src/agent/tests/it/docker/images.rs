@@ -222,6 +222,24 @@ async fn an_uploaded_image_is_withheld_from_other_namespaces_under_every_name() 
 }
 
 #[tokio::test]
+async fn a_pull_for_another_platform_leaves_the_shared_tag_alone() {
+    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start_for("riscv64").await);
+    let id = |image: &str| docker(&["inspect", "--format", "{{.Id}}", image]);
+    let mut work = pulled(&cluster, &registry.image);
+    work.spec.options.engine.get_or_insert_default().platform = "linux/riscv64".to_owned();
+    runtime.pull(&work).await.unwrap();
+    assert!(is_withheld(&runtime, &peeking(&cluster, "eve", &registry.image)).await);
+    docker(&["tag", IMAGE, &registry.image]);
+    runtime.pull(&work).await.unwrap();
+    assert_eq!(id(&registry.image), id(IMAGE));
+    assert_eq!(runtime.create(&work).await, Ok(Observed::Created));
+    let own = docker(&["inspect", "--format", "{{.Config.Image}}", &work.unit.to_string()]);
+    assert_eq!(docker(&["inspect", "--format", "{{.Architecture}}", &own]), "riscv64");
+    drop(cluster);
+    docker(&["rmi", &registry.image, &own]);
+}
+
+#[tokio::test]
 async fn a_running_container_is_measured() {
     let (cluster, runtime) = (Cluster::new(), engine());
     let work = cluster.shell(1, "while :; do :; done");

@@ -106,15 +106,20 @@ impl Registry {
 
     /// The same, behind a login: `NAME:PASSWORD` in base64.
     pub(crate) async fn start_behind(login: Option<&str>) -> Self {
-        Self::start_as(login.map_or(Auth::Open, |login| Auth::Basic(login.to_owned()))).await
+        Self::start_as(login.map_or(Auth::Open, |login| Auth::Basic(login.to_owned())), None).await
     }
 
     /// The same, behind tokens that are given for a login, or for an identity token.
     pub(crate) async fn start_behind_tokens(login: &str, identity: &str) -> Self {
-        Self::start_as(Auth::Tokens { login: login.to_owned(), identity: identity.to_owned() }).await
+        Self::start_as(Auth::Tokens { login: login.to_owned(), identity: identity.to_owned() }, None).await
     }
 
-    async fn start_as(auth: Auth) -> Self {
+    /// An open registry whose image is for another architecture.
+    pub(crate) async fn start_for(architecture: &str) -> Self {
+        Self::start_as(Auth::Open, Some(architecture)).await
+    }
+
+    async fn start_as(auth: Auth, architecture: Option<&str>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let marker = format!("{:032x}", u128::from_be_bytes(Rng::from_entropy().bytes()));
         std::fs::write(dir.path().join("marker"), &marker).unwrap();
@@ -128,6 +133,13 @@ impl Registry {
         shell(&format!(
             "mkdir saved && docker save {source} | tar -x -C saved && docker rmi {source} >/dev/null"
         ));
+        if let Some(architecture) = architecture {
+            shell(&format!(
+                r#"cd saved; old=$(sed 's/.*"Config":"\([^"]*\)".*/\1/' manifest.json)
+                sed 's/"architecture":"[^"]*"/"architecture":"{architecture}"/' $old > config
+                new=$(sha256sum config | cut -c1-64).json; mv config $new; sed -i "s|$old|$new|" manifest.json"#
+            ));
+        }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let saved = Contents::read(&dir.path().join("saved"));

@@ -1,12 +1,14 @@
 //! The public API's messages and views of the state.
 
 mod batch;
+mod confidential;
 mod deployment;
 mod diff;
 mod etag;
 mod job_summary;
 mod network;
 mod quota;
+mod size;
 mod spec;
 mod tally;
 mod token;
@@ -16,6 +18,7 @@ mod volume;
 
 pub use crate::generated::api::*;
 pub use batch::{run, template_status};
+pub use confidential::{HIDDEN, hide_diff_values, hide_values};
 pub use deployment::deployment;
 pub use diff::{merge_spec, spec_diff};
 pub use etag::{
@@ -24,7 +27,8 @@ pub use etag::{
 pub use job_summary::JobSummary;
 pub use network::{bare_service, network, network_node, service};
 pub use quorate_state::network::merge_settings;
-pub use quota::{namespace_usage, quota};
+pub use quota::{default_caps, namespace_caps, namespace_usage, quota};
+pub use size::{ByteBudget, MAX_ITEMS_BYTES, fit_diff, shorten};
 pub use spec::{accept_spec, namespace};
 pub use tally::Tally;
 pub use token::{After, MAX_PAGE, Page, fingerprint, parse_session_token, session_token};

@@ -130,8 +130,8 @@ impl DeploymentApi {
             spec.is_some_and(|spec| selector.matches(&spec.labels))
         };
         let rest = view.scan(Deployment::KIND, &prefix, after.as_deref()).filter(wanted);
-        let (found, next_page_token) = pages.cut(&view, rest, page, |stored| stored.key());
-        let deployments = found.into_iter().filter_map(pb::deployment).collect();
+        let (deployments, next_page_token) =
+            pages.cut(&view, rest, page, |stored| stored.key(), pb::deployment);
         Ok(pb::ListDeploymentsResponse { meta: Some(self.core.meta(&view)), deployments, next_page_token })
     }
 }

@@ -42,14 +42,14 @@ fn prefix(filter: &str) -> Result<String, ApiError> {
     Ok(if filter.is_empty() { String::new() } else { format!("{}/", namespace(filter)?) })
 }
 
-/// Networks with the jobs that use them.
-fn describe(view: &State, records: &[&NetworkRecord]) -> Vec<pb::Network> {
+/// A function that converts networks, with the jobs that use them. It finds those once per namespace.
+fn describer(view: &State) -> impl FnMut(&NetworkRecord) -> pb::Network {
     let mut users = BTreeMap::new();
-    let networks = records.iter().map(|record| {
-        let users = users.entry(&record.namespace).or_insert_with(|| view.network_users(&record.namespace));
+    move |record| {
+        let users =
+            users.entry(record.namespace.clone()).or_insert_with(|| view.network_users(&record.namespace));
         pb::Network { jobs: users.remove(&record.id).into_iter().flatten().collect(), ..pb::network(record) }
-    });
-    networks.collect()
+    }
 }
 
 impl NetworkApi {
@@ -117,8 +117,9 @@ impl NetworkApi {
         let rest = view.scan(NetworkRecord::KIND, &prefix, after.as_deref());
         let rest =
             rest.filter_map(Stored::downcast::<NetworkRecord>).filter(|one| selector.matches(&one.labels));
-        let (found, next_page_token) = self.router.pages().cut(&view, rest, page, |one| one.key());
-        let networks = describe(&view, &found);
+        let mut describe = describer(&view);
+        let (networks, next_page_token) =
+            self.router.pages().cut(&view, rest, page, |one| one.key(), |one| Some(describe(one)));
         Ok(pb::ListNetworksResponse { meta: Some(self.core.meta(&view)), networks, next_page_token })
     }
 
@@ -137,8 +138,8 @@ impl NetworkApi {
         };
         let rest = view.scan(ServiceRecord::KIND, &prefix, after.as_deref());
         let rest = rest.filter_map(Stored::downcast::<ServiceRecord>).filter(wanted);
-        let (found, next_page_token) = self.router.pages().cut(&view, rest, page, |one| one.key());
-        let services = found.into_iter().map(|one| pb::service(&view, one)).collect();
+        let (services, next_page_token) =
+            self.router.pages().cut(&view, rest, page, |one| one.key(), |one| Some(pb::service(&view, one)));
         Ok(pb::ListServicesResponse { meta: Some(self.core.meta(&view)), services, next_page_token })
     }
 }
@@ -166,7 +167,7 @@ impl NetworkService for NetworkApi {
         let missing =
             || ApiError::new(Reason::ResourceNotFound, format!("there is no network {}", blank.key()));
         let record = view.get(&blank.key()).or(implied.then_some(&blank)).ok_or_else(missing)?;
-        let network = describe(&view, &[record]).pop();
+        let network = Some(describer(&view)(record));
         Ok(Response::new(pb::GetNetworkResponse { meta: Some(self.core.meta(&view)), network }))
     }
 
@@ -253,6 +254,10 @@ impl NetworkService for NetworkApi {
         &self,
         request: Request<pb::UpdateNetworkSettingsRequest>,
     ) -> Result<Response<pb::UpdateNetworkSettingsResponse>, Status> {
+        // An older leader would drop the new fields of a forwarded request without noticing.
+        if request.get_ref().settings.as_ref().is_some_and(|change| change.uses_safeguards()) {
+            super::version_gate::reach(&self.core, quorate_model::ClusterVersion::V3).await?;
+        }
         on_leader!(self.configure(request), NetworkServiceClient::update_network_settings)
     }
 }

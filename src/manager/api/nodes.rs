@@ -7,7 +7,10 @@ use std::sync::Arc;
 use quorate_model::{Name, Node, NodeId, Selector, TaskId};
 use quorate_state::State;
 use quorate_wire::{
-    api::{self as pb, Page, node_service_client::NodeServiceClient, node_service_server::NodeService},
+    api::{
+        self as pb, ByteBudget, Page, node_service_client::NodeServiceClient,
+        node_service_server::NodeService,
+    },
     common::duration,
     status::{ApiError, Reason},
 };
@@ -78,8 +81,22 @@ impl NodeApi {
         });
         let mut nodes: Vec<pb::NamedUsage> = reported.collect();
         nodes.sort_by(|a, b| a.node.cmp(&b.node));
-        Ok(pb::ListUsageResponse { meta: Some(self.core.meta(&view)), nodes })
+        let nodes_without_tasks = fit_usage(&mut nodes, ByteBudget::default());
+        Ok(pb::ListUsageResponse { meta: Some(self.core.meta(&view)), nodes, nodes_without_tasks })
     }
+}
+
+/// Removes the tasks of the nodes that exceed the budget, and returns how many nodes those are.
+fn fit_usage(nodes: &mut [pb::NamedUsage], mut budget: ByteBudget) -> u32 {
+    let mut reduced = 0;
+    for node in nodes {
+        if !budget.admit(node) {
+            node.progress.clear();
+            node.usage.iter_mut().for_each(|usage| usage.tasks.clear());
+            reduced += 1;
+        }
+    }
+    reduced
 }
 
 impl NodeApi {
@@ -99,8 +116,8 @@ impl NodeApi {
                 && (selector.is_empty() || selector.matches(&node.all_labels()))
         };
         let rest = view.nodes_from(first).filter(wanted);
-        let (nodes, next_page_token) = pages.cut(&view, rest, page, |n| n.id.0.to_string());
-        let nodes = nodes.into_iter().map(|n| self.node(&view, n)).collect();
+        let (nodes, next_page_token) =
+            pages.cut(&view, rest, page, |node| node.id.0.to_string(), |node| Some(self.node(&view, node)));
         Ok(pb::ListNodesResponse { meta: Some(self.core.meta(&view)), nodes, next_page_token })
     }
 }
@@ -116,8 +133,12 @@ impl NodeService for NodeApi {
         request: Request<pb::ListUsageRequest>,
     ) -> Result<Response<pb::ListUsageResponse>, Status> {
         let local = |request: pb::ListUsageRequest| async move { self.usage(&request) };
-        let forward =
-            |channel, request| async move { NodeServiceClient::new(channel).list_usage(request).await };
+        let forward = |channel, request| async move {
+            NodeServiceClient::new(channel)
+                .max_decoding_message_size(MAX_RESPONSE_BYTES)
+                .list_usage(request)
+                .await
+        };
         self.router.write(request, local, forward).await
     }
 
@@ -185,5 +206,22 @@ impl NodeService for NodeApi {
             return self.router.forward_page(&owner, request.into_inner(), forward).await;
         }
         Ok(Response::new(self.list(request.into_inner(), &page).await?))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_wire::common::{NodeUsage, TaskUsage};
+
+    use super::*;
+
+    #[test]
+    fn usage_that_does_not_fit_keeps_the_totals_of_every_node() {
+        let tasks = vec![TaskUsage { task_id: 1, ..TaskUsage::default() }; 100];
+        let usage = NodeUsage { cpu_millis: 7, tasks, ..NodeUsage::default() };
+        let mut nodes = vec![pb::NamedUsage { usage: Some(usage), ..pb::NamedUsage::default() }; 3];
+        assert_eq!(fit_usage(&mut nodes, ByteBudget::new(1000)), 1);
+        let kept = nodes.iter().flat_map(|node| &node.usage).map(|one| (one.cpu_millis, one.tasks.len()));
+        assert_eq!(kept.collect::<Vec<_>>(), [(7, 100), (7, 100), (7, 0)]);
     }
 }

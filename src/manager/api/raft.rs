@@ -202,7 +202,7 @@ impl RaftService for RaftApi {
         let part = part.map_err(|error| ApiError::new(Reason::ShuttingDown, error.to_string()))?;
         Ok(Response::new(pb::ListLogEntriesResponse {
             meta: Some(self.core.meta(&self.core.node.view())),
-            entries: part.entries.into_iter().map(entry).collect(),
+            entries: pb::ByteBudget::default().take(part.entries.into_iter().map(entry)),
             first_index: part.first.0,
             last_index: part.end.0.saturating_sub(1),
             committed_index: status.committed.map_or(0, |committed| committed.0),

@@ -152,12 +152,13 @@ impl TaskApi {
             let (slot, id) = key.split_once('.')?;
             Some((Slot(slot.parse().ok()?), TaskId(id.parse().ok()?)))
         })?;
-        let (tasks, next_page_token) = pages.cut(&view, filter.tasks(&view, after), page, |task| {
+        let key = |task: &Arc<Task>| {
             // A job's tasks are ordered by slot, then ID. Other listings are ordered by ID.
             let slot = if filter.job.is_some() { task.slot.0 } else { 0 };
             format!("{slot}.{}", task.id.0)
-        });
-        let tasks = tasks.into_iter().map(|t| pb::task(&view, t)).collect();
+        };
+        let rest = filter.tasks(&view, after);
+        let (tasks, next_page_token) = pages.cut(&view, rest, page, key, |task| Some(pb::task(&view, task)));
         Ok(pb::ListTasksResponse { meta: Some(self.core.meta(&view)), tasks, next_page_token })
     }
 }

@@ -14,16 +14,21 @@ use bytes::Bytes;
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::Revision;
 use quorate_raft::ReadError;
+use quorate_state::access::Grants;
 use quorate_telemetry::metrics;
 use quorate_wire::{
     api as pb,
     common::timestamp,
     status::{ApiError, Reason},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 use crate::{
-    api::output::Output,
+    access,
+    api::{
+        output::Output,
+        slots::{Slot, Slots},
+    },
     config::WatchLimits,
     core::{Core, RETRY_AFTER},
     hub::{Hub, filter::Filter, registry::WatchHandle},
@@ -45,22 +50,21 @@ pub(crate) struct WatchApi {
     hub: Hub,
     limits: WatchLimits,
     group: TaskGroup,
-    open: Arc<Semaphore>,
+    open: Slots,
 }
 
 impl WatchApi {
     /// The service; `group` ends with the manager.
     pub(crate) fn new(core: Core, hub: Hub, limits: WatchLimits, group: TaskGroup) -> Self {
-        Self { core, hub, limits, group, open: Arc::new(Semaphore::new(limits.open)) }
+        Self { core, hub, limits, group, open: Slots::new(limits.open) }
     }
 
     /// Acquires a permit for one watch.
     fn permit(&self) -> Result<WatchPermit, ApiError> {
-        let held = self.open.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("this manager has reached its limit of {} watches", self.limits.open);
-            ApiError::new(Reason::TooManyWatches, text).after(Duration::from_secs(1))
+        let slot = self.open.acquire(access::caller_key()).map_err(|limit| {
+            ApiError::new(Reason::TooManyWatches, limit.describe("watches")).after(Duration::from_secs(1))
         })?;
-        let permit = WatchPermit { held: Some(held), open: self.open.clone(), limit: self.limits.open };
+        let permit = WatchPermit { slot: Some(slot), open: self.open.clone() };
         permit.measure();
         Ok(permit)
     }
@@ -98,20 +102,19 @@ impl WatchApi {
 
 /// A permit for one watch, which also maintains the open-watches gauge.
 struct WatchPermit {
-    held: Option<OwnedSemaphorePermit>,
-    open: Arc<Semaphore>,
-    limit: usize,
+    slot: Option<Slot>,
+    open: Slots,
 }
 
 impl WatchPermit {
     fn measure(&self) {
-        metrics::api_watch_streams(self.limit - self.open.available_permits());
+        metrics::api_watch_streams(self.open.in_use());
     }
 }
 
 impl Drop for WatchPermit {
     fn drop(&mut self) {
-        drop(self.held.take());
+        drop(self.slot.take());
         self.measure();
     }
 }
@@ -148,6 +151,7 @@ impl WatchApi {
             hub: self.hub.clone(),
             cursor: Revision(request.start_revision),
             filter,
+            grants: access::grants(),
             limits: self.limits,
         };
         let group = self.group.clone();
@@ -187,6 +191,8 @@ struct Watch {
     /// Publishes the position for the lag metric. During the snapshot it holds the snapshot's revision.
     handle: Arc<WatchHandle>,
     filter: Filter,
+    /// What the caller could do when the watch began.
+    grants: Grants,
     limits: WatchLimits,
 }
 

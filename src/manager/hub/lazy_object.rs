@@ -10,10 +10,11 @@ use std::{
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_model::{Job, JobSpec, Manager, Node, NodeStatus, Resources, Task};
-use quorate_state::{Object, Stored};
+use quorate_state::{Object, Stored, access::Grants};
 use quorate_wire::api::{self as pb, JobSummary, TaskSetting, change};
 
 use super::{changes::Lookup, resources::Watched};
+use crate::api::confidential;
 
 /// An object and the derived data shown with it.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,6 +31,8 @@ enum Subject {
 pub(crate) struct LazyObject {
     subject: Subject,
     encoded: OnceLock<Bytes>,
+    /// The encoding without confidential values.
+    redacted: OnceLock<Bytes>,
 }
 
 impl PartialEq for LazyObject {
@@ -65,18 +68,30 @@ impl LazyObject {
             Object::Resource(stored) => Watched::of(stored).map(|_| Subject::Resource(stored.clone()))?,
             Object::Settings(_) => return None,
         };
-        Some(Self { subject, encoded: OnceLock::new() })
+        Some(Self { subject, encoded: OnceLock::new(), redacted: OnceLock::new() })
     }
 
-    /// The object as clients see it.
-    pub(super) fn object(&self) -> Option<change::Object> {
-        self.subject.object()
+    /// Whether a watcher with these grants gets the object without its confidential values.
+    pub(crate) fn is_redacted(&self, grants: &Grants) -> bool {
+        matches!(&self.subject, Subject::Job(job, _) if !confidential::are_visible(grants, job.namespace.as_str()))
     }
 
-    /// The encoded `Change` without its kind, shared by all watchers.
-    pub(crate) fn encoded(&self) -> &Bytes {
-        self.encoded.get_or_init(|| {
-            let change = pb::Change { kind: pb::ChangeKind::Unspecified.into(), object: self.object() };
+    /// The object as a watcher with these grants sees it.
+    pub(super) fn object(&self, grants: &Grants) -> Option<change::Object> {
+        let mut object = self.subject.object()?;
+        if let change::Object::Job(job) = &mut object
+            && self.is_redacted(grants)
+        {
+            pb::hide_values(job);
+        }
+        Some(object)
+    }
+
+    /// The encoded `Change` without its kind, shared by all watchers that see the same.
+    pub(crate) fn encoded(&self, grants: &Grants) -> &Bytes {
+        let cache = if self.is_redacted(grants) { &self.redacted } else { &self.encoded };
+        cache.get_or_init(|| {
+            let change = pb::Change { kind: pb::ChangeKind::Unspecified.into(), object: self.object(grants) };
             change.encode_to_vec().into()
         })
     }
@@ -128,7 +143,9 @@ fn text(spec: &JobSpec) -> usize {
     };
     let containers = spec.containers.values().map(|container| {
         let words = container.command.iter().chain(&container.args).map(String::len).sum::<usize>();
-        words + pairs(&container.env) + container.image.as_ref().map_or(0, String::len)
+        let image = container.image.as_ref().map_or(0, String::len);
+        words + image + pairs(&container.env) + container.options.encoded_len()
     });
-    pairs(&spec.labels) + containers.sum::<usize>()
+    let options = spec.job_options.encoded_len() + spec.task_options.encoded_len();
+    pairs(&spec.labels) + options + containers.sum::<usize>()
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_model::{Job, NodeStatus, Revision, Task};
-use quorate_state::{Object, State};
+use quorate_state::{Object, State, access::Grants};
 use quorate_wire::api::{JobSummary, ObjectKind, change};
 
 use super::{
@@ -48,10 +48,10 @@ impl<'a> ObjectView<'a> {
         Tags::of(object, &self.lookup)
     }
 
-    /// The object as clients see it.
-    pub(crate) fn object(&self, object: &Object) -> Option<change::Object> {
+    /// The object as a watcher with these grants sees it.
+    pub(crate) fn object(&self, object: &Object, grants: &Grants) -> Option<change::Object> {
         LazyObject::of(object, &self.lookup, |job| JobSummary::of(self.state, job))
-            .and_then(|object| object.object())
+            .and_then(|object| object.object(grants))
     }
 
     /// Finds this state's version of an object from another state.

@@ -15,7 +15,7 @@ use super::{
     SecretApi,
     objects::{Write, Written, checked},
 };
-use crate::api::MAX_RESPONSE_BYTES;
+use crate::api::{MAX_RESPONSE_BYTES, confidential};
 
 impl SecretApi {
     async fn secret(&self, request: pb::GetSecretRequest) -> Result<pb::GetSecretResponse, ApiError> {
@@ -28,6 +28,7 @@ impl SecretApi {
         let id =
             checked(DataId { kind: DataKind::Config, namespace: &request.namespace, name: &request.name })?;
         let (view, config) = self.get(id, request.read.as_ref()).await?;
+        confidential::check_config(id.namespace, id.name, &id.record(&view)?.labels)?;
         let version = id.version(&view, Some(request.version).filter(|version| *version > 0))?;
         let value = version.content.clone().unwrap_or_default().data;
         Ok(pb::GetConfigResponse { meta: Some(self.core.meta(&view)), config, value })

@@ -56,21 +56,37 @@ async fn job_names(client: Client, namespace: String) -> Result<Vec<String>, Cli
     Ok(jobs.iter().map(name).collect())
 }
 
+/// Reads the pages of a list until it has [`MAX_NAMES`] items. Large items make pages short.
+macro_rules! first_items {
+    ($client:ident.$call:ident($request:expr).$field:ident) => {{
+        let mut request = $request;
+        let mut items = Vec::new();
+        loop {
+            let page = $client.$call(request.clone()).await?;
+            items.extend(page.$field);
+            request.page_token = page.next_page_token;
+            if request.page_token.is_empty() || items.len() >= MAX_NAMES as usize {
+                break items;
+            }
+        }
+    }};
+}
+
 async fn task_names(client: Client, namespace: String) -> Result<Vec<String>, ClientError> {
     let request = ListTasksRequest { namespace, page_size: MAX_NAMES, read: stale(), ..Default::default() };
-    Ok(client.list_tasks(request).await?.tasks.iter().map(task::name).collect())
+    Ok(first_items!(client.list_tasks(request).tasks).iter().map(task::name).collect())
 }
 
-/// Lists up to [`MAX_NAMES`] jobs.
+/// Lists about [`MAX_NAMES`] jobs at most.
 pub(crate) async fn known_jobs(client: &Client, namespace: String) -> Result<Vec<Job>, ClientError> {
     let request = ListJobsRequest { namespace, page_size: MAX_NAMES, read: stale(), ..Default::default() };
-    Ok(client.list_jobs(request).await?.jobs)
+    Ok(first_items!(client.list_jobs(request).jobs))
 }
 
-/// Lists up to [`MAX_NAMES`] node names.
+/// Lists about [`MAX_NAMES`] node names at most.
 pub(crate) async fn known_nodes(client: &Client) -> Result<Vec<String>, ClientError> {
     let request = ListNodesRequest { page_size: MAX_NAMES, read: stale(), ..Default::default() };
-    Ok(client.list_nodes(request).await?.nodes.into_iter().map(|node| node.name).collect())
+    Ok(first_items!(client.list_nodes(request).nodes).into_iter().map(|node| node.name).collect())
 }
 
 /// Managers.

@@ -100,6 +100,9 @@ pub(crate) struct Global {
     /// Progress format on standard error; auto is tty on a terminal and plain otherwise
     #[arg(long, global = true, env = "QUORATE_PROGRESS", value_enum, default_value_t = Progress::Auto, value_name = "MODE")]
     pub(crate) progress: Progress,
+    /// Show environment values in plans and diffs
+    #[arg(long, global = true)]
+    pub(crate) show_values: bool,
     /// Skip confirmation prompts
     #[arg(short, long, global = true)]
     pub(crate) yes: bool,

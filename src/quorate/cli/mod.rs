@@ -15,7 +15,6 @@ mod trace;
 pub(crate) mod wait;
 pub(crate) mod watch;
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use futures::future::LocalBoxFuture;
@@ -45,7 +44,7 @@ pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCod
                 }
                 _ => failure.to_text(style),
             };
-            let _ = writeln!(std::io::stderr(), "{text}");
+            print::say(&text);
             ExitCode::from(failure.exit)
         }
     }

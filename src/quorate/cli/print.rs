@@ -3,6 +3,7 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use quorate_base::{Clock, Timestamp};
+use quorate_wire::api::{FieldDiff, hide_diff_values};
 use serde::Serialize;
 
 use super::global::Global;
@@ -12,17 +13,24 @@ use crate::failure::Failure;
 use crate::render::Style;
 use crate::render::style::Color;
 use crate::render::table::{self, Column, Layout};
+use crate::render::terminal::{is_unsafe, sanitize};
 
 /// How results are printed.
 pub(crate) struct Printer {
     output: Output,
     color: Color,
+    show_values: bool,
     clock: Clock,
 }
 
 impl Printer {
     pub(crate) fn new(global: &Global) -> Self {
-        Self { output: global.output(), color: global.color, clock: Clock::system() }
+        Self {
+            output: global.output(),
+            color: global.color,
+            show_values: global.show_values,
+            clock: Clock::system(),
+        }
     }
 
     /// The table layout: fitted to the width of a terminal, never truncated in a pipe.
@@ -35,6 +43,14 @@ impl Printer {
             headings: !list.no_headers,
             columns: list.columns.clone(),
             style: Style::new(self.color, terminal),
+        }
+    }
+
+    /// Hides the values of a diff that may be passwords, unless `--show-values` asks for them. Plans end up in the logs
+    /// of CI systems.
+    pub(crate) fn hide_values(&self, diff: &mut [FieldDiff]) {
+        if !self.show_values {
+            hide_diff_values(diff, "(hidden)");
         }
     }
 
@@ -99,6 +115,8 @@ pub(crate) fn document<T: Serialize>(output: &Output, value: &T) -> Result<Strin
             // Convert through JSON so that field names and numbers match.
             let value = serde_json::to_value(value).map_err(json)?;
             let text = serde_saphyr::to_string(&value).map_err(|error| error.to_string())?;
+            // Output escapes unsafe characters, which is valid only in double quotes. JSON is YAML that has them.
+            let text = if text.contains(is_unsafe) { format!("{value:#}") } else { text };
             Ok(format!("---\n{}", text.trim_end()))
         }
         Output::Jsonl => serde_json::to_string(value).map_err(json),
@@ -122,7 +140,7 @@ pub(crate) fn confirm(global: &Global, question: &str) -> Result<(), Failure> {
             "confirmation required, but there is no terminal"
         }
         () => {
-            let _ = write!(io::stderr(), "{question} [y/N] ");
+            let _ = write!(io::stderr(), "{} [y/N] ", sanitize(question));
             let mut line = String::new();
             io::stdin()
                 .read_line(&mut line)
@@ -138,6 +156,11 @@ pub(crate) fn confirm(global: &Global, question: &str) -> Result<(), Failure> {
 
 /// Prints a line to standard output.
 pub(crate) fn print(text: &str) -> Result<(), Failure> {
+    print_raw(&sanitize(text))
+}
+
+/// Prints a line that may control the terminal, and so must not contain users' text.
+pub(super) fn print_raw(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     let written =
         out.write_all(text.as_bytes()).and_then(|()| out.write_all(b"\n")).and_then(|()| out.flush());
@@ -146,7 +169,7 @@ pub(crate) fn print(text: &str) -> Result<(), Failure> {
 
 /// Prints a line to standard error.
 pub(crate) fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{}", sanitize(text));
 }
 
 /// Quotes a word for a POSIX shell.
@@ -156,5 +179,27 @@ pub(crate) fn quoted(word: &str) -> String {
         word.to_owned()
     } else {
         format!("'{}'", word.replace('\'', "'\\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn sanitized_documents_parse_to_the_same_value() {
+        for text in
+            ["a\x1b]0;x\x07", "a\u{7f}", "a\\\u{9b}", "a\u{85}b", "a\u{202e}b", "a\u{2028}b", "a\r\nb\n"]
+        {
+            let value = json!({"env": {text: text}});
+            let printed = |output| sanitize(&document(&output, &value).unwrap());
+            for json in [printed(Output::Json), printed(Output::Jsonl)] {
+                assert_eq!(serde_json::from_str::<Value>(&json).unwrap(), value, "{json}");
+            }
+            let yaml = printed(Output::Yaml);
+            assert_eq!(serde_saphyr::from_str::<Value>(&yaml).unwrap(), value, "{yaml}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::cli::context::{Context, stale};
 use crate::cli::list::ListArgs;
 use crate::cli::pages;
-use crate::cli::print::{document, print};
+use crate::cli::print::{document, print, say};
 use crate::cli::wait::interruptible;
 use crate::cli::watch::redraw::{Refresh, clear, is_transient, note, redraw, redraws};
 use crate::failure::Failure;
@@ -92,6 +92,12 @@ async fn read(context: &Context, args: &TopArgs) -> Result<Chosen, Failure> {
             Rows::Nodes(rows)
         }
         Target::Tasks => {
+            if response.nodes_without_tasks > 0 {
+                let count = response.nodes_without_tasks;
+                say(&format!(
+                    "too many tasks: those of {count} nodes are left out; select a node with --node"
+                ));
+            }
             let namespace = context.listed_namespace();
             let chosen = !selector.is_empty() || !namespace.is_empty();
             let request = ListTasksRequest { namespace, selector, read: stale(), ..Default::default() };

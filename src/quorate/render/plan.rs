@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use quorate_wire::api::{DiffKind, FieldDiff, PlanJobResponse};
+use quorate_wire::api::{DiffKind, FieldDiff, PlanJobResponse, shorten};
 
 use super::style::{Style, Tint};
-use super::words::flow;
+use super::words::{flow, printable};
 
 /// Maximum displayed length of a value.
 const VALUE: usize = 60;
+/// Maximum displayed length of a path, in bytes. Every line is padded to the longest.
+const MAX_PATH: usize = 200;
 
 /// Whether a plan does nothing.
 pub(crate) fn is_empty(plan: &PlanJobResponse) -> bool {
@@ -98,9 +100,13 @@ pub(crate) fn diff(fields: &[FieldDiff], style: Style) -> Vec<String> {
             let value = match field.kind() {
                 DiffKind::Added => cut(&field.new),
                 DiffKind::Removed => cut(&field.old),
+                // The entry that stands for the rest of a very large diff has no values.
+                _ if field.new.is_empty() => String::new(),
                 _ => format!("{} → {}", cut(&field.old), cut(&field.new)),
             };
-            (field.kind(), format!("{group}{path}"), value, field.replaces_tasks)
+            let mut path = printable(&format!("{group}{path}"));
+            shorten(&mut path, MAX_PATH);
+            (field.kind(), path, value, field.replaces_tasks)
         })
         .collect();
     let widest = |text: fn(&(DiffKind, String, String, bool)) -> &String| {

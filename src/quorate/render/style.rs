@@ -2,6 +2,8 @@
 
 use clap::ValueEnum;
 
+use super::terminal;
+
 /// When output is colored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Color {
@@ -81,7 +83,7 @@ impl Style {
     }
 
     fn wrap(self, code: &str, text: &str) -> String {
-        if self.0 { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() }
+        if self.0 { terminal::colored(code, text) } else { text.to_owned() }
     }
 }
 
@@ -96,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_flag_overrides_terminal_detection() {
-        assert_eq!(Style::new(Color::Always, false).good("✔"), "\x1b[32m✔\x1b[0m");
+        assert_eq!(terminal::sanitize(&Style::new(Color::Always, false).good("✔")), "\x1b[32m✔\x1b[0m");
         assert_eq!(Style::new(Color::Never, true).error("x"), "x");
         assert_eq!(Style::new(Color::Auto, false).dim("x"), "x");
         assert_eq!(Style::plain().tint(Tint::Bad, "down"), "down");

@@ -101,5 +101,6 @@ fn colors_do_not_change_the_layout() {
         columns: vec!["status".into(), "n".into()],
         ..Layout::plain()
     };
-    assert_eq!(drawn(&colored), "STATUS   N\n\x1b[31mdown\x1b[0m    10\n\x1b[31mready\x1b[0m    3");
+    let printed = crate::render::terminal::sanitize(&drawn(&colored));
+    assert_eq!(printed, "STATUS   N\n\x1b[31mdown\x1b[0m    10\n\x1b[31mready\x1b[0m    3");
 }

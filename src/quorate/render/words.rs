@@ -6,6 +6,7 @@ use quorate_base::Timestamp;
 use quorate_wire::common::moment;
 
 use super::table::{Cell, Key};
+use super::terminal;
 
 /// Placeholder for a missing value.
 pub(crate) const NONE: &str = "–";
@@ -66,11 +67,11 @@ pub(crate) fn or_none(text: &str) -> String {
     if text.is_empty() { NONE.to_owned() } else { text.to_owned() }
 }
 
-/// Makes text from a task or a user safe for one line of a terminal.
+/// Fits text from a task or a user on one line, with one character for each of its own.
 pub(crate) fn printable(text: &str) -> String {
     let safe = |c: char| match c {
         '\n' | '\r' | '\t' => ' ',
-        c if c.is_control() => char::REPLACEMENT_CHARACTER,
+        c if terminal::is_unsafe(c) => char::REPLACEMENT_CHARACTER,
         c => c,
     };
     text.chars().map(safe).collect()
@@ -99,7 +100,7 @@ pub(crate) fn flow<'a>(
 ) -> String {
     let (mut out, mut column) = (String::new(), 0);
     for part in parts {
-        let length = part.chars().count();
+        let length = terminal::width(part);
         if column == 0 {
             column = length;
         } else if width.is_some_and(|width| column + joint.chars().count() + length > width) {

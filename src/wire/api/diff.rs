@@ -8,6 +8,7 @@ use quorate_model::{
 };
 use serde_json::{Map, Value, json};
 
+use super::size::{MAX_ITEMS_BYTES, fit_diff};
 use crate::{
     ApiError, Reason,
     generated::api::{self as pb},
@@ -20,7 +21,7 @@ const SINGLE_INSTANCE: &str = "jobOptions.onNodeLoss.singleInstance";
 /// The job types, which exclude each other.
 const KINDS: [&str; 4] = ["service", "batch", "global", "globalBatch"];
 
-/// What differs between the stored specification and a new one, by path.
+/// What differs between the stored specification and a new one, by path. See [`fit_diff`] for very large ones.
 ///
 /// # Errors
 /// `INTERNAL` when a specification cannot be written as JSON.
@@ -36,7 +37,7 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
     let (was, is) = (flat(&before), flat(&after));
     let paths: BTreeSet<&String> = was.keys().chain(is.keys()).collect();
     let differing = paths.into_iter().filter(|path| was.get(*path) != is.get(*path));
-    Ok(differing
+    let mut diff = differing
         .map(|path| {
             let (was, is) = (was.get(path), is.get(path));
             let kind = match (was, is) {
@@ -54,7 +55,9 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
                     && (top != "jobOptions" || path == SINGLE_INSTANCE),
             }
         })
-        .collect())
+        .collect();
+    fit_diff(&mut diff, MAX_ITEMS_BYTES);
+    Ok(diff)
 }
 
 /// Whether changing only this section replaces tasks.

@@ -1,5 +1,6 @@
 //! Networks and services as clients see them.
 
+use prost::Message as _;
 use quorate_base::time::Timestamp;
 use quorate_model::{JobId, Node, NodeStatus};
 use quorate_state::{
@@ -8,6 +9,7 @@ use quorate_state::{
     pb::{NetworkRecord, ServiceRecord},
 };
 
+use super::size::{ByteBudget, MAX_ITEMS_BYTES};
 use crate::{agent::endpoint, common::timestamp, generated::api as pb};
 
 /// A network without its jobs.
@@ -37,7 +39,7 @@ pub fn bare_service(record: &ServiceRecord) -> pb::Service {
     }
 }
 
-/// A service with its endpoints.
+/// A service with the endpoints that fit in a message.
 #[must_use]
 pub fn service(state: &State, record: &ServiceRecord) -> pb::Service {
     let endpoints = state.tasks_of(JobId(record.job)).filter_map(|task| {
@@ -53,7 +55,16 @@ pub fn service(state: &State, record: &ServiceRecord) -> pb::Service {
         })
     });
     let labels = state.job(JobId(record.job)).and_then(|job| job.spec()).map(|spec| spec.labels.clone());
-    pb::Service { endpoints: endpoints.collect(), labels: labels.unwrap_or_default(), ..bare_service(record) }
+    let mut shown = pb::Service { labels: labels.unwrap_or_default(), ..bare_service(record) };
+    let mut budget = ByteBudget::new(MAX_ITEMS_BYTES.saturating_sub(shown.encoded_len()));
+    for endpoint in endpoints {
+        if budget.admit(&endpoint) {
+            shown.endpoints.push(endpoint);
+        } else {
+            shown.omitted_endpoints += 1;
+        }
+    }
+    shown
 }
 
 fn node_address(state: &State, node: &Node) -> String {
@@ -77,5 +88,6 @@ pub fn network_node(state: &State, node: &Node) -> pb::NetworkNode {
             .unwrap_or_default(),
         down: node.status == NodeStatus::Down,
         addresses: u32::try_from(addresses).unwrap_or(u32::MAX),
+        warnings: state.network_peer(node.id).map(|peer| peer.warnings.clone()).unwrap_or_default(),
     }
 }

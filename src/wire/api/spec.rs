@@ -3,6 +3,7 @@
 use prost::Message;
 use quorate_model::{JobSpec, Name, batch::Schedule, job::MAX_SPEC_BYTES, quantity};
 
+use super::confidential::check_not_hidden;
 use crate::{ApiError, Reason, generated::api as pb};
 
 /// Checks the size of a client's spec, then converts and validates it.
@@ -10,7 +11,7 @@ use crate::{ApiError, Reason, generated::api as pb};
 /// # Errors
 /// `SPEC_TOO_LARGE`, or `JOB_INVALID` with all violations.
 pub fn accept_spec(sent: Option<pb::JobSpec>) -> Result<JobSpec, ApiError> {
-    let sent = sent.unwrap_or_default();
+    let mut sent = sent.unwrap_or_default();
     let size = sent.encoded_len();
     if size > MAX_SPEC_BYTES {
         let most = quantity::memory(MAX_SPEC_BYTES as u64);
@@ -19,7 +20,8 @@ pub fn accept_spec(sent: Option<pb::JobSpec>) -> Result<JobSpec, ApiError> {
             format!("the specification has {size} bytes, but the limit is {most}"),
         ));
     }
-    let checked = JobSpec::try_from(sent).and_then(|spec| spec.validate().map(|()| spec));
+    let checked = check_not_hidden(&mut sent).and_then(|()| JobSpec::try_from(sent));
+    let checked = checked.and_then(|spec| spec.validate().map(|()| spec));
     let checked =
         checked.and_then(|spec| Schedule::check(&spec).map(|()| spec).map_err(|error| error.invalid.into()));
     checked.map_err(|list| ApiError::invalid(Reason::JobInvalid, "the job", list))

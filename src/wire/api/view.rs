@@ -116,10 +116,7 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
         node: text(setting.node.as_ref()),
         desired_state: task_state(task.desired).into(),
         state: task_state(task.status.state).into(),
-        reason: task
-            .tracking
-            .preempted_by()
-            .map_or_else(|| task.status.reason.to_string(), |by| format!("preempted by {by}")),
+        reason: reason(task, setting),
         preempted_by: task.tracking.preempted_by().map(|by| by.task.to_string()).unwrap_or_default(),
         devices: task.tracking.devices().to_vec(),
         exit_code: task.status.exit_code,
@@ -154,6 +151,18 @@ pub fn task_in(task: &Task, setting: &TaskSetting) -> pb::Task {
             .map(|one| one.name.clone())
             .collect(),
         containers: task.status.containers.to_vec(),
+    }
+}
+
+/// Whoever may read a task may have no right to know the jobs of other namespaces.
+fn reason(task: &Task, setting: &TaskSetting) -> String {
+    let Some(by) = task.tracking.preempted_by() else { return task.status.reason.to_string() };
+    let own = setting.job.as_ref().map(|(namespace, _)| namespace.as_str());
+    let is_same_namespace = by.job.split('/').next() == own;
+    if is_same_namespace {
+        format!("preempted by {by}")
+    } else {
+        format!("preempted by a job in another namespace (task {}, priority {})", by.task, by.priority)
     }
 }
 

@@ -11,7 +11,7 @@ use quorate_state::{
 use quorate_wire::{
     api::{self as pb, DrainAction},
     common::ResponseMeta,
-    status::{ApiError, Reason},
+    status::ApiError,
 };
 
 use super::{NodeApi, not_found};
@@ -112,12 +112,14 @@ impl NodeApi {
         let node = view.node_named(&wanted).ok_or_else(|| not_found(&wanted))?;
         let ignore_global =
             request.ignore_global || node.drain.as_ref().is_some_and(|drain| drain.ignore_global);
-        // The report runs the scheduler, so keep it off the async workers.
-        let (copy, id) = (view.clone(), node.id);
-        let report = tokio::task::spawn_blocking(move || drain_report(&copy, id, ignore_global)).await;
-        let report = report.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))?;
+        let id = node.id;
+        let report =
+            self.core.plans.compute(&view, None, move |view| drain_report(view, id, ignore_global)).await?;
         let visible = report.into_iter().filter(|entry| can_see_task(&view, entry.task));
-        let tasks = visible.filter_map(|entry| drain_task(&view, entry)).collect();
+        let mut tasks: Vec<_> = visible.filter_map(|entry| drain_task(&view, entry)).collect();
+        // Details quote users' constraints. They get half of the message, and the names the other half.
+        let share = pb::MAX_ITEMS_BYTES / 2 / tasks.len().max(1);
+        tasks.iter_mut().for_each(|task| pb::shorten(&mut task.detail, share));
         Ok(pb::PlanDrainResponse {
             meta: Some(self.core.meta(&view)),
             node: Some(self.node(&view, node)),

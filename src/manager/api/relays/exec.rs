@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{
     Relays, STALL_TIMEOUT,
     forward::{StreamKind, may_have_run},
-    running, signal_name,
+    node_permit, running, signal_name,
 };
 use crate::{
     access,
@@ -97,6 +97,8 @@ impl Relays {
             (placed, Some(self.core.meta(&view)))
         };
         let permit = self.permit()?;
+        let caller = access::caller_key();
+        let on_node = node_permit(&self.node_commands, caller.as_deref(), &placed.name, "commands")?;
         access::audit_start(&self.core).await?;
         let call = access::current();
         let started =
@@ -109,7 +111,7 @@ impl Relays {
             if let Some((call, outcome)) = call.zip(outcome) {
                 call.finish(outcome.as_ref().map(|code| format!("exit code {code}")));
             }
-            drop(permit);
+            drop((permit, on_node));
             Ok::<(), Infallible>(())
         });
         Ok(responses)

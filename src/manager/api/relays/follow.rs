@@ -13,7 +13,7 @@ use crate::api::output::Disconnected;
 use super::{
     Relays,
     admission::{Admission, MAX_PER_NODE},
-    logs::{Progress, QUEUE_CAPACITY, ReadError, Reader, begun, notice, read},
+    logs::{MAX_PER_MESSAGE, Progress, QUEUE_CAPACITY, ReadError, Reader, begun, notice, read},
     merge::{self, LogItem},
     select::{MAX_TASKS, Source},
 };
@@ -70,10 +70,9 @@ impl Reader {
             admission.forget(|task| view.task(task).is_some());
             (positions, self.query.awaits_more(&view))
         };
-        if !positions.is_empty() {
-            // Send positions before admission, so that a resuming client gets these logs in full rather than their
-            // tails.
-            self.output.send(pb::ReadLogsResponse { positions, ..Default::default() }).await?;
+        // Send positions before admission, so that a resuming client gets these logs in full rather than their tails.
+        for part in positions.chunks(MAX_PER_MESSAGE) {
+            self.output.send(pb::ReadLogsResponse { positions: part.to_vec(), ..Default::default() }).await?;
         }
         Ok(more)
     }
@@ -105,11 +104,12 @@ impl Reader {
 
     fn spawn_follower(&self, source: Source, send: mpsc::Sender<LogItem>) {
         let relays = self.relays.clone();
+        let caller = self.caller.clone();
         self.group.spawn(TaskKind::best_effort("log"), async move {
             tokio::select! {
                 () = send.closed() => {}
                 // A disconnected client is not an error.
-                _gone = follow(&relays, &source, &send) => {}
+                _gone = follow(&relays, caller.as_deref(), &source, &send) => {}
             }
             Ok::<(), std::convert::Infallible>(())
         });
@@ -117,9 +117,14 @@ impl Reader {
 }
 
 /// Follows one task to the end of its log, retrying if it has not started or its agent disconnects.
-async fn follow(relays: &Relays, source: &Source, send: &mpsc::Sender<LogItem>) -> Result<(), Disconnected> {
+async fn follow(
+    relays: &Relays,
+    caller: Option<&str>,
+    source: &Source,
+    send: &mpsc::Sender<LogItem>,
+) -> Result<(), Disconnected> {
     let say = async |item| send.send(item).await.map_err(|_| Disconnected::Closed);
-    let last = follow_to_end(relays, source, send).await?;
+    let last = follow_to_end(relays, caller, source, send).await?;
     say(LogItem::Notice(notice(source, &last, true))).await?;
     say(LogItem::End(source.task.id)).await
 }
@@ -127,6 +132,7 @@ async fn follow(relays: &Relays, source: &Source, send: &mpsc::Sender<LogItem>) 
 /// Returns the text of the task's final notice.
 async fn follow_to_end(
     relays: &Relays,
+    caller: Option<&str>,
     source: &Source,
     send: &mpsc::Sender<LogItem>,
 ) -> Result<String, Disconnected> {
@@ -134,7 +140,7 @@ async fn follow_to_end(
     let (mut reached, mut received) = (Progress::default(), String::new());
     loop {
         let (before, paused) = (reached.cursor.clone(), reached.paused);
-        let outcome = read(relays, source, &mut reached, send, None).await;
+        let outcome = read(relays, caller, source, &mut reached, send, None).await;
         if reached.cursor != before {
             delays.reset();
         }

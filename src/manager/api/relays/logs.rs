@@ -1,6 +1,6 @@
 //! `ReadLogs`.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::Name;
@@ -13,19 +13,24 @@ use quorate_wire::{
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
-use crate::api::output::{Disconnected, Output, ResponseStream, with_keepalive};
+use crate::{
+    access,
+    api::output::{Disconnected, Output, ResponseStream, with_keepalive},
+};
 
 use super::{
     Placed, Relays, STALL_TIMEOUT,
     admission::Admission,
     forward::StreamKind,
     merge::{self, LogItem},
-    placed,
+    node_permit, placed,
     select::{MAX_POSITIONS, Query, Source, TAIL},
 };
 
 /// Capacity of each task's merge queue.
 pub(super) const QUEUE_CAPACITY: usize = 4;
+/// Maximum number of notices or positions in one message.
+pub(super) const MAX_PER_MESSAGE: usize = 4096;
 /// Idle timeout for an agent's stream when not following.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The keepalive interval.
@@ -47,7 +52,8 @@ impl Relays {
         let (first, admission) = self.begin(&query).await?;
         let permit = self.permit()?;
         let (output, responses) = Output::new(STALL_TIMEOUT);
-        let reader = Reader { relays: self.clone(), group: leading.group.clone(), query, output };
+        let caller = access::caller_key();
+        let reader = Reader { relays: self.clone(), caller, group: leading.group.clone(), query, output };
         leading.group.spawn(TaskKind::best_effort("logs"), async move {
             // The client disconnected or has already received the error.
             let _gone = reader.run(first, admission).await;
@@ -82,6 +88,8 @@ impl Relays {
 /// One call, on the leader.
 pub(super) struct Reader {
     pub(super) relays: Relays,
+    /// The credential whose share of each node the logs count against.
+    pub(super) caller: Option<Arc<str>>,
     pub(super) group: TaskGroup,
     pub(super) query: Query,
     pub(super) output: Output<pb::ReadLogsResponse>,
@@ -99,9 +107,9 @@ impl Reader {
             return self.follow(admission).await;
         }
         let sources = admission.fill();
-        let notices: Vec<_> =
-            admission.waiting().iter().map(|source| notice(source, TOO_MANY, true)).collect();
-        if !notices.is_empty() {
+        let skipped: Vec<&Source> = admission.waiting().iter().collect();
+        for part in skipped.chunks(MAX_PER_MESSAGE) {
+            let notices = part.iter().map(|source| notice(source, TOO_MANY, true)).collect();
             self.output.send(pb::ReadLogsResponse { notices, ..Default::default() }).await?;
         }
         self.merge(sources).await
@@ -116,8 +124,11 @@ impl Reader {
             let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
             items.push(receive);
             let (relays, fail) = (self.relays.clone(), fail.clone());
+            let caller = self.caller.clone();
             self.group.spawn(TaskKind::best_effort("log"), async move {
-                let read = read(&relays, &source, &mut Progress::default(), &send, Some(IDLE_TIMEOUT)).await;
+                let mut progress = Progress::default();
+                let read =
+                    read(&relays, caller.as_deref(), &source, &mut progress, &send, Some(IDLE_TIMEOUT)).await;
                 match read {
                     Ok(()) | Err(ReadError::Disconnected) => {}
                     Err(ReadError::Failed(error)) if single => {
@@ -163,6 +174,7 @@ pub(super) struct Progress {
 /// Reads a task's log through one relay, updating `reached` as lines are forwarded.
 pub(super) async fn read(
     relays: &Relays,
+    caller: Option<&str>,
     source: &Source,
     reached: &mut Progress,
     send: &mpsc::Sender<LogItem>,
@@ -172,6 +184,7 @@ pub(super) async fn read(
         let view = relays.core.node.view();
         placed(&view, view.task(source.task.id).unwrap_or(&source.task).clone())?
     };
+    let _permit = node_permit(&relays.node_logs, caller, &name, "logs")?;
     let mut order = source.order.clone();
     if let Some(cursor) = &reached.cursor {
         (order.cursor, order.tail) = (cursor.clone(), None);

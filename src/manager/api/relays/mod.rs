@@ -24,10 +24,13 @@ use quorate_wire::{
     agent::{SignalOrder, relay_order::Order, relay_request::Body},
     status::{ApiError, Reason},
 };
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
-    api::{find_task, invalid},
+    access,
+    api::{
+        find_task, invalid,
+        slots::{Slot, Slots},
+    },
     core::{Core, Leading},
     dispatcher::Dispatcher,
     routing::Router,
@@ -35,6 +38,10 @@ use crate::{
 
 /// Maximum concurrent log and exec streams per manager.
 const MAX_OPEN: usize = 512;
+/// Maximum concurrent logs of one credential on one node. An agent serves 48.
+const MAX_NODE_LOGS: usize = admission::MAX_PER_NODE;
+/// Maximum concurrent commands of one credential on one node. An agent serves 64 logs and commands.
+const MAX_NODE_COMMANDS: usize = 16;
 /// Time limit for an agent to respond to a short request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new leader may take to begin its duties.
@@ -49,7 +56,9 @@ pub(crate) struct Relays {
     router: Router,
     dispatcher: Dispatcher,
     group: TaskGroup,
-    open: Arc<Semaphore>,
+    open: Slots,
+    node_logs: Slots,
+    node_commands: Slots,
 }
 
 /// A task with the node that it runs on.
@@ -62,7 +71,15 @@ struct Placed {
 impl Relays {
     /// `group` ends with the manager.
     pub(crate) fn new(core: Core, router: Router, dispatcher: Dispatcher, group: TaskGroup) -> Self {
-        Self { core, router, dispatcher, group, open: Arc::new(Semaphore::new(MAX_OPEN)) }
+        Self {
+            core,
+            router,
+            dispatcher,
+            group,
+            open: Slots::new(MAX_OPEN),
+            node_logs: Slots::per_holder(MAX_NODE_LOGS),
+            node_commands: Slots::per_holder(MAX_NODE_COMMANDS),
+        }
     }
 
     /// The leader context, or an error if the leader's duties are not running.
@@ -81,11 +98,10 @@ impl Relays {
     }
 
     /// Acquires a permit for one stream.
-    fn permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        self.open.clone().try_acquire_owned().map_err(|_| {
-            let text = format!("this manager has reached its limit of {MAX_OPEN} log and exec streams");
-            ApiError::new(Reason::Overloaded, text).after(Duration::from_secs(1))
-        })
+    fn permit(&self) -> Result<Slot, ApiError> {
+        self.open
+            .acquire(access::caller_key())
+            .map_err(|limit| overloaded(limit.describe("log and exec streams")))
     }
 
     /// Signals a task's main process. Runs on the leader. The agent deduplicates by `request_id`; `again` means
@@ -139,6 +155,16 @@ impl Relays {
         let late = |_| Err(unknown(&format!("the agent of node {} did not respond in time", placed.name)));
         answered.unwrap_or_else(late).map_err(|error| error.with("task", task))
     }
+}
+
+/// Acquires a permit for one of a credential's relays to a node, whose agent serves only so many.
+fn node_permit(slots: &Slots, caller: Option<&str>, node: &Name, what: &str) -> Result<Slot, ApiError> {
+    let holder = caller.map(|caller| format!("{caller} {node}").into());
+    slots.acquire(holder).map_err(|limit| overloaded(limit.describe(&format!("{what} on node {node}"))))
+}
+
+fn overloaded(text: String) -> ApiError {
+    ApiError::new(Reason::Overloaded, text).after(Duration::from_secs(1))
 }
 
 /// Normalizes and validates a signal name.

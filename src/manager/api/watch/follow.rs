@@ -117,12 +117,12 @@ impl ChangeStream {
     pub(super) fn next_buffered(&mut self) -> Option<Bytes> {
         while self.messages.is_empty() {
             let entry = self.entries.front()?;
-            if let Some(message) = message::whole(entry, &self.watch.filter) {
+            if let Some(message) = message::whole(entry, &self.watch.filter, &self.watch.grants) {
                 self.passed();
                 self.watch.handle.record_sent();
                 return Some(message);
             }
-            self.messages = message::of(entry, &self.watch.filter).into();
+            self.messages = message::of(entry, &self.watch.filter, &self.watch.grants).into();
             if self.messages.is_empty() {
                 self.passed();
             }

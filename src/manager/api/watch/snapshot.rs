@@ -101,8 +101,8 @@ impl Opening {
             if previous.as_ref().is_some_and(|previous| matches(&watch.filter, previous, &old)) && !stays() {
                 // An object that merely stopped matching is sent in its current form.
                 let object = match now.find(&old) {
-                    Some(object) => now.object(&object),
-                    None => previous.as_ref().and_then(|previous| previous.object(&old)),
+                    Some(object) => now.object(&object, &watch.grants),
+                    None => previous.as_ref().and_then(|previous| previous.object(&old, &watch.grants)),
                 };
                 part.add(output, pb::ChangeKind::Deleted, object).await?;
             }
@@ -115,7 +115,7 @@ impl Opening {
                     && now.is_as_in(previous, &object)
             };
             if matches(&watch.filter, &now, &object) && !previous.as_ref().is_some_and(known) {
-                part.add(output, pb::ChangeKind::Present, now.object(&object)).await?;
+                part.add(output, pb::ChangeKind::Present, now.object(&object, &watch.grants)).await?;
             }
         }
         if !part.message.changes.is_empty() {

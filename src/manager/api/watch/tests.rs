@@ -125,6 +125,7 @@ fn unopened(api: &WatchApi, request: &pb::WatchRequest) -> Watch {
         cursor: Revision(0),
         handle: api.hub.register(Revision(0)).handle(),
         filter: Filter::read(request).unwrap(),
+        grants: Grants::ADMIN,
         limits: api.limits,
     }
 }
@@ -203,8 +204,10 @@ async fn change_matches_the_listed_object() {
     let item = next(&mut watch).await;
     let view = api.core.node.view();
     let job = Object::Job(view.jobs().next().unwrap().clone());
-    let change =
-        pb::Change { kind: pb::ChangeKind::Created.into(), object: ObjectView::of(&view).object(&job) };
+    let change = pb::Change {
+        kind: pb::ChangeKind::Created.into(),
+        object: ObjectView::of(&view).object(&job, &Grants::ADMIN),
+    };
     assert_eq!((item.revision, item.changes), (written.revision.0, vec![change]));
     assert!(item.time.is_some() && !item.partial && !item.snapshot && !item.bookmark);
 }

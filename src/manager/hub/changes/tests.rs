@@ -9,6 +9,7 @@ use quorate_model::{
 };
 use quorate_state::{Actor, Command, Envelope, NewTasks, Position, Report, apply, lab};
 
+use quorate_state::access::Grants;
 use quorate_wire::api::change;
 
 use super::*;
@@ -145,14 +146,14 @@ fn snapshot(state: &State, filter: &Filter) -> Copy {
     let present = ObjectView::of(state);
     let matches = |object: &Object| present.tags(object).is_some_and(|tags| filter.matches(&tags));
     let wanted = present.objects(filter).filter(matches);
-    wanted.filter_map(|object| present.object(&object)).map(seen).collect()
+    wanted.filter_map(|object| present.object(&object, &Grants::ADMIN)).map(seen).collect()
 }
 
 /// Applies the changes that match the filter.
 fn follow(copy: &mut Copy, filter: &Filter, changes: &[Tagged]) {
     for tagged in changes {
         let Some(kind) = filter.sees(tagged) else { continue };
-        let (key, object) = seen(tagged.object.object().unwrap());
+        let (key, object) = seen(tagged.object.object(&Grants::ADMIN).unwrap());
         let had = match kind {
             pb::ChangeKind::Deleted => copy.remove(&key),
             _ => copy.insert(key.clone(), object),
@@ -197,9 +198,9 @@ fn observed(before: &State, now: &State, events: &[Event], selector: &str) -> Ve
     let request = pb::WatchRequest { selector: selector.to_owned(), ..Default::default() };
     let filter = Filter::read(&request).unwrap();
     let changes = of_revision(&Lookup { now, before, events }, &mut Tallies::default());
-    let observed = changes
-        .into_iter()
-        .filter_map(|tagged| Some((filter.sees(&tagged)?, seen(tagged.object.object().unwrap()).0)));
+    let observed = changes.into_iter().filter_map(|tagged| {
+        Some((filter.sees(&tagged)?, seen(tagged.object.object(&Grants::ADMIN).unwrap()).0))
+    });
     observed.map(|(kind, key)| (key, kind)).collect()
 }
 
@@ -245,7 +246,7 @@ fn a_task_that_starts_moves_its_jobs_counts_once_and_what_moves_none_does_not() 
         of_revision(&Lookup { now: &now, before: &before, events: &events }, &mut Tallies::default());
     let jobs: Vec<_> = changes
         .iter()
-        .filter_map(|tagged| match tagged.object.object().unwrap() {
+        .filter_map(|tagged| match tagged.object.object(&Grants::ADMIN).unwrap() {
             change::Object::Job(job) => Some((tagged.kind, job.converged, job.counts?.running)),
             _ => None,
         })
@@ -271,7 +272,9 @@ fn deleted_task_keeps_its_job_name() {
         let tagged = of_revision(&lookup, &mut Tallies::default()).swap_remove(0);
         let job = tagged.tags.job.map(|(namespace, name)| format!("{namespace}/{name}"));
         assert_eq!(job.as_deref(), Some("default/web"), "{what}: filters ask for it");
-        let change::Object::Task(observed) = tagged.object.object().unwrap() else { panic!("{what}") };
+        let change::Object::Task(observed) = tagged.object.object(&Grants::ADMIN).unwrap() else {
+            panic!("{what}")
+        };
         assert_eq!((observed.namespace.as_str(), observed.job.as_str()), ("default", "web"), "{what}");
     }
 }

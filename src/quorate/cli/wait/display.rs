@@ -12,6 +12,7 @@ use crate::cli::global::Progress;
 use crate::cli::print::say;
 use crate::render::progress::{self, Observation};
 use crate::render::style::dumb;
+use crate::render::terminal::sanitize;
 
 /// A terminal is redrawn at most this often.
 const MIN_REDRAW_INTERVAL: Duration = Duration::from_millis(100);
@@ -198,7 +199,7 @@ pub(crate) fn redraw(drawn: usize, frame: &[String]) -> usize {
         out.push_str(&format!("\x1b[{drawn}A"));
     }
     for line in frame {
-        out.push_str(&format!("\r{line}\x1b[K\n"));
+        out.push_str(&format!("\r{}\x1b[K\n", sanitize(line)));
     }
     out.push_str("\x1b[J\x1b[?7h");
     let _ = io::stderr().write_all(out.as_bytes());

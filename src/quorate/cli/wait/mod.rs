@@ -257,9 +257,10 @@ async fn poll(
         ..ListTasksRequest::default()
     };
     let Ok(page) = context.client.list_tasks(request.clone()).await else { return Ok(Seen::Nothing) };
+    let has_more = !page.next_page_token.is_empty();
     let mut observed = Observation { job: job.job.unwrap_or_default(), tasks: page.tasks };
     let pending = observed.job.counts.is_some_and(|counts| counts.pending > 0);
-    if pending && observed.tasks.len() >= MAX_TASKS as usize && observed.unsettled().is_empty() {
+    if pending && has_more && observed.unsettled().is_empty() {
         // The tasks that the job waits for are beyond the first page.
         let request = ListTasksRequest { states: vec![TaskState::Pending.into()], ..request };
         observed.tasks.extend(context.client.list_tasks(request).await.unwrap_or_default().tasks);

@@ -8,7 +8,7 @@ use quorate_wire::api::WatchRequest;
 
 use super::feed::{Feed, FeedEvent};
 use crate::cli::context::Context;
-use crate::cli::print::{print, say};
+use crate::cli::print::{print_raw, say};
 use crate::cli::wait::interruptible;
 use crate::failure::Failure;
 use crate::render::style::dumb;
@@ -37,7 +37,7 @@ pub(crate) fn redraws(context: &Context) -> bool {
 
 /// Clears the screen.
 pub(crate) fn clear() -> Result<(), Failure> {
-    print("\x1b[H\x1b[2J\x1b[1A")
+    print_raw("\x1b[H\x1b[2J\x1b[1A")
 }
 
 /// Prints a status message to standard error.

@@ -189,7 +189,11 @@ pub(super) fn show(context: &Context, project: &Project, plan: &PlanStackRespons
     if context.json() || context.names_only() {
         return context.printer.object(plan, &name);
     }
-    print(&render::stack::plan(&name, &plan.changes, context.printer.layout(&ListArgs::default()).style))
+    let mut changes = plan.changes.clone();
+    for job in changes.iter_mut().filter_map(|change| change.plan.as_mut()) {
+        context.printer.hide_values(&mut job.diff);
+    }
+    print(&render::stack::plan(&name, &changes, context.printer.layout(&ListArgs::default()).style))
 }
 
 /// Maps a manager's violations to lines of the Compose file.

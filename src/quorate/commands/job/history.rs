@@ -20,8 +20,8 @@ const DIFF_EXAMPLES: &str = "\
 Examples:
   # Show what the latest version changed
   quorate job diff web
-  # Compare two versions
-  quorate job diff web 3 7";
+  # Compare two versions, with the values of environment variables
+  quorate job diff web 3 7 --show-values";
 
 #[derive(Debug, Args)]
 #[command(after_help = DIFF_EXAMPLES)]
@@ -60,7 +60,9 @@ pub(super) async fn diff(context: &Context, args: DiffArgs) -> Result<(), Failur
     };
     let response = context.client.diff_job_versions(request).await?;
     let text = || {
-        let lines = render::plan::diff(&response.diff, context.printer.layout(&ListArgs::default()).style);
+        let mut diff = response.diff.clone();
+        context.printer.hide_values(&mut diff);
+        let lines = render::plan::diff(&diff, context.printer.layout(&ListArgs::default()).style);
         let body = if lines.is_empty() { "  no differences".to_owned() } else { lines.join("\n") };
         Ok(format!("job {job}   (version {} → {})\n{body}", response.from_version, response.to_version))
     };

@@ -103,7 +103,9 @@ fn show(context: &Context, job: &Loaded, plan: &PlanJobResponse, apply: &str) ->
         return context.printer.object(plan, &name);
     }
     let layout = context.printer.layout(&ListArgs::default());
-    print(&text(&name, plan, apply, layout.style, layout.width))
+    let mut plan = plan.clone();
+    context.printer.hide_values(&mut plan.diff);
+    print(&text(&name, &plan, apply, layout.style, layout.width))
 }
 
 /// The command that applies exactly this plan.

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use quorate_model::secret::{DataKind, check_name, check_object};
 use quorate_wire::api::{self, DataObject};
+use quorate_wire::status::Reason;
 use serde_json::{Value, json};
 
 pub(crate) use self::args::{ConfigCommand, SecretCommand};
@@ -18,6 +19,7 @@ use crate::cli::context::{Context, JobKey};
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{confirm, print};
+use crate::cli::wait::has_reason;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{pages, watch, with_client};
 use crate::failure::Failure;
@@ -206,19 +208,38 @@ async fn inspect_config(context: &Context, (text, value): (String, bool)) -> Res
         .parse()
         .map_err(|_| Failure::new(5, format!("invalid version {version:?}: expected a number")))?;
     let (namespace, name) = qualify(context, text)?;
-    let request = api::GetConfigRequest { namespace, name, version, read: context.read() };
-    let found = context.client.get_config(request).await?;
+    let request = api::GetConfigRequest {
+        namespace: namespace.clone(),
+        name: name.clone(),
+        version,
+        read: context.read(),
+    };
+    let found = match context.client.get_config(request).await {
+        Err(error) if !value && has_reason(&error, Reason::PermissionDenied) => {
+            config_without_value(context, namespace, &name).await.ok_or(error)?
+        }
+        found => found?,
+    };
     if !value {
         return show(context, DataKind::Config, &json!(found), &found.config.unwrap_or_default());
     }
     let mut out = io::stdout();
     if out.is_terminal() {
-        let text = String::from_utf8_lossy(&found.value);
-        return text
-            .lines()
-            .try_for_each(|line| print(&line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}")));
+        return String::from_utf8_lossy(&found.value).lines().try_for_each(print);
     }
     out.write_all(&found.value).and_then(|()| out.flush()).map_err(|error| Failure::output(&error))
+}
+
+/// Finds a config in the listing, for a caller who may not read its value.
+async fn config_without_value(
+    context: &Context,
+    namespace: String,
+    name: &str,
+) -> Option<api::GetConfigResponse> {
+    let request = api::ListConfigsRequest { namespace, read: context.read(), ..Default::default() };
+    let all = pages::configs(context, request).await.ok()?;
+    let config = all.configs.into_iter().find(|config| config.name == name)?;
+    Some(api::GetConfigResponse { meta: all.meta, config: Some(config), ..Default::default() })
 }
 
 fn show(context: &Context, kind: DataKind, document: &Value, object: &DataObject) -> Result<(), Failure> {

@@ -16,6 +16,7 @@ use crate::cli::global::duration_arg;
 use crate::cli::print::say;
 use crate::failure::Failure;
 use crate::render::style::{Style, Tint};
+use crate::render::terminal;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -149,6 +150,8 @@ struct LogPrinter<'a> {
     color: Option<u32>,
     timestamps: bool,
     style: Style,
+    /// Whether lines go to a terminal. A pipe gets their exact bytes.
+    is_terminal: bool,
     /// Tasks whose last line continues in the next message.
     open: BTreeMap<String, bool>,
     pauses: Pauses,
@@ -194,9 +197,20 @@ impl Pauses {
 impl<'a> LogPrinter<'a> {
     fn new(context: &'a Context, args: &LogsArgs, request: &ReadLogsRequest) -> Self {
         let job = Some(request.job.clone()).filter(|job| !job.is_empty() && !args.no_prefix);
-        let style = Style::new(context.global.color, io::stdout().is_terminal());
+        let is_terminal = io::stdout().is_terminal();
+        let style = Style::new(context.global.color, is_terminal);
         let (open, pauses) = (BTreeMap::new(), Pauses::default());
-        Self { context, job, color: None, timestamps: args.timestamps, style, open, pauses, reported: false }
+        Self {
+            context,
+            job,
+            color: None,
+            timestamps: args.timestamps,
+            style,
+            is_terminal,
+            open,
+            pauses,
+            reported: false,
+        }
     }
 
     fn lines(&mut self, lines: &[LogLine]) -> Result<(), Failure> {
@@ -219,17 +233,23 @@ impl<'a> LogPrinter<'a> {
         if !continues {
             if let Some(job) = &self.job {
                 let name = format!("{job}[{}]", line.slot);
-                text.extend(self.style.palette(self.color.unwrap_or(line.slot), &name).bytes());
+                let name = self.style.palette(self.color.unwrap_or(line.slot), &name);
+                text.extend(terminal::sanitize(&name).bytes());
                 text.extend(b" | ");
             }
             if self.timestamps
                 && let Some(at) = &line.time
             {
-                text.extend(self.style.tint(Tint::Dim, &moment(at).to_string()).bytes());
+                let time = self.style.tint(Tint::Dim, &moment(at).to_string());
+                text.extend(terminal::sanitize(&time).bytes());
                 text.push(b' ');
             }
         }
-        text.extend(&line.data);
+        if self.is_terminal {
+            text.extend(terminal::log_line(&line.data).bytes());
+        } else {
+            text.extend(&line.data);
+        }
         if !line.unfinished {
             text.push(b'\n');
         }

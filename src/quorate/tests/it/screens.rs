@@ -298,7 +298,7 @@ fn usage() -> ListUsageResponse {
     };
     let busy = NamedUsage { progress: vec![pull], ..node("n02", 7_600, 4, vec![task(12, 2_500)]) };
     let nodes = vec![node("n01", 1_200, 12, vec![task(11, 150)]), busy];
-    ListUsageResponse { meta: None, nodes }
+    ListUsageResponse { nodes, ..ListUsageResponse::default() }
 }
 
 #[tokio::test(flavor = "multi_thread")]

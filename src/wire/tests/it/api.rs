@@ -386,6 +386,17 @@ fn views_name_what_the_state_numbers() {
     );
     assert_eq!((task.state(), task.exit_code, task.restarts), (api::TaskState::Failed, Some(-9), 1));
     assert_eq!(task.reason, "killed by SIGKILL");
+    let reason_when_preempted_by = |job: &str| {
+        let by = quorate_model::preemption::Preemptor { task: TaskId(9), job: job.to_owned(), priority: 90 };
+        let mut victim = (**state.task(TaskId(3)).unwrap()).clone();
+        victim.tracking = victim.tracking.with_hints(|hints| hints.preempted_by = Some(by.into()));
+        api::task(&state, &victim).reason
+    };
+    assert_eq!(reason_when_preempted_by("default/api"), "preempted by default/api (task t9, priority 90)");
+    assert_eq!(
+        reason_when_preempted_by("default-2/payroll"),
+        "preempted by a job in another namespace (task t9, priority 90)"
+    );
     let waiting = api::task(&state, state.task(TaskId(4)).unwrap());
     let failure = waiting.placement_failure.unwrap();
     assert_eq!((failure.nodes_evaluated, failure.reasons[0].filter.as_str()), (2, "cpu"));

@@ -5,5 +5,6 @@ mod bad_fields;
 mod harness;
 mod matrix;
 mod quotas;
+mod reading;
 mod scopes;
 mod stacks;

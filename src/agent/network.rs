@@ -1,6 +1,7 @@
 //! The agent's side of the data plane: follows the network map, runs what the cluster's mode needs, and attaches tasks.
 
 mod feed;
+mod manager_hosts;
 mod mode;
 
 use std::collections::BTreeSet;
@@ -97,8 +98,10 @@ impl Network {
             agent_id: agent_id.to_owned(),
         };
         let modes = mode::Modes { network: self.clone(), supervisor, proxy, tasks: tasks.clone() };
+        let desired = self.desired.clone();
         tasks.spawn(TaskKind::critical("network"), async move {
-            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()));
+            let hosts = Box::pin(manager_hosts::follow(&desired));
+            tokio::join!(Box::pin(feed.run(session)), Box::pin(modes.run()), hosts);
             Ok::<_, Infallible>(())
         });
     }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use quorate_base::{Clock, Mono, sync::lock};
 
-use crate::{client::Active, pool::Lease};
+use crate::{client::Active, pool::Lease, stall};
 
 type NextFrame = Poll<Option<Result<Frame<Bytes>, hyper::Error>>>;
 
@@ -64,12 +64,18 @@ impl Body for Download {
     type Error = hyper::Error;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> NextFrame {
-        match self.get_mut() {
+        let next = match self.get_mut() {
             Self::Local(text) => {
                 Poll::Ready((!text.is_empty()).then(|| Ok(Frame::data(std::mem::take(text)))))
             }
             Self::Forwarded { body, .. } => Pin::new(body).poll_frame(cx),
+        };
+        if next.is_ready() {
+            stall::wait_for_client();
+        } else {
+            stall::wait_for_backend();
         }
+        next
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,7 +1,7 @@
 //! What the requests of one client connection share.
 
 use std::{
-    net::IpAddr,
+    net::{IpAddr, Ipv6Addr},
     ops::Deref,
     sync::{
         Arc,
@@ -12,7 +12,7 @@ use std::{
 use hyper::header::HeaderValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::Shared;
+use crate::{Namespace, Share, Shared};
 
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
@@ -22,20 +22,45 @@ pub(crate) struct Client {
     pub(crate) trusted: bool,
     started: AtomicU64,
     finished: AtomicU64,
+    /// Whose share of the gateway it uses. A trusted proxy speaks for many users, and has no limit of its own.
+    origin: Option<IpAddr>,
+    /// Released before the permit, so that the connection that waits for the permit finds it free.
+    _share: Option<Share<IpAddr>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl Client {
-    pub(crate) fn new(shared: Arc<Shared>, address: IpAddr, tls: bool, permit: OwnedSemaphorePermit) -> Self {
+    /// Returns `None` if the address has its share of the connections.
+    pub(crate) fn admit(
+        shared: Arc<Shared>,
+        address: IpAddr,
+        tls: bool,
+        permit: OwnedSemaphorePermit,
+    ) -> Option<Self> {
         let address = address.to_canonical();
         let trusted = shared.config.trusted_proxies.iter().any(|range| range.contains(&address));
+        let origin = (!trusted).then(|| origin(address));
+        let share = match &origin {
+            Some(origin) => Some(shared.connections_by_address.take(origin, 1)?),
+            None => None,
+        };
         let address = address.to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
-        Self { shared, address, tls, trusted, started: 0.into(), finished: 0.into(), _permit: permit }
+        Some(Self {
+            shared,
+            address,
+            tls,
+            trusted,
+            started: 0.into(),
+            finished: 0.into(),
+            origin,
+            _share: share,
+            _permit: permit,
+        })
     }
 
     pub(crate) fn begin_request(self: &Arc<Self>) -> Active {
         self.started.fetch_add(1, Relaxed);
-        Active(self.clone())
+        Active { client: self.clone(), shares: None }
     }
 
     pub(crate) fn has_requested(&self) -> bool {
@@ -54,19 +79,53 @@ impl Client {
     }
 }
 
+/// An IPv6 host can use any address of its /64.
+fn origin(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
+    }
+}
+
+/// Who has its share of the requests in flight.
+pub(crate) enum Exhausted {
+    Address,
+    Namespace,
+}
+
+/// A request's part of the shares of its address and namespace.
+pub(crate) struct RequestShares {
+    _address: Option<Share<IpAddr>>,
+    _namespace: Share<Namespace>,
+}
+
 /// The client of a request in flight.
-pub(crate) struct Active(Arc<Client>);
+pub(crate) struct Active {
+    client: Arc<Client>,
+    /// Set once the request is forwarded.
+    pub(crate) shares: Option<RequestShares>,
+}
+
+impl Active {
+    pub(crate) fn take_shares(&self, namespace: &Namespace) -> Result<RequestShares, Exhausted> {
+        let by_address = |origin| self.shared.requests_by_address.take(&origin, 1).ok_or(Exhausted::Address);
+        Ok(RequestShares {
+            _address: self.origin.map(by_address).transpose()?,
+            _namespace: self.shared.requests_by_namespace.take(namespace, 1).ok_or(Exhausted::Namespace)?,
+        })
+    }
+}
 
 impl Deref for Active {
     type Target = Client;
 
     fn deref(&self) -> &Client {
-        &self.0
+        &self.client
     }
 }
 
 impl Drop for Active {
     fn drop(&mut self) {
-        self.0.finished.fetch_add(1, Relaxed);
+        self.client.finished.fetch_add(1, Relaxed);
     }
 }

@@ -1,6 +1,6 @@
 //! The gateway's settings and routes.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 
@@ -22,6 +22,10 @@ pub struct Config {
 pub struct Limits {
     /// Open client connections. Further ones wait in the kernel's backlog.
     pub connections: u32,
+    /// Requests in flight, and also open backend connections.
+    pub requests: usize,
+    /// An HTTP/2 stream is reset when its client has taken no data for this long.
+    pub stall: Duration,
     /// A client connection without a complete request is closed after one to two of these periods.
     pub idle: Duration,
     /// The timeout of one attempt to connect to a backend.
@@ -34,6 +38,8 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             connections: 16_384,
+            requests: 16_384,
+            stall: Duration::from_secs(60),
             // Longer than the minute for which load balancers usually keep a connection.
             idle: Duration::from_secs(65),
             connect: Duration::from_secs(2),
@@ -42,9 +48,14 @@ impl Default for Limits {
     }
 }
 
+/// The name of a namespace.
+pub type Namespace = Arc<str>;
+
 /// Sends the requests for a host and path to some backends.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Route {
+    /// The namespace whose share of the gateway its requests use.
+    pub namespace: Namespace,
     /// A lower-case name, `*.` and a domain, or empty for the hosts that no other route names.
     pub host: String,
     /// A prefix of whole path segments.

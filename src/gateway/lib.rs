@@ -6,11 +6,14 @@ mod body;
 mod certificates;
 mod client;
 mod config;
+mod path;
 mod pool;
 mod proxy;
 mod rewrite;
 mod server;
+mod shares;
 mod socket;
+mod stall;
 mod table;
 mod tasks;
 #[cfg(test)]
@@ -19,7 +22,7 @@ mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    net::SocketAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
     time::Duration,
 };
@@ -29,8 +32,11 @@ use quorate_proto::agent::GatewayTls;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub use self::config::{Backend, Config, Limits, Route};
 use self::{certificates::Certificates, pool::Pool, table::Table, tasks::Tasks};
+pub use self::{
+    config::{Backend, Config, Limits, Namespace, Route},
+    shares::{Share, Shares},
+};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_POLL: Duration = Duration::from_millis(5);
@@ -50,6 +56,10 @@ struct Shared {
     table: RwLock<Table>,
     certificates: Arc<Certificates>,
     connections: Arc<Semaphore>,
+    connections_by_address: Shares<IpAddr>,
+    requests_by_address: Shares<IpAddr>,
+    requests_by_namespace: Shares<Namespace>,
+    backend_connections: Shares<Namespace>,
     /// HTTP and HTTPS. Dropping one closes it.
     listeners: Mutex<[Option<DropGuard>; 2]>,
     closed: CancellationToken,
@@ -70,7 +80,8 @@ impl Shared {
     async fn sweep(self: Arc<Self>) {
         while self.closed.run_until_cancelled(tokio::time::sleep(SWEEP_INTERVAL)).await.is_some() {
             let (pools, now) = (self.table().pools(), Clock::system().monotonic());
-            pools.iter().for_each(|pool| pool.sweep(now));
+            let is_scarce = self.backend_connections.is_scarce();
+            pools.iter().for_each(|pool| pool.sweep(now, is_scarce));
         }
     }
 }
@@ -80,6 +91,10 @@ impl Gateway {
     pub fn start(config: Config, inherited: Inherited, group: &TaskGroup) -> Self {
         let shared = Arc::new(Shared {
             connections: Arc::new(Semaphore::new(config.limits.connections as usize)),
+            connections_by_address: Shares::up_to_half(config.limits.connections as usize),
+            requests_by_address: Shares::up_to_half(config.limits.requests),
+            requests_by_namespace: Shares::up_to_three_quarters(config.limits.requests),
+            backend_connections: Shares::up_to_three_quarters(config.limits.requests),
             config,
             inherited,
             tasks: Tasks(group.clone()),

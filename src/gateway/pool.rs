@@ -23,7 +23,7 @@ use quorate_base::{Clock, Mono, sync::lock};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::{Backend, Shared, body::Upload, socket::BackendStream};
+use crate::{Backend, Namespace, Shared, body::Upload, socket::BackendStream};
 
 const MAX_IDLE: usize = 1024;
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
@@ -62,11 +62,12 @@ impl Pool {
         self.requests.load(SeqCst) > 0
     }
 
-    /// Closes surplus connections and counts the penalty down.
-    pub(crate) fn sweep(&self, now: Mono) {
+    /// Closes surplus connections and counts the penalty down. While connections are scarce, none is kept in reserve.
+    pub(crate) fn sweep(&self, now: Mono, is_scarce: bool) {
+        let idle_time = if is_scarce { SAFE_IDLE_TIME } else { MAX_IDLE_TIME };
         self.penalty.store(self.penalty.load(Relaxed).saturating_sub(1), Relaxed);
-        lock(&self.idle).retain(|(sender, since)| !sender.is_closed() && now.since(*since) < MAX_IDLE_TIME);
-        let mut first = true;
+        lock(&self.idle).retain(|(sender, since)| !sender.is_closed() && now.since(*since) < idle_time);
+        let mut first = !is_scarce;
         lock(&self.multiplexed).retain(|sender| {
             !sender.is_closed() && (std::mem::take(&mut first) || Arc::strong_count(sender) > 1)
         });
@@ -85,9 +86,15 @@ impl Pool {
             .then_some(Connection::Http1(sender))
     }
 
-    async fn connect(&self, shared: &Shared, version: Version) -> io::Result<Connection> {
+    async fn connect(
+        &self,
+        shared: &Shared,
+        namespace: &Namespace,
+        version: Version,
+    ) -> io::Result<Connection> {
+        let share = shared.backend_connections.take(namespace, 1).ok_or(io::ErrorKind::QuotaExceeded)?;
         let address = self.backend.address;
-        let stream = BackendStream::connect(address, &self.down, shared.config.limits.connect).await;
+        let stream = BackendStream::connect(address, &self.down, shared.config.limits.connect, share).await;
         let stream = TokioIo::new(stream.inspect_err(|error| {
             if self.penalty.swap(PENALTY, Relaxed) == 0 {
                 warn!(%address, %error, "the gateway cannot connect to a task");
@@ -129,13 +136,14 @@ impl From<TrySendError<Request<Upload>>> for Failure {
 /// One request's use of a backend, until the end of its response.
 pub(crate) struct Lease {
     pool: Arc<Pool>,
+    namespace: Namespace,
     connection: Option<Connection>,
 }
 
 impl Lease {
-    pub(crate) fn new(pool: &Arc<Pool>) -> Self {
+    pub(crate) fn new(pool: &Arc<Pool>, namespace: Namespace) -> Self {
         pool.requests.fetch_add(1, SeqCst);
-        Self { pool: pool.clone(), connection: None }
+        Self { pool: pool.clone(), namespace, connection: None }
     }
 
     pub(crate) fn backend(&self) -> Backend {
@@ -150,7 +158,7 @@ impl Lease {
     ) -> Result<Response<Incoming>, Failure> {
         let mut connection = match self.pool.reuse(request.version(), repeatable) {
             Some(connection) => connection,
-            None => match Box::pin(self.pool.connect(shared, request.version())).await {
+            None => match Box::pin(self.pool.connect(shared, &self.namespace, request.version())).await {
                 Ok(connection) => connection,
                 Err(error) => return Err(Failure { error, unsent: Some(Box::new(request)) }),
             },

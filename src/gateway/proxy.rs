@@ -1,12 +1,12 @@
 //! Handles one request: routing, retries, the timeout and upgrades.
 
-use std::{pin::pin, time::Duration};
+use std::{io, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use hyper::{
     Method, Request, Response, StatusCode, Uri, Version,
     body::{Body as _, Incoming},
-    header::{CONTENT_TYPE, HeaderValue, LOCATION},
+    header::{CONNECTION, CONTENT_TYPE, HeaderValue, LOCATION},
     upgrade::{self, OnUpgrade},
 };
 use hyper_util::rt::TokioIo;
@@ -16,36 +16,52 @@ use tracing::debug;
 use crate::{
     Shared,
     body::{Download, Progress, Upload},
-    client::Active,
+    client::{Active, Exhausted},
+    path,
     pool::Lease,
-    rewrite,
+    rewrite, stall,
 };
 
 const MAX_ATTEMPTS: usize = 4;
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// A request that the gateway cannot complete.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct Refusal(StatusCode, &'static str);
 
 const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request needs one valid Host header");
 const BAD_PATH: Refusal =
     Refusal(StatusCode::BAD_REQUEST, "the path must start with / and have no .. segment");
+const AMBIGUOUS_PATH: Refusal =
+    Refusal(StatusCode::BAD_REQUEST, "an escape, backslash or semicolon in the path hides another route");
+const ADDRESS_BUSY: Refusal =
+    Refusal(StatusCode::TOO_MANY_REQUESTS, "this address has too many requests in flight");
+const NAMESPACE_BUSY: Refusal =
+    Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service's namespace has too many requests in flight");
 const MALFORMED: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request is malformed");
 const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches this host and path");
 const NO_RESPONSE: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the service sent no valid response");
 const NO_TASK: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the service has no ready task");
 const TIMED_OUT: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "the service did not respond in time");
 
-pub(crate) async fn respond(client: Active, request: Request<Incoming>) -> Response<Download> {
-    let request = request.map(Upload::new);
-    let (grpc, head) = (rewrite::is_grpc(&request), request.method() == Method::HEAD);
-    route(client, request, grpc).await.unwrap_or_else(|Refusal(status, message)| {
-        if !grpc {
-            return local(status, if head { Bytes::new() } else { format!("{message}\n").into() });
+impl From<Exhausted> for Refusal {
+    fn from(exhausted: Exhausted) -> Self {
+        match exhausted {
+            Exhausted::Address => ADDRESS_BUSY,
+            Exhausted::Namespace => NAMESPACE_BUSY,
         }
+    }
+}
+
+impl Refusal {
+    fn is_overload(self) -> bool {
+        self == ADDRESS_BUSY || self == NAMESPACE_BUSY
+    }
+
+    fn to_grpc(self) -> Response<Download> {
+        let Self(status, message) = self;
         // UNIMPLEMENTED or UNAVAILABLE.
-        let code = if status.is_client_error() { "12" } else { "14" };
+        let code = if status.is_client_error() && !self.is_overload() { "12" } else { "14" };
         let mut response = local(StatusCode::OK, Bytes::new());
         for (name, value) in
             [("content-type", "application/grpc"), ("grpc-status", code), ("grpc-message", message)]
@@ -53,18 +69,43 @@ pub(crate) async fn respond(client: Active, request: Request<Incoming>) -> Respo
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
         response
-    })
+    }
+
+    fn to_http(self, is_head: bool, version: Version) -> Response<Download> {
+        let Self(status, message) = self;
+        let mut response = local(status, if is_head { Bytes::new() } else { format!("{message}\n").into() });
+        // The clients of an overloaded service must not fill the gateway with idle connections.
+        if self.is_overload() && version != Version::HTTP_2 {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
+    }
+}
+
+pub(crate) async fn respond(client: Active, request: Request<Incoming>) -> Response<Download> {
+    let request = request.map(Upload::new);
+    let grpc = rewrite::is_grpc(&request);
+    let is_head = request.method() == Method::HEAD;
+    let version = request.version();
+    let response = match route(client, request, grpc).await {
+        Ok(response) => response,
+        Err(refusal) if grpc => refusal.to_grpc(),
+        Err(refusal) => refusal.to_http(is_head, version),
+    };
+    stall::wait_for_client();
+    response
 }
 
 async fn route(
-    client: Active,
+    mut client: Active,
     mut request: Request<Upload>,
     grpc: bool,
 ) -> Result<Response<Download>, Refusal> {
     let shared = &*client.shared;
+    rewrite::normalize_path(&mut request).map_err(|_| MALFORMED)?;
     let (authority, uri) = (rewrite::authority(&request).ok_or(BAD_HOST)?, request.uri().clone());
     let (host, path) = (rewrite::host(&authority).ok_or(BAD_HOST)?, uri.path());
-    if !rewrite::is_routable(path) || request.method() == Method::CONNECT {
+    if !path::is_routable(path) || request.method() == Method::CONNECT {
         return Err(BAD_PATH);
     }
     if let Some(proof) =
@@ -74,16 +115,20 @@ async fn route(
     }
     let upgrade = rewrite::is_upgrade(&request).then(|| upgrade::on(&mut request));
     // The lease is taken under the table's lock, so that a withdrawal sees every request to its backends.
-    let (lease, limit) = {
+    let (lease, shares, limit) = {
         let table = shared.table();
         let entry = table.find(&host, path).ok_or(NO_ROUTE)?;
+        if table.is_ambiguous(&host, path, entry) {
+            return Err(AMBIGUOUS_PATH);
+        }
         let route = &entry.route;
         if route.tls && !route.allow_http && !rewrite::is_https(&client, request.headers()) {
             return redirect(shared, &host, &uri);
         }
         rewrite::request(&mut request, &client, route, &authority).map_err(|_| MALFORMED)?;
         // A gRPC stream may stay silent, and has the caller's deadline.
-        (entry.lease(&[]).ok_or(NO_TASK)?, route.timeout.or((!grpc).then_some(shared.config.limits.response)))
+        let limit = route.timeout.or((!grpc).then_some(shared.config.limits.response));
+        (entry.lease(&[]).ok_or(NO_TASK)?, client.take_shares(&route.namespace)?, limit)
     };
     let (mut response, lease) = {
         let timeout = pin!(stalled(limit, request.body().progress()));
@@ -94,8 +139,9 @@ async fn route(
         }
     };
     *response.version_mut() = Version::HTTP_11;
+    client.shares = Some(shares);
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let tasks = shared.tasks.child();
+        let tasks = client.shared.tasks.child();
         tasks.spawn(tunnel(upgrade.ok_or(NO_RESPONSE)?, upgrade::on(&mut response), client));
         return Ok(response.map(|_| Download::Local(Bytes::new())));
     }
@@ -117,6 +163,9 @@ async fn forward(
         let copy = repeatable.then(|| head.clone());
         let failure = match lease.send(shared, Request::from_parts(head, body), repeatable).await {
             Ok(response) => return Ok((response, lease)),
+            Err(failure) if failure.error.kind() == io::ErrorKind::QuotaExceeded => {
+                return Err(NAMESPACE_BUSY);
+            }
             Err(failure) => failure,
         };
         debug!(host, backend = %lease.backend().address, error = %failure.error, "a gateway request failed");
@@ -144,8 +193,8 @@ async fn stalled(limit: Option<Duration>, progress: Option<Progress>) {
 }
 
 /// Holds the client, so that the connection still counts against the limit.
-async fn tunnel(front: OnUpgrade, back: OnUpgrade, _client: Active) -> std::io::Result<(u64, u64)> {
-    let (front, back) = tokio::try_join!(front, back).map_err(std::io::Error::other)?;
+async fn tunnel(front: OnUpgrade, back: OnUpgrade, _client: Active) -> io::Result<(u64, u64)> {
+    let (front, back) = tokio::try_join!(front, back).map_err(io::Error::other)?;
     tokio::io::copy_bidirectional(&mut TokioIo::new(front), &mut TokioIo::new(back)).await
 }
 

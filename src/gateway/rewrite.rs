@@ -12,7 +12,7 @@ use hyper::{
     http,
 };
 
-use crate::{Route, body::Upload, client::Client};
+use crate::{Route, body::Upload, client::Client, path};
 
 static FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 static FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -48,13 +48,14 @@ pub(crate) fn host(authority: &HeaderValue) -> Option<Cow<'_, str>> {
     valid.then(|| if has_capitals { host.to_ascii_lowercase().into() } else { host.into() })
 }
 
-/// Whether a path is absolute and has no `..` segment, with which a backend could leave the route's prefix.
-pub(crate) fn is_routable(path: &str) -> bool {
-    let climbs = || {
-        let decoded = path.to_ascii_lowercase().replace("%2e", ".").replace("%2f", "/").replace("%5c", "/");
-        decoded.split(['/', '\\', ';']).any(|segment| segment == "..")
-    };
-    path.starts_with('/') && !((path.contains("..") || path.contains('%')) && climbs())
+/// Replaces the request's path by its normal form. The query stays as it is.
+pub(crate) fn normalize_path(request: &mut Request<Upload>) -> Result<(), http::Error> {
+    let Cow::Owned(mut target) = path::normalize(request.uri().path()) else { return Ok(()) };
+    target.extend(request.uri().query().into_iter().flat_map(|query| ["?", query]));
+    let mut parts = request.uri().clone().into_parts();
+    parts.path_and_query = Some(target.try_into()?);
+    *request.uri_mut() = Uri::from_parts(parts)?;
+    Ok(())
 }
 
 /// gRPC-Web is not included: it works over HTTP/1.

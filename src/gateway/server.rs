@@ -11,7 +11,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{either::Either, sync::CancellationToken};
 use tracing::{info, warn};
 
-use crate::{Shared, client::Client, proxy, socket, tasks::Tasks};
+use crate::{Shared, client::Client, proxy, socket, stall::Streams, tasks::Tasks};
 
 const BACKLOG: u32 = 4096;
 const BIND_RETRY: Duration = Duration::from_millis(200);
@@ -79,7 +79,11 @@ impl Listener {
                 continue;
             };
             let Ok(permit) = shared.connections.clone().acquire_owned().await else { return };
-            let client = Arc::new(Client::new(shared.clone(), peer.ip(), self.tls.is_some(), permit));
+            // Waiting for the address's share would keep everyone else waiting too.
+            let Some(client) = Client::admit(shared.clone(), peer.ip(), self.tls.is_some(), permit) else {
+                continue;
+            };
+            let client = Arc::new(client);
             let tasks = shared.tasks.child();
             tasks.spawn(serve(stream, self.tls.clone(), client, tasks.clone(), closed.child_token()));
         }
@@ -107,7 +111,7 @@ async fn serve(
         )),
         None => Either::Right(stream),
     };
-    let mut builder = Builder::new(tasks);
+    let mut builder = Builder::new(Streams { tasks, limit: client.shared.config.limits.stall });
     builder.http1().max_buf_size(MAX_HEADER_BYTES as usize);
     builder.http2().max_header_list_size(MAX_HEADER_BYTES);
     let requester = client.clone();

@@ -15,6 +15,8 @@ use tokio::{
 };
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use crate::{Namespace, Share};
+
 const KEEPALIVE: Duration = Duration::from_secs(20);
 
 /// Makes the kernel end a connection whose peer has vanished, or has accepted no data for a minute.
@@ -34,6 +36,7 @@ fn node_down() -> io::Error {
 pub(crate) struct BackendStream {
     stream: TcpStream,
     down: Pin<Box<WaitForCancellationFutureOwned>>,
+    _share: Share<Namespace>,
 }
 
 impl BackendStream {
@@ -41,12 +44,13 @@ impl BackendStream {
         address: SocketAddr,
         down: &CancellationToken,
         limit: Duration,
+        share: Share<Namespace>,
     ) -> io::Result<Self> {
         let attempt = tokio::time::timeout(limit, TcpStream::connect(address));
         let stream = down.run_until_cancelled(attempt).await.ok_or_else(node_down)???;
         tune(&stream)?;
         // With a token of its own, it shares no lock with the node's other connections.
-        Ok(Self { stream, down: Box::pin(down.child_token().cancelled_owned()) })
+        Ok(Self { stream, down: Box::pin(down.child_token().cancelled_owned()), _share: share })
     }
 
     fn unless_down<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {

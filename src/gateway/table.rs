@@ -12,7 +12,7 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Backend, Route,
+    Backend, Route, path,
     pool::{Lease, Pool},
 };
 
@@ -25,8 +25,9 @@ pub(crate) fn by_host<'a, T>(values: &'a BTreeMap<String, T>, host: &str) -> Opt
 /// A route with the pools of its backends.
 #[derive(Debug)]
 pub(crate) struct Entry {
-    /// Its path has no trailing slash.
+    /// Its path is normalized, and has no trailing slash.
     pub(crate) route: Route,
+    lenient_path: String,
     pools: Vec<Arc<Pool>>,
     turn: AtomicUsize,
 }
@@ -41,7 +42,8 @@ impl Entry {
         let count = self.pools.len();
         let mut turns = (0..count).map(|_| &self.pools[self.turn.fetch_add(1, Relaxed) % count]);
         let unimpaired = turns.find(|pool| penalty(pool) == (false, false, false));
-        unimpaired.or_else(|| self.pools.iter().min_by_key(penalty)).map(Lease::new)
+        let pool = unimpaired.or_else(|| self.pools.iter().min_by_key(penalty))?;
+        Some(Lease::new(pool, self.route.namespace.clone()))
     }
 }
 
@@ -56,9 +58,17 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn find(&self, host: &str, path: &str) -> Option<&Arc<Entry>> {
-        by_host(&self.hosts, host)?.iter().find(|entry| {
-            path.strip_prefix(&entry.route.path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        })
+        by_host(&self.hosts, host)?.iter().find(|entry| path::has_prefix(path, &entry.route.path))
+    }
+
+    /// Whether the backend of `found` could read `path` as one that belongs to a more specific route.
+    pub(crate) fn is_ambiguous(&self, host: &str, path: &str, found: &Entry) -> bool {
+        let lenient = path::lenient(path);
+        let is_better = |entry: &Arc<Entry>| {
+            entry.lenient_path.len() > found.lenient_path.len()
+                && path::has_prefix(&lenient, &entry.lenient_path)
+        };
+        lenient != path && by_host(&self.hosts, host).is_some_and(|entries| entries.iter().any(is_better))
     }
 
     pub(crate) fn pools(&self) -> Vec<Arc<Pool>> {
@@ -68,8 +78,13 @@ impl Table {
     /// Replaces the routes, breaks the connections to dead nodes and returns the pools of withdrawn backends.
     pub(crate) fn replace(&mut self, routes: Vec<Route>, live_nodes: &BTreeSet<u64>) -> Vec<Arc<Pool>> {
         let (old_hosts, mut old_pools) = (std::mem::take(&mut self.hosts), std::mem::take(&mut self.pools));
+        let turns: BTreeMap<_, _> = old_hosts
+            .values()
+            .flatten()
+            .map(|old| ((old.route.host.as_str(), old.route.path.as_str()), old.turn.load(Relaxed)))
+            .collect();
         for mut route in routes {
-            route.path.truncate(route.path.trim_end_matches('/').len());
+            route.path = path::normalize(&route.path).trim_end_matches('/').to_owned();
             let pool = |&backend: &Backend| {
                 let new =
                     || Arc::new(Pool::new(backend, self.nodes.entry(backend.node).or_default().clone()));
@@ -79,10 +94,10 @@ impl Table {
                     .clone()
             };
             let pools = route.backends.iter().map(pool).collect();
-            let old =
-                old_hosts.get(&route.host).into_iter().flatten().find(|old| old.route.path == route.path);
-            let turn = old.map_or(0, |old| old.turn.load(Relaxed)).into();
-            self.hosts.entry(route.host.clone()).or_default().push(Arc::new(Entry { route, pools, turn }));
+            let turn = turns.get(&(route.host.as_str(), route.path.as_str())).copied().unwrap_or(0).into();
+            let lenient_path = path::lenient(&route.path).into_owned();
+            let entries = self.hosts.entry(route.host.clone()).or_default();
+            entries.push(Arc::new(Entry { route, lenient_path, pools, turn }));
         }
         for entries in self.hosts.values_mut() {
             entries.sort_by_key(|entry| Reverse(entry.route.path.len()));

@@ -9,9 +9,8 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use control::{Supervisor, remove, status};
+pub use control::{Supervisor, free_control_ports, remove, status};
 pub use files::load;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use quorate_base::TaskGroup;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
@@ -36,8 +35,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The input or the directory cannot be used.
 pub fn main(dir: &Path) -> io::Result<()> {
     let _already_leader = nix::unistd::setsid();
-    let _best_effort = getrlimit(Resource::RLIMIT_NOFILE)
-        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    crate::budget::raise_limit(u64::MAX);
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
     let input = protocol::decode(&input)?;

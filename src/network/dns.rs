@@ -1,6 +1,7 @@
 //! The tasks' name server, over UDP and TCP.
 
 pub(crate) mod answer;
+mod limits;
 pub(crate) mod zone;
 
 use std::collections::BTreeMap;
@@ -12,21 +13,23 @@ use std::time::Duration;
 use hickory_proto::op::ResponseCode;
 use quorate_base::TaskGroup;
 use quorate_base::sync::lock;
+use quorate_proto::Restricted;
 use quorate_proto::agent::NetworkMap;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use self::answer::Answer;
+use self::limits::{Limits, Pending, Permit};
 use self::zone::Zone;
-use crate::socket::{self, MAX_DATAGRAM, spawn};
+use crate::plan;
+use crate::socket::{self, spawn};
 
 /// Leaves time for a second server within a resolver's usual 5 s.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 const TCP_IDLE: Duration = Duration::from_secs(10);
-/// Forwarded queries and connections per task, so that one cannot starve the others.
-const MAX_PENDING: usize = 256;
+/// The size of a query, and of a forwarded response over UDP.
+const MAX_MESSAGE: usize = 4_096;
 
 #[derive(Default)]
 pub(crate) struct Resolver {
@@ -34,7 +37,7 @@ pub(crate) struct Resolver {
     zone: Mutex<Arc<(Arc<NetworkMap>, OnceLock<Zone>)>>,
     upstreams: Mutex<Vec<SocketAddr>>,
     task_upstreams: Mutex<BTreeMap<Ipv4Addr, Vec<IpAddr>>>,
-    permits: Mutex<BTreeMap<IpAddr, Arc<Semaphore>>>,
+    limits: Limits,
 }
 
 impl Resolver {
@@ -45,7 +48,7 @@ impl Resolver {
         }
         lock(&self.task_upstreams).clone_from(&node.task_dns);
         *lock(&self.upstreams) = upstreams;
-        lock(&self.permits).retain(|_, permits| permits.available_permits() < MAX_PENDING);
+        self.limits.forget_idle_sources();
         let mut zone = lock(&self.zone);
         if !Arc::ptr_eq(&zone.0, map) {
             *zone = Arc::new((Arc::clone(map), OnceLock::new()));
@@ -63,23 +66,31 @@ impl Resolver {
         answer::answer(current.1.get_or_init(|| Zone::new(&current.0)), client, query, tcp)
     }
 
-    fn permit(&self, client: IpAddr) -> Option<OwnedSemaphorePermit> {
-        let new = || Arc::new(Semaphore::new(MAX_PENDING));
-        Arc::clone(lock(&self.permits).entry(client).or_insert_with(new)).try_acquire_owned().ok()
+    /// Sources that are not tasks count as one namespace.
+    fn permit(&self, client: IpAddr, kind: Pending) -> Option<Permit> {
+        let current = Arc::clone(&lock(&self.zone));
+        let zone = current.1.get_or_init(|| Zone::new(&current.0));
+        let task = if let IpAddr::V4(client) = client { zone.task(client) } else { None };
+        let namespace = task.map_or("", |task| plan::namespace_of(&current.0, task));
+        self.limits.permit(client, &namespace.into(), kind)
     }
 
     async fn serve_udp(self: Arc<Self>, socket: Arc<UdpSocket>, tasks: TaskGroup) {
-        let mut buffer = vec![0; 4_096];
+        let mut buffer = vec![0; MAX_MESSAGE];
         loop {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else { continue };
             match self.answer(client.ip(), &buffer[..length], false) {
                 Some(Answer::Respond(response)) => drop(socket.send_to(&response, client).await),
                 Some(Answer::Forward(failure)) => {
-                    let Some(permit) = self.permit(client.ip()) else { continue };
+                    let Some(permit) = self.permit(client.ip(), Pending::ForwardedQuery) else { continue };
                     let (resolver, socket, query) =
                         (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
                     spawn(&tasks, "dns-forward", async move {
-                        let response = resolver.forward(client.ip(), &query, false).await.unwrap_or(failure);
+                        let response = match resolver.forward(client.ip(), &query, false).await {
+                            Some(response) if response.len() <= MAX_MESSAGE => response,
+                            Some(_) => answer::truncated(&failure).unwrap_or(failure),
+                            None => failure,
+                        };
                         (socket.send_to(&response, client).await, permit)
                     });
                 }
@@ -91,7 +102,8 @@ impl Resolver {
     async fn serve_tcp(self: Arc<Self>, listener: TcpListener, tasks: TaskGroup) {
         loop {
             let (stream, client) = socket::accept(&listener).await;
-            let (resolver, Some(permit)) = (Arc::clone(&self), self.permit(client.ip())) else { continue };
+            let Some(permit) = self.permit(client.ip(), Pending::Connection) else { continue };
+            let resolver = Arc::clone(&self);
             spawn(
                 &tasks,
                 "dns-connection",
@@ -103,7 +115,7 @@ impl Resolver {
     async fn converse(&self, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
         stream.set_nodelay(true)?;
         loop {
-            let query = timeout(TCP_IDLE, read_message(&mut stream)).await??;
+            let query = timeout(TCP_IDLE, read_message(&mut stream, MAX_MESSAGE)).await??;
             let response = match self.answer(client, &query, true) {
                 Some(Answer::Respond(response)) => response,
                 Some(Answer::Forward(failure)) => self.forward(client, &query, true).await.unwrap_or(failure),
@@ -120,7 +132,11 @@ impl Resolver {
         let current = Arc::clone(&lock(&self.zone));
         let zone = current.1.get_or_init(|| Zone::new(&current.0));
         let task = zone.task(client)?;
-        let allowed = servers.into_iter().filter(|server| zone.can_reach(task, *server));
+        let namespace = plan::namespace_of(&current.0, task);
+        let allows_link_local = current.0.settings.as_ref()?.allows(Restricted::LinkLocal, namespace);
+        let allowed = servers
+            .into_iter()
+            .filter(|server| zone.can_reach(task, *server) && (allows_link_local || !is_link_local(*server)));
         Some(allowed.map(|server| SocketAddr::new(server, 53)).collect::<Vec<_>>())
             .filter(|all| !all.is_empty())
     }
@@ -140,14 +156,22 @@ impl Resolver {
     }
 }
 
-/// Sends one query from a new port, and returns the response with its ID.
+fn is_link_local(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    }
+}
+
+/// Sends one query from a new port, and returns the response with its ID. Over UDP it is cut one byte past the limit.
 pub(crate) async fn exchange(server: SocketAddr, query: &[u8], tcp: bool) -> io::Result<Vec<u8>> {
     if tcp {
         let mut stream = TcpStream::connect(server).await?;
         write_message(&mut stream, query).await?;
-        return read_message(&mut stream).await;
+        return read_message(&mut stream, u16::MAX.into()).await;
     }
-    let (socket, mut response) = (socket::connect_udp(server).await?, Vec::with_capacity(MAX_DATAGRAM));
+    let socket = socket::connect_udp(server).await?;
+    let mut response = Vec::with_capacity(MAX_MESSAGE + 1);
     socket.send(query).await?;
     while response.get(..2) != query.get(..2) {
         response.clear();
@@ -160,8 +184,12 @@ pub(crate) async fn exchange(server: SocketAddr, query: &[u8], tcp: bool) -> io:
     Ok(response)
 }
 
-async fn read_message(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut message = vec![0; stream.read_u16().await?.into()];
+async fn read_message(stream: &mut TcpStream, limit: usize) -> io::Result<Vec<u8>> {
+    let length = usize::from(stream.read_u16().await?);
+    if length > limit {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut message = vec![0; length];
     stream.read_exact(&mut message).await?;
     Ok(message)
 }

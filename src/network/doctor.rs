@@ -5,7 +5,7 @@ use std::path::Path;
 
 use futures::StreamExt as _;
 use nix::sched::{CloneFlags, unshare};
-use quorate_proto::agent::MapPeer;
+use quorate_proto::agent::{MapPeer, NetworkMap};
 use quorate_proto::common::NetworkSettings;
 use serde::Serialize;
 
@@ -121,13 +121,24 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
         uplink,
         peers,
     };
-    let target = plan::ports::Target { backends: vec![SocketAddr::new(local, 1)], owner: None };
+    let target = plan::ports::Target { backends: vec![SocketAddr::new(local, 1)], ..Default::default() };
     let ports = [(plan::ports::Port { ip: None, number: 1, udp: false }, target)].into();
-    let rules = plan::rules::plan(&topology, &Desired::default().map, &ports).replacement();
+    let map = NetworkMap { settings: Some(with_every_restriction(settings)), ..NetworkMap::default() };
+    let desired = Desired { map: map.into(), ..Desired::default() };
+    let rules = plan::rules::plan(&topology, &desired, &ports, &plan::reach::Host::default()).replacement();
     try_isolated("nft -f -".to_owned(), rules).await.map_err(|error| {
         format!("cannot load the rules ({error}): use nftables 1.0 or later, and a kernel with its nat, fib, numgen and reject modules")
     })?;
     Ok(format!("veth, nftables and {tunnel} work"))
+}
+
+fn with_every_restriction(settings: &NetworkSettings) -> NetworkSettings {
+    NetworkSettings {
+        allow_control_ports: "none".to_owned(),
+        allow_docker_networks: "none".to_owned(),
+        allow_link_local: "none".to_owned(),
+        ..settings.clone()
+    }
 }
 
 /// Checks the daemon of `dir`, and the tunnel to each other node. `desired` is from [`daemon::load`].
@@ -147,6 +158,12 @@ pub async fn running(dir: &Path, desired: &Desired) -> Vec<Check> {
     checks.push(Check::new("network daemon", summary));
     checks.extend(
         status.warnings.into_iter().map(|warning| Check::new("network daemon", Err(warning)).optional()),
+    );
+    checks.extend(
+        desired
+            .settings()
+            .reach_warning()
+            .map(|warning| Check::new("task isolation", Err(warning)).optional()),
     );
     if status.gateway.is_some() {
         let port = desired.settings().tunnel_port;

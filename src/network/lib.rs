@@ -3,6 +3,7 @@
 //! `plan` turns the network map into rules and routes, without IO. [`host`] applies them. [`DataPlane`] drives both and
 //! serves DNS, published ports and the gateway: inside the agent in bridge mode, and in the [`daemon`] in overlay mode.
 
+mod budget;
 pub mod daemon;
 mod dns;
 pub mod doctor;

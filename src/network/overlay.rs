@@ -1,6 +1,6 @@
 //! Reconciles the host with the overlay: rules, devices, routes and the name server.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,8 @@ use crate::host::wireguard::Key;
 use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
 use crate::listeners::Listeners;
 use crate::plan::ports::Ports;
-use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink};
+use crate::plan::reach::Host;
+use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink, control};
 use crate::socket::spawn;
 use crate::{Desired, Node, Status, probe};
 
@@ -31,6 +32,7 @@ pub(crate) struct Overlay {
     ranges: Option<[Ipv4Net; 2]>,
     /// The topology that devices and routes were last reconciled with.
     linked: Option<Topology>,
+    host: Host,
     warnings: Vec<String>,
     resolver: Arc<Resolver>,
     sockets: Listeners,
@@ -51,12 +53,39 @@ impl Overlay {
             uplink: None,
             ranges: None,
             linked: None,
+            host: Host::default(),
             warnings: Vec::new(),
             resolver: Arc::default(),
             sockets,
             servers: None,
             loaded,
         }
+    }
+
+    /// Reads the host's addresses and bridges. After a failure the last ones stay, and `apply` reports the cause.
+    pub(crate) async fn observe_host(&mut self, audit: bool) {
+        if (audit || self.host.addresses.is_empty())
+            && let Ok(links) = links::list().await
+        {
+            self.host.observe(&links);
+        }
+    }
+
+    pub(crate) fn host_addresses(&self) -> &[IpAddr] {
+        &self.host.addresses
+    }
+
+    /// The addresses by which the cluster knows the node come first, because the managers keep only so many.
+    fn control_addresses(&self, desired: &Desired, topology: &Topology) -> Vec<SocketAddrV4> {
+        let Uplink { local, announced, .. } = topology.uplink;
+        let mut listeners = control::listeners(desired, &self.host.addresses);
+        let on_uplink = listeners.iter().filter(|listener| listener.ip() == local);
+        let through_nat: Vec<_> =
+            on_uplink.map(|listener| SocketAddr::new(announced, listener.port())).collect();
+        listeners.extend(through_nat);
+        let mut reachable: Vec<IpAddr> = vec![announced, local, topology.gateway().into()];
+        reachable.extend(&self.host.addresses);
+        control::expand(&listeners, &reachable)
     }
 
     /// Applies what has changed, and fills in `status`. With `audit`, also inspects the host for drift.
@@ -67,20 +96,19 @@ impl Overlay {
         audit: bool,
         status: &mut Status,
     ) -> Result<(), String> {
-        let own =
-            plan::find_node(&desired.map, &desired.node.name).and_then(|(_, own)| own.subnet.parse().ok());
         self.resolver.update(desired);
-        if let Some(subnet) = own {
+        if let Some(gateway) = own_gateway(desired) {
             // A restarted daemon answers at once. On a new host this fails until the address exists.
-            let _early = self.listen(plan::gateway_of(subnet)).await;
+            let _early = self.listen(gateway).await;
         }
         let prepared = Box::pin(self.prepare(desired, audit)).await;
         status.address = self.uplink.as_ref().map(|(_, uplink)| uplink.announced);
         status.wireguard_key = self.key.as_ref().map(|key| key.public.clone()).unwrap_or_default();
         let Some(topology) = Topology::new(desired, prepared?) else { return Ok(()) };
+        status.control_addresses = self.control_addresses(desired, &topology);
 
         // The rules come first, so that the tunnel is never open without them.
-        if self.table.load(plan::rules::plan(&topology, &desired.map, &ports)).await? {
+        if self.table.load(plan::rules::plan(&topology, desired, &ports, &self.host)).await? {
             self.loaded.send_replace(Some(Arc::new((topology.clone(), Arc::clone(&desired.map), ports))));
         }
         if audit || self.linked.as_ref() != Some(&topology) {
@@ -138,8 +166,8 @@ impl Overlay {
             let verb = if was_linked { "repaired" } else { "configured" };
             tracing::info!(subnet = %topology.subnet, peers = topology.peers.len(), "{verb} devices and routes");
         }
-        self.warnings =
-            firewall::open().await.err().into_iter().chain(command::locate("conntrack").err()).collect();
+        let opened = firewall::open().await.map(|bridges| self.host.docker_bridges = bridges);
+        self.warnings = opened.err().into_iter().chain(command::locate("conntrack").err()).collect();
         conntrack::outlast_half_closed();
         self.linked = Some(topology.clone());
         Ok(())
@@ -166,4 +194,10 @@ impl Overlay {
             group.shutdown(Duration::from_secs(1)).await;
         }
     }
+}
+
+/// The node's own overlay address.
+fn own_gateway(desired: &Desired) -> Option<Ipv4Addr> {
+    let (_, own) = plan::find_node(&desired.map, &desired.node.name)?;
+    own.subnet.parse().ok().map(plan::gateway_of)
 }

@@ -2,13 +2,17 @@
 //!
 //! Every value is parsed before it is used, so no text from the map reaches a command.
 
+pub(crate) mod control;
+pub(crate) mod firewall;
 pub(crate) mod flows;
 pub(crate) mod links;
 pub(crate) mod ports;
+pub(crate) mod reach;
 pub(crate) mod replicas;
 pub(crate) mod rules;
 pub(crate) mod ruleset;
 pub(crate) mod wireguard;
+pub(crate) mod withheld;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,15 +20,16 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::Ipv4Net;
 use quorate_proto::agent::{MapEndpoint, MapPeer, NetworkMap};
 use quorate_proto::common::NetworkSettings;
+use quorate_proto::own_port;
 
 /// Holds the node's own overlay address.
 pub(crate) const GATEWAY_DEVICE: &str = "qr-gw";
 pub(crate) const VXLAN_DEVICE: &str = "qr-vx";
 pub(crate) const WIREGUARD_DEVICE: &str = "qr-wg";
 /// Port 53 of the node's overlay address is redirected here, so that the host can run its own name server.
-pub(crate) const DNS_PORT: u16 = 7453;
+pub(crate) const DNS_PORT: u16 = own_port::DNS;
 /// Answers the path probes of other nodes.
-pub(crate) const ECHO_PORT: u16 = 7454;
+pub(crate) const ECHO_PORT: u16 = own_port::ECHO;
 
 /// The interface that carries the tunnel.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,6 +134,10 @@ pub(crate) fn task_of_device(name: &str) -> Option<Ipv4Addr> {
 /// The endpoints that have an overlay address.
 pub(crate) fn members(map: &NetworkMap) -> impl Iterator<Item = (Ipv4Addr, &MapEndpoint)> {
     map.endpoints.values().filter_map(|endpoint| Some((endpoint.address.parse().ok()?, endpoint)))
+}
+
+pub(crate) fn namespace_of<'m>(map: &'m NetworkMap, endpoint: &MapEndpoint) -> &'m str {
+    map.services.get(&endpoint.service).map_or("", |service| &service.namespace)
 }
 
 /// An endpoint's overlay address, or else its node's.

@@ -6,17 +6,22 @@ use std::time::Duration;
 use quorate_base::{Clock, TaskGroup};
 use tokio::sync::watch;
 
+use crate::budget::{self, Budget};
 use crate::listeners::Listeners;
 use crate::overlay::Overlay;
+use crate::plan::control;
 use crate::plan::ports::{self, Ports};
+use crate::plan::withheld::{self, Withheld};
 use crate::proxy::Proxy;
-use crate::routes::Routes;
+use crate::routes::{self, Routes};
 use crate::{Desired, Status};
 
 /// How often the firewall is checked and failures are retried.
 const TICK: Duration = Duration::from_secs(1);
 /// How often devices and routes are checked.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+/// How many ports the warnings name individually, for each cause.
+const MAX_PORT_WARNINGS: usize = 3;
 
 /// A node's data plane. Dropping it closes its sockets and leaves the kernel as it is.
 pub struct DataPlane {
@@ -26,12 +31,16 @@ pub struct DataPlane {
     proxy: Proxy,
     routes: Routes,
     overlay: Option<Overlay>,
+    budget: Budget,
+    /// Whether the last update had a fault that may pass by itself.
+    needs_retry: bool,
 }
 
 impl DataPlane {
     /// A data plane for bridge mode, which only listens on ports.
     #[must_use]
     pub fn userspace(status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
+        budget::raise_limit(budget::USUAL_LIMIT);
         Self::new(Listeners::default(), status, tasks)
     }
 
@@ -48,9 +57,10 @@ impl DataPlane {
 
     fn new(sockets: Listeners, status: watch::Sender<Status>, tasks: &TaskGroup) -> Self {
         let tasks = tasks.child("data-plane");
-        let proxy = Proxy::new(sockets.clone(), &tasks);
-        let routes = Routes::new(sockets.clone());
-        Self { tasks, status, sockets, proxy, routes, overlay: None }
+        let budget = Budget::of_process();
+        let proxy = Proxy::new(sockets.clone(), budget.proxied, &tasks);
+        let routes = Routes::new(sockets.clone(), budget.gateway);
+        Self { tasks, status, sockets, proxy, routes, overlay: None, budget, needs_retry: false }
     }
 
     /// Follows `desired` until its sender is dropped. Maps that arrive during an update are coalesced.
@@ -64,7 +74,7 @@ impl DataPlane {
             if audit {
                 audited = clock.monotonic();
             }
-            if changed || audit || drifted || self.is_degraded() {
+            if changed || audit || drifted || self.needs_retry {
                 let current = desired.borrow_and_update().clone();
                 Box::pin(self.apply(&current, audit || (drifted && !changed))).await;
             }
@@ -75,32 +85,41 @@ impl DataPlane {
         }
     }
 
-    fn is_degraded(&self) -> bool {
-        let status = self.status.borrow();
-        status.problem.is_some() || !status.warnings.is_empty()
-    }
-
     async fn apply(&mut self, desired: &Desired, audit: bool) {
         self.route(desired);
         let mut next =
             Status { applied: Some((desired.map.epoch, desired.map.revision)), ..Status::default() };
-        let mut ports = ports::plan(desired);
-        for (port, error) in self.proxy.update(&ports).await {
-            next.tasks
-                .extend(ports.remove(&port).and_then(|target| Some((target.owner?, Some(error.clone())))));
-            next.warnings.push(error);
+        if let Some(overlay) = &mut self.overlay {
+            Box::pin(overlay.observe_host(audit)).await;
         }
+        let mut ports = ports::plan(desired);
+        let lasting = self.withhold(desired, &mut ports, &mut next);
+        let unavailable = self.proxy.update(&ports).await.into_iter();
+        let unavailable = unavailable.map(|(port, reason)| Withheld { ports: vec![port], reason }).collect();
+        next.warnings = remove(unavailable, &mut ports, &mut next);
         if let Some(overlay) = self.overlay.as_mut().filter(|_| desired.settings().is_overlay()) {
             next.problem = Box::pin(overlay.apply(desired, ports, audit, &mut next)).await.err();
         }
         self.sockets.close_unclaimed();
         next.warnings.extend(self.routes.gateway().and_then(quorate_gateway::Gateway::problem));
+        self.needs_retry = next.problem.is_some() || !next.warnings.is_empty();
+        next.warnings.splice(..0, lasting);
         self.status.send_if_modified(|status| {
             next.build.clone_from(&status.build);
             next.draining.clone_from(&status.draining);
             next.log_changes(status);
             std::mem::replace(status, next) != *status
         });
+    }
+
+    /// Removes the ports that this node must not publish, and returns the warnings.
+    fn withhold(&self, desired: &Desired, ports: &mut Ports, status: &mut Status) -> Vec<String> {
+        let local = self.overlay.as_ref().map_or(&[][..], Overlay::host_addresses);
+        let reserved = withheld::reserved(ports, &control::listeners(desired, local), self.overlay.is_some());
+        let mut warnings = remove(reserved, ports, status);
+        warnings.extend(remove(withheld::surplus(ports, self.budget.listeners), ports, status));
+        warnings.extend(routes::withheld_ports(desired));
+        warnings
     }
 
     fn route(&mut self, desired: &Desired) {
@@ -131,6 +150,20 @@ impl DataPlane {
         };
         futures::future::join(gateway, others).await;
     }
+}
+
+/// Removes ports from the plan, and fails the tasks that need them as host ports. Returns the warnings.
+fn remove(withheld: Vec<Withheld>, ports: &mut Ports, status: &mut Status) -> Vec<String> {
+    for Withheld { ports: removed, reason } in &withheld {
+        let owners = removed.iter().filter_map(|port| ports.remove(port)?.owner);
+        status.tasks.extend(owners.map(|owner| (owner, Some(reason.clone()))));
+    }
+    let unnamed: usize = withheld.iter().skip(MAX_PORT_WARNINGS).map(|one| one.ports.len()).sum();
+    let mut warnings: Vec<_> = withheld.into_iter().take(MAX_PORT_WARNINGS).map(|one| one.reason).collect();
+    if let Some(last) = warnings.last_mut().filter(|_| unnamed > 0) {
+        last.push_str(&format!(" (and {unnamed} more ports)"));
+    }
+    warnings
 }
 
 impl Drop for DataPlane {

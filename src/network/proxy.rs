@@ -10,11 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::TaskGroup;
+use quorate_gateway::{Namespace, Share, Shares};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::listeners::Listeners;
-use crate::plan::ports::{Port, Ports};
+use crate::plan::ports::{Port, Ports, Target};
 use crate::socket::{self, MAX_DATAGRAM, spawn};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,18 +27,39 @@ const UDP_IDLE: Duration = Duration::from_secs(60);
 /// Datagrams queued per client.
 const UDP_QUEUE: usize = 64;
 
-type Backends = watch::Receiver<Vec<SocketAddr>>;
+/// A port's target, and the descriptors that all ports draw on.
+struct Backends {
+    target: watch::Receiver<Target>,
+    descriptors: Shares<Namespace>,
+}
+
+impl Backends {
+    /// Returns `None` if the port's namespace has its share.
+    fn take_descriptors(&self, count: usize) -> Option<Share<Namespace>> {
+        self.descriptors.take(&self.target.borrow().namespace, count)
+    }
+
+    fn contains(&self, backend: SocketAddr) -> bool {
+        self.target.borrow().backends.contains(&backend)
+    }
+}
+
+/// The backend and the queue of each UDP client.
+type Sessions = BTreeMap<SocketAddr, (SocketAddr, mpsc::Sender<Vec<u8>>)>;
 
 pub(crate) struct Proxy {
-    listeners: BTreeMap<Port, (TaskGroup, watch::Sender<Vec<SocketAddr>>)>,
+    listeners: BTreeMap<Port, (TaskGroup, watch::Sender<Target>)>,
+    descriptors: Shares<Namespace>,
     sockets: Listeners,
     /// TCP connections outlive their listener.
     tasks: TaskGroup,
 }
 
 impl Proxy {
-    pub(crate) fn new(sockets: Listeners, tasks: &TaskGroup) -> Self {
-        Self { listeners: BTreeMap::new(), sockets, tasks: tasks.child("proxy") }
+    /// Connections and UDP flows get at most `descriptors`.
+    pub(crate) fn new(sockets: Listeners, descriptors: usize, tasks: &TaskGroup) -> Self {
+        let descriptors = Shares::up_to_three_quarters(descriptors);
+        Self { listeners: BTreeMap::new(), descriptors, sockets, tasks: tasks.child("proxy") }
     }
 
     /// Listens on exactly `ports`. Returns the errors of those that are unavailable; the next call tries them again.
@@ -48,11 +70,11 @@ impl Proxy {
         }
         let mut errors = BTreeMap::new();
         for (port, target) in ports {
-            if let Some((_, backends)) = self.listeners.get(port) {
-                if *backends.borrow() != target.backends {
-                    backends.send_replace(target.backends.clone());
+            if let Some((_, current)) = self.listeners.get(port) {
+                if *current.borrow() != *target {
+                    current.send_replace(target.clone());
                 }
-            } else if let Err(error) = self.listen(*port, target.backends.clone()).await {
+            } else if let Err(error) = self.listen(*port, target.clone()).await {
                 errors.insert(
                     *port,
                     format!("cannot publish {port}: {}; free it or choose another", error.kind()),
@@ -69,9 +91,11 @@ impl Proxy {
         }
     }
 
-    async fn listen(&mut self, port: Port, backends: Vec<SocketAddr>) -> io::Result<()> {
+    async fn listen(&mut self, port: Port, target: Target) -> io::Result<()> {
         let address = SocketAddr::new(port.ip.unwrap_or_else(socket::wildcard), port.number);
-        let (group, (sender, backends)) = (self.tasks.child("port"), watch::channel(backends));
+        let group = self.tasks.child("port");
+        let (sender, target) = watch::channel(target);
+        let backends = Backends { target, descriptors: self.descriptors.clone() };
         if port.udp {
             spawn(
                 &group,
@@ -88,7 +112,8 @@ impl Proxy {
 
 /// The next backends in round-robin order.
 fn candidates(backends: &Backends, turn: &mut usize) -> Vec<SocketAddr> {
-    let backends = backends.borrow();
+    let target = backends.target.borrow();
+    let backends = &target.backends;
     *turn = (*turn + 1) % backends.len().max(1);
     backends.iter().cycle().skip(*turn).take(backends.len().min(MAX_ATTEMPTS)).copied().collect()
 }
@@ -97,8 +122,9 @@ async fn serve_tcp(listener: TcpListener, backends: Backends, tasks: TaskGroup) 
     let (permits, mut turn) = (Arc::new(Semaphore::new(MAX_CLIENTS)), 0);
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let (client, _) = socket::accept(&listener).await;
+        let Some(share) = backends.take_descriptors(2) else { continue };
         let candidates = candidates(&backends, &mut turn);
-        spawn(&tasks, "connection", async move { (relay_tcp(client, candidates).await, permit) });
+        spawn(&tasks, "connection", async move { (relay_tcp(client, candidates).await, permit, share) });
     }
 }
 
@@ -116,31 +142,41 @@ async fn relay_tcp(mut client: TcpStream, candidates: Vec<SocketAddr>) -> io::Re
 }
 
 async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup) {
-    let mut sessions: BTreeMap<SocketAddr, (SocketAddr, mpsc::Sender<Vec<u8>>)> = BTreeMap::new();
+    let mut sessions = Sessions::new();
+    // One busy port leaves descriptors to the namespace's other ports.
+    let max_sessions = MAX_CLIENTS.min(backends.descriptors.total() / 4);
     let (mut buffer, mut turn) = (Vec::with_capacity(MAX_DATAGRAM), 0);
     loop {
         buffer.clear();
         let Ok((_, client)) = socket.recv_buf_from(&mut buffer).await else { continue };
-        if sessions
-            .get(&client)
-            .is_none_or(|(to, queue)| queue.is_closed() || !backends.borrow().contains(to))
-        {
+        if sessions.get(&client).is_none_or(|(to, queue)| queue.is_closed() || !backends.contains(*to)) {
             sessions.remove(&client);
-            if sessions.len() >= MAX_CLIENTS {
-                sessions.retain(|_, (_, queue)| !queue.is_closed());
-                // Clients such as resolvers use a new port for each request, so most sessions are finished.
-                while sessions.len() > MAX_CLIENTS * 7 / 8 {
-                    sessions.pop_first();
-                }
+            if sessions.len() >= max_sessions {
+                evict(&mut sessions, max_sessions);
             }
             let Some(&backend) = candidates(&backends, &mut turn).first() else { continue };
+            let Some(share) = backends.take_descriptors(1) else {
+                // This datagram is lost, and the next one finds room.
+                let open = sessions.len();
+                evict(&mut sessions, open);
+                continue;
+            };
             let (queue, datagrams) = mpsc::channel(UDP_QUEUE);
-            spawn(&tasks, "session", relay_udp(Arc::clone(&socket), client, backend, datagrams));
+            let relay = relay_udp(Arc::clone(&socket), client, backend, datagrams);
+            spawn(&tasks, "session", async move { (relay.await, share) });
             sessions.insert(client, (backend, queue));
         }
         if let Some((_, queue)) = sessions.get(&client) {
             let _dropped = queue.try_send(buffer.clone());
         }
+    }
+}
+
+/// Frees an eighth of `limit`. Clients such as resolvers use a new port for each request, so most sessions are finished.
+fn evict(sessions: &mut Sessions, limit: usize) {
+    sessions.retain(|_, (_, queue)| !queue.is_closed());
+    while sessions.len() > limit * 7 / 8 {
+        sessions.pop_first();
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use quorate_base::TaskGroup;
-use quorate_gateway::{Backend, Config, Drained, Gateway, Route};
+use quorate_gateway::{Backend, Config, Drained, Gateway, Limits, Route};
 use quorate_proto::agent::{MapEndpoint, NetworkMap};
 
 use crate::listeners::Listeners;
+use crate::plan::ports::Port;
 use crate::{Desired, plan, socket};
 
 /// The listen address, the two ports and the trusted proxies.
@@ -15,6 +16,8 @@ type Settings = (Option<IpAddr>, [u32; 2], Vec<String>);
 
 pub(crate) struct Routes {
     sockets: Listeners,
+    /// Of client connections, and of backend connections.
+    max_connections: usize,
     running: Option<(Settings, Gateway)>,
     tls: Option<std::sync::Arc<quorate_proto::agent::GatewayTls>>,
     /// The tasks that get requests.
@@ -22,8 +25,8 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    pub(crate) const fn new(sockets: Listeners) -> Self {
-        Self { sockets, running: None, tls: None, routed: BTreeSet::new() }
+    pub(crate) const fn new(sockets: Listeners, max_connections: usize) -> Self {
+        Self { sockets, max_connections, running: None, tls: None, routed: BTreeSet::new() }
     }
 
     pub(crate) fn gateway(&self) -> Option<&Gateway> {
@@ -35,7 +38,8 @@ impl Routes {
         let (map, cluster) = (&*desired.map, desired.settings());
         let wanted = (
             desired.listen(),
-            [cluster.http_port, cluster.https_port],
+            [cluster.http_port, cluster.https_port]
+                .map(|port| if is_control(desired, port) { 0 } else { port }),
             desired.node.config.trusted_proxies.clone(),
         );
         if let Some((_, old)) = self.running.take_if(|(settings, _)| *settings != wanted) {
@@ -45,7 +49,7 @@ impl Routes {
         let (_, gateway) = self.running.get_or_insert_with(|| {
             let sockets = self.sockets.clone();
             let inherited = Box::new(move |address| sockets.inherited_tcp(address));
-            (wanted.clone(), Gateway::start(config(&wanted), inherited, tasks))
+            (wanted.clone(), Gateway::start(config(&wanted, self.max_connections), inherited, tasks))
         });
         if let Some(tls) = desired.tls.as_ref().filter(|_| desired.tls != self.tls) {
             gateway.set_tls(tls);
@@ -63,12 +67,31 @@ impl Routes {
     }
 }
 
-fn config((listen, ports, trusted): &Settings) -> Config {
+/// Whether the gateway would take a port of the node's manager or agent.
+fn is_control(desired: &Desired, port: u32) -> bool {
+    let Ok(number @ 1..) = u16::try_from(port) else { return false };
+    let port = Port { ip: desired.listen().filter(|ip| !ip.is_unspecified()), number, udp: false };
+    desired.node.config.control.iter().any(|address| port.overlaps(*address))
+}
+
+/// A warning for each of its ports that the gateway leaves alone.
+pub(crate) fn withheld_ports(desired: &Desired) -> Vec<String> {
+    let settings = desired.settings();
+    let ports = [(settings.http_port, "--http-port"), (settings.https_port, "--https-port")].into_iter();
+    let warning = |(port, flag)| {
+        format!("the gateway cannot use port {port}: Quorate itself listens on it; choose another {flag}")
+    };
+    ports.filter(|(port, _)| is_control(desired, *port)).map(warning).collect()
+}
+
+fn config((listen, ports, trusted): &Settings, max_connections: usize) -> Config {
     let ip = listen.unwrap_or_else(socket::wildcard);
     let [http, https] =
         ports.map(|port| Some(SocketAddr::new(ip, u16::try_from(port).ok().filter(|port| *port != 0)?)));
     let trusted_proxies = trusted.iter().filter_map(|range| crate::parse_range(range).ok()).collect();
-    Config { http, https, trusted_proxies, ..Config::default() }
+    let connections = u32::try_from(max_connections).unwrap_or(u32::MAX);
+    let limits = Limits { connections, requests: max_connections, ..Limits::default() };
+    Config { http, https, trusted_proxies, limits }
 }
 
 fn routes(map: &NetworkMap) -> Vec<Route> {
@@ -80,6 +103,7 @@ fn routes(map: &NetworkMap) -> Vec<Route> {
             Some(Backend { address: map.route_target(task, route)?, node: task.node.into() })
         };
         Route {
+            namespace: map.services.get(id).map_or("", |service| &service.namespace).into(),
             host: route.host.clone(),
             path: route.path.clone(),
             strip_prefix: route.strip_prefix,

@@ -1,7 +1,7 @@
 //! The data plane's input and output.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
 use quorate_proto::agent::{GatewayTls, NetworkMap};
@@ -24,6 +24,8 @@ pub struct Config {
     pub listen: Option<IpAddr>,
     /// Address ranges whose forwarding headers the gateway accepts.
     pub trusted_proxies: Vec<String>,
+    /// Where the node's manager and agent are configured to listen.
+    pub control: Vec<SocketAddr>,
 }
 
 /// The node that a data plane serves.
@@ -40,6 +42,8 @@ pub struct Node {
     pub build: String,
     /// The name servers of the tasks that specify their own.
     pub task_dns: BTreeMap<Ipv4Addr, Vec<IpAddr>>,
+    /// The addresses of the host names that managers advertise.
+    pub manager_hosts: BTreeMap<String, Vec<Ipv4Addr>>,
 }
 
 /// What a data plane is to put into effect.
@@ -111,6 +115,8 @@ pub struct Status {
     pub problem: Option<String>,
     /// Lesser faults, such as an ingress port that another program holds.
     pub warnings: Vec<String>,
+    /// Each address at which a task could reach the node's manager or agent.
+    pub control_addresses: Vec<SocketAddrV4>,
 }
 
 impl Status {

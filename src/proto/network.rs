@@ -1,13 +1,156 @@
 //! Lookups in the network map that managers and nodes share.
 
-use std::net::{IpAddr, SocketAddr};
+use std::{
+    net::{IpAddr, SocketAddr},
+    ops::RangeInclusive,
+};
 
 use crate::{
     agent::{MapEndpoint, NetworkMap, NetworkMapUpdate},
     common::{HttpRoute, IngressPort, NetworkSettings, TaskPort},
 };
 
+/// The ports that Quorate listens on by default.
+pub mod own_port {
+    /// A manager's port for clients.
+    pub const API: u16 = 7420;
+    /// A manager's port for agents.
+    pub const AGENTS: u16 = 7421;
+    /// A manager's port for other managers.
+    pub const RAFT: u16 = 7422;
+    /// The tasks' name server.
+    pub const DNS: u16 = 7453;
+    /// The responder to path probes.
+    pub const ECHO: u16 = 7454;
+    /// A manager's health checks and metrics.
+    pub const MANAGER_ADMIN: u16 = 7480;
+    /// An agent's health checks and metrics.
+    pub const AGENT_ADMIN: u16 = 7481;
+}
+
+/// Every port in [`own_port`].
+pub const OWN_PORTS: &[u16] = &[
+    own_port::API,
+    own_port::AGENTS,
+    own_port::RAFT,
+    own_port::DNS,
+    own_port::ECHO,
+    own_port::MANAGER_ADMIN,
+    own_port::AGENT_ADMIN,
+];
+
+/// What an empty `open_ports` stands for.
+pub const DEFAULT_OPEN_PORTS: &str = "1024-65535";
+
+/// Parses `none`, or ports and ranges separated by commas.
+#[must_use]
+pub fn parse_port_ranges(text: &str) -> Option<Vec<RangeInclusive<u16>>> {
+    if text == "none" {
+        return Some(Vec::new());
+    }
+    let range = |item: &str| {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        let first: u16 = first.trim().parse().ok()?;
+        let last = last.trim().parse().ok()?;
+        (1..=last).contains(&first).then_some(first..=last)
+    };
+    text.split(',').map(range).collect()
+}
+
+/// A kind of destination that overlay tasks reach only if a setting allows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restricted {
+    /// The API, agent, Raft and admin ports of managers and nodes.
+    ControlPorts,
+    /// Containers on a node's user-defined Docker networks.
+    DockerNetworks,
+    /// 169.254.0.0/16.
+    LinkLocal,
+}
+
+impl Restricted {
+    /// Every kind.
+    pub const ALL: [Self; 3] = [Self::ControlPorts, Self::DockerNetworks, Self::LinkLocal];
+
+    /// Its name in a sentence.
+    #[must_use]
+    pub const fn description(self) -> &'static str {
+        match self {
+            Self::ControlPorts => "control ports",
+            Self::DockerNetworks => "Docker networks",
+            Self::LinkLocal => "link-local addresses",
+        }
+    }
+
+    const fn flag(self) -> &'static str {
+        match self {
+            Self::ControlPorts => "--allow-control-ports",
+            Self::DockerNetworks => "--allow-docker-networks",
+            Self::LinkLocal => "--allow-link-local",
+        }
+    }
+}
+
 impl NetworkSettings {
+    /// `open_ports`, or its default.
+    #[must_use]
+    pub fn open_ports_or_default(&self) -> &str {
+        if self.open_ports.is_empty() { DEFAULT_OPEN_PORTS } else { &self.open_ports }
+    }
+
+    /// Whether a port can be published without the `host-port` permission. The gateway's ports cannot.
+    #[must_use]
+    pub fn is_open_port(&self, port: u32) -> bool {
+        let is_gateway_port = port == self.http_port || port == self.https_port;
+        let ranges = || parse_port_ranges(self.open_ports_or_default()).unwrap_or_default();
+        !is_gateway_port
+            && u16::try_from(port).is_ok_and(|port| ranges().iter().any(|range| range.contains(&port)))
+    }
+
+    /// The setting for a kind of destination: `all`, `none`, namespaces, or empty if it was never set.
+    #[must_use]
+    pub fn allowed(&self, kind: Restricted) -> &str {
+        match kind {
+            Restricted::ControlPorts => &self.allow_control_ports,
+            Restricted::DockerNetworks => &self.allow_docker_networks,
+            Restricted::LinkLocal => &self.allow_link_local,
+        }
+    }
+
+    /// Whether every task can reach a kind of destination.
+    #[must_use]
+    pub fn allows_all(&self, kind: Restricted) -> bool {
+        matches!(self.allowed(kind), "" | "all")
+    }
+
+    /// Whether a namespace's tasks can reach a kind of destination.
+    #[must_use]
+    pub fn allows(&self, kind: Restricted, namespace: &str) -> bool {
+        let allowed = self.allowed(kind);
+        self.allows_all(kind) || (allowed != "none" && allowed.split(',').any(|one| one == namespace))
+    }
+
+    /// What tasks can reach only because the overlay is older than the settings, and the command that ends this.
+    #[must_use]
+    pub fn reach_warning(&self) -> Option<String> {
+        let unset = || Restricted::ALL.into_iter().filter(|kind| self.allowed(*kind).is_empty());
+        let kinds: Vec<_> = unset().map(Restricted::description).collect();
+        let flags: Vec<_> = unset().map(|kind| format!("{} none", kind.flag())).collect();
+        (self.is_overlay() && !kinds.is_empty()).then(|| {
+            format!(
+                "every task can reach {}; to deny this, run: quorate network configure {}",
+                kinds.join(", "),
+                flags.join(" ")
+            )
+        })
+    }
+
+    /// Whether a field is set that needs cluster version 3.
+    #[must_use]
+    pub fn uses_safeguards(&self) -> bool {
+        !self.open_ports.is_empty() || Restricted::ALL.iter().any(|kind| !self.allowed(*kind).is_empty())
+    }
+
     /// Whether tasks are connected across nodes by a tunnel.
     #[must_use]
     pub fn is_overlay(&self) -> bool {
@@ -97,5 +240,41 @@ impl NetworkMap {
             self.peers.get(&endpoint.node).map_or("", |peer| &peer.address)
         };
         port.target(&endpoint.address, node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn open_ports_follow_the_setting_and_exclude_the_gateway() {
+        for (setting, expected) in
+            [("", vec![1024, 65_535]), ("none", vec![]), ("25,80-1024", vec![25, 1023, 1024])]
+        {
+            let settings = NetworkSettings {
+                open_ports: setting.into(),
+                http_port: 80,
+                https_port: 8443,
+                ..NetworkSettings::default()
+            };
+            let mut ports = vec![0, 25, 80, 1023, 1024, 8443, 65_535, 66_560];
+            ports.retain(|port| settings.is_open_port(*port));
+            assert_eq!(ports, expected, "{setting}");
+        }
+    }
+
+    #[test]
+    fn only_a_setting_that_was_never_made_is_warned_about() {
+        let settings = NetworkSettings {
+            mode: "overlay".into(),
+            allow_control_ports: "ci,monitoring".into(),
+            allow_docker_networks: "all".into(),
+            ..NetworkSettings::default()
+        };
+        assert!(settings.allows(Restricted::ControlPorts, "ci"));
+        assert!(!settings.allows(Restricted::ControlPorts, "c"));
+        assert!(settings.allows(Restricted::LinkLocal, "shop"));
+        assert!(settings.reach_warning().unwrap().ends_with("configure --allow-link-local none"));
     }
 }

@@ -27,6 +27,8 @@ impl Operation {
         match self.area() {
             Area::Rollout(operation) => crate::rollout::since(operation),
             Area::Volume(operation) => crate::volume::since(operation),
+            Area::Quota(operation) => crate::quota::since(operation),
+            Area::Network(operation) => crate::network::since(operation),
             _ => ClusterVersion::V2,
         }
     }

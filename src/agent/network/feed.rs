@@ -9,7 +9,9 @@ use quorate_pki::{Profile, Security};
 use quorate_wire::agent::network_map_service_client::NetworkMapServiceClient;
 use quorate_wire::agent::sync_network_request::Body as Request;
 use quorate_wire::agent::sync_network_response::Body as Response;
-use quorate_wire::agent::{NetworkAnnouncement, NetworkApplied, NetworkHello, SyncNetworkRequest};
+use quorate_wire::agent::{
+    NetworkAnnouncement, NetworkApplied, NetworkHello, PartJoiner, SyncNetworkRequest,
+};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -18,6 +20,7 @@ use super::Network;
 use crate::session::{SessionState, innermost};
 
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(3));
+/// A leader of an earlier release sends the map as one message.
 const MAX_BYTES: usize = 128 << 20;
 
 pub(super) struct Feed {
@@ -79,8 +82,10 @@ impl Feed {
         let receive = async {
             let mut client = NetworkMapServiceClient::new(channel).max_decoding_message_size(MAX_BYTES);
             let mut inbound = client.sync_network(ReceiverStream::new(requests)).await?.into_inner();
+            let mut parts = PartJoiner::default();
             while let Some(response) = inbound.message().await? {
-                response.body.into_iter().for_each(|body| self.accept(body));
+                let whole = parts.join(response).map_err(|error| Status::internal(error.to_string()))?;
+                whole.into_iter().for_each(|body| self.accept(body));
             }
             Ok(())
         };
@@ -102,6 +107,8 @@ impl Feed {
             }
             Response::Tls(tls) => desired.send_modify(|desired| desired.set_tls(tls)),
             Response::Withdrawn(task) => drop(withdrawing.send_if_modified(|tasks| tasks.remove(&task))),
+            // Parts do not nest.
+            Response::Part(_) => {}
         }
     }
 
@@ -142,15 +149,18 @@ impl Feed {
             agent_id,
             epoch: desired.map.epoch,
             revision: desired.map.revision,
+            accepts_parts: true,
         })
     }
 
     fn reports(&self, status: quorate_network::Status) -> [Option<Request>; 2] {
         let announcement =
-            (status.address.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
+            (status.applied.is_some() || status.problem.is_some()).then(|| NetworkAnnouncement {
                 address: status.address.map(|address| address.to_string()).unwrap_or_default(),
                 wireguard_key: status.wireguard_key,
                 problem: status.problem.unwrap_or_default(),
+                warnings: status.warnings,
+                control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
             });
         let applied = status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.epoch);
         let applied = applied

@@ -1,6 +1,7 @@
 //! A gateway on loopback, between raw TCP clients and backends that each test plays itself.
 
 mod failures;
+mod limits;
 mod protocols;
 mod routing;
 

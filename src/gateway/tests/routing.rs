@@ -111,3 +111,19 @@ async fn a_port_is_held_only_while_a_route_needs_it() {
     assert_eq!(read(&mut client, "never").await, "the service has no ready task\n");
     assert!(TcpStream::connect(http).await.is_err());
 }
+
+#[tokio::test]
+async fn a_path_is_matched_and_forwarded_in_one_form() {
+    let task = Task::on(1).await;
+    let guard = Route { path: "/admin".into(), ..route(&[]) };
+    let gateway = start(Config::default(), vec![route(&[&task]), guard]);
+    let get = async |target: &str| send(&gateway, &format!("GET {target} HTTP/1.1\nhost: a.test\n\n")).await;
+    for target in ["//admin/", "/./admin", "/%61dmin", "http://a.test//admin"] {
+        assert_eq!(status(&mut get(target).await).await, 503, "{target}");
+    }
+    for target in ["/admin%2f", "/%2Fadmin", "/admin;x/", "/;/admin", "/admin%5Cx", "/%%36%31dmin"] {
+        assert_eq!(status(&mut get(target).await).await, 400, "{target}");
+    }
+    let _client = get("//%61/./b%2fc;d?e=//%61/./").await;
+    assert_eq!(lines(&task.accept().await.1)[0], "GET /a/b%2fc;d?e=//%61/./ HTTP/1.1");
+}

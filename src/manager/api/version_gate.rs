@@ -48,7 +48,7 @@ pub(crate) async fn require(core: &Core, feature: &str) -> Result<(), ApiError> 
 }
 
 /// Waits briefly for the cluster to reach a version.
-async fn reach(core: &Core, needs: ClusterVersion) -> Result<(), ApiError> {
+pub(super) async fn reach(core: &Core, needs: ClusterVersion) -> Result<(), ApiError> {
     let current = || core.node.view().settings().version;
     let mut applied = core.node.applied();
     let raised = async { while current() < needs && applied.changed().await.is_ok() {} };

@@ -1,12 +1,14 @@
 //! The leader's duty: orders the ACME certificates that are due. A new leader starts an interrupted order again.
 
+mod queue;
+
 use std::{
     convert::Infallible,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
-use futures::{FutureExt as _, future::BoxFuture};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use instant_acme::Account;
 use quorate_base::{TaskGroup, TaskKind};
 use quorate_model::Term;
@@ -20,6 +22,7 @@ use quorate_state::{
 };
 use tracing::{info, warn};
 
+use self::queue::{Order, Outcome, Queue};
 use super::{
     acme::{self, Error},
     sites::sites,
@@ -29,7 +32,6 @@ use crate::{core::Core, secrets};
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a result could not be stored, so that no back-off applies.
 const RETRY: Duration = Duration::from_secs(10);
-const MAX_CONCURRENT_ORDERS: usize = 8;
 const TIMEOUT: Duration = Duration::from_secs(150);
 /// The time that a challenge gets to reach every gateway.
 const PROPAGATION: Duration = Duration::from_secs(2);
@@ -51,19 +53,15 @@ struct Duty {
 }
 
 /// The hosts to order, and the unrouted ones to forget. A valid certificate is kept in case its route returns.
-fn plan(view: &State, now_ms: u64) -> (Vec<String>, Vec<String>) {
+fn plan(view: &State, now_ms: u64) -> (Vec<Order>, Vec<String>) {
     let mut wanted = sites(view);
     wanted.retain(|_, site| site.secret.is_none());
-    let due =
-        wanted.keys().filter(|host| view.get::<AcmeCertificate>(host).is_none_or(|one| one.due_ms <= now_ms));
+    let orders = wanted.iter().map(|(host, site)| Order::new(&site.service.namespace, host, view.get(host)));
     let obsolete = view.list::<AcmeCertificate>("").filter(|one| {
         !wanted.contains_key(one.host.as_str())
             && one.issued.as_ref().is_none_or(|issued| issued.not_after_ms < now_ms)
     });
-    (
-        due.take(MAX_CONCURRENT_ORDERS).map(ToString::to_string).collect(),
-        obsolete.map(|one| one.host.clone()).collect(),
-    )
+    (orders.filter(|order| order.is_due(now_ms)).collect(), obsolete.map(|one| one.host.clone()).collect())
 }
 
 impl Duty {
@@ -76,30 +74,58 @@ impl Duty {
                     self.core.clock.sleep(INTERVAL).await;
                 }
             };
-            let result = tokio::select! {
-                result = self.pass(&settings).boxed() => result,
-                () = reconfigured => Ok(()),
-            };
-            if let Err(error) = result {
-                warn!(%error, "cannot order certificates; retrying");
-                self.core.clock.sleep(RETRY).await;
+            tokio::select! {
+                () = self.serve(&settings).boxed() => {}
+                () = reconfigured => {}
             }
         }
     }
 
-    async fn pass(&self, settings: &AcmeSettings) -> Result<(), Error> {
-        let (due, obsolete) = plan(&self.core.node.view(), self.core.clock.now().as_millis());
+    /// Orders certificates with one set of settings, until it is dropped.
+    async fn serve(&self, settings: &AcmeSettings) {
+        let mut queue = Queue::new(settings);
+        loop {
+            if let Err(error) = self.pass(settings, &mut queue).boxed().await {
+                warn!(%error, "cannot order certificates; retrying");
+                self.core.clock.sleep(RETRY).await;
+            }
+            self.core.clock.sleep(INTERVAL).await;
+        }
+    }
+
+    /// Runs orders until none is left. Each starts when the queue has room, without waiting for those before it.
+    async fn pass(&self, settings: &AcmeSettings, queue: &mut Queue) -> Result<(), Error> {
+        let now_ms = || self.core.clock.now().as_millis();
+        let (due, obsolete) = plan(&self.core.node.view(), now_ms());
         for host in obsolete {
             self.submit(Action::Forget(host)).await?;
         }
-        if due.is_empty() {
+        let has_work = !queue.clone().start(due, now_ms()).is_empty();
+        if !has_work {
             return Ok(());
         }
         let key = secrets::shared_key(&self.core).boxed().await?;
         let account = self.attempt(self.account(settings, &key).boxed()).await;
-        let orders: Vec<_> =
-            due.iter().map(|host| self.order(settings, &account, &key, host).boxed()).collect();
-        futures::future::join_all(orders).await.into_iter().collect()
+        let mut running = FuturesUnordered::new();
+        let mut result = Ok(());
+        let mut may_start = true;
+        loop {
+            if may_start {
+                let (due, _) = plan(&self.core.node.view(), now_ms());
+                let started = queue.start(due, now_ms()).into_iter();
+                running.extend(started.map(|order| self.order(settings, &account, &key, order).boxed()));
+            }
+            match tokio::time::timeout(INTERVAL, running.next()).await {
+                Ok(None) => return result,
+                Ok(Some((order, outcome, recorded))) => {
+                    queue.finish(&order, outcome);
+                    result = result.and(recorded);
+                }
+                Err(_elapsed) => {}
+            }
+            // The next pass opens the key and the account again.
+            may_start = result.is_ok() && account.is_ok() && !self.account_lost.load(Relaxed);
+        }
     }
 
     async fn account(&self, settings: &AcmeSettings, key: &DataKey) -> Result<Account, Error> {
@@ -123,8 +149,9 @@ impl Duty {
         settings: &AcmeSettings,
         account: &Result<Account, String>,
         key: &DataKey,
-        host: &str,
-    ) -> Result<(), Error> {
+        order: Order,
+    ) -> (Order, Outcome, Result<(), Error>) {
+        let host = order.host.as_str();
         let publish = |challenge| self.publish(settings, host, challenge).boxed();
         let issued = match account {
             Ok(account) => self.attempt(acme::order(account, host, key, publish).boxed()).await,
@@ -134,7 +161,13 @@ impl Duty {
             Ok(_) => info!(host, "obtained a certificate"),
             Err(error) => warn!(host, %error, "cannot obtain a certificate"),
         }
-        self.record(settings, host, issued.map_or_else(Step::Failed, Step::Issued)).await
+        let outcome = match (account, &issued) {
+            (Err(_), _) => Outcome::NotSent,
+            (Ok(_), Ok(_)) => Outcome::Issued,
+            (Ok(_), Err(_)) => Outcome::Failed,
+        };
+        let recorded = self.record(settings, host, issued.map_or_else(Step::Failed, Step::Issued)).await;
+        (order, outcome, recorded)
     }
 
     async fn publish(

@@ -14,7 +14,7 @@ use quorate_base::{
 use quorate_model::{NodeId, NodeStatus};
 use quorate_state::State;
 use quorate_wire::agent::{
-    NetworkApplied, endpoint, network_map, network_update, sync_network_response::Body,
+    NetworkApplied, endpoint, needs_complete_map, network_map, network_update, sync_network_response::Body,
 };
 use tokio::sync::{broadcast, watch};
 
@@ -65,10 +65,10 @@ impl Feed {
     pub(super) fn refresh(&self, latest: impl FnOnce() -> State) -> State {
         let mut published = lock(&self.published);
         let view = latest();
-        let message = if view.network_settings() == published.view.network_settings() {
-            network_update(&published.view, &view).map(Body::Update)
-        } else {
+        let message = if needs_complete_map(&published.view, &view) {
             Some(Body::Complete(network_map(&view)))
+        } else {
+            network_update(&published.view, &view).map(Body::Update)
         };
         if let Some(message) = message {
             published.revision = view.applied().index.0;

@@ -71,7 +71,8 @@ impl NetworkMapService for MapService {
         let node = node.ok_or_else(|| Status::unavailable("this agent has not registered its node"))?;
         let private = crate::secrets::require_private(&self.core, caller.as_ref()).is_ok();
         let (outbox, responses) = mpsc::channel(OUTBOX);
-        let mut stream = NodeStream::new(self.core.clone(), leading.clone(), node, outbox.clone());
+        let mut stream =
+            NodeStream::new(self.core.clone(), leading.clone(), node, outbox.clone(), hello.accepts_parts);
         leading.group.spawn(TaskKind::best_effort("network stream"), async move {
             if let Err(status) = Box::pin(stream.run(inbound, private)).await {
                 let _full = outbox.try_send(Box::new(Err(status)));

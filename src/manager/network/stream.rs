@@ -1,6 +1,6 @@
 //! The leader's end of one node's network stream.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use quorate_model::{Node, TaskId};
 use quorate_state::{
@@ -8,13 +8,16 @@ use quorate_state::{
     pb::{NetworkPeer, network_operation::Action},
 };
 use quorate_wire::agent::{
-    NetworkAnnouncement, NetworkApplied, SyncNetworkRequest, SyncNetworkResponse, sync_network_request,
-    sync_network_response::Body,
+    NetworkAnnouncement, NetworkApplied, SyncNetworkRequest, SyncNetworkResponse, split_response,
+    sync_network_request, sync_network_response::Body,
 };
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use crate::core::{Core, Leading};
+
+/// How often an announcement that was not stored in full is tried again.
+const ANNOUNCE_RETRY: Duration = Duration::from_secs(2);
 
 /// Messages are boxed because the queue allocates dozens of slots and is usually empty.
 type Outbox = mpsc::Sender<Box<Result<SyncNetworkResponse, Status>>>;
@@ -24,14 +27,33 @@ pub(super) struct NodeStream {
     leading: Leading,
     node: Arc<Node>,
     outbox: Outbox,
+    /// An earlier release takes only whole messages, of up to 128 MiB.
+    accepts_parts: bool,
+    /// The agent sends an announcement once, but its address may become free, or the cluster version rise.
+    deferred: Option<NetworkPeer>,
     applied: Arc<NetworkApplied>,
     /// The tasks whose withdrawal the agent awaits, each with the revision that the nodes must reach.
     awaited: BTreeMap<u64, Option<u64>>,
 }
 
 impl NodeStream {
-    pub(super) fn new(core: Core, leading: Leading, node: Arc<Node>, outbox: Outbox) -> Self {
-        Self { core, leading, node, outbox, applied: Arc::default(), awaited: BTreeMap::new() }
+    pub(super) fn new(
+        core: Core,
+        leading: Leading,
+        node: Arc<Node>,
+        outbox: Outbox,
+        accepts_parts: bool,
+    ) -> Self {
+        Self {
+            core,
+            leading,
+            node,
+            outbox,
+            accepts_parts,
+            deferred: None,
+            applied: Arc::default(),
+            awaited: BTreeMap::new(),
+        }
     }
 
     /// Private keys are sent only if the connection is `private`.
@@ -44,6 +66,8 @@ impl NodeStream {
         let mut progress = feed.progress();
         let (complete, mut messages) = feed.subscribe();
         self.send(complete).await?;
+        let mut retry = tokio::time::interval(ANNOUNCE_RETRY);
+        retry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
@@ -61,6 +85,11 @@ impl NodeStream {
                 }
                 tls = self.leading.tls.next(private) => self.send(Body::Tls(tls)).await?,
                 _ = progress.changed(), if !self.awaited.is_empty() => {}
+                _ = retry.tick(), if self.deferred.is_some() => {
+                    if let Some(peer) = self.deferred.take() {
+                        Box::pin(self.announce(peer)).await?;
+                    }
+                }
             }
             let done: Vec<_> =
                 self.awaited.extract_if(.., |task, since| feed.is_withdrawn(*task, since)).collect();
@@ -72,9 +101,13 @@ impl NodeStream {
 
     async fn send(&self, body: Body) -> Result<(), Status> {
         let lease = self.view()?.settings().node_lease;
-        let message = Box::new(Ok(SyncNetworkResponse { body: Some(body) }));
-        let sent = self.outbox.send_timeout(message, lease).await;
-        sent.map_err(|_| Status::unavailable("the agent does not read its messages"))
+        let messages = if self.accepts_parts { split_response(body) } else { vec![body] };
+        for body in messages {
+            let message = Box::new(Ok(SyncNetworkResponse { body: Some(body) }));
+            let sent = self.outbox.send_timeout(message, lease).await;
+            sent.map_err(|_| Status::unavailable("the agent does not read its messages"))?;
+        }
+        Ok(())
     }
 
     /// The latest state, unless the node has been removed or has another agent.
@@ -89,7 +122,19 @@ impl NodeStream {
     async fn receive(&mut self, message: SyncNetworkRequest) -> Result<(), Status> {
         match message.body {
             Some(sync_network_request::Body::Announce(announcement)) => {
-                Box::pin(self.announce(announcement)).await?
+                let NetworkAnnouncement { address, wireguard_key, problem, warnings, control_addresses } =
+                    announcement;
+                let node = self.node.id.0;
+                let peer = NetworkPeer {
+                    node,
+                    address,
+                    wireguard_key,
+                    problem,
+                    subnet: 0,
+                    warnings,
+                    control_addresses,
+                };
+                Box::pin(self.announce(peer)).await?;
             }
             Some(sync_network_request::Body::Applied(applied)) => {
                 self.applied = Arc::new(applied);
@@ -111,23 +156,22 @@ impl NodeStream {
     }
 
     /// Writes an announcement to the log if it changes anything.
-    async fn announce(&self, announcement: NetworkAnnouncement) -> Result<(), Status> {
-        let NetworkAnnouncement { address, wireguard_key, problem } = announcement;
-        let problem = quorate_model::task::cut(&problem, quorate_model::task::MAX_REASON).to_owned();
+    async fn announce(&mut self, announced: NetworkPeer) -> Result<(), Status> {
         let view = self.view()?;
-        let keeps = |new: &str, old: &str| new.is_empty() || new == old;
-        let known = view.network_peer(self.node.id).is_some_and(|old| {
-            keeps(&address, &old.address)
-                && keeps(&wireguard_key, &old.wireguard_key)
-                && problem == old.problem
-        });
-        if known || !view.network_settings().is_enabled() {
-            return Ok(());
+        let peer = view.bounded_announcement(&announced);
+        // A node in bridge mode has no record until it has something to report.
+        let blank = NetworkPeer { node: peer.node, ..NetworkPeer::default() };
+        let is_known = view.announced_peer(&peer) == *view.network_peer(self.node.id).unwrap_or(&blank);
+        if !is_known && view.network_settings().is_enabled() {
+            let actor = Actor::Agent(self.node.name.clone());
+            let command = Action::Announce(peer.clone()).into();
+            let written = self.core.proposer.submit_fenced(actor, self.leading.fence.term, command).await;
+            written.map_err(|error| self.core.write_failed(error))?;
         }
-        let peer = NetworkPeer { node: self.node.id.0, address, wireguard_key, problem, subnet: 0 };
-        let (actor, term) = (Actor::Agent(self.node.name.clone()), self.leading.fence.term);
-        let written = self.core.proposer.submit_fenced(actor, term, Action::Announce(peer).into()).await;
-        written.map(drop).map_err(|error| self.core.write_failed(error).into())
+        let is_refused =
+            self.view()?.network_peer(self.node.id).is_some_and(|stored| stored.problem != peer.problem);
+        self.deferred = (is_refused || !view.has_safeguards()).then_some(announced);
+        Ok(())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -155,6 +156,19 @@ pub(super) async fn connect(dir: &Path) -> io::Result<UnixStream> {
 pub async fn status(dir: &Path) -> io::Result<Status> {
     let (mut reader, _writer) = connect(dir).await?.into_split();
     Ok(serde_json::from_slice(&timeout(super::HEARTBEAT, protocol::read(&mut reader)).await??)?)
+}
+
+/// Stops the daemon of `dir` if it publishes one of the node's `control` addresses without knowing them, as that of an
+/// earlier release does. It would keep the manager from starting, and with it the agent that replaces the daemon.
+pub async fn free_control_ports(dir: &Path, control: &[SocketAddr]) {
+    let Some(saved) = files::load(dir).filter(|saved| saved.node.config.control != control) else { return };
+    let ports = plan::ports::plan(&saved);
+    if let Some(port) = ports.keys().find(|port| control.iter().any(|own| port.overlaps(*own))) {
+        tracing::warn!(
+            "restarting the network daemon, which publishes {port} although this node listens on it"
+        );
+        stop(dir).await;
+    }
 }
 
 /// Kills the daemon and the commands that it runs.

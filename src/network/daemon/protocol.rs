@@ -13,7 +13,6 @@ use tokio::sync::watch;
 
 use crate::Desired;
 
-const MAX_FRAME: u32 = 256 << 20;
 /// Decoding and planning an input take time in proportion to its size, and so does the pause that follows it.
 const PAUSE_PER_BYTE: Duration = Duration::from_nanos(250);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
@@ -69,10 +68,11 @@ pub(super) async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: &[u8]) 
 }
 
 pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let length = Some(stream.read_u32().await?).filter(|length| *length <= MAX_FRAME);
-    let mut frame = vec![0; length.ok_or(io::ErrorKind::InvalidData)? as usize];
-    stream.read_exact(&mut frame).await?;
-    Ok(frame)
+    let length = stream.read_u32().await?;
+    // A map may have any size, so memory is taken as the bytes arrive and not on the word of the prefix.
+    let mut frame = Vec::new();
+    let received = stream.take(length.into()).read_to_end(&mut frame).await?;
+    if received == length as usize { Ok(frame) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
 #[cfg(test)]

@@ -58,6 +58,14 @@ pub(crate) fn answer(zone: &Zone, source: IpAddr, bytes: &[u8], tcp: bool) -> Op
     encode(response, limit.into()).map(Answer::Respond)
 }
 
+/// Turns the response of [`Answer::Forward`] into one that sends the client to TCP.
+pub(crate) fn truncated(failure: &[u8]) -> Option<Vec<u8>> {
+    let mut response = Message::from_vec(failure).ok()?;
+    response.metadata.response_code = ResponseCode::NoError;
+    response.metadata.truncation = true;
+    response.to_vec().ok()
+}
+
 /// Returns `Ok(None)` for a query to forward.
 fn lookup(zone: &Zone, client: &MapEndpoint, query: &Query) -> Result<Option<Vec<Record>>, ResponseCode> {
     let name = query.name.to_ascii().to_ascii_lowercase();

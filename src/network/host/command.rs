@@ -17,6 +17,7 @@ pub(crate) fn locate(program: &str) -> Result<PathBuf, String> {
         let package = match program {
             "ip" | "bridge" => "iproute2",
             "nft" => "nftables",
+            "iptables-restore" => "iptables",
             "wg" => "wireguard-tools",
             other => other,
         };

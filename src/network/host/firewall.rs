@@ -1,31 +1,20 @@
-//! Exempts overlay traffic from the drop policies that Docker and host firewalls set in iptables.
-//!
-//! A packet must pass every table, so an accept in Quorate's own cannot do this. Its drops still apply.
+//! Applies [`crate::plan::firewall`].
+
+use std::collections::BTreeSet;
 
 use super::command::{locate, run};
-use crate::plan::{DNS_PORT, ECHO_PORT};
+use crate::plan::firewall;
 
-/// Adds the rules that are missing.
-pub(crate) async fn open() -> Result<(), String> {
-    let Some(listing) = list().await? else { return Ok(()) };
-    let has = |line: &str| listing.lines().any(|listed| listed == line);
-    let chain = if has("-A FORWARD -j DOCKER-USER") { "DOCKER-USER" } else { "FORWARD" };
-    for rule in rules(chain).iter().filter(|rule| !has(&format!("-A {rule}"))) {
-        run(&format!("iptables -w 5 -I {rule}"), "").await?;
-    }
-    Ok(())
+/// Adds the rules that are missing or misplaced. Returns the bridges of Docker's networks.
+pub(crate) async fn open() -> Result<BTreeSet<String>, String> {
+    let Some(listing) = list().await? else { return Ok(BTreeSet::new()) };
+    commit(&firewall::repairs(&listing)).await?;
+    Ok(firewall::docker_bridges(&listing))
 }
 
 /// Removes the rules.
 pub(crate) async fn close() -> Result<(), String> {
-    let (listing, ours) =
-        (list().await?.unwrap_or_default(), [rules("DOCKER-USER"), rules("FORWARD")].concat());
-    for rule in listing.lines().filter_map(|line| line.strip_prefix("-A ")) {
-        if ours.iter().any(|own| own == rule) {
-            run(&format!("iptables -w 5 -D {rule}"), "").await?;
-        }
-    }
-    Ok(())
+    commit(&firewall::removals(&list().await?.unwrap_or_default())).await
 }
 
 async fn list() -> Result<Option<String>, String> {
@@ -35,12 +24,11 @@ async fn list() -> Result<Option<String>, String> {
     }
 }
 
-/// The rules as `iptables -S` prints them.
-fn rules(forward: &str) -> [String; 4] {
-    [
-        format!("{forward} -i qr-+ -j ACCEPT"),
-        format!("{forward} -o qr-+ -j ACCEPT"),
-        format!("INPUT -i qr-+ -p udp -m udp --dport {DNS_PORT}:{ECHO_PORT} -j ACCEPT"),
-        format!("INPUT -i qr-+ -p tcp -m tcp --dport {DNS_PORT} -j ACCEPT"),
-    ]
+/// One transaction, so that no packet is dropped while a rule moves.
+async fn commit(commands: &[String]) -> Result<(), String> {
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let script = format!("*filter\n{}\nCOMMIT\n", commands.join("\n"));
+    run("iptables-restore -w 5 --noflush", &script).await.map(drop)
 }

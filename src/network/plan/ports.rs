@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use quorate_gateway::Namespace;
+
 use crate::Desired;
 
 /// A port of the node.
@@ -18,6 +20,13 @@ pub(crate) struct Port {
 impl Port {
     pub(crate) const fn protocol(self) -> &'static str {
         if self.udp { "udp" } else { "tcp" }
+    }
+
+    /// Whether it would take the place of a TCP listener at `address`.
+    pub(crate) fn overlaps(self, address: SocketAddr) -> bool {
+        let listening = address.ip().to_canonical();
+        let shares_ip = listening.is_unspecified() || self.ip.is_none_or(|ip| ip.to_canonical() == listening);
+        !self.udp && self.number == address.port() && shares_ip
     }
 }
 
@@ -36,6 +45,7 @@ pub(crate) struct Target {
     pub(crate) backends: Vec<SocketAddr>,
     /// The task whose host port this is. `None` for an ingress port.
     pub(crate) owner: Option<Ipv4Addr>,
+    pub(crate) namespace: Namespace,
 }
 
 pub(crate) type Ports = BTreeMap<Port, Target>;
@@ -48,7 +58,8 @@ pub(crate) fn plan(desired: &Desired) -> Ports {
         for ingress in &service.ingress {
             let endpoints = serving.get(id).into_iter().flatten();
             let backends = endpoints.filter_map(|endpoint| map.ingress_target(endpoint, ingress)).collect();
-            let (ip, target) = (ingress.host_ip.parse().ok().or(listen), Target { backends, owner: None });
+            let ip = ingress.host_ip.parse().ok().or(listen);
+            let target = Target { backends, owner: None, namespace: service.namespace.as_str().into() };
             ports.extend(expand(ip, ingress.port, ingress.count, ingress.udp, &target));
         }
     }
@@ -56,7 +67,8 @@ pub(crate) fn plan(desired: &Desired) -> Ports {
     for (address, endpoint) in super::members(map).filter(|(_, endpoint)| Some(endpoint.node) == node) {
         for port in endpoint.ports.iter().filter(|port| port.host != 0) {
             let backends = port.target(&endpoint.address, "").into_iter().collect();
-            let target = Target { backends, owner: Some(address) };
+            let namespace = super::namespace_of(map, endpoint).into();
+            let target = Target { backends, owner: Some(address), namespace };
             ports.extend(expand(port.host_ip.parse().ok(), port.host, port.count, port.udp, &target));
         }
     }
@@ -76,6 +88,6 @@ fn expand(
         let shift = |first: &SocketAddr| Some(SocketAddr::new(first.ip(), first.port().checked_add(offset)?));
         let backends = target.backends.iter().filter_map(shift).collect();
         let port = Port { ip: ip.filter(|ip| !ip.is_unspecified()), number, udp };
-        Some((port, Target { backends, owner: target.owner }))
+        Some((port, Target { backends, owner: target.owner, namespace: target.namespace.clone() }))
     })
 }

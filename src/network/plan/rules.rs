@@ -6,10 +6,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use quorate_proto::agent::NetworkMap;
 
 use super::ports::Ports;
+use super::reach::{self, Host};
 use super::ruleset::Ruleset;
 use super::{DNS_PORT, ECHO_PORT, Topology, gateway_of, members, task_device};
+use crate::Desired;
 
-pub(crate) fn plan(topology: &Topology, map: &NetworkMap, ports: &Ports) -> Ruleset {
+pub(crate) fn plan(topology: &Topology, desired: &Desired, ports: &Ports, host: &Host) -> Ruleset {
+    let map = &*desired.map;
     let mut table = Ruleset::default();
     let vips = super::vips(map).into_iter();
     let vips =
@@ -20,6 +23,7 @@ pub(crate) fn plan(topology: &Topology, map: &NetworkMap, ports: &Ports) -> Rule
     membership(&mut table, topology, map);
     translation(&mut table, topology);
     admission(&mut table, topology);
+    reach::plan(&mut table, topology, desired, host);
     filter(&mut table, topology);
     table
 }
@@ -208,6 +212,7 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
            ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport {DNS_PORT} accept
            ip daddr {gateway} udp dport {ECHO_PORT} ip saddr != @nodes drop
            ip saddr @internal goto refuse
+           iifname "qr-t*" jump reach_input
            meta l4proto . th dport @closed_ports goto refuse"#
     );
     table.chain("filter_input", "filter hook input priority -10", input);
@@ -225,6 +230,7 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
            {unbalanced}
            ip saddr @internal ip daddr != {task_range} goto refuse
            ip saddr @internal ip daddr @nodes goto refuse
+           iifname "qr-t*" jump reach_forward
            oifname "qr-*" goto deliver
            iifname "qr-*" oifname "docker0" ct status & dnat == 0 drop"#
     );

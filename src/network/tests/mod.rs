@@ -1,11 +1,14 @@
 //! Tests of the plan, the name server and the proxy, on a small map.
 
 mod dns;
+mod firewall;
 mod links;
 mod listeners;
 mod proxy;
+mod reach;
 mod replicas;
 mod rules;
+mod withheld;
 
 use std::sync::Arc;
 
@@ -14,7 +17,8 @@ use quorate_proto::agent::{GatewayCertificate, GatewayTls, MapEndpoint, MapPeer,
 use quorate_proto::common::{IngressPort, NetworkMembership, NetworkSettings, TaskPort};
 
 use crate::daemon::files;
-use crate::plan::{Topology, Uplink};
+use crate::plan::ruleset::Ruleset;
+use crate::plan::{self, Topology, Uplink};
 use crate::{Desired, Node};
 
 /// Task `id` of a service, in the network of the same number.
@@ -68,6 +72,10 @@ fn topology(desired: &Desired) -> Topology {
         Uplink { name: "eth0".into(), exclusive: None, local, announced: local, mtu: 1500 },
     )
     .unwrap()
+}
+
+fn table(desired: &Desired) -> Ruleset {
+    plan::rules::plan(&topology(desired), desired, &plan::ports::plan(desired), &plan::reach::Host::default())
 }
 
 fn group() -> TaskGroup {

@@ -12,7 +12,8 @@ use crate::proxy::Proxy;
 const ANY: &str = "127.81.0.1:0";
 
 fn ports(address: SocketAddr, udp: bool, backends: Vec<SocketAddr>) -> Ports {
-    [(Port { ip: Some(address.ip()), number: address.port(), udp }, Target { backends, owner: None })].into()
+    [(Port { ip: Some(address.ip()), number: address.port(), udp }, Target { backends, ..Target::default() })]
+        .into()
 }
 
 #[tokio::test]
@@ -20,7 +21,7 @@ async fn tcp_waits_for_its_port_skips_dead_backends_and_outlives_the_listener() 
     let (taken, backend) = (TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap());
     let dead = TcpSocket::new_v4().unwrap();
     dead.bind(ANY.parse().unwrap()).unwrap();
-    let (mut proxy, address) = (Proxy::new(Listeners::default(), &group()), taken.local_addr().unwrap());
+    let (mut proxy, address) = (Proxy::new(Listeners::default(), 64, &group()), taken.local_addr().unwrap());
     let wanted = ports(address, false, vec![backend.local_addr().unwrap(), dead.local_addr().unwrap()]);
     assert!(proxy.update(&wanted).await.values().any(|error| error.contains("address in use")));
     drop(taken);
@@ -41,7 +42,7 @@ async fn a_udp_client_moves_when_its_backend_is_withdrawn() {
     let bind = async || UdpSocket::bind(ANY).await.unwrap();
     let (client, backends) = (bind().await, [bind().await, bind().await]);
     let (mut proxy, address) =
-        (Proxy::new(Listeners::default(), &group()), bind().await.local_addr().unwrap());
+        (Proxy::new(Listeners::default(), 64, &group()), bind().await.local_addr().unwrap());
     for backend in backends {
         assert!(proxy.update(&ports(address, true, vec![backend.local_addr().unwrap()])).await.is_empty());
         let mut buffer = vec![0; 9_000];
@@ -50,4 +51,24 @@ async fn a_udp_client_moves_when_its_backend_is_withdrawn() {
         backend.send_to(&buffer[..length], session).await.unwrap();
         assert_eq!(client.recv_from(&mut buffer).await.unwrap(), (8_000, address));
     }
+}
+
+#[tokio::test]
+async fn a_namespace_leaves_descriptors_to_the_next() {
+    let backend = TcpListener::bind(ANY).await.unwrap();
+    let reserved = [TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap()];
+    let [greedy, other] = reserved.map(|listener| listener.local_addr().unwrap());
+    let mut wanted = ports(greedy, false, vec![backend.local_addr().unwrap()]);
+    wanted.values_mut().for_each(|target| target.namespace = "greedy".into());
+    wanted.extend(ports(other, false, vec![backend.local_addr().unwrap()]));
+    let mut proxy = Proxy::new(Listeners::default(), 8, &group());
+    assert!(proxy.update(&wanted).await.is_empty());
+    let mut open = Vec::new();
+    for _ in 0..3 {
+        open.push((TcpStream::connect(greedy).await.unwrap(), backend.accept().await.unwrap()));
+    }
+    assert_eq!(TcpStream::connect(greedy).await.unwrap().read(&mut [0]).await.unwrap(), 0);
+    let mut client = TcpStream::connect(other).await.unwrap();
+    backend.accept().await.unwrap().0.write_u8(7).await.unwrap();
+    assert_eq!(client.read_u8().await.unwrap(), 7);
 }

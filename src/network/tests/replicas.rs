@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 
 use quorate_proto::agent::{MapEndpoint, NetworkMap};
 
-use super::{endpoint, sample, topology};
+use super::{endpoint, sample};
 use crate::Desired;
 use crate::dns::zone::Zone;
-use crate::plan::{self, ports, rules};
+use crate::plan;
 
 const FIRST: &str = "10.211.0.10";
 const SECOND: &str = "10.211.0.11";
@@ -70,7 +70,7 @@ fn a_replica_has_a_stand_in_during_an_update_but_not_after_a_crash() {
     });
     assert_eq!(backends(&updating, SECOND), ["10.210.1.2"]);
     // The first replica must not meet itself at its peer's address.
-    let table = rules::plan(&topology(&updating), &updating.map, &ports::plan(&updating));
+    let table = super::table(&updating);
     assert_eq!(Vec::from_iter(table.sets["absent_peers"].elements.keys()), ["10.210.1.2 . 10.211.0.11"]);
 }
 
@@ -89,7 +89,7 @@ fn a_replica_with_its_own_data_has_no_stand_in() {
 fn connections_to_a_stand_in_end_only_after_the_update() {
     let pairs = |updating| {
         let desired = named(|map| map.services.get_mut(&1).unwrap().updating = updating);
-        let table = rules::plan(&topology(&desired), &desired.map, &ports::plan(&desired));
+        let table = super::table(&desired);
         let elements = |set: &str| Vec::from_iter(table.sets[set].elements.keys().cloned());
         [elements("settled_replicas"), elements("replica_tasks")].concat()
     };

@@ -2,14 +2,9 @@ use std::collections::BTreeMap;
 
 use quorate_base::Rng;
 
-use super::{endpoint, sample, topology};
-use crate::Desired;
+use super::{endpoint, sample, table, topology};
 use crate::plan::ruleset::Ruleset;
-use crate::plan::{flows, ports, rules};
-
-fn table(desired: &Desired) -> Ruleset {
-    rules::plan(&topology(desired), &desired.map, &ports::plan(desired))
-}
+use crate::plan::{flows, ports};
 
 #[test]
 fn an_unready_task_leaves_the_balancers_but_not_its_network() {
@@ -85,6 +80,8 @@ fn increments_are_valid_and_equal_a_full_load() {
         let new = table(&sample(|map| {
             map.settings.as_mut().unwrap().tunnel =
                 if rng.chance(0.2) { "wireguard" } else { "vxlan" }.into();
+            map.settings.as_mut().unwrap().allow_control_ports =
+                if rng.chance(0.5) { "all" } else { "none" }.into();
             let mut either = || 1 + u32::from(rng.chance(0.5));
             map.endpoints = (2..8).map(|id| endpoint(id, either(), either())).collect();
             map.endpoints.values_mut().for_each(|task| task.ready = rng.chance(0.6));

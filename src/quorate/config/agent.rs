@@ -115,7 +115,7 @@ fn read(layers: &mut Layers, shim: ShimCommand) -> Option<Loaded> {
     let tls = TlsSettings::read(layers, data_dir.as_deref());
     let security = plaintext(tls.mode).unwrap_or_default();
     let admin = layers.get("admin.listen", socket);
-    let network = super::network::read(layers, shim.clone());
+    let network = super::network::read(layers, shim.clone(), admin);
     let runtimes = runtimes(layers, shim);
     let orphan_grace = layers.get("orphan_grace", fields::duration).unwrap_or(ORPHAN_GRACE);
     let secrets_dir = layers.get("secrets_dir", fields::text).map(PathBuf::from);

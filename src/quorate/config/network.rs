@@ -7,7 +7,7 @@ use quorate_jobfile::document::fields;
 
 use super::layers::{Layers, list};
 
-pub(super) fn read(layers: &mut Layers, shim: ShimCommand) -> NetworkConfig {
+pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketAddr>) -> NetworkConfig {
     let range = |text: String| quorate_network::parse_range(&text).map(|range| range.to_string());
     let node = quorate_network::Config {
         interface: layers.get("network.interface", |node| interface(&fields::text(node)?)),
@@ -20,6 +20,7 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand) -> NetworkConfig {
         trusted_proxies: layers
             .get("network.trusted_proxies", |node| list(node)?.into_iter().map(range).collect())
             .unwrap_or_default(),
+        control: Vec::from_iter(admin),
     };
     NetworkConfig {
         enabled: layers.get("network.enabled", fields::flag).unwrap_or(true),

@@ -46,8 +46,13 @@ pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Re
             agent.config.managers.push(address);
         }
     }
+    // An agent's too, because it may be promoted.
+    let ManagerConfig { api, agents, raft, admin, .. } = &manager.config;
+    agent.config.network.node.control.extend([api, agents, raft, admin].map(|address| address.listen));
     let serve = async {
         let signals = Signals::new()?;
+        let network_dir = dir.agent().join(quorate_network::daemon::DIRECTORY);
+        quorate_network::daemon::free_control_ports(&network_dir, &agent.config.network.node.control).await;
         let services = Services::new(name.clone(), security, agent.config.managers.clone());
         let mut node = Node { dir, services, membership, manager: manager.config, suspended: false };
         if initial.role == Role::Manager {

@@ -1,6 +1,7 @@
 //! Networks, services and the network settings.
 
 use quorate_base::Timestamp;
+use quorate_wire::Restricted;
 use quorate_wire::api::{Network, NetworkNode, Service, ServiceEndpoint};
 use quorate_wire::common::{HttpRoute, NetworkSettings, TaskPort};
 
@@ -143,6 +144,10 @@ pub(crate) fn service_details(service: &Service, layout: &Layout, now: Timestamp
         let strip = if route.strip_prefix { ", without the prefix" } else { "" };
         ("route", format!("{} to port {}{strip}", url(route), route.port))
     }));
+    if service.omitted_endpoints > 0 {
+        facts
+            .push(("omitted", format!("{} more endpoints; quorate ps lists all", service.omitted_endpoints)));
+    }
     let (ready, all) = (ready(service), service.endpoints.len());
     let text =
         fields(format!("service {}/{} · {ready} of {all} ready", service.namespace, service.name), &facts);
@@ -166,7 +171,27 @@ pub(crate) fn settings(settings: &NetworkSettings) -> String {
     let mut facts = if settings.is_overlay() { overlay.to_vec() } else { Vec::new() };
     facts.push(("gateway ports", format!("{} (HTTP), {} (HTTPS)", settings.http_port, settings.https_port)));
     facts.push(("dynamic ports", settings.dynamic_ports.clone()));
+    facts.push(("open ports", settings.open_ports_or_default().to_owned()));
+    if settings.is_overlay() {
+        facts.extend(Restricted::ALL.map(|kind| (kind.description(), reach(settings, kind))));
+    }
     fields(format!("networking · {}", settings.mode), &facts)
+}
+
+fn reach(settings: &NetworkSettings, kind: Restricted) -> String {
+    match settings.allowed(kind) {
+        _ if settings.allows_all(kind) => "open to all tasks".to_owned(),
+        "none" => "closed to tasks".to_owned(),
+        namespaces => format!("open to the tasks of {}", namespaces.replace(',', ", ")),
+    }
+}
+
+/// The warning about the settings, then those of the nodes that are up.
+pub(crate) fn warnings(settings: &NetworkSettings, nodes: &[NetworkNode]) -> Vec<String> {
+    let of_nodes = nodes.iter().filter(|node| !node.down).flat_map(|node| {
+        node.warnings.iter().map(|warning| format!("node {}: {}", node.name, printable(warning)))
+    });
+    settings.reach_warning().into_iter().chain(of_nodes).map(|text| format!("warning: {text}")).collect()
 }
 
 pub(crate) fn nodes(nodes: &[NetworkNode], layout: &Layout, now: Timestamp) -> Result<String, String> {

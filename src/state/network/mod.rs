@@ -1,5 +1,6 @@
 //! Networks, node subnets, services and the addresses and ports of tasks.
 
+mod announcement;
 mod attachment;
 mod claims;
 mod networks;
@@ -10,6 +11,8 @@ pub(crate) mod service;
 mod settings;
 
 use std::net::Ipv4Addr;
+
+use quorate_model::ClusterVersion;
 
 pub use self::{
     attachment::{NetworkNeed, declared_ports},
@@ -52,12 +55,22 @@ impl From<Action> for Command {
     }
 }
 
+/// The cluster version from which an operation may be proposed.
+pub(crate) fn since(operation: &NetworkOperation) -> ClusterVersion {
+    let uses_safeguards = match &operation.action {
+        Some(Action::Configure(change)) => change.uses_safeguards(),
+        Some(Action::Announce(peer)) => !peer.warnings.is_empty() || !peer.control_addresses.is_empty(),
+        _ => false,
+    };
+    if uses_safeguards { ClusterVersion::V3 } else { ClusterVersion::V2 }
+}
+
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &NetworkOperation) -> Result<Receipt, Rejection> {
     match &operation.action {
         Some(Action::Configure(change)) => settings::configure(tx, change),
         Some(Action::Create(network)) => networks::create(tx, network),
         Some(Action::Delete(name)) => networks::delete(tx, name),
-        Some(Action::Announce(peer)) => peers::announce(tx, peer),
+        Some(Action::Announce(peer)) => announcement::apply(tx, peer),
         None => Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
 }

@@ -1,16 +1,13 @@
 //! The nodes of the data plane and their subnets.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::collections::BTreeSet;
 
-use quorate_model::{
-    NodeId,
-    task::{MAX_REASON, cut},
-};
+use quorate_model::NodeId;
 use quorate_proto::common::NetworkSettings;
 
 use super::{address_text, pool::Pool, settings};
 use crate::{
-    ErrorKind, Receipt, Rejection, Resource, State,
+    Resource, State,
     apply::Transaction,
     pb::{NetworkCursor, NetworkPeer},
 };
@@ -80,32 +77,6 @@ pub(super) fn subnet_pool(settings: &NetworkSettings) -> Pool {
 pub(super) fn address_pool(state: &State, node: NodeId) -> Option<Pool> {
     let peer = state.network_peer(node).filter(|peer| peer.subnet != 0)?;
     Some(Pool::new(peer.key(), peer.subnet + 2, (1 << host_bits(state.network_settings())) - 3))
-}
-
-pub(super) fn announce(tx: &mut Transaction<'_>, peer: &NetworkPeer) -> Result<Receipt, Rejection> {
-    if tx.state.node(NodeId(peer.node)).is_none() {
-        return Err(Rejection::Gone { what: "node", id: peer.node.into() });
-    }
-    // Both values end up in commands on every other node.
-    let address = peer.address.parse::<IpAddr>().is_ok_and(|ip| !ip.is_unspecified() && !ip.is_multicast());
-    let key = peer.wireguard_key.strip_suffix('=').is_some_and(|key| {
-        key.len() == 43 && key.chars().all(|c| c.is_ascii_alphanumeric() || "+/".contains(c))
-    });
-    if !(address || peer.address.is_empty()) || !(key || peer.wireguard_key.is_empty()) {
-        return Err(Rejection::new(ErrorKind::Invalid, "invalid data address or WireGuard key"));
-    }
-    let old = tx.state.network_peer(NodeId(peer.node)).cloned().unwrap_or_default();
-    // A node with a problem may still have tasks that its peers must reach.
-    let or_old = |new: &String, old: String| if new.is_empty() { old } else { new.clone() };
-    tx.put(NetworkPeer {
-        node: peer.node,
-        address: or_old(&peer.address, old.address),
-        wireguard_key: or_old(&peer.wireguard_key, old.wireguard_key),
-        problem: cut(&peer.problem, MAX_REASON).to_owned(),
-        subnet: old.subnet,
-    });
-    assign_subnets(tx.state, false);
-    Ok(Receipt::Done)
 }
 
 /// Gives a subnet to every peer that lacks a valid one, as far as the range allows. With `all`, none is valid.

@@ -3,8 +3,8 @@
 use std::{net::Ipv4Addr, sync::LazyLock};
 
 use ipnet::Ipv4Net;
-use quorate_model::{InvalidList, JobId, JobStatus, network::DEFAULT_NETWORK, task::cut};
-use quorate_proto::common::NetworkSettings;
+use quorate_model::{InvalidList, JobId, JobStatus, Name, network::DEFAULT_NETWORK, task::cut};
+use quorate_proto::{common::NetworkSettings, parse_port_ranges};
 
 use super::{claims, networks, peers, pool::Pool, receipt, service};
 use crate::{
@@ -21,6 +21,9 @@ const RESERVED: [Ipv4Net; 4] = [
     Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 3),
 ];
 
+/// The length of a list of ports or namespaces.
+const MAX_LIST_BYTES: usize = 4096;
+
 static DEFAULTS: LazyLock<NetworkSettings> = LazyLock::new(|| NetworkSettings {
     mode: "off".to_owned(),
     tunnel: "vxlan".to_owned(),
@@ -32,6 +35,8 @@ static DEFAULTS: LazyLock<NetworkSettings> = LazyLock::new(|| NetworkSettings {
     http_port: 80,
     https_port: 443,
     dynamic_ports: "30000-32767".to_owned(),
+    // Cluster version 2 must store none of the other fields.
+    ..NetworkSettings::default()
 });
 
 fn default_port(tunnel: &str) -> u32 {
@@ -104,8 +109,48 @@ pub fn merge_settings(
         http_port: number(change.http_port, old.http_port),
         https_port: number(change.https_port, old.https_port),
         dynamic_ports: text(&change.dynamic_ports, &old.dynamic_ports),
+        open_ports: list(&change.open_ports, &old.open_ports),
+        allow_control_ports: list(&change.allow_control_ports, &old.allow_control_ports),
+        allow_docker_networks: list(&change.allow_docker_networks, &old.allow_docker_networks),
+        allow_link_local: list(&change.allow_link_local, &old.allow_link_local),
     };
     validate(&new).map(|()| new)
+}
+
+/// The new value of a comma-separated setting, without spaces around its items.
+fn list(new: &str, old: &str) -> String {
+    let items: Vec<_> = new.split(',').map(str::trim).collect();
+    if new.trim().is_empty() { old.to_owned() } else { items.join(",").to_ascii_lowercase() }
+}
+
+fn check_open_ports(text: &str) -> Result<(), String> {
+    let invalid = || format!("invalid ports {:?}: use none, or a list such as 25,1024-65535", cut(text, 64));
+    parse_port_ranges(text).map(drop).ok_or_else(invalid)
+}
+
+fn check_namespaces(text: &str) -> Result<(), String> {
+    let is_keyword = |item: &str| matches!(item, "all" | "none");
+    let is_namespace = |item: &str| !is_keyword(item) && Name::parse("", item).is_ok();
+    if is_keyword(text) || text.split(',').all(is_namespace) {
+        return Ok(());
+    }
+    Err(format!("invalid value {:?}: use all, none, or namespaces such as ci,monitoring", cut(text, 64)))
+}
+
+fn validate_lists(new: &NetworkSettings, out: &mut InvalidList) {
+    let mut validate = |path: &str, text: &str, check: fn(&str) -> Result<(), String>| {
+        if text.len() > MAX_LIST_BYTES {
+            out.push(path, format!("is longer than {MAX_LIST_BYTES} bytes"));
+        } else if !text.is_empty()
+            && let Err(reason) = check(text)
+        {
+            out.push(path, reason);
+        }
+    };
+    validate("openPorts", &new.open_ports, check_open_ports);
+    validate("allowControlPorts", &new.allow_control_ports, check_namespaces);
+    validate("allowDockerNetworks", &new.allow_docker_networks, check_namespaces);
+    validate("allowLinkLocal", &new.allow_link_local, check_namespaces);
 }
 
 fn validate(new: &NetworkSettings) -> Result<(), InvalidList> {
@@ -136,6 +181,7 @@ fn validate(new: &NetworkSettings) -> Result<(), InvalidList> {
             format!("invalid range {:?}: use FIRST-LAST within 1024-65535", new.dynamic_ports),
         );
     }
+    validate_lists(new, &mut out);
     let tasks = parse_range(&new.task_range).map_err(|reason| out.push("taskRange", reason));
     let services = parse_range(&new.service_range).map_err(|reason| out.push("serviceRange", reason));
     if let (Ok(tasks), Ok(services)) = (tasks, services) {
@@ -177,7 +223,11 @@ pub(super) fn covering<'a>(settings: &'a NetworkSettings, address: &str) -> Opti
 
 pub(super) fn configure(tx: &mut Transaction<'_>, change: &NetworkSettings) -> Result<Receipt, Rejection> {
     let view = tx.state.clone();
-    let new = merge_settings(Some(view.network_settings()), change).map_err(Rejection::Invalid)?;
+    let mut new = merge_settings(Some(view.network_settings()), change).map_err(Rejection::Invalid)?;
+    let enables_overlay = new.is_overlay() && !view.network_settings().is_overlay();
+    if enables_overlay && view.has_safeguards() {
+        deny_by_default(&mut new);
+    }
     if new == *view.network_settings() {
         return Ok(receipt(String::new(), true));
     }
@@ -194,6 +244,15 @@ pub(super) fn configure(tx: &mut Transaction<'_>, change: &NetworkSettings) -> R
         if enabled { service::sync(tx, job) } else { service::forget(tx, job) }
     }
     Ok(receipt(String::new(), false))
+}
+
+/// A new overlay has no task yet that could lose a destination.
+fn deny_by_default(new: &mut NetworkSettings) {
+    for allowed in [&mut new.allow_control_ports, &mut new.allow_docker_networks, &mut new.allow_link_local] {
+        if allowed.is_empty() {
+            "none".clone_into(allowed);
+        }
+    }
 }
 
 /// Checks that the ranges avoid the machines and have room for what exists.
@@ -245,5 +304,54 @@ fn check_users(state: &State, new: &NetworkSettings) -> Result<(), String> {
             Err(format!("job {job} needs networking for {field}: change or purge the job first"))
         }
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_model::ClusterVersion;
+    use quorate_proto::Restricted;
+
+    use super::*;
+    use crate::{Command, lab::Lab, pb::network_operation::Action};
+
+    fn overlay(change: NetworkSettings) -> Command {
+        Action::Configure(NetworkSettings { mode: "overlay".into(), ..change }).into()
+    }
+
+    #[test]
+    fn a_new_overlay_denies_what_is_not_allowed() {
+        let mut lab = Lab::newest();
+        let change = NetworkSettings { allow_control_ports: "CI, ops".into(), ..Default::default() };
+        lab.done(overlay(change)).unwrap();
+        let allowed = Restricted::ALL.map(|kind| lab.state.network_settings().allowed(kind));
+        assert_eq!(allowed, ["ci,ops", "none", "none"]);
+    }
+
+    #[test]
+    fn an_upgraded_overlay_stays_open_with_a_warning() {
+        let mut lab = Lab::new();
+        lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
+        lab.done(overlay(NetworkSettings::default())).unwrap();
+        assert!(!lab.state.network_settings().uses_safeguards());
+        let change = NetworkSettings { open_ports: "25".into(), ..Default::default() };
+        assert!(lab.done(overlay(change.clone())).is_err());
+        lab.done(Command::RaiseVersion { version: ClusterVersion::V3 }).unwrap();
+        lab.done(overlay(change)).unwrap();
+        let settings = lab.state.network_settings();
+        assert!(Restricted::ALL.iter().all(|kind| settings.allows_all(*kind)));
+        assert!(settings.reach_warning().is_some());
+    }
+
+    #[test]
+    fn invalid_lists_are_refused() {
+        for (ports, namespaces) in [("9-1", ""), ("0", ""), ("25,", ""), ("", "a b"), ("", "all,ci")] {
+            let change = NetworkSettings {
+                open_ports: ports.into(),
+                allow_link_local: namespaces.into(),
+                ..Default::default()
+            };
+            assert!(merge_settings(None, &change).is_err(), "{ports}{namespaces}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The network map, and the network part of an assignment.
 
 mod last_known;
+mod parts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +11,7 @@ use quorate_model::{
     options::if_set,
     template,
 };
+use quorate_proto::own_port;
 use quorate_state::{
     State,
     network::{address_text, declared_ports},
@@ -17,6 +19,7 @@ use quorate_state::{
 };
 
 use self::last_known::MapEndpoints;
+pub use self::parts::{PartJoiner, split_response};
 use crate::{common::PublishOptions, generated::agent as pb};
 
 /// Adds a task's networks to its spec, and replaces its ports by what the runtime must publish.
@@ -61,6 +64,7 @@ fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
         subnet: state.subnet_text(peer),
         wireguard_key: peer.wireguard_key.clone(),
         down: node.status == NodeStatus::Down,
+        control_addresses: peer.control_addresses.clone(),
     })
 }
 
@@ -136,6 +140,33 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     })
 }
 
+fn manager_addresses(state: &State) -> Vec<String> {
+    let all =
+        state.managers().flat_map(|manager| [&manager.api_addr, &manager.agent_addr, &manager.raft_addr]);
+    all.filter(|address| !address.is_empty()).cloned().collect()
+}
+
+/// The state does not have these. They are the default port, and the one that `--port` derives from the API's.
+fn manager_admin_addresses(state: &State) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for (host, port) in state.managers().filter_map(|manager| manager.api_addr.rsplit_once(':')) {
+        let derived =
+            port.parse::<u16>().ok().and_then(|api| api.checked_add(own_port::MANAGER_ADMIN - own_port::API));
+        found.extend(
+            derived.into_iter().chain([own_port::MANAGER_ADMIN]).map(|port| format!("{host}:{port}")),
+        );
+    }
+    Vec::from_iter(found)
+}
+
+/// Whether the map has changed in a way that [`network_update`] cannot express.
+#[must_use]
+pub fn needs_complete_map(before: &State, now: &State) -> bool {
+    let settings = now.network_settings();
+    settings != before.network_settings()
+        || (settings.is_enabled() && manager_addresses(now) != manager_addresses(before))
+}
+
 /// The complete network map of a state.
 #[must_use]
 pub fn network_map(state: &State) -> pb::NetworkMap {
@@ -153,11 +184,13 @@ pub fn network_map(state: &State) -> pb::NetworkMap {
         services: jobs().filter_map(|id| Some((id, service(state, id)?))).collect(),
         endpoints: tasks.filter_map(|task| Some((task.id.0, endpoints.get(task.id.0)?))).collect(),
         cluster_id: state.cluster().map(|id| id.to_string()).unwrap_or_default(),
+        manager_addresses: manager_addresses(state),
+        manager_admin_addresses: manager_admin_addresses(state),
     }
 }
 
-/// How the map changed between two states with equal network settings; `None` if it did not. The cost is proportional
-/// to the change, plus a scan of the nodes and of the tasks on down ones.
+/// How the map changed between two states, unless [`needs_complete_map`]; `None` if it did not. The cost is
+/// proportional to the change, plus a scan of the nodes and of the tasks on down ones.
 #[must_use]
 pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdate> {
     if !now.network_settings().is_enabled() {

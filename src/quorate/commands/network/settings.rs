@@ -21,7 +21,9 @@ Examples:
   # Connect new jobs across nodes
   quorate network configure --mode overlay
   # Encrypt the traffic between nodes
-  quorate network configure --tunnel wireguard";
+  quorate network configure --tunnel wireguard
+  # Let the tasks of two namespaces call the API and scrape metrics
+  quorate network configure --allow-control-ports ci,monitoring";
 
 #[derive(Debug, Args)]
 struct SettingsArgs {
@@ -52,6 +54,18 @@ struct SettingsArgs {
     /// Range for published ports without a number [initially: 30000-32767]
     #[arg(long, value_name = "FIRST-LAST")]
     dynamic_ports: Option<String>,
+    /// Ports and ranges that can be published without the host-port permission, or none [initially: 1024-65535]
+    #[arg(long, value_name = "PORTS")]
+    open_ports: Option<String>,
+    /// Namespaces whose tasks can reach the API, agent, Raft and admin ports, or all or none [initially: none]
+    #[arg(long, value_name = "NAMESPACES")]
+    allow_control_ports: Option<String>,
+    /// Namespaces whose tasks can reach containers on other Docker networks, or all or none [initially: none]
+    #[arg(long, value_name = "NAMESPACES")]
+    allow_docker_networks: Option<String>,
+    /// Namespaces whose tasks can reach link-local addresses, such as cloud metadata, or all or none [initially: none]
+    #[arg(long, value_name = "NAMESPACES")]
+    allow_link_local: Option<String>,
 }
 
 impl SettingsArgs {
@@ -67,6 +81,10 @@ impl SettingsArgs {
             http_port: self.http_port.map_or(0, u32::from),
             https_port: self.https_port.map_or(0, u32::from),
             dynamic_ports: self.dynamic_ports.clone().unwrap_or_default(),
+            open_ports: self.open_ports.clone().unwrap_or_default(),
+            allow_control_ports: self.allow_control_ports.clone().unwrap_or_default(),
+            allow_docker_networks: self.allow_docker_networks.clone().unwrap_or_default(),
+            allow_link_local: self.allow_link_local.clone().unwrap_or_default(),
         }
     }
 }
@@ -129,9 +147,17 @@ pub(super) async fn configure(context: &Context, args: &ConfigureArgs) -> Result
         return Err(Failure::new(2, "no setting to change").hint("to enable networking, add --mode overlay"));
     }
     let (request_id, validate_only) = (context.request_id(1)?, args.dry_run);
+    let uses_safeguards = change.uses_safeguards();
     let request = UpdateNetworkSettingsRequest { settings: Some(change), request_id, validate_only };
     let done = context.client.update_network_settings(request).await?;
     let settings = done.settings.clone().unwrap_or_default();
+    if uses_safeguards && !settings.uses_safeguards() {
+        return Err(Failure::new(
+            1,
+            "the manager is too old for --open-ports and --allow-*, and ignored them",
+        )
+        .hint("upgrade all managers, then repeat the command"));
+    }
     let note = if validate_only { "\n\ndry run: nothing was changed" } else { "" };
     context.written(&done, &settings.mode, || format!("{}{note}", render::settings(&settings)))
 }
@@ -144,6 +170,10 @@ pub(super) async fn status(context: &Context) -> Result<(), Failure> {
     if settings.is_overlay() && !found.nodes.is_empty() {
         let table = render::nodes(&found.nodes, &context.printer.layout(&ListArgs::default()), context.now());
         text = format!("{text}\n\n{}", table.map_err(|why| Failure::new(1, why))?);
+    }
+    let warnings = render::warnings(&settings, &found.nodes);
+    if !warnings.is_empty() {
+        text = format!("{text}\n\n{}", warnings.join("\n"));
     }
     context.written(&found, &settings.mode, || text)
 }

@@ -50,6 +50,7 @@ async fn a_task_is_attached_discovered_and_withdrawn() {
             Received::Complete(complete) => map = complete,
             Received::Update(update) => map.apply(update),
             Received::Tls(_) => continue,
+            Received::Part(_) => panic!("the hello did not accept parts"),
             Received::Withdrawn(id) => break assert!(id == task.task_id && !map.endpoints[&id].ready),
         }
         send(Sent::Applied(NetworkApplied { revision: map.revision, draining: Vec::new() }));

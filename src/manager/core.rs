@@ -42,6 +42,8 @@ pub struct Core {
     pub keys: crate::secrets::Keys,
     /// The outcome of its scheduled backups.
     pub backups: crate::backups::Status,
+    /// The plans that are being computed.
+    pub(crate) plans: crate::admission::Plans,
     /// The clock.
     pub clock: Clock,
     /// Cancelled when this manager starts draining.

@@ -10,6 +10,7 @@
 
 mod access;
 pub mod admin;
+mod admission;
 pub mod api;
 pub mod backups;
 pub mod ca;
@@ -22,6 +23,7 @@ mod gateway;
 pub mod health;
 mod http;
 mod hub;
+mod intake;
 pub mod manager;
 mod network;
 mod observer;

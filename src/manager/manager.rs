@@ -43,16 +43,13 @@ use crate::{
     duties::{Duties, DutiesConfig},
     health, http,
     hub::Hub,
+    intake::{self, MAX_AGENT_MESSAGE, MAX_API_MESSAGE},
     observer,
     proposer::Proposer,
     routing::Router,
     rpc, secrets,
 };
 
-/// Maximum size of an API request message.
-pub(crate) const MAX_API_MESSAGE: usize = 4 << 20;
-/// Maximum size of a message from an agent.
-const MAX_AGENT_MESSAGE: usize = 16 << 20;
 /// A second consensus thread makes writes about 10% more expensive, because entries hop between threads. One is
 /// enough for timely heartbeats: an entry touches about a thousand tasks at most.
 const CONSENSUS_THREADS: usize = 1;
@@ -225,6 +222,7 @@ impl Manager {
             security: config.security.clone(),
             keys: secrets::Keys::open(&config.data_dir),
             backups: crate::backups::Status::default(),
+            plans: Default::default(),
             clock,
             leaving: CancellationToken::new(),
         };
@@ -415,13 +413,14 @@ async fn serve(
     let storage = crate::storage::StorageApi::start(core, &router, &config.data_dir, group);
     let api = storage.api_routes(api);
     let admin = admin::routes(core.clone(), sources, group.clone());
-    let api = access::serve(api, core, &router, dispatcher, admin.clone(), group);
+    let front = access::Front::new(core);
+    let api = access::serve(api, core, &router, dispatcher, admin.clone(), &front, group);
     let (agents, peers) = node_routes(core, dispatcher, &storage, &listeners, group);
     secrets::start(core, group);
     crate::backups::start(core, config.backup.as_ref(), group);
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
     observer::start(core.node.clone(), group);
-    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core));
+    let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front);
     spawn_api(config, api, listeners.api, calls);
     spawn_grpc(config, Profile::Agent, "agent server", measured(agents), listeners.agents, group);
     // Serve peers on the consensus runtime, so that Raft traffic never queues behind clients and agents.
@@ -431,9 +430,7 @@ async fn serve(
         Ok::<_, ListenError>(())
     })?;
     let http = admin::exposed(admin, &core.security);
-    group.spawn(TaskKind::critical("admin server"), async move {
-        axum::serve(listeners.admin.into_tcp(), http).await
-    });
+    quorate_telemetry::admin::serve(listeners.admin.into_tcp(), http, group);
     health::follow(core, reporter, group);
     Ok(())
 }
@@ -452,6 +449,8 @@ fn node_routes(
         .add_service(crate::network::MapService::server(core, dispatcher));
     let peers = secrets::peer_routes(Routes::new(core.node.service()), core);
     let (agents, peers) = storage.node_routes(agents, peers);
+    // Inside the gate, which refuses a caller before any of its messages is read.
+    let agents = intake::bound(agents, intake::BUDGET_BYTES);
     let ports = [
         (Profile::Api, &listeners.api),
         (Profile::Agent, &listeners.agents),

@@ -54,6 +54,7 @@ impl Replica {
             security,
             keys: crate::secrets::Keys::default(),
             backups: crate::backups::Status::default(),
+            plans: Default::default(),
             clock,
             leaving: CancellationToken::new(),
         };

@@ -2,6 +2,7 @@
 //!
 //! An upload is named and stored like an image. Its blobs are listings, and each listing names packs with the contents.
 
+use prost::Message as _;
 pub use quorate_proto::common::{FileEntry, FileKind, FileListing, FilePack, SealedFiles};
 
 use crate::{JobSpec, image::is_digest, options::FilesOptions};
@@ -14,6 +15,8 @@ pub const MAX_FILES: usize = 50_000;
 pub const MAX_ENTRIES: usize = 2 * MAX_FILES;
 /// The maximum total size of the listings of one upload.
 pub const MAX_LISTING_BYTES: u64 = 64 << 20;
+/// The digits of each half of a [`tag`].
+pub const HALF_TAG: usize = 16;
 /// A single file is uploaded as a directory in which it has this name.
 pub const SINGLE_FILE: &str = "file";
 
@@ -28,6 +31,24 @@ impl JobSpec {
         let images = self.containers.values().filter_map(|container| container.image.as_deref());
         images.chain(self.project_files().map(|files| files.version.as_str()))
     }
+}
+
+/// The tag of the upload with these entries. The first half leaves out the times, which differ between two checkouts of
+/// the same files. `sha256` returns hexadecimal digits.
+pub fn tag<'a>(
+    entries: impl IntoIterator<Item = &'a FileEntry>,
+    adds_only: bool,
+    sha256: impl Fn(&[u8]) -> String,
+) -> String {
+    let mut entries: Vec<&FileEntry> = entries.into_iter().collect();
+    entries.sort_by(|one, other| one.path.cmp(&other.path));
+    let mut content = vec![u8::from(adds_only)];
+    let mut times = Vec::new();
+    for entry in entries {
+        content.extend(FileEntry { modified_ns: 0, ..entry.clone() }.encode_length_delimited_to_vec());
+        times.extend(entry.modified_ns.to_le_bytes());
+    }
+    format!("{:.HALF_TAG$}{:.HALF_TAG$}", sha256(&content), sha256(&times))
 }
 
 /// Whether `path` is the root of a tree or lies below it.

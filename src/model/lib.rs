@@ -9,6 +9,7 @@
 pub mod affinity;
 pub mod batch;
 pub mod capability;
+pub mod caps;
 pub mod cluster;
 pub mod constraint;
 pub mod container;

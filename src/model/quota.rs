@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Invalid, JobSpec, quantity};
+use crate::{Invalid, JobSpec, caps::Cap, quantity};
 
 /// Amounts by resource.
 pub type Amounts = BTreeMap<String, u64>;
@@ -53,7 +53,7 @@ pub fn display(resource: &str, amount: u64) -> String {
     match resource {
         CPU => quantity::cpu(amount),
         MEMORY if amount > 0 => quantity::memory(amount),
-        _ => amount.to_string(),
+        _ => Cap::named(resource).map_or_else(|| amount.to_string(), |cap| cap.display(amount)),
     }
 }
 
@@ -64,12 +64,14 @@ pub fn display(resource: &str, amount: u64) -> String {
 pub fn check_resource(path: &str, resource: &str) -> Result<(), Invalid> {
     match resource.strip_prefix(DEVICE_PREFIX) {
         Some(device) => crate::Name::parse(path, device).map(drop),
-        None if [CPU, MEMORY, TASKS, JOBS].contains(&resource) => Ok(()),
+        None if [CPU, MEMORY, TASKS, JOBS].contains(&resource) || Cap::named(resource).is_some() => Ok(()),
         None => {
             let shown = crate::task::cut(resource, 64);
             Err(Invalid::new(
                 path,
-                format!("unknown resource {shown:?}: use cpu, memory, tasks, jobs or device/NAME"),
+                format!(
+                    "unknown resource {shown:?}: use cpu, memory, tasks, jobs, device/NAME or a cap that quorate quota ls shows"
+                ),
             ))
         }
     }

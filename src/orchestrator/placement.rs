@@ -32,6 +32,9 @@ impl Reconciler for Placement {
                 due.push(task.id);
             }
         }
+        // Before scheduling, so that the tasks that must wait take no room from others.
+        let waiting = crate::quota::hold_back(view, &mut due);
+        outcome.commands.extend(explain(view, waiting));
         if due.is_empty() {
             return outcome;
         }

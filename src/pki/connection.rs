@@ -1,7 +1,8 @@
 //! Accepted connections: their clients, their limits, and closing them from outside.
 
 use std::{
-    collections::BTreeMap,
+    any::Any,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr},
     pin::Pin,
@@ -22,6 +23,9 @@ use crate::{Certificate, Io};
 /// One address may fill at most one in this many of a listener's slots with unfinished handshakes.
 const HANDSHAKE_SHARE: usize = 8;
 
+/// At most one in this many may be encrypted connections that have proved nothing yet.
+const ANONYMOUS_SHARE: usize = 8;
+
 /// The client side of a connection. Every request has it as an extension.
 #[derive(Clone, Debug)]
 pub struct Connection(Arc<Client>);
@@ -34,6 +38,7 @@ struct Client {
     closed: AtomicBool,
     authenticated: AtomicBool,
     waker: AtomicWaker,
+    attached: OnceLock<Box<dyn Any + Send + Sync>>,
 }
 
 impl Connection {
@@ -63,6 +68,20 @@ impl Connection {
         self.0.authenticated.load(Ordering::SeqCst)
     }
 
+    /// Keeps the result of `create` for as long as the connection exists, unless it has such a value already.
+    ///
+    /// # Errors
+    /// The error of `create`.
+    pub fn attach_once<T: Any + Send + Sync, E>(
+        &self,
+        create: impl FnOnce() -> Result<T, E>,
+    ) -> Result<(), E> {
+        if self.0.attached.get().is_none() {
+            let _another_stream_was_first = self.0.attached.set(Box::new(create()?));
+        }
+        Ok(())
+    }
+
     /// Closes the connection with all its streams.
     pub fn close(&self) {
         self.0.closed.store(true, Ordering::Release);
@@ -79,6 +98,8 @@ struct Table {
     next: u64,
     open: BTreeMap<u64, Connection>,
     handshakes: BTreeMap<IpAddr, usize>,
+    /// The newest encrypted connections, which still have time to authenticate.
+    recent: BTreeSet<u64>,
 }
 
 impl Connections {
@@ -100,12 +121,13 @@ impl Connections {
             closed: AtomicBool::new(false),
             authenticated: AtomicBool::new(false),
             waker: AtomicWaker::new(),
+            attached: OnceLock::new(),
         };
         let (id, connection) = (table.next, Connection(Arc::new(client)));
         table.next += 1;
         table.handshakes.insert(address.ip(), handshakes + 1);
         table.open.insert(id, connection.clone());
-        Some(Slot { all: self.clone(), id, connection, handshaking: true })
+        Some(Slot { all: self.clone(), id, connection, handshaking: true, limit })
     }
 }
 
@@ -115,6 +137,8 @@ pub(crate) struct Slot {
     id: u64,
     connection: Connection,
     handshaking: bool,
+    /// The listener's limit.
+    limit: usize,
 }
 
 impl Slot {
@@ -125,7 +149,21 @@ impl Slot {
 
     pub(crate) fn encrypted(self, io: impl Io + 'static, certificate: Option<Certificate>) -> Accepted {
         self.connection.0.certificate.get_or_init(|| certificate);
+        self.displace_anonymous();
         self.plaintext(io)
+    }
+
+    /// Closes a connection that has not authenticated while many newer ones were opened. Refusing new connections instead
+    /// would let callers without credentials lock everyone out.
+    fn displace_anonymous(&self) {
+        let mut table = lock(&self.all.0);
+        table.recent.insert(self.id);
+        if table.recent.len() > self.limit / ANONYMOUS_SHARE
+            && let Some(oldest) = table.recent.pop_first()
+            && let Some(connection) = table.open.get(&oldest).filter(|one| !one.was_authenticated())
+        {
+            connection.close();
+        }
     }
 
     fn end_handshake(&mut self) {
@@ -141,7 +179,9 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         self.end_handshake();
-        lock(&self.all.0).open.remove(&self.id);
+        let mut table = lock(&self.all.0);
+        table.open.remove(&self.id);
+        table.recent.remove(&self.id);
     }
 }
 
@@ -205,6 +245,19 @@ impl Connected for Accepted {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn idle_connections_without_credentials_make_way_for_new_ones() {
+        let all = Connections::default();
+        let connect =
+            || all.admit(([127, 0, 0, 1], 1).into(), 16).unwrap().encrypted(tokio::io::empty(), None);
+        let user = connect();
+        user.slot.connection.mark_authenticated();
+        let idle: Vec<_> = (0..5).map(|_| connect()).collect();
+        let is_closed = |one: &Accepted| one.slot.connection.0.closed.load(Ordering::Acquire);
+        assert!(!is_closed(&user));
+        assert_eq!(idle.iter().map(is_closed).collect::<Vec<_>>(), [true, true, true, false, false]);
+    }
 
     #[test]
     fn handshakes_are_limited_per_address_and_connections_in_total() {

@@ -20,12 +20,14 @@ mod generated {
 pub mod codec;
 mod deployment;
 pub mod fields;
+pub mod footprint;
 mod impls;
 pub mod mask;
 mod network;
 mod volume;
 
 pub use generated::*;
+pub use network::{DEFAULT_OPEN_PORTS, OWN_PORTS, Restricted, own_port, parse_port_ranges};
 
 /// The public packages as an encoded `FileDescriptorSet`, for the reflection service.
 pub const PUBLIC_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.fds"));

@@ -18,6 +18,7 @@ pub mod acme;
 pub mod apply;
 mod batch;
 pub mod ca;
+pub mod caps;
 pub mod command;
 mod device;
 pub mod event;

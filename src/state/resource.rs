@@ -4,7 +4,7 @@ use std::{any::Any, fmt::Debug, ops::Bound, sync::Arc};
 
 use imbl::{OrdMap, ordmap::DiffItem};
 use prost::{DecodeError, Message};
-use quorate_model::Revision;
+use quorate_model::{Revision, caps::Usage};
 
 use crate::{Change, Object, State, apply::Transaction, operation, tables::event};
 
@@ -17,6 +17,11 @@ pub trait Resource: Message + Default + Debug + PartialEq + 'static {
 
     /// The unique key, which also orders listings. Pad numbers with zeros.
     fn key(&self) -> String;
+
+    /// The namespace whose caps it counts against, and what it counts.
+    fn capped(&self) -> Option<(&str, Usage)> {
+        None
+    }
 }
 
 type Decode = fn(&[u8]) -> Result<Arc<dyn Erased>, DecodeError>;
@@ -37,6 +42,7 @@ impl Kind {
 trait Erased: Any + Debug + Send + Sync {
     fn kind(&self) -> u32;
     fn table_key(&self) -> String;
+    fn cap_usage(&self) -> Option<(&str, Usage)>;
     fn to_bytes(&self) -> Vec<u8>;
     fn equals(&self, other: &Stored) -> bool;
 }
@@ -48,6 +54,10 @@ impl<T: Resource> Erased for T {
 
     fn table_key(&self) -> String {
         self.key()
+    }
+
+    fn cap_usage(&self) -> Option<(&str, Usage)> {
+        self.capped()
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -180,14 +190,27 @@ impl State {
 
     /// Deletes a resource of a kind without events.
     pub(crate) fn delete_unwatched<T: Resource>(&mut self, key: &str) {
-        if let Some(table) = self.resources.get_mut(&T::KIND) {
-            table.remove(key);
-        }
+        self.remove_stored(T::KIND, key);
     }
 
     /// Returns the resource that it replaces.
     pub(crate) fn put_stored(&mut self, stored: Stored) -> Option<Stored> {
-        self.resources.entry(stored.kind()).or_default().insert(stored.key().into(), stored)
+        let value = stored.value.clone();
+        let old = self.resources.entry(stored.kind()).or_default().insert(stored.key().into(), stored);
+        if let Some((namespace, new)) = value.cap_usage() {
+            // The key contains the namespace, so that is the same.
+            let replaced = old.as_ref().and_then(|old| Some(old.value.cap_usage()?.1));
+            self.count_for_caps(namespace, replaced.unwrap_or_default(), new);
+        }
+        old
+    }
+
+    fn remove_stored(&mut self, kind: u32, key: &str) -> Option<Stored> {
+        let old = self.resources.get_mut(&kind)?.remove(key)?;
+        if let Some((namespace, usage)) = old.value.cap_usage() {
+            self.count_for_caps(namespace, usage, Usage::default());
+        }
+        Some(old)
     }
 }
 
@@ -204,9 +227,7 @@ impl Transaction<'_> {
 
     /// Deletes a resource, and returns whether it existed.
     pub(crate) fn delete<T: Resource>(&mut self, key: &str) -> bool {
-        let Some(old) = self.state.resources.get_mut(&T::KIND).and_then(|table| table.remove(key)) else {
-            return false;
-        };
+        let Some(old) = self.state.remove_stored(T::KIND, key) else { return false };
         if T::WATCHED {
             self.events.push(event(self.edit.at, Change::Deleted, Object::Resource(old)));
         }

@@ -20,13 +20,24 @@ pub struct Position {
     pub index: Revision,
 }
 
-/// The resources that a node's active tasks hold.
+/// The resources that the active tasks of a node or a namespace hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Account {
     /// Sum of their reservations.
     pub(crate) reserved: Resources,
     /// The number of tasks.
     pub(crate) tasks: u32,
+}
+
+impl Account {
+    /// The account with one task more, or one fewer.
+    fn with_task(self, reserve: Resources, add: bool) -> Self {
+        if add {
+            Self { reserved: self.reserved.plus(reserve), tasks: self.tasks.saturating_add(1) }
+        } else {
+            Self { reserved: self.reserved.minus(reserve), tasks: self.tasks.saturating_sub(1) }
+        }
+    }
 }
 
 /// The whole replicated state. A clone is O(1) and gives readers an immutable view.
@@ -57,6 +68,10 @@ pub struct State {
     pub(crate) requests: OrdMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) request_order: OrdMap<u64, RequestKey>,
     pub(crate) resources: OrdMap<u32, crate::resource::Table>,
+    /// An upper bound of what each namespace uses of its caps.
+    pub(crate) cap_bounds: OrdMap<Arc<str>, Arc<quorate_model::caps::Usage>>,
+    /// What the placed tasks of each namespace hold.
+    pub(crate) held: OrdMap<Name, Account>,
 }
 
 impl State {
@@ -294,9 +309,11 @@ impl State {
     pub(crate) fn put_job(&mut self, job: Job) -> Arc<Job> {
         let job = Arc::new(job);
         self.job_names.insert((job.namespace.clone(), job.name.clone()), job.id);
-        if let Some(old) = self.jobs.insert(job.id, job.clone()) {
-            self.index_rules(&old, false);
+        let old = self.jobs.insert(job.id, job.clone());
+        if let Some(old) = &old {
+            self.index_rules(old, false);
         }
+        self.count_job(old.as_deref(), Some(&job));
         self.index_rules(&job, true);
         self.charge_quota(&job);
         job
@@ -306,6 +323,7 @@ impl State {
         self.job_names.remove(&(job.namespace.clone(), job.name.clone()));
         self.jobs.remove(&job.id);
         self.index_rules(job, false);
+        self.count_job(Some(job), None);
         self.release_quota(job);
     }
 
@@ -372,19 +390,21 @@ impl State {
         let (true, Some(node)) = (task.holds_resources(), task.node) else { return };
         self.index_devices(task, node, add);
         let Some(spec) = self.spec_of(task) else { return };
-        let (reserve, publishes) = (spec.reserve(), spec.host_ports().next().is_some());
+        let reserve = spec.reserve();
+        let publishes = spec.host_ports().next().is_some();
+        let namespace = spec.namespace.clone();
         if publishes && add {
             self.publishing.insert((node, task.id));
         } else if publishes {
             self.publishing.remove(&(node, task.id));
         }
-        let Account { reserved, tasks } = self.account(node);
-        let account = if add {
-            Account { reserved: reserved.plus(reserve), tasks: tasks.saturating_add(1) }
+        self.usage.insert(node, self.account(node).with_task(reserve, add));
+        let held = self.held.get(&namespace).copied().unwrap_or_default().with_task(reserve, add);
+        if held.tasks == 0 {
+            self.held.remove(&namespace);
         } else {
-            Account { reserved: reserved.minus(reserve), tasks: tasks.saturating_sub(1) }
-        };
-        self.usage.insert(node, account);
+            self.held.insert(namespace, held);
+        }
     }
 
     pub(crate) fn put_node(&mut self, node: Node) -> Arc<Node> {

@@ -12,7 +12,10 @@ use prost::Message;
 use quorate_model::Invalid;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::status::{ApiError, Reason};
+use crate::{
+    footprint,
+    status::{ApiError, Reason},
+};
 
 pub use codec::Encoded;
 pub use failure::{Failure, code_word, http_status};
@@ -77,6 +80,10 @@ impl Method {
                 "the body is empty: send a JSON object, or {} for an empty request",
             ));
         }
+        if let Some(method) = footprint::method(self.path) {
+            let bytes = method.request().of_json(&mut serde_json::Deserializer::from_slice(json));
+            check_footprint(bytes, footprint::MAX_REQUEST_BYTES)?;
+        }
         (self.encode)(json)
     }
 
@@ -92,6 +99,22 @@ impl Method {
             )
         })
     }
+}
+
+/// Refuses a request that would take more than `limit` bytes of memory once decoded.
+///
+/// # Errors
+/// [`Reason::ArgumentInvalid`]
+pub fn check_footprint(bytes: usize, limit: usize) -> Result<(), ApiError> {
+    if bytes <= limit {
+        return Ok(());
+    }
+    let message = format!(
+        "invalid request message: it is malformed, or has so many entries that it would take more than {} MiB of \
+         memory: split it",
+        limit >> 20
+    );
+    Err(ApiError::new(Reason::ArgumentInvalid, message))
 }
 
 fn encode<Q: Message + DeserializeOwned>(json: &[u8]) -> Result<Bytes, ApiError> {

@@ -27,5 +27,5 @@ pub mod json;
 pub mod status;
 pub mod store;
 
-pub use quorate_proto::{PUBLIC_DESCRIPTORS, ca, codec, mask, raft};
+pub use quorate_proto::{PUBLIC_DESCRIPTORS, Restricted, ca, codec, footprint, mask, raft};
 pub use status::{ApiError, Reason, Retry};

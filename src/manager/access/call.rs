@@ -9,8 +9,9 @@ use quorate_base::sync::lock;
 use quorate_model::{JobSpec, TaskId};
 use quorate_state::{
     Actor, Rejection, State,
-    access::{Permission, audit_log::clip},
+    access::{Grants, Permission, audit_log::clip},
     pb::{AuditContext, access_operation::Kind},
+    secret::DataId,
 };
 use quorate_wire::{
     api::{AuditEvent, AuditResult},
@@ -24,7 +25,7 @@ use tonic::{
 use super::{
     audit_api::EVENT_BYTES,
     caller::{ANONYMOUS, CALLER, Caller},
-    check::{self, Audit},
+    check::{self, Audit, Rules},
     recorder::Recorder,
 };
 use crate::{core::Core, proposer::WriteError};
@@ -66,8 +67,12 @@ impl Call {
         context: AuditContext,
         recorder: Recorder,
     ) -> Arc<Self> {
-        let (source, credential_id) = (caller.source.to_string(), caller.credential.parts().1.to_owned());
-        let context = Arc::new(AuditContext { source, credential_id, ..context });
+        let context = Arc::new(AuditContext {
+            source: caller.source.to_string(),
+            credential_id: caller.credential.parts().1.to_owned(),
+            confined: caller.is_confined(),
+            ..context
+        });
         Arc::new(Self { caller, trail: Some(Trail { audit, context, recorder, progress: Mutex::default() }) })
     }
 
@@ -92,7 +97,7 @@ impl Call {
     }
 
     fn event(&self, trail: &Trail, result: AuditResult, message: String) -> AuditEvent {
-        let AuditContext { source, credential_id, action, namespace, target, detail } =
+        let AuditContext { source, credential_id, action, namespace, target, detail, confined: _ } =
             (*trail.context).clone();
         let (user, result) = (self.caller.name.to_string(), result.into());
         AuditEvent {
@@ -146,12 +151,20 @@ pub(crate) fn actor() -> Actor {
     Actor::User(CALL.try_with(|call| call.caller.name.clone()).unwrap_or_else(|_| ANONYMOUS.into()))
 }
 
-/// Checks that the caller may run `spec`: its root-equivalent fields, secrets, configs and volumes.
+/// Checks that the caller may submit `spec`: its root-equivalent fields, ports, secrets, configs and volumes.
 ///
 /// # Errors
 /// `PERMISSION_DENIED`, naming the field.
 pub(crate) fn check_spec(view: &State, spec: &JobSpec) -> Result<(), ApiError> {
-    CALL.try_with(|call| check::check_spec(view, &call.caller, spec)).unwrap_or(Ok(()))
+    CALL.try_with(|call| check::check_submission(view, &call.caller, spec)).unwrap_or(Ok(()))
+}
+
+/// Checks that the caller may give the jobs that use a secret or config a new value.
+///
+/// # Errors
+/// `PERMISSION_DENIED`, naming the job and the field.
+pub(crate) fn check_users_of(view: &State, id: DataId<'_>) -> Result<(), ApiError> {
+    CALL.try_with(|call| check::check_users_of(view, &call.caller, id, Rules::All)).unwrap_or(Ok(()))
 }
 
 /// Authorizes one step of a larger call as a request for `method`, such as `JobService/ApplyJob`. Returns its audit
@@ -172,6 +185,26 @@ pub(crate) fn authorize_step(
     verdict.error.map_or(Ok(()), Err)?;
     let (action, target, detail) = (rule.method.to_owned(), verdict.context.target, clip(detail));
     Ok(call.trail.as_ref().map(|trail| AuditContext { action, target, detail, ..(*trail.context).clone() }))
+}
+
+/// Whether the caller has a permission in a namespace, or in all of them for `None`.
+pub(crate) fn allows(permission: Permission, namespace: Option<&str>) -> bool {
+    CALL.try_with(|call| call.caller.grants.allows(permission, namespace)).unwrap_or(true)
+}
+
+/// The caller's permissions, for work that outlives the handler.
+pub(crate) fn grants() -> Grants {
+    CALL.try_with(|call| call.caller.grants.clone()).unwrap_or(Grants::ADMIN)
+}
+
+/// Whether the caller may write jobs in some namespaces at most.
+pub(crate) fn is_confined() -> bool {
+    CALL.try_with(|call| call.caller.is_confined()).unwrap_or(false)
+}
+
+/// Identifies the credential of a caller who gets only a share of a manager's resources.
+pub(crate) fn caller_key() -> Option<Arc<str>> {
+    CALL.try_with(|call| (!call.caller.grants.is_admin()).then(|| call.caller.key())).ok().flatten()
 }
 
 /// Whether the caller may read a task, for responses that span namespaces.

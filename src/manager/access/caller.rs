@@ -7,7 +7,7 @@ use quorate_base::time::Timestamp;
 use quorate_pki::{Connection, Role, access_token::AccessToken};
 use quorate_state::{
     State,
-    access::Grants,
+    access::{Grants, Permission},
     pb::{AccessTokenRecord, CaUser},
 };
 use quorate_wire::{
@@ -104,6 +104,17 @@ impl Caller {
         format!("{kind} {id} {}", self.source)
     }
 
+    /// Whether it may write jobs in some namespaces at most.
+    pub(super) fn is_confined(&self) -> bool {
+        !self.grants.allows(Permission::WriteJob, None)
+    }
+
+    /// Identifies its credential.
+    pub(super) fn key(&self) -> Arc<str> {
+        let (kind, id) = self.credential.parts();
+        format!("{kind} {id}").into()
+    }
+
     /// The same caller according to a newer view.
     pub(super) fn refreshed(&self, view: &State, now: Timestamp) -> Result<Self, ApiError> {
         self.credential.clone().resolve(self.source, view, now)
@@ -160,7 +171,7 @@ pub(super) fn authenticate(
         }
         (None, None) => Credential::None,
     };
-    credential.resolve(source, view, now).inspect(|_| connection.mark_authenticated())
+    credential.resolve(source, view, now)
 }
 
 fn parse_bearer(value: &HeaderValue) -> Result<AccessToken, ApiError> {

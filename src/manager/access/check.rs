@@ -1,10 +1,11 @@
 //! The checks from which rules are built. Pure logic.
 
-use quorate_model::{Job, JobSpec, Name, secret::DataKind};
+use quorate_model::{Job, JobSpec, JobVersion, Name, secret::DataKind};
 use quorate_state::{
     State,
-    access::{Grants, Permission, audit_log::clip, spec},
+    access::{Grants, Permission, audit_log::clip, change, spec},
     pb::AuditContext,
+    secret::DataId,
 };
 use quorate_wire::{
     api::namespace,
@@ -119,31 +120,27 @@ impl<'a> Check<'a> {
         self.require(result)
     }
 
-    /// Requires what the current spec of the request's job needs: controlling a job amounts to running it.
+    /// Requires what the request's job needs in every version that runs or can return: controlling a job amounts to
+    /// running it, and a failed update can bring back an earlier version.
     pub(super) fn controls_job(&mut self) -> &mut Self {
         if self.caller.grants.is_admin() {
             return self;
         }
         let AuditContext { namespace, target, .. } = &self.verdict.context;
         let key = namespace.parse::<Name>().ok().zip(target.parse::<Name>().ok());
-        let spec = key.and_then(|(space, name)| self.view.job_named(&space, &name)?.spec());
-        self.require(spec.map_or(Ok(()), |spec| check_spec(self.view, self.caller, spec)))
+        let Some(job) = key.and_then(|(space, name)| self.view.job_named(&space, &name)) else { return self };
+        let result = self.view.runnable_specs(job).try_for_each(|(version, spec)| {
+            check_spec(self.view, self.caller, spec, Rules::Stored)
+                .map_err(|error| of_version(error, job, version))
+        });
+        self.require(result)
     }
 
-    /// A secret or config can be a script, so writing it needs the root-equivalent permissions of the jobs that use it.
+    /// See [`check_users_of`].
     pub(super) fn controls_users_of(&mut self, kind: DataKind, name: &str) -> &mut Self {
-        let Ok(space) = self.verdict.context.namespace.parse::<Name>() else { return self };
-        let (view, caller) = (self.view, self.caller);
-        let uses = |spec: &JobSpec| {
-            let mut references = spec.containers.values().flat_map(|container| container.references());
-            references.any(|reference| reference.kind == kind && reference.name() == name)
-        };
-        let allows = |permission: Permission, space: Option<&str>| {
-            !permission.is_root_equivalent() || caller.grants.allows(permission, space)
-        };
-        let mut users =
-            view.jobs_by_name(Some(&space), None).filter_map(|job| job.spec()).filter(|spec| uses(spec));
-        self.require(users.try_for_each(|spec| check_spec_with(view, caller, spec, allows)))
+        let id = DataId { kind, namespace: &self.verdict.context.namespace, name };
+        let result = check_users_of(self.view, self.caller, id, Rules::Stored);
+        self.require(result)
     }
 
     /// Requires a permission in the namespace of a task. Unless it only reads, the task's spec is checked too.
@@ -172,10 +169,12 @@ impl<'a> Check<'a> {
         if permission.verb() == "read" || caller.grants.is_admin() {
             return self;
         }
+        // A command does whatever the task can, while stopping or restarting it changes nothing that it runs.
+        let rules = if permission == Permission::ExecTask { Rules::All } else { Rules::Stored };
         // The handler's newer view might find a task that is missing here, so that is an error too.
-        self.require(
-            found.and_then(|task| view.spec_of(&task).map_or(Ok(()), |spec| check_spec(view, caller, spec))),
-        )
+        self.require(found.and_then(|task| {
+            view.spec_of(&task).map_or(Ok(()), |spec| check_spec(view, caller, spec, rules))
+        }))
     }
 
     /// Requires all of `grants`: nobody grants or takes away more than they hold.
@@ -189,23 +188,85 @@ impl<'a> Check<'a> {
     }
 }
 
-/// Checks the root-equivalent fields of a spec, and its use of secrets, configs and volumes.
-pub(super) fn check_spec(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
+/// The rules that a spec is checked against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rules {
+    /// Those that every stored job was admitted by.
+    Stored,
+    /// Also those for a change of what its tasks run.
+    All,
+}
+
+/// Checks a spec that the caller submits.
+pub(super) fn check_submission(view: &State, caller: &Caller, spec: &JobSpec) -> Result<(), ApiError> {
+    check_spec(view, caller, spec, Rules::All).or_else(|error| {
+        if change::keeps_tasks(view, spec) {
+            check_spec(view, caller, spec, Rules::Stored)
+        } else {
+            Err(error)
+        }
+    })
+}
+
+/// A secret or config can be a script, so writing it needs the root-equivalent permissions of the jobs that use it, in any
+/// version that runs or can return.
+pub(super) fn check_users_of(
+    view: &State,
+    caller: &Caller,
+    id: DataId<'_>,
+    rules: Rules,
+) -> Result<(), ApiError> {
+    let Some(space) = id.namespace.parse::<Name>().ok().filter(|_| !caller.grants.is_admin()) else {
+        return Ok(());
+    };
+    let uses = |spec: &JobSpec| {
+        let mut references = spec.containers.values().flat_map(|container| container.references());
+        references.any(|reference| reference.kind == id.kind && reference.name() == id.name)
+    };
+    let allows = |permission: Permission, space: Option<&str>| {
+        !permission.is_root_equivalent() || caller.grants.allows(permission, space)
+    };
+    for job in view.jobs_by_name(Some(&space), None).filter(|job| job.specs.values().any(|spec| uses(spec))) {
+        for (version, spec) in view.runnable_specs(job).filter(|(_, spec)| uses(spec)) {
+            check_spec_with(view, caller, spec, rules, allows)
+                .map_err(|error| of_version(error, job, version))?;
+        }
+    }
+    Ok(())
+}
+
+/// Says so if it is an earlier version that needs the permission.
+fn of_version(mut error: ApiError, job: &Job, version: JobVersion) -> ApiError {
+    if version != job.version {
+        error.message.push_str(&format!(
+            " (in version {version}, which still runs or to which a failed update would return: wait until version {} \
+             is deployed, or purge the job)",
+            job.version
+        ));
+    }
+    error
+}
+
+fn check_spec(view: &State, caller: &Caller, spec: &JobSpec, rules: Rules) -> Result<(), ApiError> {
     if caller.grants.is_admin() {
         return Ok(());
     }
-    check_spec_with(view, caller, spec, |permission, space| caller.grants.allows(permission, space))
+    check_spec_with(view, caller, spec, rules, |permission, space| caller.grants.allows(permission, space))
 }
 
 fn check_spec_with(
     view: &State,
     caller: &Caller,
     spec: &JobSpec,
+    rules: Rules,
     allows: impl Fn(Permission, Option<&str>) -> bool,
 ) -> Result<(), ApiError> {
-    let Some(missing) = spec::missing(view, spec, allows) else { return Ok(()) };
+    let for_change = || (rules == Rules::All).then(|| change::missing(view, spec, &allows)).flatten();
+    let Some(missing) = spec::missing(view, spec, &allows).or_else(for_change) else { return Ok(()) };
     let mut why = format!(", which {} of job {}/{} needs", missing.field, spec.namespace, spec.name);
-    if missing.permission.is_root_equivalent() {
+    if missing.permission == Permission::UseHostPort {
+        why.push_str(": choose an open port on a public address (see quorate network status)");
+    } else if missing.permission.is_root_equivalent() {
         why.push_str(": it amounts to root on the node");
     } else if missing.namespace != Some(spec.namespace.as_str()) {
         why.push_str(&format!(

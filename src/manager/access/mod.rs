@@ -1,9 +1,9 @@
 //! Authentication, authorization and audit for the API port.
 //!
 //! ```text
-//! gRPC, gRPC-Web, Connect, SSE ──▶ guard ──▶ handler ──▶ proposer (adds the audit context)
-//!                                    │          └─ router (forwards the caller)
-//!                       caller, limits, rules
+//! gRPC, gRPC-Web, Connect, SSE ──▶ front ──▶ guard ──▶ handler ──▶ proposer (adds the audit context)
+//!                                    │         │          └─ router (forwards the caller)
+//!                          caller, limits    intake, rules
 //! ```
 //!
 //! The guard refuses a method that has no rule. It runs the handler with the [`call::Call`] as a task-local value, so
@@ -16,6 +16,7 @@ mod body;
 mod call;
 mod caller;
 mod check;
+mod front;
 mod guard;
 mod limits;
 mod recorder;
@@ -32,11 +33,12 @@ use quorate_wire::{
 use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 
 pub(crate) use self::call::{
-    actor, already_audited, as_current_call, audit_context, audit_start, authorize_step, can_see_task,
-    check_spec, current, forward_caller,
+    actor, allows, already_audited, as_current_call, audit_context, audit_start, authorize_step, caller_key,
+    can_see_task, check_spec, check_users_of, current, forward_caller, grants, is_confined,
 };
+pub(crate) use self::front::{Admitted, Front};
 use self::{admin_api::AdminApi, audit_api::AuditApi, auth_api::AuthApi, recorder::Recorder};
-use crate::{core::Core, dispatcher::Dispatcher, routing::Router};
+use crate::{core::Core, dispatcher::Dispatcher, intake, routing::Router};
 
 /// Adds this module's services to `api` and, with TLS, puts all of them behind the guard.
 pub(crate) fn serve(
@@ -45,6 +47,7 @@ pub(crate) fn serve(
     router: &Router,
     dispatcher: &Dispatcher,
     admin: axum::Router,
+    front: &Front,
     group: &TaskGroup,
 ) -> Routes {
     let auth = AuthApi { core: core.clone(), router: router.clone() };
@@ -60,8 +63,8 @@ pub(crate) fn serve(
         .add_service(AuditServiceServer::new(audit.clone()).accept_compressed(Gzip))
         .add_service(AdminServiceServer::new(admin).accept_compressed(Gzip));
     match core.security.tls() {
-        Some(_) => guard::protect(api, core.clone(), Recorder::start(audit, group)),
-        None => api,
+        Some(_) => guard::protect(api, core.clone(), front.clone(), Recorder::start(audit, group)),
+        None => intake::bound(api, intake::BUDGET_BYTES),
     }
 }
 

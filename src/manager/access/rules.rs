@@ -18,9 +18,10 @@ use super::{
     check::{Audit, Check, Verdict},
 };
 
+pub(super) const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
 /// The methods that need no credentials: load balancers check health, and the schema is public.
 pub(super) const PUBLIC: [&str; 4] = [
-    "/grpc.health.v1.Health/Check",
+    HEALTH_CHECK,
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",

@@ -57,6 +57,8 @@ impl BatchApi {
         let now = self.core.clock.now().max(view.now());
         // `apply` reports a missing job, unless this is a retry.
         let spec = view.job_named(&ns, &job).and_then(|job| job.spec());
+        // The run has the template's spec, which may have come to need more since it was stored.
+        spec.map(|spec| crate::admission::job(&view, spec, || None)).transpose()?;
         let times = spec.map(|spec| Schedule::of(spec).map_err(|error| error.invalid)?.times(spec, now));
         let dispatch = BatchDispatch {
             namespace: ns.to_string(),
@@ -115,11 +117,12 @@ impl BatchApi {
                 && run.status != JobStatus::Purging
                 && run.spec().is_some_and(|spec| selector.matches(&spec.labels))
         };
+        let rest = view.runs_of(job.id).filter(wanted);
         let (runs, next_page_token) =
-            pages.cut(&view, view.runs_of(job.id).filter(wanted), page, |run| run.id.0.to_string());
+            pages.cut(&view, rest, page, |run| run.id.0.to_string(), |run| pb::run(&view, run));
         Ok(pb::ListRunsResponse {
             meta: Some(self.core.meta(&view)),
-            runs: runs.into_iter().filter_map(|run| pb::run(&view, run)).collect(),
+            runs,
             next_page_token,
             template: pb::template_status(&view, job),
         })

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     api::{
-        MAX_RESPONSE_BYTES, Relays, dry_run, idempotency_key, invalid, name,
+        MAX_RESPONSE_BYTES, Relays, confidential, dry_run, idempotency_key, invalid, name,
         pages::choices,
         principal,
         relays::{Unpinned, as_planned, drop_stale},
@@ -48,6 +48,11 @@ impl JobApi {
     #[must_use]
     pub(crate) fn new(core: Core, router: Router, relays: Relays) -> Self {
         Self { core, router, relays }
+    }
+
+    /// See [`crate::admission::job`].
+    pub(super) fn admit(&self, view: &State, spec: &JobSpec) -> Result<(), ApiError> {
+        crate::admission::job(view, spec, || crate::secrets::data_key(&self.core).ok())
     }
 
     /// Writes one command about a job.
@@ -103,8 +108,7 @@ impl JobApi {
             return Ok(self.applied(&receipt, record.revision, (&key.0, &key.1), &Unpinned::default()));
         }
         let (mut spec, edited) = merged(&view, request.spec, &paths)?;
-        crate::access::check_spec(&view, &spec)?;
-        crate::gateway::check_spec(&self.core, &view, &spec)?;
+        self.admit(&view, &spec)?;
         let (ns, job_name) = (spec.namespace.clone(), spec.name.clone());
         let unpinned = if request.validate_only && images.is_empty() {
             Unpinned::default()
@@ -198,7 +202,7 @@ impl JobApi {
         let key = (&ns, &job);
         let (job, revision) = self.edit(command, &request.request_id, request.validate_only, key).await?;
         let meta = Some(self.core.meta(&self.core.node.view()));
-        Ok(pb::DeleteJobResponse { meta, job: Some(job), revision })
+        Ok(pb::DeleteJobResponse { meta, job: Some(confidential::job(job)), revision })
     }
 
     async fn list(
@@ -222,8 +226,8 @@ impl JobApi {
                 && (stack.is_empty() || job.spec().is_some_and(|spec| spec.job_options.stack == stack))
         };
         let rest = view.jobs_by_name(ns.as_ref(), after).filter(wanted);
-        let (jobs, next_page_token) = pages.cut(&view, rest, page, |j| j.key());
-        let jobs = jobs.into_iter().map(|j| pb::job(&view, j)).collect();
+        let show = |job: &Arc<Job>| Some(confidential::job(pb::job(&view, job)));
+        let (jobs, next_page_token) = pages.cut(&view, rest, page, |job| job.key(), show);
         Ok(pb::ListJobsResponse { meta: Some(self.core.meta(&view)), jobs, next_page_token })
     }
 }
@@ -368,7 +372,7 @@ impl JobService for JobApi {
         let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
         let view = self.core.view(request.read.as_ref()).await?;
         let found = view.job_named(&ns, &job).ok_or_else(|| not_found(&ns, &job))?;
-        let job = Some(pb::job(&view, found));
+        let job = Some(confidential::job(pb::job(&view, found)));
         Ok(Response::new(pb::GetJobResponse { meta: Some(self.core.meta(&view)), job }))
     }
 

@@ -2,6 +2,7 @@
 
 mod batch;
 mod cluster;
+pub(crate) mod confidential;
 mod deployments;
 mod job_files;
 mod jobs;
@@ -16,6 +17,7 @@ mod quotas;
 mod raft;
 mod relays;
 mod scheduling;
+mod slots;
 mod snapshot;
 mod stacks;
 mod task_ref;
@@ -44,13 +46,15 @@ use std::sync::Arc;
 
 use quorate_base::id::RequestId;
 use quorate_model::{Invalid, Name};
-use quorate_state::{Actor, Command, Envelope, Receipt, Rejection, Request, RequestRecord, State};
+use quorate_state::{
+    Actor, Command, Envelope, Receipt, Rejection, Request, RequestRecord, State, pb::AuditContext,
+};
 use quorate_telemetry::metrics;
 use quorate_wire::status::{ApiError, Reason};
 
 use crate::core::Core;
 
-/// Maximum size of a forwarded response: a full page of jobs with large specs.
+/// Maximum size of a forwarded response. Managers of earlier releases do not split pages by size.
 pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
 /// The actor recorded for API writes: the current caller.
@@ -186,7 +190,9 @@ fn apply_to(copy: &mut State, now: quorate_base::Timestamp, command: Command) ->
         actor: principal(),
         request: None,
         trace: None,
-        audit: None,
+        // It tells the state machine which caps apply.
+        audit: crate::access::is_confined()
+            .then(|| Arc::new(AuditContext { confined: true, ..Default::default() })),
         command,
     };
     Ok(quorate_state::apply(copy, at, &envelope).outcome?)

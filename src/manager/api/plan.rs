@@ -7,7 +7,7 @@ use quorate_orchestrator::{DryRun, SlotPlan, dry_run};
 use quorate_state::{Command, State};
 use quorate_wire::{
     api::{self as pb, SeenJob, plan_etag, spec_diff},
-    status::{ApiError, Reason},
+    status::ApiError,
 };
 
 use crate::api::{
@@ -24,21 +24,18 @@ impl JobApi {
     pub(super) async fn plan(&self, request: pb::PlanJobRequest) -> Result<pb::PlanJobResponse, ApiError> {
         let view = self.core.view(request.read.as_ref()).await?;
         let (mut spec, _) = merged(&view, request.spec, &request.update_mask.unwrap_or_default().paths)?;
-        crate::access::check_spec(&view, &spec)?;
-        crate::gateway::check_spec(&self.core, &view, &spec)?;
+        self.admit(&view, &spec)?;
         let mut warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
         settle_stop_signals(&view, &mut spec);
         warnings.extend(self.dependency_warnings(&spec)?);
         let (meta, now) = (self.core.meta(&view), self.core.clock.now());
-        // A dry run of a large job is slow, so keep it off the async workers.
-        let planned = tokio::task::spawn_blocking(move || {
+        let namespace = spec.namespace.clone();
+        let planned = self.core.plans.compute(&view, Some(&namespace), move |view| {
             let spec = Arc::new(spec);
-            let outcome = dry_run(&view, spec.clone(), now)?;
-            response(&view, &spec, &outcome)
+            let outcome = dry_run(view, spec.clone(), now)?;
+            response(view, &spec, &outcome)
         });
-        let planned =
-            planned.await.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))?;
-        let mut planned = planned?;
+        let mut planned = planned.await??;
         planned.warnings.splice(0..0, warnings);
         Ok(pb::PlanJobResponse { meta: Some(meta), ..planned })
     }

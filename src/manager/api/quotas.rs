@@ -1,8 +1,12 @@
 //! `QuotaService`
 
+use std::collections::BTreeSet;
+
+use quorate_model::Name;
 use quorate_state::{
     Command,
     pb::{QuotaRecord, QuotaSet, quota_operation::Action},
+    quota::MAX_QUOTAS,
 };
 use quorate_wire::{
     api::{
@@ -44,7 +48,8 @@ impl QuotaApi {
         let revision = self.write(&request.request_id, Action::Set(change)).await?;
         let view = self.core.node.view();
         let (quota, _) = pb::namespace_usage(&view, &namespace);
-        Ok(pb::SetQuotaResponse { meta: Some(self.core.meta(&view)), quota: Some(quota), revision })
+        let caps = Some(pb::namespace_caps(&view, &namespace));
+        Ok(pb::SetQuotaResponse { meta: Some(self.core.meta(&view)), quota: Some(quota), revision, caps })
     }
 
     async fn delete(&self, request: pb::DeleteQuotaRequest) -> Result<pb::DeleteQuotaResponse, ApiError> {
@@ -86,6 +91,7 @@ impl QuotaService for QuotaApi {
             meta: Some(self.core.meta(&view)),
             quota: Some(quota),
             jobs,
+            caps: Some(pb::namespace_caps(&view, &namespace)),
         }))
     }
 
@@ -96,11 +102,22 @@ impl QuotaService for QuotaApi {
         let body = request.into_inner();
         let only = (!body.namespace.is_empty()).then(|| namespace(&body.namespace)).transpose()?;
         let view = self.core.view(body.read.as_ref()).await?;
-        let records: Vec<&QuotaRecord> = match only {
+        let records: Vec<&QuotaRecord> = match &only {
             Some(namespace) => view.quota(namespace.as_str()).into_iter().collect(),
             None => view.list("").collect(),
         };
-        let quotas = records.into_iter().map(|record| pb::quota(&view, record)).collect();
-        Ok(Response::new(pb::ListQuotasResponse { meta: Some(self.core.meta(&view)), quotas }))
+        let namespaces: BTreeSet<Name> = match only {
+            Some(namespace) => [namespace].into(),
+            None => {
+                let names = view.namespaces().chain(records.iter().map(|record| record.namespace.as_str()));
+                names.filter_map(|name| name.parse().ok()).collect()
+            }
+        };
+        Ok(Response::new(pb::ListQuotasResponse {
+            meta: Some(self.core.meta(&view)),
+            quotas: records.into_iter().map(|record| pb::quota(&view, record)).collect(),
+            caps: namespaces.iter().take(MAX_QUOTAS).map(|name| pb::namespace_caps(&view, name)).collect(),
+            default_caps: pb::default_caps(),
+        }))
     }
 }

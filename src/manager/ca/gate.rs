@@ -16,10 +16,13 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 use tokio::sync::watch;
-use tonic::{Status, service::Routes};
+use tonic::{Status, server::NamedService as _, service::Routes};
 
 use super::authenticate::{Peer, holder, is_ahead, refused};
-use crate::core::{Core, RETRY_AFTER};
+use crate::{
+    core::{Core, RETRY_AFTER},
+    intake,
+};
 
 /// The minimum time between checks for changes.
 const DEBOUNCE: Duration = Duration::from_millis(20);
@@ -28,8 +31,6 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The silence of the leader after which nodes are sent elsewhere. Most elections are over by then, and need not
 /// compete with every node reconnecting.
 const ISOLATION: Duration = Duration::from_secs(1);
-/// The size limit of an enrollment request, which anyone may send.
-const MAX_ENROLLMENT_MESSAGE: usize = 64 << 10;
 
 /// Guards the ports of a manager that uses TLS.
 #[derive(Clone)]
@@ -61,9 +62,10 @@ impl Gate {
 
     /// Guards the services of the agent port, and adds enrollment, which checks its own callers.
     pub(crate) fn agents(&self, routes: Routes) -> Routes {
-        let enrollment =
-            EnrollmentServiceServer::new(self.clone()).max_decoding_message_size(MAX_ENROLLMENT_MESSAGE);
-        self.guard(Profile::Agent, routes).add_service(enrollment)
+        let enrollment = Routes::new(EnrollmentServiceServer::new(self.clone()));
+        let enrollment = intake::bound(enrollment, intake::ANONYMOUS_BUDGET_BYTES).into_axum_router();
+        let path = format!("/{}/{{*rest}}", EnrollmentServiceServer::<Self>::NAME);
+        self.guard(Profile::Agent, routes).into_axum_router().route_service(&path, enrollment).into()
     }
 
     /// Guards the services of the peer port.

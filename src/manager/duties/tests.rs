@@ -76,6 +76,7 @@ pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
         security,
         keys: crate::secrets::Keys::default(),
         backups: crate::backups::Status::default(),
+        plans: Default::default(),
         clock,
         leaving,
     }

@@ -8,8 +8,6 @@ use quorate_pki::{keyring::DataKey, site::SiteCertificate};
 use quorate_state::{Rejection, State, pb::ServiceRecord, secret::DataId};
 use quorate_wire::status::{ApiError, Reason};
 
-use crate::{core::Core, secrets::data_key};
-
 /// Where a host's certificate comes from.
 pub(super) struct Site<'a> {
     pub(super) service: &'a ServiceRecord,
@@ -48,13 +46,17 @@ pub(super) fn certificate_for(host: &str, pem: &[u8]) -> Result<SiteCertificate,
     Err(format!("the certificate's subject alternative names do not include {host}"))
 }
 
-/// Checks the secrets of a spec's routes, unless this manager is locked. The state machine reports missing ones.
-pub(crate) fn check_spec(core: &Core, view: &State, spec: &JobSpec) -> Result<(), ApiError> {
+/// Checks the secrets of a spec's routes, unless there is no key to open them. The state machine reports missing ones.
+pub(crate) fn check_spec(
+    view: &State,
+    spec: &JobSpec,
+    key: impl Fn() -> Option<DataKey>,
+) -> Result<(), ApiError> {
     let mut problems = InvalidList::default();
     for (index, route) in spec.job_options.routes.iter().enumerate() {
         let Some(tls) = &route.tls else { continue };
         let id = secret(spec.namespace.as_str(), &tls.secret);
-        let pem = data_key(core).ok().and_then(|key| open(view, &key, id));
+        let pem = key().and_then(|key| open(view, &key, id));
         if let Some(Err(why)) = pem.map(|pem| certificate_for(&route.host, &pem)) {
             problems.push(
                 format!("routes[{index}].tls.secret"),
@@ -65,18 +67,21 @@ pub(crate) fn check_spec(core: &Core, view: &State, spec: &JobSpec) -> Result<()
     Ok(problems.into_result().map_err(Rejection::JobInvalid)?)
 }
 
-/// Checks that the new value of a secret can serve the hosts that use it.
-pub(crate) fn check_rotation(view: &State, id: DataId<'_>, value: &[u8]) -> Result<(), ApiError> {
-    let key = id.key();
-    for (host, site) in
-        sites(view).iter().filter(|(_, site)| site.secret.is_some_and(|used| used.key() == key))
-    {
-        certificate_for(host, value).map_err(|why| {
-            ApiError::new(
-                Reason::ArgumentInvalid,
-                format!("a route of job {} cannot take the new value: {why}", site.service.name),
-            )
-        })?;
+/// Checks that the new value of a secret can serve the hosts that use it, except those of the jobs that are `skipped`.
+pub(crate) fn check_rotation(
+    view: &State,
+    id: DataId<'_>,
+    value: &[u8],
+    skipped: impl Fn(&str) -> bool,
+) -> Result<(), ApiError> {
+    let services = view.list::<ServiceRecord>(&format!("{}/", id.namespace));
+    for service in services.filter(|service| id.kind == DataKind::Secret && !skipped(&service.name)) {
+        for route in service.routes.iter().filter(|route| !route.acme && route.tls_secret == id.name) {
+            certificate_for(&route.host, value).map_err(|why| {
+                let message = format!("a route of job {} cannot take the new value: {why}", service.name);
+                ApiError::new(Reason::ArgumentInvalid, message)
+            })?;
+        }
     }
     Ok(())
 }

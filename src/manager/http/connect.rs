@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use axum::{
-    extract::Request,
+    body::Body,
     http::{HeaderMap, HeaderName, Method as Verb, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
@@ -17,12 +17,13 @@ use quorate_wire::{
 use tonic::service::Routes;
 
 use super::{
-    bridge, check_header_size,
+    bridge, check_header_size, discard,
     encoding::{Codec, Compression},
     error::HttpError,
     media_type, read_body,
     stream::StreamingCall,
 };
+use crate::intake::Account;
 
 /// Optional path prefix that separates the API from the rest of a site.
 const PREFIX: &str = "/api";
@@ -30,17 +31,30 @@ const TIMEOUT: HeaderName = HeaderName::from_static("connect-timeout-ms");
 const PROTOCOL: HeaderName = HeaderName::from_static("connect-protocol-version");
 const ACCEPT_POST: HeaderName = HeaderName::from_static("accept-post");
 
-/// Serves one call.
-pub(super) async fn serve(grpc: Routes, request: Request) -> Result<Response, HttpError> {
-    let (parts, body) = request.into_parts();
+/// Serves one call. Without an account it has been refused, and the guard says why.
+pub(super) async fn serve(
+    grpc: Routes,
+    parts: Parts,
+    body: Body,
+    account: Option<&Account>,
+) -> Result<Response, HttpError> {
     let method = find_method(parts.uri.path())?;
     let codec = negotiate(&parts, method)?;
     let timeout = timeout(&parts.headers)?;
     check_header_size(&parts)?;
     if method.is_streaming() {
-        return StreamingCall { method, codec, timeout }.serve(grpc, parts, body).await;
+        return StreamingCall { method, codec, timeout }.serve(grpc, parts, body, account).await;
     }
-    let body = Compression::of_body(&parts.headers)?.decompress(read_body(&parts.headers, body).await?)?;
+    let Some(account) = account else {
+        let nothing = discard(&parts.headers, body).await;
+        bridge::unary(grpc, method, bridge::request(parts, nothing)).await?;
+        return Err(ApiError::new(Reason::Internal, "a refused request was served").into());
+    };
+    let compression = Compression::of_body(&parts.headers)?;
+    let (sent, mut charge) = read_body(&parts, body, account).await?;
+    let body = compression.decompress(sent.clone())?;
+    charge.grow(body.len().saturating_sub(sent.len()))?;
+    drop(sent);
     let mut request = bridge::request(parts, codec.request(method, body.clone())?);
     let response = match timeout {
         None => bridge::unary(grpc, method, request).await?,

@@ -9,7 +9,6 @@ use quorate_wire::{
     json::Method,
     status::{ApiError, Reason},
 };
-use tonic::codec::CompressionEncoding;
 
 use super::{MAX_BODY, error::HttpError};
 
@@ -84,11 +83,6 @@ impl Compression {
                 Err(error.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE).with_header(accept, "gzip"))
             }
         }
-    }
-
-    /// The equivalent setting for tonic's decoder.
-    pub(super) fn to_grpc(self) -> Option<CompressionEncoding> {
-        (self == Self::Gzip).then_some(CompressionEncoding::Gzip)
     }
 
     /// Decompresses `data`, stopping as soon as the output exceeds [`MAX_BODY`].

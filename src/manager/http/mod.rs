@@ -33,13 +33,17 @@ use tower::{Layer as _, ServiceExt as _};
 
 use self::error::HttpError;
 pub(crate) use self::origins::Origins;
+use crate::{
+    access::{Admitted, Front},
+    intake::{self, Account, Charge, Limits, MAX_API_MESSAGE, MESSAGE_DEADLINE},
+};
 
 /// Maximum size of a buffered request body: one message plus framing.
-const MAX_BODY: usize = crate::manager::MAX_API_MESSAGE + (64 << 10);
+const MAX_BODY: usize = MAX_API_MESSAGE + (64 << 10);
 /// How much of an oversized body is read and discarded. A client that is still sending would miss the error.
 const MAX_DRAINED: usize = 64 << 20;
-/// Time limit for receiving a buffered body.
-const BODY_DEADLINE: Duration = Duration::from_secs(30);
+/// How long the body of a refused request is discarded, for the same reason.
+const REFUSED_DRAIN: Duration = Duration::from_millis(50);
 /// Maximum header size over HTTP/1.1. The transport enforces the HTTP/2 limit.
 const MAX_HEADERS: usize = 16 << 10;
 
@@ -51,6 +55,7 @@ struct Services {
     /// Whether being local is all that protects the port.
     loopback: bool,
     origins: Origins,
+    front: Front,
 }
 
 impl Services {
@@ -85,10 +90,11 @@ impl Protocol {
 }
 
 /// Exposes the `grpc` services over every supported protocol, and serves the web UI.
-pub(crate) fn routes_for(grpc: Routes, security: &Security, origins: Origins) -> Routes {
+pub(crate) fn routes_for(grpc: Routes, security: &Security, origins: Origins, front: Front) -> Routes {
     let grpc = grpc.prepare();
     let web = GrpcWebLayer::new().layer(grpc.clone());
-    let services = Services { grpc, web, origins, loopback: matches!(security, Security::PlaintextLoopback) };
+    let services =
+        Services { grpc, web, origins, front, loopback: matches!(security, Security::PlaintextLoopback) };
     let check_host = async |State(services): State<Services>, request: Request| {
         services.check_host(&request).map(|()| request)
     };
@@ -112,24 +118,40 @@ async fn serve(State(services): State<Services>, request: Request) -> Response {
         return refused.into_response();
     }
     let origin = services.origins.allowed(&request);
-    let served = match (Protocol::of(request.headers()), request.version()) {
-        _ if origin.is_some() && request.method() == Method::OPTIONS => Ok(origins::preflight()),
-        // Calling the axum router directly avoids another box around the response body.
-        (Protocol::Grpc, Version::HTTP_2) => {
-            Ok(into_response(services.grpc.into_axum_router().oneshot(request).await))
-        }
-        (Protocol::Grpc, _) => Err(HttpError::new(
-            StatusCode::HTTP_VERSION_NOT_SUPPORTED,
-            "gRPC needs HTTP/2; over HTTP/1.1 send JSON (application/json) or gRPC-Web",
-        )),
-        (Protocol::GrpcWeb, _) => grpc_web(services.web, request).await,
-        (Protocol::Connect, _) => connect::serve(services.grpc, request).await,
-    };
+    let is_preflight = origin.is_some() && request.method() == Method::OPTIONS;
+    let served = if is_preflight { Ok(origins::preflight()) } else { call(services, request).await };
     let mut response = served.unwrap_or_else(IntoResponse::into_response);
     if let Some(origin) = origin {
         response.headers_mut().insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
     response
+}
+
+/// Serves an API call. Every protocol passes the front before any of its body is kept.
+async fn call(services: Services, request: Request) -> Result<Response, HttpError> {
+    let (mut parts, body) = request.into_parts();
+    let admitted = services.front.admit(&mut parts).await;
+    let account = admitted.as_ref().map(|admitted| &admitted.account);
+    let response = match (Protocol::of(&parts.headers), parts.version) {
+        // Calling the axum router directly avoids another box around the response body.
+        (Protocol::Grpc, Version::HTTP_2) => {
+            into_response(services.grpc.into_axum_router().oneshot(Request::from_parts(parts, body)).await)
+        }
+        (Protocol::Grpc, _) => {
+            return Err(HttpError::new(
+                StatusCode::HTTP_VERSION_NOT_SUPPORTED,
+                "gRPC needs HTTP/2; over HTTP/1.1 send JSON (application/json) or gRPC-Web",
+            ));
+        }
+        (Protocol::GrpcWeb, _) => Box::pin(grpc_web(services.web, parts, body, account)).await?,
+        (Protocol::Connect, _) => Box::pin(connect::serve(services.grpc, parts, body, account)).await?,
+    };
+    Ok(match admitted {
+        Some(Admitted { account, charge, is_limited: true }) => {
+            response.map(|body| intake::charge_response(body, account, charge))
+        }
+        _ => response,
+    })
 }
 
 fn into_response(served: Result<impl IntoResponse, Infallible>) -> Response {
@@ -140,10 +162,17 @@ fn into_response(served: Result<impl IntoResponse, Infallible>) -> Response {
 }
 
 /// Buffers the single request message first, so that a slow client does not occupy a service.
-async fn grpc_web(web: GrpcWebService<Routes>, request: Request) -> Result<Response, HttpError> {
-    let (parts, body) = request.into_parts();
+async fn grpc_web(
+    web: GrpcWebService<Routes>,
+    parts: Parts,
+    body: Body,
+    account: Option<&Account>,
+) -> Result<Response, HttpError> {
     check_header_size(&parts)?;
-    let body = read_body(&parts.headers, body).await?;
+    let (body, _charge) = match account {
+        Some(account) => read_body(&parts, body, account).await.map(|(body, charge)| (body, Some(charge)))?,
+        None => (discard(&parts.headers, body).await, None),
+    };
     let request = Request::from_parts(parts, tonic::body::Body::new(Body::from(body)));
     Ok(into_response(web.oneshot(request).await.map(|response| response.map(Body::new))))
 }
@@ -160,19 +189,36 @@ fn check_header_size(parts: &Parts) -> Result<(), HttpError> {
     Ok(())
 }
 
-/// Reads the whole body, enforcing the size and time limits.
-async fn read_body(headers: &HeaderMap, body: Body) -> Result<Bytes, HttpError> {
+/// Throws away what arrives promptly of the body of a refused request, and returns an empty one.
+async fn discard(headers: &HeaderMap, body: Body) -> Bytes {
+    // Reading would invite a client that waits for 100 Continue to send it.
+    if !headers.contains_key(header::EXPECT) {
+        let mut chunks = body.into_data_stream();
+        let all = async { while let Some(Ok(_)) = chunks.next().await {} };
+        let _still_sending = tokio::time::timeout(REFUSED_DRAIN, all).await;
+    }
+    Bytes::new()
+}
+
+/// Reads the whole body, enforcing the size and time limits and the caller's budget.
+async fn read_body(parts: &Parts, body: Body, account: &Account) -> Result<(Bytes, Charge), HttpError> {
+    let headers = &parts.headers;
+    // The methods with small messages get room for base64.
+    let limit = MAX_BODY.min(2 * Limits::of(parts.uri.path()).encoded);
     let too_large = || {
-        let text = format!("the body is larger than {} KiB", MAX_BODY >> 10);
+        let text = format!("the body is larger than {} KiB", limit >> 10);
         HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     };
     let declared = headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<usize>().ok());
     // The client is waiting for 100 Continue, so there is nothing to drain.
-    if headers.contains_key(header::EXPECT) && declared.is_some_and(|bytes| bytes > MAX_BODY) {
+    if headers.contains_key(header::EXPECT) && declared.is_some_and(|bytes| bytes > limit) {
         return Err(too_large());
     }
     let reading = async {
-        let (mut whole, mut seen, mut chunks) = (Vec::new(), 0_usize, body.into_data_stream());
+        let mut charge = account.open();
+        let mut whole = Vec::new();
+        let mut seen = 0_usize;
+        let mut chunks = body.into_data_stream();
         while let Some(chunk) = chunks.next().await {
             let broken = |e| HttpError::new(StatusCode::BAD_REQUEST, format!("cannot read the body: {e}"));
             let chunk = chunk.map_err(broken)?;
@@ -180,17 +226,18 @@ async fn read_body(headers: &HeaderMap, body: Body) -> Result<Bytes, HttpError> 
             if seen > MAX_DRAINED {
                 break;
             }
-            if seen <= MAX_BODY {
+            if seen <= limit {
+                charge.grow(chunk.len())?;
                 whole.extend_from_slice(&chunk);
             }
         }
-        if seen > MAX_BODY {
+        if seen > limit {
             return Err(too_large());
         }
-        Ok(whole.into())
+        Ok((whole.into(), charge))
     };
-    tokio::time::timeout(BODY_DEADLINE, reading).await.unwrap_or_else(|_| {
-        let text = format!("the body did not arrive within {} s", BODY_DEADLINE.as_secs());
+    tokio::time::timeout(MESSAGE_DEADLINE, reading).await.unwrap_or_else(|_| {
+        let text = format!("the body did not arrive within {} s", MESSAGE_DEADLINE.as_secs());
         Err(HttpError::new(StatusCode::REQUEST_TIMEOUT, text))
     })
 }

@@ -4,7 +4,7 @@ use std::{convert::Infallible, future::pending, time::Duration};
 
 use axum::{
     body::Body,
-    http::{HeaderMap, header, request::Parts},
+    http::{header, request::Parts},
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
@@ -13,21 +13,22 @@ use futures::{
     stream::{self, BoxStream},
 };
 use quorate_wire::{
-    json::{Encoded, Failure, Method},
-    status::{ApiError, Reason},
+    json::{Failure, Method},
+    status::ApiError,
 };
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming, service::Routes};
+use tonic::{Status, service::Routes};
 
 use super::{
-    MAX_BODY,
     bridge::{self, Item},
+    discard,
     encoding::{Codec, Compression, END_STREAM, envelope, single_message},
     error::HttpError,
     read_body,
 };
+use crate::intake::{Account, Compressed, Limits, Messages};
 
 /// Request messages, converted to protobuf.
 type Requests = BoxStream<'static, Result<Bytes, ApiError>>;
@@ -42,8 +43,14 @@ pub(super) struct StreamingCall {
 
 impl StreamingCall {
     /// Serves the call until it ends, times out, or receives an invalid message.
-    pub(super) async fn serve(self, grpc: Routes, parts: Parts, body: Body) -> Result<Response, HttpError> {
-        let requests = match self.requests(&parts.headers, body).await {
+    pub(super) async fn serve(
+        self,
+        grpc: Routes,
+        parts: Parts,
+        body: Body,
+        account: Option<&Account>,
+    ) -> Result<Response, HttpError> {
+        let requests = match self.requests(&parts, body, account).await {
             Ok(requests) => requests,
             // For compatibility with 0.1.0, a malformed JSON request gets an HTTP error instead of an envelope.
             Err(error) if self.codec == Codec::Json => return Err(error),
@@ -71,20 +78,29 @@ impl StreamingCall {
         })
     }
 
-    async fn requests(self, headers: &HeaderMap, body: Body) -> Result<Requests, HttpError> {
+    async fn requests(
+        self,
+        parts: &Parts,
+        body: Body,
+        account: Option<&Account>,
+    ) -> Result<Requests, HttpError> {
         let Self { method, codec, .. } = self;
-        let (whole, envelopes) = (Compression::of_body(headers)?, Compression::of_envelopes(headers)?);
+        let Some(account) = account else {
+            discard(&parts.headers, body).await;
+            return Ok(stream::empty().boxed());
+        };
+        let whole = Compression::of_body(&parts.headers)?;
+        let envelopes = Compression::of_envelopes(&parts.headers)?;
         if !method.client_streams {
-            let body = whole.decompress(read_body(headers, body).await?)?;
-            let message = codec.request(method, single_message(&body, envelopes)?)?;
+            let (body, _charge) = read_body(parts, body, account).await?;
+            let message = codec.request(method, single_message(&whole.decompress(body)?, envelopes)?)?;
             return Ok(stream::iter([Ok(message)]).boxed());
         }
         // Request envelopes have the same layout as gRPC frames.
-        let messages = Streaming::new_request(Encoded, body, envelopes.to_grpc(), Some(MAX_BODY));
-        let invalid = |status: Status| {
-            ApiError::new(Reason::ArgumentInvalid, format!("invalid request stream: {}", status.message()))
-        };
-        Ok(messages.map(move |message| codec.request(method, message.map_err(invalid)?)).boxed())
+        let compressed =
+            if envelopes == Compression::Gzip { Compressed::Gzip } else { Compressed::Unexpected };
+        let messages = Messages::opaque(body, compressed, Limits::of(method.path), account.clone());
+        Ok(messages.into_stream().map(move |message| codec.request(method, message?.content())).boxed())
     }
 
     fn fail(self, status: Status) -> Response {

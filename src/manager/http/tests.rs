@@ -55,6 +55,7 @@ fn fake(messages: Vec<Result<WatchResponse, Status>>) -> (Routes, FakeWatch) {
             Routes::new(WatchServiceServer::new(fake.clone())),
             &Default::default(),
             Default::default(),
+            Default::default(),
         ),
         fake,
     )
@@ -213,8 +214,12 @@ async fn a_stream_needs_its_own_type_and_one_envelope() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_ends_at_the_deadline_of_its_client() {
     let fake = FakeWatch { messages: story()[..2].to_vec(), goes_on: true, asked: Arc::default() };
-    let routes =
-        routes_for(Routes::new(WatchServiceServer::new(fake)), &Default::default(), Default::default());
+    let routes = routes_for(
+        Routes::new(WatchServiceServer::new(fake)),
+        &Default::default(),
+        Default::default(),
+        Default::default(),
+    );
     let mut request = enveloped("application/connect+json", b"\0\0\0\0\x02{}");
     request.headers_mut().insert("connect-timeout-ms", "50".parse().unwrap());
     let output = text(send(routes, request).await).await;

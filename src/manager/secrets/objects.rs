@@ -78,7 +78,7 @@ impl SecretApi {
         // A malformed request must not create the data key.
         request_hash_of(&request.request_id, || 0)?;
         let id = DataId { kind, namespace: namespace.as_str(), name: &request.name };
-        crate::gateway::check_rotation(&self.core.node.view(), id, &value)?;
+        crate::admission::data(&self.core.node.view(), id, &value, &[])?;
         let key = match kind {
             DataKind::Secret => Some(Box::pin(keys::shared_key(&self.core)).await?),
             DataKind::Config => None,
@@ -94,7 +94,7 @@ impl SecretApi {
         let added = id.version(&view, u32::try_from(version).ok()).ok().filter(|_| !unchanged);
         Ok(Written {
             meta: Some(self.core.meta(&view)),
-            object: describe(&view, id.record(&view).ok()).pop(),
+            object: id.record(&view).ok().map(describer(&view)),
             revision: committed.revision.0,
             unchanged,
             updated_jobs: added.map(|added| added.updated_jobs.clone()).unwrap_or_default(),
@@ -115,7 +115,7 @@ impl SecretApi {
     ) -> Result<(State, Option<pb::DataObject>), ApiError> {
         let id = checked(id)?;
         let view = self.core.view(read).await?;
-        let object = describe(&view, [id.record(&view)?]).pop();
+        let object = Some(describer(&view)(id.record(&view)?));
         Ok((view, object))
     }
 
@@ -136,8 +136,15 @@ impl SecretApi {
             .scan(SecretRecord::KIND, &prefix, after.as_deref())
             .filter_map(Stored::downcast::<SecretRecord>);
         let rest = rest.filter(|record| selector.matches(&record.labels));
-        let (records, token) = self.router.pages().cut(&view, rest, page, |record| record.key());
-        Ok((self.core.meta(&view), describe(&view, records), token))
+        let mut describe = describer(&view);
+        let (objects, token) = self.router.pages().cut(
+            &view,
+            rest,
+            page,
+            |record| record.key(),
+            |record| Some(describe(record)),
+        );
+        Ok((self.core.meta(&view), objects, token))
     }
 }
 
@@ -148,11 +155,11 @@ pub(super) fn checked(id: DataId<'_>) -> Result<DataId<'_>, ApiError> {
     Ok(if id.namespace.is_empty() { DataId { namespace: "default", ..id } } else { id })
 }
 
-/// The API form of records of one kind.
-fn describe<'a>(view: &State, records: impl IntoIterator<Item = &'a SecretRecord>) -> Vec<pb::DataObject> {
+/// A function that converts records of one kind to their API form. It finds their users once per namespace.
+fn describer<'a>(view: &'a State) -> impl FnMut(&'a SecretRecord) -> pb::DataObject {
     let time = |millis| Some(timestamp(Timestamp::from_millis(millis)));
     let mut by_namespace = BTreeMap::<&str, BTreeMap<_, BTreeSet<String>>>::new();
-    let object = |record: &'a SecretRecord| {
+    move |record: &'a SecretRecord| {
         let id = DataId::of(record.id.as_ref());
         let find = || namespace(id.namespace).map(|within| users(view, id.kind, &within)).unwrap_or_default();
         let users = by_namespace.entry(id.namespace).or_insert_with(find);
@@ -171,6 +178,5 @@ fn describe<'a>(view: &State, records: impl IntoIterator<Item = &'a SecretRecord
             create_time: time(record.created_ms),
             versions: id.versions(view).into_iter().map(version).collect(),
         }
-    };
-    records.into_iter().map(object).collect()
+    }
 }

@@ -1,10 +1,9 @@
 //! The blobs of uploaded images and project files, as files named `NAMESPACE/DIGEST`. A file gets that name only once it is verified.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs::{self, DirBuilder, File},
-    io::{self, Read as _, Seek as _, Write as _},
-    os::unix::fs::DirBuilderExt as _,
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, Read as _, Seek as _},
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::{Duration, SystemTime},
@@ -18,27 +17,18 @@ use quorate_model::{
     files::{FileListing, FilePack, MAX_LISTING_BYTES},
     image::{CHUNK_BYTES, is_digest},
 };
-use quorate_pki::Checksum;
 use quorate_state::{ErrorKind, Rejection, pb::ImageRecord};
-use quorate_wire::{common::ImageBlob, status::ApiError};
+use quorate_wire::{common::ImageBlob, footprint, status::ApiError};
 
-/// Blobs must leave this much space for the Raft log.
-const RESERVE_BYTES: u64 = 1 << 30;
-/// Flushing this often keeps a large blob from delaying the log's flushes.
-const FLUSH_BYTES: u64 = 8 << 20;
-/// Beyond this many unfinished blobs, a new one displaces another, whose upload starts again.
-const MAX_PARTIAL: usize = 64;
+use super::uploads::{Allowance, Chunk, Exceeded, Uploads};
+
+/// Enough for the largest listings with the most entries.
+const MAX_LISTING_MEMORY: usize = 160 << 20;
 
 /// The blobs of one manager.
 pub(super) struct Blobs {
     root: PathBuf,
-    partial: Mutex<BTreeMap<PathBuf, Partial>>,
-}
-
-struct Partial {
-    file: File,
-    checksum: Checksum,
-    length: u64,
+    uploads: Mutex<Uploads>,
 }
 
 pub(super) fn digests(blobs: &[ImageBlob]) -> Vec<String> {
@@ -55,7 +45,7 @@ fn is_older(path: &Path, time: Timestamp) -> bool {
 
 impl Blobs {
     pub(super) fn new(root: PathBuf) -> Self {
-        Self { root, partial: Mutex::default() }
+        Self { root, uploads: Mutex::default() }
     }
 
     /// Runs `work` on a blocking thread, with the blob's path.
@@ -110,30 +100,45 @@ impl Blobs {
         tokio::task::spawn_blocking(search).await.unwrap_or_else(|_| digests.to_vec())
     }
 
+    /// The listings of project files, as one.
+    pub(super) async fn listing(
+        &self,
+        namespace: &Name,
+        listings: &[ImageBlob],
+    ) -> Result<FileListing, ApiError> {
+        let mut whole = FileListing::default();
+        let mut bytes_left = MAX_LISTING_BYTES;
+        let mut memory_left = MAX_LISTING_MEMORY;
+        for listing in listings {
+            let read = move |path: &Path| {
+                let too_large = |why| Err(io::Error::new(io::ErrorKind::InvalidData, why));
+                let mut bytes = Vec::new();
+                if File::open(path)?.take(bytes_left + 1).read_to_end(&mut bytes)? as u64 > bytes_left {
+                    return too_large("the listings are larger than 64 MiB");
+                }
+                let shape = footprint::message("quorate.common.v1.FileListing");
+                let memory = shape.map_or(usize::MAX, |shape| shape.of_protobuf(&bytes));
+                if memory > memory_left {
+                    return too_large("the listings are malformed, or have too many entries");
+                }
+                Ok((bytes.len() as u64, memory, FileListing::decode(Bytes::from(bytes))?))
+            };
+            let (bytes, memory, part) = self.with_file((namespace, &listing.digest), read).await?;
+            bytes_left -= bytes;
+            memory_left -= memory;
+            whole.packs.extend(part.packs);
+            whole.adds_only |= part.adds_only;
+        }
+        Ok(whole)
+    }
+
     /// The packs that listings of project files name.
     pub(super) async fn packs(
         &self,
         namespace: &Name,
         listings: &[ImageBlob],
     ) -> Result<Vec<FilePack>, ApiError> {
-        let mut packs = Vec::new();
-        let mut allowance = MAX_LISTING_BYTES;
-        for listing in listings {
-            let read = move |path: &Path| {
-                let mut bytes = Vec::new();
-                if File::open(path)?.take(allowance + 1).read_to_end(&mut bytes)? as u64 > allowance {
-                    return Err(io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        "the listings are larger than 64 MiB",
-                    ));
-                }
-                Ok((bytes.len() as u64, FileListing::decode(Bytes::from(bytes))?.packs))
-            };
-            let (bytes, named) = self.with_file((namespace, &listing.digest), read).await?;
-            allowance -= bytes;
-            packs.extend(named);
-        }
-        Ok(packs)
+        Ok(self.listing(namespace, listings).await?.packs)
     }
 
     /// All blobs of an upload. For project files, this needs their listings.
@@ -166,16 +171,21 @@ impl Blobs {
     pub(super) async fn append(
         self: &Arc<Self>,
         namespace: &Name,
-        blob: &ImageBlob,
-        offset: u64,
-        data: Bytes,
+        chunk: Chunk,
+        allowance: Allowance,
     ) -> Result<u64, ApiError> {
-        let (this, owned) = (Arc::clone(self), blob.clone());
-        let append = move |path: &Path| {
-            let mut partial = lock(&this.partial);
-            append(&mut partial, path, &owned, offset, &data).inspect_err(|_| discard(&mut partial, path))
-        };
-        self.with_file((namespace, &blob.digest), append).await
+        let this = Arc::clone(self);
+        let digest = chunk.blob.digest.clone();
+        let append = move |path: &Path| lock(&this.uploads).append(path, &chunk, allowance);
+        let appended = self.with_file((namespace, &digest), append).await?;
+        appended.map_err(|Exceeded { cap, needed, limit }| {
+            quorate_state::caps::refusal(cap, namespace.as_str(), needed, limit).into()
+        })
+    }
+
+    /// The directory of a namespace's blobs.
+    pub(super) fn directory(&self, namespace: &Name) -> PathBuf {
+        self.root.join(namespace.as_str())
     }
 
     /// Deletes the files that are older than `before`, except those that `keep` lists as `NAMESPACE/DIGEST`. Blocks.
@@ -184,67 +194,12 @@ impl Blobs {
         for path in list(self.root.clone()).flat_map(list) {
             if is_older(&path, before) && !path.strip_prefix(&self.root).is_ok_and(|name| keep.contains(name))
             {
-                discard(&mut lock(&self.partial), &path.with_extension(""));
+                let mut uploads = lock(&self.uploads);
+                uploads.discard(&path.with_extension(""));
                 let _retried_later = fs::remove_file(&path);
             }
         }
     }
-}
-
-fn discard(partial: &mut BTreeMap<PathBuf, Partial>, path: &Path) {
-    partial.remove(path);
-    let _swept_later = fs::remove_file(path.with_extension("part"));
-}
-
-fn append(
-    all: &mut BTreeMap<PathBuf, Partial>,
-    path: &Path,
-    blob: &ImageBlob,
-    offset: u64,
-    data: &[u8],
-) -> io::Result<u64> {
-    if let Ok(complete) = fs::metadata(path) {
-        return Ok(complete.len());
-    }
-    let (dir, length) = (path.parent().unwrap_or(path), all.get(path).map_or(0, |partial| partial.length));
-    if data.is_empty() || offset != length {
-        return Ok(length);
-    }
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let space = nix::sys::statvfs::statvfs(dir)?;
-    if space.blocks_available() * space.fragment_size()
-        < blob.size_bytes.saturating_sub(length) + RESERVE_BYTES
-    {
-        return Err(io::Error::other(
-            "it would leave the manager less than 1 GiB of disk: free space, or use a registry",
-        ));
-    }
-    let mut partial = match all.remove(path) {
-        Some(partial) => partial,
-        None => Partial {
-            file: File::create(path.with_extension("part"))?,
-            checksum: Checksum::default(),
-            length,
-        },
-    };
-    partial.file.write_all(data)?;
-    partial.checksum.update(data);
-    let end = length + data.len() as u64;
-    if end >= blob.size_bytes || end / FLUSH_BYTES != length / FLUSH_BYTES {
-        partial.file.sync_data()?;
-    }
-    if end < blob.size_bytes {
-        if let Some(other) = all.keys().nth(MAX_PARTIAL - 1).cloned() {
-            discard(all, &other);
-        }
-        all.insert(path.to_owned(), Partial { length: end, ..partial });
-    } else if partial.checksum.hex() == blob.digest {
-        fs::rename(path.with_extension("part"), path)?;
-        File::open(dir)?.sync_all()?;
-    } else {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the content does not match the digest"));
-    }
-    Ok(end)
 }
 
 #[cfg(test)]
@@ -258,7 +213,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (blobs, shop) = (Arc::new(Blobs::new(dir.path().to_owned())), "shop".parse().unwrap());
         let blob = ImageBlob { digest: ABC.to_owned(), size_bytes: 3 };
-        let append = async |offset, data: &'static str| blobs.append(&shop, &blob, offset, data.into()).await;
+        let append = async |offset, data: &'static str| {
+            let chunk = Chunk { blob: blob.clone(), offset, data: data.into(), at: Timestamp::EPOCH };
+            blobs.append(&shop, chunk, Allowance::default()).await
+        };
         assert!(append(0, "abd").await.unwrap_err().message.contains("does not match"));
         for (offset, data, next) in [(0, "", 0), (0, "ab", 2), (0, "ab", 2), (0, "", 2)] {
             assert_eq!(append(offset, data).await.unwrap(), next);

@@ -2,10 +2,11 @@
 
 use quorate_model::{
     Invalid, Name,
+    caps::Cap,
     image::{CHUNK_BYTES, PREFIX, check_blobs, namespace_of},
 };
 use quorate_state::{
-    ErrorKind, Rejection,
+    ErrorKind, Rejection, State,
     pb::{ImageRecord, volume_operation::Action},
 };
 use quorate_wire::{
@@ -17,8 +18,16 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{StorageApi, blobs::digests};
-use crate::api::{LeaderRequest, invalid, request_hash_of, version_gate};
+use super::{
+    StorageApi,
+    blobs::digests,
+    uploads::{Allowance, Chunk},
+    verify,
+};
+use crate::{
+    access, admission,
+    api::{LeaderRequest, invalid, request_hash_of, version_gate},
+};
 
 const FEATURE: &str = "uploaded images";
 /// Bounds a response. The next call lists the rest.
@@ -86,8 +95,37 @@ impl StorageApi {
         if request.data.len() > CHUNK_BYTES || end > blob.size_bytes {
             return Err(invalid(Invalid::new("data", "must be at most 512 KiB, and end within the blob")));
         }
-        let received_bytes = self.blobs.append(&namespace, &blob, request.offset, request.data).await?;
+        let chunk = Chunk { blob, offset: request.offset, data: request.data, at: self.core.clock.now() };
+        let received_bytes = self.blobs.append(&namespace, chunk, self.allowance(&namespace)).await?;
         Ok(pb::UploadImageBlobResponse { meta: Some(self.core.meta(&self.core.node.view())), received_bytes })
+    }
+
+    fn allowance(&self, namespace: &Name) -> Allowance {
+        let view = self.core.node.view();
+        let cap = |cap| view.cap_for(namespace.as_str(), cap, admission::author());
+        Allowance {
+            uploads: cap(Cap::Uploads),
+            bytes: cap(Cap::BlobBytes),
+            shares_disk: access::is_confined(),
+        }
+    }
+
+    /// An administrator may choose any name: nobody else can then register it.
+    async fn verify_name(&self, namespace: &Name, request: &pb::CreateImageRequest) -> Result<(), ApiError> {
+        if access::grants().is_admin() {
+            return Ok(());
+        }
+        let listing =
+            if request.files { Some(self.blobs.listing(namespace, &request.blobs).await?) } else { None };
+        let directory = self.blobs.directory(namespace);
+        let tag = request.reference.rsplit(':').next().unwrap_or_default().to_owned();
+        let blobs = request.blobs.clone();
+        let check = move |_: &State| match listing {
+            Some(listing) => verify::project_files(&directory, &tag, &listing),
+            None => verify::image(&directory, &tag, &blobs),
+        };
+        let verified = self.core.plans.compute(&self.core.node.view(), Some(namespace), check).await?;
+        verified.map_err(|why| invalid(Invalid::new("reference", why)))
     }
 
     async fn register(&self, request: pb::CreateImageRequest) -> Result<pb::CreateImageResponse, ApiError> {
@@ -106,6 +144,7 @@ impl StorageApi {
             let message = format!("the leader does not have blob {pack}: upload it first");
             return Err(Rejection::new(ErrorKind::NotFound, message).into());
         }
+        self.verify_name(&namespace, &request).await?;
         let image = ImageRecord {
             reference: request.reference,
             blobs: request.blobs,

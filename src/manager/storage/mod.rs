@@ -4,6 +4,8 @@ mod blobs;
 mod image_api;
 mod node_api;
 mod replication;
+mod uploads;
+mod verify;
 pub(crate) mod volume_api;
 
 use std::{convert::Infallible, path::Path, sync::Arc};
@@ -50,7 +52,9 @@ impl StorageApi {
     /// Adds to the routes of the agent port and of the peer port.
     pub(crate) fn node_routes(&self, agents: Routes, peers: Routes) -> (Routes, Routes) {
         (
-            agents.add_service(NodeStorageServiceServer::new(self.clone())),
+            // Older agents send all their volumes and orders in one message.
+            agents
+                .add_service(NodeStorageServiceServer::new(self.clone()).max_decoding_message_size(16 << 20)),
             peers.add_service(BlobServiceServer::new(self.clone())),
         )
     }

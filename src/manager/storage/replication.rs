@@ -19,6 +19,7 @@ use quorate_wire::{
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, transport::Channel};
 
+use super::uploads::{Allowance, Chunk};
 use super::{StorageApi, blobs::digests};
 use crate::api::name;
 
@@ -170,7 +171,11 @@ impl StorageApi {
         namespace: &Name,
         blob: &ImageBlob,
     ) -> Result<(), Status> {
-        let mut offset = self.blobs.append(namespace, blob, 0, Bytes::new()).await?;
+        let append = |offset, data| {
+            let chunk = Chunk { blob: blob.clone(), offset, data, at: self.core.clock.now() };
+            self.blobs.append(namespace, chunk, Allowance::default())
+        };
+        let mut offset = append(0, Bytes::new()).await?;
         while offset < blob.size_bytes {
             let request =
                 pb::ReadBlobRequest { namespace: namespace.to_string(), digest: blob.digest.clone(), offset };
@@ -180,7 +185,7 @@ impl StorageApi {
             if data.is_empty() {
                 return Err(Status::data_loss("the peer's copy is truncated"));
             }
-            offset = self.blobs.append(namespace, blob, offset, data).await?;
+            offset = append(offset, data).await?;
         }
         Ok(())
     }

@@ -65,10 +65,11 @@ fn is_ready(view: &State, node: &str) -> bool {
     volume::node(view, node).is_some_and(|node| node.status == NodeStatus::Ready)
 }
 
-/// The API form of records, with their users and the status of their nodes.
-fn describe<'a>(view: &State, records: impl IntoIterator<Item = &'a VolumeRecord>) -> Vec<pb::Volume> {
-    let (mut users, mut described) = (BTreeMap::new(), Vec::new());
-    for record in records {
+/// A function that converts records, with their users and the status of their nodes. It finds the users once per
+/// namespace.
+fn describer(view: &State) -> impl FnMut(&VolumeRecord) -> pb::Volume {
+    let mut users = BTreeMap::new();
+    move |record| {
         let mut one = pb::volume(record);
         let users = users.entry(one.namespace.clone()).or_insert_with(|| volume::users(view, &one.namespace));
         for (_, task) in users.iter().filter(|(name, _)| *name == one.name) {
@@ -90,9 +91,8 @@ fn describe<'a>(view: &State, records: impl IntoIterator<Item = &'a VolumeRecord
         {
             one.message = format!("the size is not enforced: {why}");
         }
-        described.push(one);
+        one
     }
-    described
 }
 
 /// The nodes that have yet to delete a volume of this name.
@@ -115,7 +115,7 @@ impl StorageApi {
     async fn create(&self, request: pb::CreateVolumeRequest) -> Result<pb::CreateVolumeResponse, ApiError> {
         let revision = self.write(&request.request_id, create_command(&request)?).await?;
         let namespace = namespace(&request.namespace)?;
-        let find = |view: &State| describe(view, view.volume(namespace.as_str(), &request.name)).pop();
+        let find = |view: &State| view.volume(namespace.as_str(), &request.name).map(describer(view));
         let view =
             self.settled(&|view| find(view).is_none_or(|one| one.state() != pb::VolumeState::Creating)).await;
         Ok(pb::CreateVolumeResponse { meta: Some(self.core.meta(&view)), volume: find(&view), revision })
@@ -169,7 +169,7 @@ impl VolumeService for StorageApi {
         let view = self.core.view(body.read.as_ref()).await?;
         let record = view.volume(namespace.as_str(), &body.name);
         let record = record.ok_or_else(|| ApiError::from(not_found(namespace.as_str(), &body.name)))?;
-        let volume = describe(&view, [record]).pop();
+        let volume = Some(describer(&view)(record));
         Ok(Response::new(pb::GetVolumeResponse { meta: Some(self.core.meta(&view)), volume }))
     }
 
@@ -206,8 +206,15 @@ impl VolumeService for StorageApi {
                 && (body.stack.is_empty() || record.spec().stack == body.stack)
                 && (body.node.is_empty() || record.nodes.contains_key(&body.node))
         });
-        let (records, next_page_token) = self.router.pages().cut(&view, rest, &page, |record| record.key());
-        let (meta, volumes) = (Some(self.core.meta(&view)), describe(&view, records));
+        let mut describe = describer(&view);
+        let (volumes, next_page_token) = self.router.pages().cut(
+            &view,
+            rest,
+            &page,
+            |record| record.key(),
+            |record| Some(describe(record)),
+        );
+        let meta = Some(self.core.meta(&view));
         Ok(Response::new(pb::ListVolumesResponse { meta, volumes, next_page_token }))
     }
 

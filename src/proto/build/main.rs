@@ -1,6 +1,7 @@
 //! Generates the code of the packages below `proto/`, except the storage format.
 
 mod fields;
+mod shapes;
 
 use std::{
     env,
@@ -47,6 +48,7 @@ fn main() -> Result<()> {
     let mut compiler = protox::Compiler::new([&root])?;
     compiler.include_source_info(true).include_imports(true).open_files(&files)?;
     fs::write(out.join("fields.rs"), fields::generate(&compiler.descriptor_pool())?)?;
+    fs::write(out.join("shapes.rs"), shapes::generate(&compiler.descriptor_pool())?)?;
     let set = compiler.file_descriptor_set();
 
     tonic_prost_build::configure()

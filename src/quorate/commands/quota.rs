@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use quorate_model::Invalid;
+use quorate_model::caps::Cap;
 use quorate_model::quantity::{parse_cpu, parse_memory};
 use quorate_model::quota::{CPU, DEVICE_PREFIX, JOBS, MEMORY, TASKS, check_resource};
 use quorate_wire::api::{self, Quota};
@@ -9,6 +10,7 @@ use quorate_wire::api::{self, Quota};
 use crate::cli::context::{Context, name};
 use crate::cli::list::ListArgs;
 use crate::failure::Failure;
+use crate::render::caps::{self, Shown};
 use crate::render::quota::{details, table};
 
 const SET_EXAMPLES: &str = "\
@@ -16,14 +18,16 @@ Examples:
   # Limit what the jobs of a namespace may reserve
   quorate quota set shop --cpu 8 --memory 16GiB --tasks 50 --device gpu=2
   # Remove one limit and keep the others
-  quorate quota set shop --tasks unlimited";
+  quorate quota set shop --tasks unlimited
+  # Raise one of the caps that every namespace has, and return another to its default
+  quorate quota set shop --cap ports=4096 --cap config-bytes=default";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// Set limits of a namespace; running tasks are not affected
     #[command(after_help = SET_EXAMPLES)]
     Set(SetArgs),
-    /// List quotas with their usage
+    /// List quotas and caps with their usage
     #[command(
         alias = "list",
         after_help = "Examples:\n  # See which namespaces are full\n  quorate quota ls"
@@ -68,6 +72,9 @@ pub(crate) struct SetArgs {
     /// Devices of one kind, such as gpu=2 or gpu=unlimited; repeatable
     #[arg(long = "device", value_name = "NAME=COUNT", value_delimiter = ',')]
     devices: Vec<String>,
+    /// A cap, such as ports=4096, config-bytes=128MiB or ports=default; repeatable
+    #[arg(long = "cap", value_name = "NAME=AMOUNT", value_delimiter = ',')]
+    caps: Vec<String>,
 }
 
 pub(super) async fn run(context: &Context, command: QuotaCommand) -> Result<(), Failure> {
@@ -97,6 +104,23 @@ fn limit(flag: &str, resource: &str, text: &str) -> Result<Option<u64>, Invalid>
     parsed.map(Some)
 }
 
+/// Parses the value of `--cap`. `None` means the default.
+fn cap(text: &str) -> Result<(Cap, Option<u64>), Invalid> {
+    let invalid = |why: String| Invalid::new("--cap", why);
+    let (name, amount) = text
+        .split_once('=')
+        .ok_or_else(|| invalid(format!("invalid cap {text:?}: use NAME=AMOUNT, such as ports=4096")))?;
+    let cap = Cap::named(&name.trim().to_ascii_lowercase()).ok_or_else(|| {
+        let known: Vec<&str> = Cap::ALL.iter().map(|cap| cap.name()).collect();
+        invalid(format!("unknown cap {name:?}: use {}", known.join(", ")))
+    })?;
+    if amount.trim().eq_ignore_ascii_case("default") {
+        return Ok((cap, None));
+    }
+    let amount = limit("--cap", if cap.is_bytes() { MEMORY } else { cap.name() }, amount)?;
+    Ok((cap, Some(amount.unwrap_or(u64::MAX))))
+}
+
 fn changes(args: &SetArgs) -> Result<api::SetQuotaRequest, Invalid> {
     let mut given = Vec::new();
     for (resource, text) in
@@ -118,6 +142,13 @@ fn changes(args: &SetArgs) -> Result<api::SetQuotaRequest, Invalid> {
         let count = limit("--device", &resource, count)?;
         given.push((resource, count));
     }
+    for text in &args.caps {
+        let (cap, amount) = cap(text)?;
+        if given.iter().any(|(known, _)| known == cap.name()) {
+            return Err(Invalid::new("--cap", format!("{} is given twice", cap.name())));
+        }
+        given.push((cap.name().to_owned(), amount));
+    }
     let mut request = api::SetQuotaRequest::default();
     for (resource, limit) in given {
         match limit {
@@ -131,16 +162,17 @@ fn changes(args: &SetArgs) -> Result<api::SetQuotaRequest, Invalid> {
 async fn set(context: &Context, args: &SetArgs) -> Result<(), Failure> {
     let mut request = changes(args).map_err(|invalid| Failure::new(5, invalid.to_string()))?;
     if request.limits.is_empty() && request.remove.is_empty() {
-        return Err(
-            Failure::new(2, "no limit was given").hint("add --cpu, --memory, --tasks, --jobs or --device")
-        );
+        return Err(Failure::new(2, "no limit was given")
+            .hint("add --cpu, --memory, --tasks, --jobs, --device or --cap"));
     }
     request.namespace = namespace(context, args.target.as_deref())?;
     request.request_id = context.request_id(1)?;
     let done = context.client.set_quota(request).await?;
     // The leader has yet to give waiting jobs the new room.
     let quota = Quota { waiting_nodes: Default::default(), ..done.quota.clone().unwrap_or_default() };
-    let text = details(&quota, &[], &context.printer.layout(&ListArgs::default()));
+    let layout = context.printer.layout(&ListArgs::default());
+    let text = details(&quota, &[], &layout)
+        .and_then(|text| caps::append(text, done.caps.as_slice(), Shown::Changed, &layout));
     let text = text.map_err(|why| Failure::new(1, why))?;
     context.written(&done, &quota.namespace, || text)
 }
@@ -149,7 +181,9 @@ async fn inspect(context: &Context, target: Option<&str>) -> Result<(), Failure>
     let request = api::GetQuotaRequest { namespace: namespace(context, target)?, read: context.read() };
     let found = context.client.get_quota(request).await?;
     let quota = found.quota.clone().unwrap_or_default();
-    let text = details(&quota, &found.jobs, &context.printer.layout(&ListArgs::default()));
+    let layout = context.printer.layout(&ListArgs::default());
+    let text = details(&quota, &found.jobs, &layout)
+        .and_then(|text| caps::append(text, found.caps.as_slice(), Shown::All, &layout));
     let text = text.map_err(|why| Failure::new(1, why))?;
     context.written(&found, &quota.namespace, || text)
 }
@@ -158,7 +192,10 @@ async fn list(context: &Context) -> Result<(), Failure> {
     let request = api::ListQuotasRequest { namespace: context.listed_namespace(), read: context.read() };
     let (all, printer) = (context.client.list_quotas(request).await?, &context.printer);
     let name = |quota: &Quota| quota.namespace.clone();
-    printer.list(&all, &all.quotas, name, || table(&all.quotas, &printer.layout(&ListArgs::default())))
+    printer.list(&all, &all.quotas, name, || {
+        let layout = printer.layout(&ListArgs::default());
+        caps::append(table(&all.quotas, &layout)?, &all.caps, Shown::Summary(&all.default_caps), &layout)
+    })
 }
 
 async fn remove(context: &Context, target: &str) -> Result<(), Failure> {
@@ -184,6 +221,22 @@ mod tests {
         let request = changes(&args).unwrap();
         assert_eq!(Vec::from_iter(request.limits), [("cpu".to_owned(), 1500), ("device/gpu".to_owned(), 0)]);
         assert_eq!(request.remove, ["jobs"]);
+    }
+
+    #[test]
+    fn a_cap_is_set_lifted_or_returned_to_its_default() {
+        let caps = |texts: &[&str]| {
+            changes(&SetArgs { caps: texts.iter().map(ToString::to_string).collect(), ..SetArgs::default() })
+        };
+        let request = caps(&["Config-Bytes = 1MiB", "ports=default", "routes=unlimited"]).unwrap();
+        assert_eq!(
+            Vec::from_iter(request.limits),
+            [("config-bytes".to_owned(), 1 << 20), ("routes".to_owned(), u64::MAX)]
+        );
+        assert_eq!(request.remove, ["ports"]);
+        for texts in [&["ports"][..], &["cpu=1"], &["ports=-1"], &["ports=1", "ports=2"]] {
+            assert_eq!(caps(texts).unwrap_err().path, "--cap", "{texts:?}");
+        }
     }
 
     #[test]

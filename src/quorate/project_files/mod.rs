@@ -12,14 +12,11 @@ use std::path::PathBuf;
 
 use prost::Message as _;
 use prost::bytes::Bytes;
-use quorate_model::files::{FileEntry, SealedFiles};
+use quorate_model::files::{FileEntry, HALF_TAG, SealedFiles};
 use quorate_pki::Checksum;
 
 pub(crate) use self::scan::scan;
 pub(crate) use self::send::send;
-
-/// The length of each half of a tag.
-const HALF_TAG: usize = 16;
 
 /// A directory or file as it was read.
 #[derive(Debug, Default)]
@@ -46,16 +43,9 @@ fn digest(bytes: &[u8]) -> String {
 }
 
 impl Tree {
-    /// The tag of its upload. The first half leaves out the times, which differ between two checkouts of the same files.
+    /// The tag of its upload.
     pub(crate) fn tag(&self) -> String {
-        let mut content = Checksum::default();
-        let mut times = Checksum::default();
-        content.update(&[u8::from(self.adds_only)]);
-        for entry in &self.entries {
-            content.update(&FileEntry { modified_ns: 0, ..entry.clone() }.encode_length_delimited_to_vec());
-            times.update(&entry.modified_ns.to_le_bytes());
-        }
-        format!("{:.HALF_TAG$}{:.HALF_TAG$}", content.hex(), times.hex())
+        quorate_model::files::tag(&self.entries, self.adds_only, digest)
     }
 
     pub(crate) fn size(&self) -> u64 {

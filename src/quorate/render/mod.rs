@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod backup;
+pub(crate) mod caps;
 pub(crate) mod change;
 pub(crate) mod cluster;
 pub(crate) mod deployment;
@@ -25,6 +26,7 @@ pub(crate) mod style;
 pub(crate) mod table;
 pub(crate) mod task;
 pub(crate) mod task_screen;
+pub(crate) mod terminal;
 pub(crate) mod usage;
 pub(crate) mod volume;
 pub(crate) mod words;

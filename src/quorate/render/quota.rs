@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use quorate_base::Timestamp;
+use quorate_model::caps::Cap;
 use quorate_model::quota::{Amounts, CPU, DEVICE_PREFIX, JOBS, MEMORY, TASKS, amount, display};
 use quorate_wire::api::{Quota, QuotaJobUsage};
 
@@ -88,7 +89,7 @@ pub(crate) fn table(quotas: &[Quota], layout: &Layout) -> Result<String, String>
 /// A namespace's totals, and the shares of its jobs.
 pub(crate) fn details(quota: &Quota, jobs: &[QuotaJobUsage], layout: &Layout) -> Result<String, String> {
     let mut out = table(std::slice::from_ref(quota), layout)?;
-    if quota.limits.is_empty() {
+    if quota.limits.keys().all(|key| Cap::named(key).is_some()) {
         out.push_str(&format!("\nnamespace {} has no quota", quota.namespace));
     }
     if !jobs.is_empty() {

@@ -1,8 +1,10 @@
 //! Access tokens, policies and the audit log.
 
 pub mod audit_log;
+pub mod change;
 mod permission;
 pub mod policy;
+mod ranges;
 pub mod spec;
 #[cfg(test)]
 mod tests;

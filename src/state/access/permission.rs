@@ -73,6 +73,7 @@ permissions! {
     UseHostCapability: "use" "host-capability" true,
     UseHostDevice: "use" "host-device" true,
     UseHostNamespace: "use" "host-namespace" true,
+    UseHostPort: "use" "host-port" true,
     ReadNode: "read" "node" false,
     WriteNode: "write" "node" false,
     DeleteNode: "delete" "node" false,
@@ -145,10 +146,14 @@ impl Grants {
     pub fn of(rules: &[PolicyRule]) -> Self {
         let mut grants = Self::default();
         for rule in rules {
-            let allowed = bits(|one| {
+            let mut allowed = bits(|one| {
                 rule.verbs.iter().any(|verb| one.has_verb(verb))
                     && rule.resources.iter().any(|resource| one.has_resource(resource))
             });
+            // A task on the node's network can bind any port.
+            if allowed & Permission::UseHostNamespace.bit() != 0 {
+                allowed |= Permission::UseHostPort.bit();
+            }
             if is_cluster_wide(rule) {
                 grants.everywhere |= allowed;
             } else {

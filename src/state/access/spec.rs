@@ -1,12 +1,13 @@
 //! The permissions that a job spec needs in addition to `write job`.
 //!
 //! The structs are destructured exhaustively, so that a new field does not compile until it is classified here.
+//! [`super::change`] has the rules that apply only to what a write changes.
 
 use quorate_model::{
     ContainerSpec, JobSpec, RuntimeKind, Volume,
     options::{
-        ContainerOptions, EngineOptions, ImagePullOptions, LogOptions, NetworkOptions, SecurityOptions,
-        TaskOptions, VolumeOptions,
+        ContainerOptions, EngineOptions, ImagePullOptions, JobOptions, LogOptions, MountOptions,
+        NetworkOptions, Route, RouteTls, SecurityOptions, TaskOptions, VolumeOptions,
     },
 };
 
@@ -16,7 +17,7 @@ use crate::State;
 /// Security options that weaken nothing.
 const CONFINING: [&str; 3] = ["no-new-privileges=true", "seccomp=builtin", "writable-cgroups=false"];
 /// The other log drivers make the engine open sockets or files of the job's choice.
-const LOCAL_LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
+pub(super) const LOCAL_LOG_DRIVERS: [&str; 4] = ["", "json-file", "local", "none"];
 
 /// A permission that one field of a spec needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,6 +49,7 @@ pub fn missing<'a>(
         placement: _,
         restart: _,
         reschedule: _,
+        // See `change`.
         ports: _,
         job_options,
     } = spec;
@@ -59,9 +61,7 @@ pub fn missing<'a>(
     {
         return needs(Permission::UseHostNamespace, "network.mode".to_owned());
     }
-    let with_secret =
-        job_options.routes.iter().position(|route| route.tls.iter().any(|tls| !tls.secret.is_empty()));
-    if let Some(index) = with_secret.filter(|_| lacks(Permission::UseSecret)) {
+    if let Some(index) = route_with_secret(job_options).filter(|_| lacks(Permission::UseSecret)) {
         return needs(Permission::UseSecret, format!("routes[{index}].tls.secret"));
     }
     for (name, container) in containers {
@@ -97,6 +97,33 @@ pub fn missing<'a>(
     })
 }
 
+/// The index of the first route that uses a secret. No other job option needs a permission.
+fn route_with_secret(options: &JobOptions) -> Option<usize> {
+    let JobOptions {
+        routes,
+        // These affect only the job itself and the jobs of its namespace.
+        update: _,
+        migrate: _,
+        depends_on: _,
+        on_node_loss: _,
+        placement: _,
+        stack: _,
+        service: _,
+        image_volumes: _,
+        indexed: _,
+        deadline: _,
+        keep_finished: _,
+        periodic: _,
+        parameters: _,
+        payload: _,
+    } = options;
+    routes.iter().position(
+        |Route { tls, host: _, path: _, port: _, strip_prefix: _, protocol: _, timeout: _ }| {
+            tls.iter().any(|RouteTls { secret, acme: _, allow_http: _ }| !secret.is_empty())
+        },
+    )
+}
+
 /// An engine has one set of volume names. `NAMESPACE_NAME` belongs to that namespace, and other names to all.
 fn owner(source: &str) -> Option<&str> {
     source.split_once('_').map(|(namespace, _)| namespace)
@@ -109,7 +136,19 @@ fn of_cluster_volume(
     (source, options): (&str, &VolumeOptions),
     lacks: impl Fn(Permission) -> bool,
 ) -> Option<Permission> {
-    let stem = if options.per_slot { format!("{}.{source}", spec.name) } else { source.to_owned() };
+    // `has_driver` covers the first two.
+    let VolumeOptions {
+        driver: _,
+        driver_options: _,
+        per_slot,
+        managed: _,
+        size: _,
+        class: _,
+        external: _,
+        shared: _,
+        labels: _,
+    } = options;
+    let stem = if *per_slot { format!("{}.{source}", spec.name) } else { source.to_owned() };
     let named = state.volume(spec.namespace.as_str(), &stem);
     if !options.is_managed() && named.is_none() {
         return None;
@@ -185,9 +224,10 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
         hostname: _,
         container_labels: _,
         init: _,
+        // `ranges` checks these two, the log options and the engine's weights.
         ulimits: _,
-        // The engine accepts only those of the container's own namespaces.
         sysctls: _,
+        // It counts as the container's memory.
         shm_size: _,
         extra_hosts: _,
         dns: _,
@@ -203,20 +243,39 @@ fn of_options(options: &ContainerOptions) -> impl Iterator<Item = Field> {
             !LOCAL_LOG_DRIVERS.contains(&driver.as_str())
         });
     let pull_secret = image_pull.as_ref().is_some_and(|ImagePullOptions { secret }| !secret.is_empty());
-    // A suffix can name a volume that another job created with a driver. Other mount options need a bind mount to reach the node.
-    let suffix = mount_options.iter().any(|options| !options.name_suffix.is_empty());
-    let files = mount_options.iter().any(|options| options.files.is_some());
-    security.iter().flat_map(of_security).chain(engine.as_deref().into_iter().flat_map(of_engine)).chain([
-        (suffix, Permission::UseHostDriver, "mountOptions"),
-        (files, Permission::UseConfig, "mountOptions"),
-        (!devices.is_empty(), Permission::UseHostDevice, "devices"),
-        (pid == "host", Permission::UseHostNamespace, "pid"),
-        (ipc == "host", Permission::UseHostNamespace, "ipc"),
-        (log_driver, Permission::UseHostDriver, "logs.driver"),
-        (!secrets.is_empty(), Permission::UseSecret, "secrets"),
-        (pull_secret, Permission::UseSecret, "imagePull.secret"),
-        (!configs.is_empty(), Permission::UseConfig, "configs"),
-    ])
+    let engine = engine.as_deref().into_iter().flat_map(of_engine);
+    security.iter().flat_map(of_security).chain(engine).chain(mount_options.iter().flat_map(of_mount)).chain(
+        [
+            (!devices.is_empty(), Permission::UseHostDevice, "devices"),
+            (pid == "host", Permission::UseHostNamespace, "pid"),
+            (ipc == "host", Permission::UseHostNamespace, "ipc"),
+            (log_driver, Permission::UseHostDriver, "logs.driver"),
+            (!secrets.is_empty(), Permission::UseSecret, "secrets"),
+            (pull_secret, Permission::UseSecret, "imagePull.secret"),
+            (!configs.is_empty(), Permission::UseConfig, "configs"),
+        ],
+    )
+}
+
+fn of_mount(options: &MountOptions) -> [Field; 2] {
+    let MountOptions {
+        name_suffix,
+        files,
+        // These need a bind mount to reach the node, or are validated to stay within the volume.
+        target: _,
+        create_source: _,
+        holds_data: _,
+        propagation: _,
+        relabel: _,
+        no_copy: _,
+        subpath: _,
+        tmpfs_flags: _,
+    } = options;
+    [
+        // A suffix can name a volume that another job created with a driver.
+        (!name_suffix.is_empty(), Permission::UseHostDriver, "mountOptions"),
+        (files.is_some(), Permission::UseConfig, "mountOptions"),
+    ]
 }
 
 fn of_engine(engine: &EngineOptions) -> [Field; 10] {

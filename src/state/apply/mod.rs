@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use quorate_model::{Job, Revision, TaskEdit, TraceContext};
 
-use crate::{Command, Envelope, Event, Position, Receipt, Rejection, State};
+use crate::{Command, Envelope, Event, Position, Receipt, Rejection, State, caps::Author};
 
 /// The result of applying one envelope.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,15 +70,25 @@ pub(crate) struct Transaction<'a> {
 }
 
 /// The time, author and trace of an edit.
+#[derive(Clone)]
 pub(crate) struct Edit {
     pub(crate) at: Revision,
     pub(crate) by: Arc<str>,
     pub(crate) trace: Option<TraceContext>,
+    pub(crate) author: Author,
+    /// Whether it starts a run, which may replace earlier ones that are still stopping.
+    pub(crate) is_launch: bool,
 }
 
 impl Edit {
     fn of(at: Revision, envelope: &Envelope) -> Self {
-        Self { at, by: envelope.actor.display_name(), trace: envelope.trace }
+        let author = Author::of(envelope.audit.as_ref().is_some_and(|audit| audit.confined));
+        Self { at, by: envelope.actor.display_name(), trace: envelope.trace, author, is_launch: false }
+    }
+
+    /// An edit that only a copy of the state sees.
+    pub(crate) fn of_trial(at: Revision) -> Self {
+        Self { at, by: "".into(), trace: None, author: Author::Trusted, is_launch: false }
     }
 
     /// Records this edit on the job.

@@ -10,7 +10,8 @@ use quorate_model::{
 use super::end_runs;
 use crate::{
     ErrorKind, Receipt, Rejection, State,
-    apply::{Transaction, job::apply_job},
+    apply::{Edit, Transaction, job::apply_job},
+    caps::Author,
     pb::{BatchRun, BatchRunLink, BatchTemplate},
 };
 
@@ -40,7 +41,9 @@ pub(super) fn launch(
         end_runs(&mut Transaction { state: &mut state, edit: tx.edit, events: &mut events }, job.id, false);
     }
     let id = state.meta.next_job;
-    apply_job(&mut state, tx.edit, &run, None, &mut events)?;
+    // A schedule launches runs on behalf of the template's author.
+    let author = if known.confined { Author::Confined } else { tx.edit.author };
+    apply_job(&mut state, &Edit { author, is_launch: true, ..tx.edit.clone() }, &run, None, &mut events)?;
     *tx.state = state;
     tx.events.append(&mut events);
 
@@ -103,5 +106,17 @@ fn free_name(state: &State, job: &Job, mut number: u64) -> Result<(u64, Name), I
         if state.job_named(&job.namespace, &name).is_none() {
             return Ok((number, name));
         }
+    }
+}
+
+/// Notes who wrote the job of `spec`, if it is a template.
+pub(crate) fn note_author(tx: &mut Transaction<'_>, spec: &JobSpec) {
+    if !spec.is_template() || !tx.state.has_safeguards() {
+        return;
+    }
+    let confined = tx.edit.author == Author::Confined;
+    let known = tx.state.job_named(&spec.namespace, &spec.name).and_then(|job| tx.state.template(job.id));
+    if let Some(known) = known.filter(|known| known.confined != confined).cloned() {
+        tx.put(BatchTemplate { confined, ..known });
     }
 }

@@ -10,6 +10,7 @@ mod records;
 mod stuck;
 
 pub(crate) use indexes::count_success;
+pub(crate) use launch::note_author;
 pub(crate) use lifecycle::{end_runs, forget, refuse_run, sync};
 
 use crate::{

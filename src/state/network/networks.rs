@@ -3,7 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{
-    InvalidList, JobSpec, Name, explain::abbreviate, network::DEFAULT_NETWORK, node::check_labels,
+    InvalidList, JobSpec, Name,
+    caps::{Cap, Usage},
+    explain::abbreviate,
+    network::DEFAULT_NETWORK,
+    node::check_labels,
 };
 use quorate_proto::common::NetworkMembership;
 
@@ -20,6 +24,10 @@ impl Resource for NetworkRecord {
 
     fn key(&self) -> String {
         format!("{}/{}", self.namespace, self.name)
+    }
+
+    fn capped(&self) -> Option<(&str, Usage)> {
+        (self.name != DEFAULT_NETWORK).then(|| (self.namespace.as_str(), Usage::of(Cap::Networks, 1)))
     }
 }
 
@@ -91,6 +99,7 @@ pub(super) fn create(tx: &mut Transaction<'_>, network: &NetworkRecord) -> Resul
     if network.name == DEFAULT_NETWORK || tx.state.get::<NetworkRecord>(&key).is_some() {
         return Err(Rejection::new(ErrorKind::AlreadyExists, format!("network {key} already exists")));
     }
+    tx.check_room(&network.namespace, Usage::of(Cap::Networks, 1))?;
     insert(tx, network.clone());
     Ok(receipt(key, false))
 }

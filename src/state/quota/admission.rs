@@ -1,7 +1,7 @@
 //! Refuses writes that raise a namespace's usage above a limit.
 
 use quorate_model::{
-    JobSpec,
+    Job, JobSpec,
     quota::{Amounts, JOBS, amount, display},
 };
 
@@ -33,8 +33,57 @@ fn check(quota: &QuotaRecord, after: &Amounts, spec: &JobSpec) -> Result<(), Rej
     Err(Rejection::new(ErrorKind::QuotaExceeded, message))
 }
 
-/// Runs `write`, which stores the job of `spec`. Under a quota it runs on a copy, which is kept only if it fits.
+/// Checks that a write fits beside what other jobs' tasks hold beyond their jobs' charges.
+fn check_lingering(
+    state: &State,
+    quota: &QuotaRecord,
+    after: &Amounts,
+    spec: &JobSpec,
+) -> Result<(), Rejection> {
+    let raise = |resource: &str| amount(after, resource).saturating_sub(amount(&quota.used, resource));
+    let raised = || quota.limits.iter().filter(|(resource, _)| raise(resource) > 0);
+    let surely_fits = |(resource, limit): (&String, &u64)| {
+        state.held_at_most(&spec.namespace, resource).saturating_add(raise(resource)) <= *limit
+    };
+    if raised().all(surely_fits) {
+        return Ok(());
+    }
+    // The jobs of a stack are replaced together, so they may take each other's place.
+    let stack = &spec.job_options.stack;
+    let is_replaced = |job: &Job| {
+        job.name == spec.name
+            || (!stack.is_empty() && job.spec().is_some_and(|own| own.job_options.stack == *stack))
+    };
+    let lingering = state.lingering(&spec.namespace, |job| !is_replaced(job));
+    let broken = raised().find(|(resource, limit)| {
+        amount(after, resource).saturating_add(amount(&lingering, resource)) > **limit
+    });
+    let Some((resource, limit)) = broken else { return Ok(()) };
+    let [more, used, held, limit] =
+        [raise(resource), amount(&quota.used, resource), amount(&lingering, resource), *limit]
+            .map(|one| display(resource, one));
+    let message = format!(
+        "job {} exceeds the quota of namespace {} ({resource}: needs {more} more, with {used} of {limit} in use and \
+         {held} still held by tasks that are stopping or await their replacement)",
+        spec.name, spec.namespace
+    );
+    Err(Rejection::new(ErrorKind::QuotaExceeded, message))
+}
+
+/// Runs `write`, which stores the job of `spec`, if the caps and the quota of its namespace have room.
 pub(crate) fn guard<T>(
+    tx: &mut Transaction<'_>,
+    spec: &JobSpec,
+    write: impl FnOnce(&mut Transaction<'_>) -> Result<T, Rejection>,
+) -> Result<T, Rejection> {
+    tx.state.check_job_caps(spec, tx.edit.author)?;
+    let written = within_quota(tx, spec, write)?;
+    crate::batch::note_author(tx, spec);
+    Ok(written)
+}
+
+/// Under a quota, `write` runs on a copy, which is kept only if it fits.
+fn within_quota<T>(
     tx: &mut Transaction<'_>,
     spec: &JobSpec,
     write: impl FnOnce(&mut Transaction<'_>) -> Result<T, Rejection>,
@@ -50,7 +99,11 @@ pub(crate) fn guard<T>(
             trial.wanted_nodes(&job).into_iter().partition(|node| waited.binary_search(node).is_ok());
         trial.put_charge(charge_of(&job, nodes, waiting.len()));
     }
-    check(&quota, &trial.quota(&quota.namespace).unwrap_or(&quota).used, spec)?;
+    let after = &trial.quota(&quota.namespace).unwrap_or(&quota).used;
+    check(&quota, after, spec)?;
+    if tx.state.has_safeguards() && !tx.edit.is_launch {
+        check_lingering(tx.state, &quota, after, spec)?;
+    }
     *tx.state = trial;
     tx.events.append(&mut events);
     Ok(written)

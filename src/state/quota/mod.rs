@@ -3,13 +3,16 @@
 mod admission;
 mod charges;
 mod grants;
+mod holdings;
 
 use quorate_model::{
-    InvalidList, JobId, Name,
+    ClusterVersion, InvalidList, JobId, Name,
+    caps::Cap,
     quota::{check_resource, display},
 };
 
 pub(crate) use self::admission::guard;
+pub use self::holdings::Holdings;
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
@@ -22,7 +25,7 @@ pub(crate) const KINDS: &[Kind] = &[Kind::of::<QuotaRecord>(), Kind::of::<QuotaC
 
 /// The maximum number of quotas.
 pub const MAX_QUOTAS: usize = 1000;
-/// The maximum number of limits in one quota.
+/// The maximum number of limits in one quota, apart from caps.
 pub const MAX_LIMITS: usize = 32;
 
 impl Resource for QuotaRecord {
@@ -45,6 +48,13 @@ impl State {
     pub fn quota(&self, namespace: &str) -> Option<&QuotaRecord> {
         self.get(namespace)
     }
+}
+
+/// Older managers would refuse the name of a cap.
+pub(crate) fn since(operation: &QuotaOperation) -> ClusterVersion {
+    let Some(Action::Set(change)) = &operation.action else { return ClusterVersion::V2 };
+    let names_a_cap = change.limits.keys().chain(&change.remove).any(|key| Cap::named(key).is_some());
+    if names_a_cap { ClusterVersion::V3 } else { ClusterVersion::V2 }
 }
 
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &QuotaOperation) -> Result<Receipt, Rejection> {
@@ -83,7 +93,8 @@ pub fn describe(limits: &quorate_model::quota::Amounts, remove: &[String]) -> St
 /// # Errors
 /// It is empty, too large or contradictory, or has an invalid name.
 pub fn validate(change: &QuotaSet) -> Result<Name, Rejection> {
-    check_size(change.limits.len().max(change.remove.len()))?;
+    check_size(change.limits.keys())?;
+    check_size(change.remove.iter())?;
     let mut out = InvalidList::default();
     if change.limits.is_empty() && change.remove.is_empty() {
         out.push("limits", "set or remove at least one limit");
@@ -100,7 +111,8 @@ pub fn validate(change: &QuotaSet) -> Result<Name, Rejection> {
     Name::parse("namespace", &change.namespace).map_err(|invalid| Rejection::Invalid(invalid.into()))
 }
 
-fn check_size(limits: usize) -> Result<(), Rejection> {
+fn check_size<'a>(keys: impl Iterator<Item = &'a String>) -> Result<(), Rejection> {
+    let limits = keys.filter(|key| Cap::named(key).is_none()).count();
     if limits > MAX_LIMITS {
         let message = format!("too many limits: {limits}, and a quota has at most {MAX_LIMITS}");
         return Err(Rejection::new(ErrorKind::Invalid, message));
@@ -115,7 +127,7 @@ fn set(state: &mut State, change: &QuotaSet) -> Result<(), Rejection> {
     let mut quota = QuotaRecord { namespace: namespace.to_string(), ..old.unwrap_or_default() };
     quota.limits.extend(change.limits.clone());
     quota.limits.retain(|resource, _| !change.remove.contains(resource));
-    check_size(quota.limits.len())?;
+    check_size(quota.limits.keys())?;
     if quota.limits.is_empty() {
         delete(state, namespace.as_str());
         return Ok(());

@@ -46,7 +46,7 @@ impl State {
     #[must_use]
     pub fn after_slot_changes(&self, job: JobId, changes: &[SlotChange]) -> Self {
         let mut state = self.clone();
-        let edit = &Edit { at: self.applied().index, by: "".into(), trace: None };
+        let edit = &Edit::of_trial(self.applied().index);
         let tx = &mut Transaction { state: &mut state, edit, events: &mut Vec::new() };
         for change in changes {
             let Some(task) = self.task(TaskId(change.task)) else { continue };

@@ -1,6 +1,6 @@
 //! New versions of existing jobs: which tasks they replace, and whether they start a deployment.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use quorate_model::{
     ImagePull, Job, JobId, JobOptions, JobSpec, JobStatus, JobVersion, Revision, TaskState, VersionInfo,
@@ -45,6 +45,24 @@ impl Cause<'_> {
 }
 
 impl State {
+    /// The versions of a job that run, or that can start to without anyone naming them: the newest, those of unfinished
+    /// tasks, and the one that a failed update would return to.
+    pub fn runnable_specs<'a>(
+        &self,
+        job: &'a Job,
+    ) -> impl Iterator<Item = (JobVersion, &'a JobSpec)> + use<'a> {
+        let mut older = BTreeSet::new();
+        if job.specs.len() > 1 {
+            let unfinished = self.tasks_of(job.id).filter(|task| !task.status.state.is_terminal());
+            older.extend(unfinished.map(|task| task.version));
+            let unproven = self.deployment(job).filter(|latest| latest.is_open() || !is_stable(self, job));
+            older.extend(unproven.map(|latest| JobVersion(latest.from_version)));
+        }
+        let specs =
+            job.specs.iter().filter(move |(version, _)| **version == job.version || older.contains(version));
+        specs.map(|(version, spec)| (*version, &**spec))
+    }
+
     /// Replaces the options of a job's newest version in place. Only for dry runs on a copy.
     pub fn set_job_options(&mut self, id: JobId, options: JobOptions) {
         let job = self.jobs.get_mut(&id).map(Arc::make_mut);

@@ -6,7 +6,11 @@ mod pins;
 #[cfg(test)]
 mod tests;
 
-use quorate_model::{Name, secret::DataKind};
+use quorate_model::{
+    Name,
+    caps::{Cap, Usage},
+    secret::DataKind,
+};
 
 pub use self::pins::{check_pins, pin, users};
 use crate::{
@@ -19,6 +23,9 @@ use crate::{
 /// The stored kinds of this module.
 pub(crate) const KINDS: &[Kind] =
     &[Kind::of::<SecretRecord>(), Kind::of::<SecretVersion>(), Kind::of::<SecretKeyring>()];
+
+/// What a version counts against its cap apart from its value.
+const VERSION_BYTES: u64 = 256;
 
 /// Identifies a secret or config.
 #[derive(Debug, Clone, Copy)]
@@ -88,6 +95,10 @@ impl<'a> DataId<'a> {
         state.list(&format!("{}@", self.key())).collect()
     }
 
+    fn size_cap(self) -> Cap {
+        if self.kind == DataKind::Secret { Cap::SecretBytes } else { Cap::ConfigBytes }
+    }
+
     fn parse_namespace(self) -> Result<Name, Rejection> {
         Name::parse("namespace", self.namespace).map_err(|invalid| Rejection::Invalid(invalid.into()))
     }
@@ -105,6 +116,13 @@ impl Resource for SecretRecord {
     fn key(&self) -> String {
         DataId::of(self.id.as_ref()).key()
     }
+
+    fn capped(&self) -> Option<(&str, Usage)> {
+        let id = DataId::of(self.id.as_ref());
+        let cap = if id.kind == DataKind::Secret { Cap::Secrets } else { Cap::Configs };
+        let labels = self.labels.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
+        Some((id.namespace, Usage::of(cap, 1).plus(Usage::of(id.size_cap(), labels))))
+    }
 }
 
 impl Resource for SecretVersion {
@@ -112,6 +130,12 @@ impl Resource for SecretVersion {
 
     fn key(&self) -> String {
         DataId::of(self.id.as_ref()).version_key(self.version)
+    }
+
+    fn capped(&self) -> Option<(&str, Usage)> {
+        let id = DataId::of(self.id.as_ref());
+        let size = self.content.as_ref().map_or(0, |content| content.size);
+        Some((id.namespace, Usage::of(id.size_cap(), VERSION_BYTES + u64::from(size))))
     }
 }
 

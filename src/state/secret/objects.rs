@@ -7,6 +7,7 @@ use std::{
 
 use quorate_model::{
     Job, JobSpec, JobStatus, Name,
+    caps::Usage,
     secret::{DataKind, check_object},
 };
 
@@ -25,15 +26,36 @@ const MAX_NAMED: usize = 10;
 
 pub(super) fn create(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Receipt, Rejection> {
     let id = DataId::of(write.id.as_ref());
-    check(tx.state, write, &write.labels)?;
+    let namespace = check(tx.state, write, &write.labels)?;
     if id.record(tx.state).is_ok() {
         let message = format!("{id} already exists: change its value with quorate {} rotate", id.kind);
         return Err(Rejection::new(ErrorKind::AlreadyExists, message));
     }
     let created_ms = tx.state.now().as_millis();
-    tx.put(SecretRecord { id: write.id.clone(), labels: write.labels.clone(), created_ms, version: 1 });
-    tx.put(new_version(tx, write, 1));
-    Ok(Receipt::Resource { key: id.key(), version: 1, unchanged: false })
+    let version = first_version(tx.state, id, &namespace);
+    let record = SecretRecord { id: write.id.clone(), labels: write.labels.clone(), created_ms, version };
+    let first = new_version(tx, write, version);
+    let usage = [record.capped(), first.capped()].into_iter().flatten().map(|(_, usage)| usage);
+    tx.check_room(id.namespace, usage.fold(Usage::default(), Usage::plus))?;
+    tx.put(record);
+    tx.put(first);
+    Ok(Receipt::Resource { key: id.key(), version: version.into(), unchanged: false })
+}
+
+/// A job version that pins a deleted object must never get the value of its namesake, so numbering continues above every
+/// pin.
+fn first_version(state: &State, id: DataId<'_>, namespace: &Name) -> u32 {
+    if !state.has_safeguards() {
+        return 1;
+    }
+    pinned_versions(state, id, namespace).last().map_or(1, |newest| newest.saturating_add(1))
+}
+
+/// The versions that any retained job version pins.
+fn pinned_versions(state: &State, id: DataId<'_>, namespace: &Name) -> BTreeSet<u32> {
+    let specs = state.jobs_by_name(Some(namespace), None).flat_map(|job| job.specs.values());
+    let pinned = specs.flat_map(|spec| pins::pinned(spec, id.kind)).filter(|(name, _)| *name == id.name);
+    pinned.map(|(_, version)| version).collect()
 }
 
 pub(super) fn rotate(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Receipt, Rejection> {
@@ -60,6 +82,7 @@ pub(super) fn rotate(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Re
         draft.put(SecretVersion { updated_jobs, ..added });
         prune(draft, id, &namespace, version);
     }
+    tx.check_draft(id.namespace, id.size_cap(), &state)?;
     *tx.state = state;
     tx.events.append(&mut events);
     Ok(Receipt::Resource { key: id.key(), version: version.into(), unchanged })
@@ -144,9 +167,7 @@ fn update_jobs(
 }
 
 fn prune(tx: &mut Transaction<'_>, id: DataId<'_>, namespace: &Name, latest: u32) {
-    let specs = tx.state.jobs_by_name(Some(namespace), None).flat_map(|job| job.specs.values());
-    let pinned = specs.flat_map(|spec| pins::pinned(spec, id.kind)).filter(|(name, _)| *name == id.name);
-    let pinned: BTreeSet<u32> = pinned.map(|(_, version)| version).collect();
+    let pinned = pinned_versions(tx.state, id, namespace);
     delete_versions(tx, id, |version| latest - version >= KEPT_VERSIONS && !pinned.contains(&version));
 }
 

@@ -2,6 +2,7 @@
 
 use quorate_model::{
     InvalidList, Name, Node, TaskState,
+    caps::{Cap, Usage},
     volume::{MAX_NAME, check_name, check_options},
 };
 
@@ -30,6 +31,7 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<
             format!("volume {namespace}/{name} already exists"),
         ));
     }
+    tx.check_room(namespace, Usage::of(Cap::Volumes, 1))?;
     let candidates: Vec<&Node> = if node.is_empty() {
         state.nodes().map(AsRef::as_ref).filter(|node: &&Node| node.takes_tasks()).collect()
     } else {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ErrorKind, Rejection, State, apply::Transaction, pb::ImageRecord};
+use crate::{ErrorKind, Rejection, Resource as _, State, apply::Transaction, pb::ImageRecord};
 
 /// The images and project files of every retained job version, so that a revert or a rollback finds its image.
 #[must_use]
@@ -17,6 +17,9 @@ pub(super) fn create(tx: &mut Transaction<'_>, image: &ImageRecord) -> Result<()
     if old.is_some_and(|old| old.blobs.first() != image.blobs.first()) {
         let message = format!("image {} already exists with other content: use another tag", image.reference);
         return Err(Rejection::new(ErrorKind::AlreadyExists, message));
+    }
+    if let Some((namespace, usage)) = image.capped().filter(|_| old.is_none()) {
+        tx.check_room(namespace, usage)?;
     }
     tx.put(ImageRecord { created_ms: tx.state.now().as_millis(), ..image.clone() });
     Ok(())

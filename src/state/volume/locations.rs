@@ -4,6 +4,7 @@
 
 use quorate_model::{
     InvalidList, JobSpec, Name, Node, VolumeOptions,
+    caps::{Cap, Usage},
     volume::{name_part, overlaps},
 };
 
@@ -73,6 +74,7 @@ pub(super) fn create(tx: &mut Transaction<'_>, locate: &VolumeLocate) -> Result<
     if tx.state.volume(namespace, &name).is_some() {
         return Ok(());
     }
+    tx.check_room(namespace, Usage::of(Cap::Volumes, 1))?;
     let mut record = new_record(tx.state, (namespace, &name), &VolumeOptions::default(), "");
     record.volume.get_or_insert_default().location.clone_from(location);
     tx.put(if node.is_empty() { record } else { on_node(record, node) });

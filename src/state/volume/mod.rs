@@ -3,12 +3,16 @@
 mod commands;
 pub mod image_volumes;
 pub mod images;
+pub mod inventory;
 pub mod locations;
 mod placement;
 mod reports;
 mod submit;
 
-use quorate_model::{ClusterVersion, Name, Node, Task};
+use quorate_model::{
+    ClusterVersion, Name, Node, Task,
+    caps::{Cap, Usage},
+};
 
 pub(crate) use self::placement::{bind, fits, home};
 pub use self::{
@@ -34,6 +38,10 @@ impl Resource for VolumeRecord {
     fn key(&self) -> String {
         format!("{}/{}", self.spec().namespace, self.spec().name)
     }
+
+    fn capped(&self) -> Option<(&str, Usage)> {
+        Some((&self.spec().namespace, Usage::of(Cap::Volumes, 1)))
+    }
 }
 
 impl Resource for NodeStorage {
@@ -49,6 +57,11 @@ impl Resource for ImageRecord {
 
     fn key(&self) -> String {
         self.reference.clone()
+    }
+
+    fn capped(&self) -> Option<(&str, Usage)> {
+        let (namespace, _) = self.reference.strip_prefix(quorate_model::image::PREFIX)?.split_once('/')?;
+        Some((namespace, Usage::of(Cap::Images, 1)))
     }
 }
 
@@ -115,7 +128,9 @@ pub(crate) fn since(operation: &VolumeOperation) -> ClusterVersion {
     match &operation.action {
         Some(Action::Locate(_)) => ClusterVersion::V3,
         Some(Action::CreateImage(image)) if image.files => ClusterVersion::V3,
-        Some(Action::Report(report)) if !report.found.is_empty() => ClusterVersion::V3,
+        Some(Action::Report(report)) if !report.found.is_empty() || report.inventory.is_some() => {
+            ClusterVersion::V3
+        }
         _ => ClusterVersion::V2,
     }
 }

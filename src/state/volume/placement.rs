@@ -171,14 +171,19 @@ fn driver(options: &VolumeOptions) -> &str {
     }
 }
 
+/// The part of a volume's ID that names the cluster and the epoch in which it was created.
+pub(super) fn epoch_tag(state: &State) -> String {
+    let cluster = state.cluster().map(|id| id.to_string()).unwrap_or_default();
+    let cluster = cluster.get(cluster.len().saturating_sub(8)..).unwrap_or_default();
+    format!("{cluster}-{}", state.epoch().0)
+}
+
 pub(super) fn new_record(
     state: &State,
     (namespace, name): (&str, &str),
     options: &VolumeOptions,
     stack: &str,
 ) -> VolumeRecord {
-    let cluster = state.cluster().map(|id| id.to_string()).unwrap_or_default();
-    let cluster = cluster.get(cluster.len().saturating_sub(8)..).unwrap_or_default();
     let mut labels = options.labels.clone();
     if !stack.is_empty() {
         labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
@@ -186,7 +191,7 @@ pub(super) fn new_record(
     let default_class = options.class.is_empty() && !options.has_driver();
     let volume = NodeVolume {
         // Never repeated, even after a restore, so that an old deletion cannot hit new data.
-        id: format!("{name}.{cluster}-{}-{}", state.epoch().0, state.applied().index.0),
+        id: format!("{name}.{}-{}", epoch_tag(state), state.applied().index.0),
         namespace: namespace.to_owned(),
         name: name.to_owned(),
         size_bytes: options.size,
@@ -215,7 +220,7 @@ impl Trial {
 
 /// Changes the state outside a user's command. Volumes record no author.
 fn change(state: &mut State, events: &mut Vec<crate::Event>, work: impl FnOnce(&mut Transaction<'_>)) {
-    let edit = &Edit { at: state.applied().index, by: "".into(), trace: None };
+    let edit = &Edit::of_trial(state.applied().index);
     work(&mut Transaction { state, edit, events });
 }
 

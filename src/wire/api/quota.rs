@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 
 use quorate_model::{
     JobId, Name,
+    caps::Cap,
     quota::{Amounts, add, amount},
 };
 use quorate_state::{State, pb::QuotaRecord};
@@ -20,7 +21,10 @@ fn job_name(state: &State, id: u32) -> String {
 /// A stored quota.
 #[must_use]
 pub fn quota(state: &State, record: &QuotaRecord) -> pb::Quota {
-    let QuotaRecord { namespace, limits, used } = record.clone();
+    let QuotaRecord { namespace, limits, mut used } = record.clone();
+    if let Ok(name) = namespace.parse() {
+        add(&mut used, &state.lingering(&name, |_| true));
+    }
     let waiting = state.waiting_for_quota(&namespace);
     let waiting_nodes = waiting.map(|charge| (job_name(state, charge.job), charge.waiting_nodes)).collect();
     pb::Quota { namespace, limits, used, waiting_nodes }
@@ -45,4 +49,19 @@ pub fn namespace_usage(state: &State, namespace: &Name) -> (pb::Quota, Vec<pb::Q
         jobs.map(|charge| pb::QuotaJobUsage { job: job_name(state, charge.job), used: charge.amounts })
             .collect(),
     )
+}
+
+/// The caps of a namespace that has set none.
+#[must_use]
+pub fn default_caps() -> Amounts {
+    Cap::ALL.iter().map(|cap| (cap.name().to_owned(), cap.default_value())).collect()
+}
+
+/// The caps of any namespace, with their usage.
+#[must_use]
+pub fn namespace_caps(state: &State, namespace: &Name) -> pb::NamespaceCaps {
+    let usage = state.cap_usage(namespace);
+    let caps = Cap::ALL.iter().map(|cap| (cap.name().to_owned(), state.cap(namespace.as_str(), *cap)));
+    let used = Cap::ALL.iter().filter(|cap| usage[**cap] > 0).map(|cap| (cap.name().to_owned(), usage[*cap]));
+    pb::NamespaceCaps { namespace: namespace.to_string(), caps: caps.collect(), used: used.collect() }
 }

@@ -14,15 +14,14 @@ use quorate_wire::{
 };
 
 use super::{JobApi, find, receipt_flags};
-use crate::{
-    access::check_spec,
-    api::{deployments, idempotency_key, name, replayed, request_hash_of, written},
-};
+use crate::api::{confidential, deployments, idempotency_key, name, replayed, request_hash_of, written};
 
 /// The maximum number of differences listed per version.
 const MAX_DIFFS: usize = 20;
 /// The maximum length of a listed value, in bytes.
 const MAX_VALUE: usize = 256;
+/// The maximum length of a listed image or program, in bytes.
+const MAX_IMAGE: usize = 1024;
 
 impl JobApi {
     pub(super) async fn versions(
@@ -41,7 +40,9 @@ impl JobApi {
             .keys()
             .rev()
             .map(|version| describe(&view, job, *version, tasks.get(version).copied().unwrap_or(0)));
-        let versions = versions.collect::<Result<_, _>>()?;
+        let mut versions: Vec<pb::JobVersion> = versions.collect::<Result<_, _>>()?;
+        let share = pb::MAX_ITEMS_BYTES / versions.len().max(1);
+        versions.iter_mut().for_each(|version| pb::fit_diff(&mut version.diff, share));
         Ok(pb::ListJobVersionsResponse { meta: Some(self.core.meta(&view)), versions })
     }
 
@@ -60,7 +61,7 @@ impl JobApi {
             meta: Some(self.core.meta(&view)),
             from_version: from.0,
             to_version: to.0,
-            diff,
+            diff: confidential::diff(job.namespace.as_str(), diff),
         })
     }
 
@@ -79,7 +80,7 @@ impl JobApi {
         let idempotency = idempotency_key(&request.request_id, &command)?.filter(|_| !request.validate_only);
         let view = self.core.view(None).await?;
         if replayed(&view, idempotency.as_ref()).is_none() {
-            check_spec(&view, retained(find(&view, &key)?, JobVersion(request.version))?)?;
+            self.admit(&view, retained(find(&view, &key)?, JobVersion(request.version))?)?;
         }
         let done = written::operation(&self.core, command, idempotency, request.validate_only).await?;
         Ok(pb::RevertJobResponse {
@@ -109,7 +110,7 @@ impl JobApi {
         if request.pull && replayed(&view, idempotency.as_ref()).is_none() {
             let job = find(&view, &key)?;
             let spec = retained(job, job.version)?;
-            check_spec(&view, spec)?;
+            self.admit(&view, spec)?;
             (restart.digests, warnings) = self.current_digests(&view, spec).await?;
             // The digests belong to the images of this version.
             restart.expect = expect.or(Some(job.edited.0));
@@ -177,9 +178,9 @@ fn describe(view: &State, job: &Job, version: JobVersion, tasks: u32) -> Result<
     let image = spec.main_container().and_then(|one| one.image.as_ref().or(one.command.first()));
     Ok(pb::JobVersion {
         version: version.0,
-        diff,
+        diff: confidential::diff(job.namespace.as_str(), diff),
         deployment: deployments::of_job(view, job).find(|one| one.version == version.0),
-        image: image.cloned().unwrap_or_default(),
+        image: image.map(|image| cut(image, MAX_IMAGE).to_owned()).unwrap_or_default(),
         tasks,
         create_time: info.map(|info| timestamp(info.at)),
         created_by: info.map(|info| info.author.to_string()).unwrap_or_default(),

@@ -3,7 +3,7 @@
 use quorate_orchestrator::{NodeReport, explain_task};
 use quorate_wire::{api as pb, status::ApiError};
 
-use super::{compute, node_name};
+use super::node_name;
 use crate::{
     api::{find_task, name, nodes::not_found},
     core::Core,
@@ -18,7 +18,7 @@ pub(super) async fn explain(
     let task = find_task(&view, &request.task)?;
     let node = wanted.map(|name| view.node_named(&name).map(|node| node.id).ok_or_else(|| not_found(&name)));
     let (node, copy) = (node.transpose()?, task.clone());
-    let report = compute(&view, move |view| explain_task(view, &copy, node)).await?;
+    let report = core.plans.compute(&view, None, move |view| explain_task(view, &copy, node)).await?;
     let verdict = |one: NodeReport| pb::NodeVerdict {
         node: node_name(&view, Some(one.node)),
         current: task.node == Some(one.node),

@@ -6,13 +6,10 @@ mod rebalance;
 
 use quorate_model::{NodeId, Task};
 use quorate_state::State;
-use quorate_wire::{
-    api::{
-        self as pb,
-        scheduling_service_client::SchedulingServiceClient,
-        scheduling_service_server::{SchedulingService, SchedulingServiceServer},
-    },
-    status::{ApiError, Reason},
+use quorate_wire::api::{
+    self as pb,
+    scheduling_service_client::SchedulingServiceClient,
+    scheduling_service_server::{SchedulingService, SchedulingServiceServer},
 };
 use tonic::{Request, Response, Status};
 
@@ -26,16 +23,6 @@ impl JobApi {
     pub(crate) fn scheduling(&self) -> SchedulingServiceServer<Self> {
         SchedulingServiceServer::new(self.clone())
     }
-}
-
-/// Keeps work that runs the scheduler off the async workers.
-async fn compute<T: Send + 'static>(
-    view: &State,
-    work: impl FnOnce(&State) -> T + Send + 'static,
-) -> Result<T, ApiError> {
-    let view = view.clone();
-    let result = tokio::task::spawn_blocking(move || work(&view)).await;
-    result.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))
 }
 
 fn node_name(view: &State, node: Option<NodeId>) -> String {

@@ -11,9 +11,9 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use super::{MAX_LISTED, compute, task_move};
+use super::{MAX_LISTED, task_move};
 use crate::{
-    access::{authorize_step, can_see_task, check_spec},
+    access::{authorize_step, can_see_task},
     api::{
         JobApi, invalid,
         jobs::{merged, settle_stop_signals},
@@ -41,7 +41,8 @@ pub(super) async fn plan(
     }
     let nodes = view.nodes().filter(|node| lost.contains(node.name.as_str())).map(|node| node.id).collect();
     let now = api.core.clock.now();
-    let mut outage = compute(&view, move |view| plan_outage(view, &nodes, now)).await??;
+    let mut outage =
+        api.core.plans.compute(&view, None, move |view| plan_outage(view, &nodes, now)).await??;
     for task in view.unplaced() {
         if submitted.contains(&task.job) {
             outage
@@ -119,11 +120,12 @@ async fn submit(api: &JobApi, view: &mut State, spec: pb::JobSpec) -> Result<Job
     let request = pb::PlanJobRequest { spec: Some(spec), ..Default::default() };
     authorize_step(view, "JobService/PlanJob", request.encode_to_vec(), "")?;
     let (mut spec, _) = merged(view, request.spec, &[])?;
-    check_spec(view, &spec)?;
+    api.admit(view, &spec)?;
     let _unresolved = api.relays.pin(view, &mut spec).await;
     settle_stop_signals(view, &mut spec);
     let now = api.core.clock.now();
-    let planned = compute(view, move |view| dry_run(view, Arc::new(spec), now)).await??;
+    let planned =
+        api.core.plans.compute(view, None, move |view| dry_run(view, Arc::new(spec), now)).await??;
     *view = planned.state;
     Ok(planned.job)
 }

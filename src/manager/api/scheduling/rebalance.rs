@@ -15,7 +15,7 @@ use quorate_wire::{
     status::ApiError,
 };
 
-use super::{MAX_LISTED, compute, task_move};
+use super::{MAX_LISTED, task_move};
 use crate::{
     api::{JobApi, jobs::find, name, replayed, request_hash_of, written},
     core::Core,
@@ -45,7 +45,7 @@ pub(super) async fn plan(
 ) -> Result<pb::PlanRebalanceResponse, ApiError> {
     let view = core.view(request.read.as_ref()).await?;
     let jobs = select(&view, &request.namespace, &request.job)?;
-    let suggestion = compute(&view, move |view| suggest_moves(view, &jobs)).await?;
+    let suggestion = core.plans.compute(&view, None, move |view| suggest_moves(view, &jobs)).await?;
     let moves = suggestion
         .moves
         .into_iter()
@@ -82,7 +82,11 @@ impl JobApi {
         if request.cancel {
             jobs.retain(|job| view.running_rebalance(*job).is_some());
         } else {
-            jobs = compute(&view, move |view| suggest_moves(view, &jobs).jobs(view)).await?;
+            jobs = self
+                .core
+                .plans
+                .compute(&view, None, move |view| suggest_moves(view, &jobs).jobs(view))
+                .await?;
             jobs.truncate(MAX_JOBS);
         }
         let control =

@@ -24,7 +24,8 @@ use super::{
     survey::{self, Survey},
 };
 use crate::{
-    access::{authorize_step, check_spec},
+    access::authorize_step,
+    admission,
     api::{apply_to, invalid, jobs::settle_stop_signals},
     secrets::sealing,
 };
@@ -55,21 +56,22 @@ impl Step {
 pub(super) struct Draft<'a> {
     stack: &'a Stack,
     survey: &'a Survey,
+    key: Option<&'a DataKey>,
     now: Timestamp,
     pub(super) state: State,
     pub(super) steps: Vec<Step>,
 }
 
 impl<'a> Draft<'a> {
-    /// Authorizes and tries every step. `key` is needed if the stack has secrets.
+    /// Authorizes and tries every step. `key` is needed if the stack has secrets, and to check certificates.
     pub(super) fn new(
         stack: &'a Stack,
         view: &State,
-        key: Option<&DataKey>,
+        key: Option<&'a DataKey>,
         survey: &'a Survey,
         now: Timestamp,
     ) -> Result<Self, ApiError> {
-        let mut draft = Self { stack, survey, now, state: view.clone(), steps: Vec::new() };
+        let mut draft = Self { stack, survey, key, now, state: view.clone(), steps: Vec::new() };
         let mut errors = Errors::default();
         // Orphans go first, so that their successors can take their ports and host names.
         for job in view.jobs_by_name(Some(&stack.namespace), None).filter(|job| is_orphan(stack, job)) {
@@ -181,6 +183,7 @@ impl<'a> Draft<'a> {
         step.hash = pb::fingerprint("ApplyStack", &sealing::without_ciphertext(&write));
         step.bytes = write.encoded_len();
         let Some(labels) = stored else {
+            admission::data(&self.state, id, &data.value, &stack.jobs)?;
             return self.run(&mut step, "write", Action::Create(write).into()).map(|()| step);
         };
         stack.check_owner(
@@ -192,7 +195,12 @@ impl<'a> Draft<'a> {
         write.skip_jobs = stack.jobs.iter().map(|job| job.name.to_string()).collect();
         write.skip_jobs.extend(stack.rest.other_jobs.iter().cloned());
         let command = Command::from(Action::Rotate(write));
+        let before = self.state.clone();
         self.run(&mut step, "write", command.clone())?;
+        // An unchanged value affects no job.
+        if !step.commands.is_empty() {
+            admission::data(&before, id, &data.value, &stack.jobs)?;
+        }
         if step.commands.is_empty() && id.record(&self.state)?.labels != labels {
             step.commands.push(("write", command));
         }
@@ -237,7 +245,7 @@ impl<'a> Draft<'a> {
         let request = pb::ApplyJobRequest { spec: Some(sent), ..Default::default() };
         (step.hash, step.bytes) = (pb::fingerprint("ApplyStack", &request), request.encoded_len());
         step.audit = self.authorize("JobService/ApplyJob", request.encode_to_vec())?;
-        check_spec(&self.state, &spec)?;
+        admission::job(&self.state, &spec, || self.key.cloned())?;
         settle_stop_signals(&self.state, &mut spec);
         let before = self.state.clone();
         let old = self.state.job_named(&namespace, &name).cloned();

@@ -16,7 +16,7 @@ use crate::api::{invalid, name};
 /// The maximum number of objects in a stack.
 const MAX_OBJECTS: usize = 1000;
 /// The label that names the stack of a network, secret or config.
-pub(super) const STACK_LABEL: &str = "quorate.stack";
+pub(in crate::api) const STACK_LABEL: &str = "quorate.stack";
 
 /// A stack whose objects are valid on their own.
 pub(super) struct Stack {

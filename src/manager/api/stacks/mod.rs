@@ -4,6 +4,8 @@ mod draft;
 mod input;
 mod survey;
 
+pub(super) use input::STACK_LABEL;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{FutureExt as _, future::join_all};
@@ -15,7 +17,7 @@ use quorate_wire::{
     api::{
         self as pb, StackAction, stack_service_client::StackServiceClient, stack_service_server::StackService,
     },
-    status::{ApiError, Reason},
+    status::ApiError,
 };
 use tonic::{Request, Response, Status};
 
@@ -80,7 +82,8 @@ impl JobApi {
         mut view: State,
         resolve: &[StackAction],
     ) -> Result<Prepared, ApiError> {
-        let (now, mut key) = (self.core.clock.now(), None);
+        let now = self.core.clock.now();
+        let mut key = secrets::data_key(&self.core).ok();
         if !stack.rest.secrets.is_empty() {
             let (found, init) = sealing::dry_run_key(&self.core, &view).await?;
             init.map(|init| apply_to(&mut view, now, init)).transpose()?;
@@ -138,9 +141,9 @@ impl JobApi {
         let capabilities = survey::common_capabilities(&view);
         let prepared = self.prepare(stack, view, &[StackAction::Update]).await?;
         let steps = prepared.steps(now)?;
-        let placed = tokio::task::spawn_blocking(move || with_placement(prepared.view, steps, now)).await;
+        let place = move |view: &State| with_placement(view.clone(), steps, now);
         let changes =
-            placed.map_err(|_| ApiError::new(Reason::ShuttingDown, "the manager is stopping"))??;
+            self.core.plans.compute(&prepared.view, Some(&prepared.stack.namespace), place).await??;
         Ok(pb::PlanStackResponse { meta, changes, capabilities })
     }
 
@@ -149,7 +152,7 @@ impl JobApi {
         request_hash_of(&request.request_id, || 0)?;
         let view = self.core.view(None).await?;
         let mut prepared = self.prepare(stack, view, &[StackAction::Create, StackAction::Update]).await?;
-        if prepared.key.is_some() {
+        if !prepared.stack.rest.secrets.is_empty() {
             prepared.key = Some(secrets::shared_key(&self.core).await?);
         }
         // Resolving images can take seconds.
@@ -220,6 +223,7 @@ fn with_placement(
     now: Timestamp,
 ) -> Result<Vec<pb::StackChange>, ApiError> {
     let (view, mut planned) = (state.clone(), Vec::new());
+    let mut diff_bytes = pb::MAX_ITEMS_BYTES / 2;
     for Step { mut change, commands, spec, .. } in steps {
         let spec = spec.filter(|_| !commands.is_empty());
         for (_, command) in commands {
@@ -227,7 +231,11 @@ fn with_placement(
         }
         if let Some(spec) = spec {
             let outcome = quorate_orchestrator::dry_run(&state, spec.clone(), now)?;
-            change.plan = Some(plan::response(&view, &spec, &outcome)?);
+            let mut plan = plan::response(&view, &spec, &outcome)?;
+            // The diffs of all jobs share one message.
+            pb::fit_diff(&mut plan.diff, diff_bytes);
+            diff_bytes = diff_bytes.saturating_sub(plan.diff.iter().map(prost::Message::encoded_len).sum());
+            change.plan = Some(plan);
             state = outcome.state;
         }
         planned.push(change);

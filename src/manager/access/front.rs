@@ -1,0 +1,186 @@
+//! The first layer of every protocol on the API port. It decides from the headers alone, so a caller that it refuses has
+//! no body read.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use axum::http::{header, request::Parts};
+use quorate_pki::Connection;
+use quorate_wire::status::{ApiError, Reason};
+use tonic::Code;
+use tracing::warn;
+
+use super::{
+    caller::{self, CALLER, Caller, Credential},
+    limits::{Limiter, Rate},
+    rules::{HEALTH_CHECK, PUBLIC},
+};
+use crate::{
+    core::{Core, RETRY_AFTER},
+    intake::{self, ANONYMOUS_BUDGET_BYTES, Account, BUDGET_BYTES, Budget, Charge},
+};
+
+/// Requests per second of a credential that is not an administrator's. A burst may be twice as large.
+const DEFAULT_RATE: u32 = 1000;
+/// Failed authentications per source address.
+const FAILURES: Rate = Rate { interval: Duration::from_millis(10), burst: 1000 };
+/// Log lines about them, for all addresses together.
+const FAILURE_LINES: Rate = Rate { interval: Duration::from_secs(1), burst: 10 };
+/// Time limit for catching up with the leader before a refusal.
+const CATCH_UP_DEADLINE: Duration = Duration::from_secs(1);
+/// What a connection or a public call is charged while it is open. This gives a credential a quarter of the port's
+/// connections at most.
+const OPEN_BYTES: usize = 32 << 10;
+
+/// Authenticates and rate-limits requests, and gives each an account for its memory.
+#[derive(Clone)]
+pub(crate) struct Front {
+    /// `None` in plaintext modes.
+    authenticator: Option<Arc<Authenticator>>,
+    budget: Budget,
+    anonymous: Budget,
+}
+
+struct Authenticator {
+    core: Core,
+    requests: Limiter<Credential>,
+    failures: Limiter<IpAddr>,
+    failure_lines: Limiter<()>,
+}
+
+/// The front's decision, which travels with the request. A refusal is answered by the guard, so that it has the same form
+/// and is counted in the same way in every protocol.
+#[derive(Clone)]
+pub(super) struct Decision(pub(super) Result<Option<Caller>, ApiError>);
+
+/// A request that may be read.
+pub(crate) struct Admitted {
+    pub(crate) account: Account,
+    /// Whether its caller is anyone but an administrator.
+    pub(crate) is_limited: bool,
+    /// What it holds until its response ends.
+    pub(crate) charge: Option<Charge>,
+}
+
+/// A front without authentication.
+impl Default for Front {
+    fn default() -> Self {
+        Self {
+            authenticator: None,
+            budget: Budget::new(BUDGET_BYTES),
+            anonymous: Budget::new(ANONYMOUS_BUDGET_BYTES),
+        }
+    }
+}
+
+impl Front {
+    pub(crate) fn new(core: &Core) -> Self {
+        let authenticator = core.security.tls().map(|_| Authenticator {
+            core: core.clone(),
+            requests: Limiter::new(),
+            failures: Limiter::new(),
+            failure_lines: Limiter::new(),
+        });
+        Self { authenticator: authenticator.map(Arc::new), ..Self::default() }
+    }
+
+    /// Adds its decision to the request. `None` means that the request is refused, and must be passed on without its body.
+    pub(crate) async fn admit(&self, parts: &mut Parts) -> Option<Admitted> {
+        let (decision, admitted) = match self.decide(parts).await {
+            Ok((caller, admitted)) => (Ok(caller), Some(admitted)),
+            Err(error) => (Err(error), None),
+        };
+        parts.extensions.insert(Decision(decision));
+        admitted.inspect(|admitted| drop(parts.extensions.insert(admitted.account.clone())))
+    }
+
+    async fn decide(&self, parts: &Parts) -> Result<(Option<Caller>, Admitted), ApiError> {
+        let Some(authenticator) = &self.authenticator else {
+            let account = self.budget.account(intake::address_of(&parts.extensions));
+            return Ok((None, Admitted { account, is_limited: false, charge: None }));
+        };
+        if PUBLIC.contains(&parts.uri.path()) {
+            let account = self.anonymous.account(intake::address_of(&parts.extensions));
+            // A load balancer's check must pass whatever the clients behind its address do.
+            let is_free = parts.uri.path() == HEALTH_CHECK;
+            let charge = (!is_free).then(|| account.charge(OPEN_BYTES)).transpose()?;
+            return Ok((None, Admitted { account, is_limited: true, charge }));
+        }
+        let Some(connection) = parts.extensions.get::<Connection>() else {
+            return Err(ApiError::new(Reason::Internal, "the request has no connection"));
+        };
+        let caller = authenticator.authenticate(parts, connection).await?;
+        let account = self.budget.account(caller.key());
+        let is_limited = !caller.grants.is_admin();
+        // The manager that forwarded the call has counted it, and owns the connection.
+        if !parts.headers.contains_key(CALLER) {
+            authenticator.limit_rate(&caller)?;
+            if is_limited {
+                connection.attach_once(|| account.charge(OPEN_BYTES))?;
+            }
+        }
+        connection.mark_authenticated();
+        Ok((Some(caller), Admitted { account, is_limited, charge: None }))
+    }
+}
+
+impl Authenticator {
+    /// Uses the local state, so that it is cheap and works without a quorum.
+    async fn authenticate(&self, parts: &Parts, connection: &Connection) -> Result<Caller, ApiError> {
+        let core = &self.core;
+        let required = core.security.requires_authentication();
+        let attempt = || {
+            caller::authenticate(&core.node.view(), connection, &parts.headers, required, core.clock.now())
+        };
+        let mut error = match attempt() {
+            Ok(caller) => return Ok(caller),
+            Err(error) => error,
+        };
+        let source = connection.address();
+        let now = core.clock.monotonic();
+        if let Err(wait) = self.failures.admit(source.ip(), FAILURES, now) {
+            return Err(ApiError::new(
+                Reason::Overloaded,
+                "too many failed authentications from this address",
+            )
+            .after(wait));
+        }
+        // The credential may be newer than this manager's state.
+        if parts.headers.contains_key(header::AUTHORIZATION) || connection.certificate().is_some() {
+            if !catch_up(core).await {
+                let text =
+                    format!("no leader is available to confirm this manager's result: {}", error.message);
+                return Err(ApiError::new(Reason::NoLeader, text).after(RETRY_AFTER));
+            }
+            error = match attempt() {
+                Ok(caller) => return Ok(caller),
+                Err(error) => error,
+            };
+        }
+        if error.reason.code() != Code::Unavailable
+            && let Ok(left_out) = self.failure_lines.admit((), FAILURE_LINES, now)
+        {
+            warn!(%source, error = error.message, left_out, "authentication failed");
+        }
+        Err(error)
+    }
+
+    fn limit_rate(&self, caller: &Caller) -> Result<(), ApiError> {
+        let limit = match caller.rate_limit {
+            0 if caller.grants.is_admin() => return Ok(()),
+            0 => DEFAULT_RATE,
+            limit => limit,
+        };
+        let rate = Rate { interval: Duration::from_secs(1) / limit, burst: limit.saturating_mul(2) };
+        let admitted = self.requests.admit(caller.credential.clone(), rate, self.core.clock.monotonic());
+        admitted.map(drop).map_err(|wait| {
+            let text = format!("{} has exceeded its limit of {limit} requests per second", caller.name);
+            ApiError::new(Reason::Overloaded, text).after(wait)
+        })
+    }
+}
+
+/// Waits until this manager's state is current, and returns whether it is.
+pub(super) async fn catch_up(core: &Core) -> bool {
+    let read = Box::pin(core.node.read_index());
+    matches!(tokio::time::timeout(core.cluster_wait(CATCH_UP_DEADLINE), read).await, Ok(Ok(_)))
+}

@@ -1,0 +1,114 @@
+//! What jobs count against the caps.
+//!
+//! The exact usage depends on tasks and deployments, and takes a pass over the namespace. An upper bound depends only on
+//! the job's record and is kept in an index, so that a write far from the caps needs no such pass.
+
+use std::sync::Arc;
+
+use quorate_model::{
+    Job, JobSpec, JobVersion, Name, Slot,
+    caps::{Cap, Usage},
+};
+
+use super::Author;
+use crate::{Rejection, State, pb::VolumeRecord};
+
+/// A job counts the size of its largest version, so that a namespace at its cap can still update its jobs. This bounds how
+/// much its other versions add.
+const FREE_VERSIONS: u64 = 16;
+
+/// The upper bound of a job with these versions.
+fn bound<'a>(specs: impl Iterator<Item = &'a JobSpec>, is_active: bool) -> Usage {
+    let mut largest = Usage::default();
+    let mut total_bytes = 0;
+    for usage in specs.map(Usage::of_spec) {
+        largest = largest.max(usage);
+        total_bytes += usage[Cap::JobBytes];
+    }
+    largest[Cap::JobBytes] = largest[Cap::JobBytes].max(total_bytes / FREE_VERSIONS);
+    if is_active { largest } else { largest.without_tasks() }
+}
+
+fn bound_of(job: Option<&Job>) -> Usage {
+    job.map(|job| bound(job.specs.values().map(AsRef::as_ref), job.status.wants_tasks())).unwrap_or_default()
+}
+
+impl State {
+    /// Accounts for a job that is created, changed or deleted.
+    pub(crate) fn count_job(&mut self, old: Option<&Job>, new: Option<&Job>) {
+        let same_specs = |(old, new): (&Job, &Job)| {
+            old.status.wants_tasks() == new.status.wants_tasks()
+                && old.specs.values().map(Arc::as_ptr).eq(new.specs.values().map(Arc::as_ptr))
+        };
+        if let Some(job) = old.or(new).filter(|_| !old.zip(new).is_some_and(same_specs)) {
+            self.count_for_caps(job.namespace.as_str(), bound_of(old), bound_of(new));
+        }
+    }
+
+    /// What a namespace uses of the caps that the replicated state counts.
+    #[must_use]
+    pub fn cap_usage(&self, namespace: &Name) -> Usage {
+        // The bound of a job with one version is exact.
+        let updated = self.jobs_by_name(Some(namespace), None).filter(|job| job.specs.len() > 1);
+        updated.fold(self.cap_bound(namespace.as_str()), |total, job| {
+            let bound = bound_of(Some(job));
+            total.minus(bound).plus(self.exact_usage(job, bound[Cap::JobBytes]))
+        })
+    }
+
+    /// A job keeps the ports, routes and names of every version that runs or may return.
+    fn exact_usage(&self, job: &Job, bytes: u64) -> Usage {
+        let open = self.deployment(job).filter(|deployment| deployment.is_open());
+        let rollback = open.map(|deployment| JobVersion(deployment.from_version));
+        let mut usage = Usage::default();
+        for (version, spec) in self.runnable_specs(job) {
+            let sets_size = job.status.wants_tasks() && (version == job.version || Some(version) == rollback);
+            let own = Usage::of_spec(spec);
+            usage = usage.max(if sets_size { own } else { own.without_tasks() });
+        }
+        usage[Cap::JobBytes] = bytes;
+        usage
+    }
+
+    /// Checks that the caps have room for `spec` as the newest version of an active job.
+    ///
+    /// # Errors
+    /// A rejection that names the cap and how to raise it.
+    pub fn check_job_caps(&self, spec: &JobSpec, author: Author) -> Result<(), Rejection> {
+        let namespace = spec.namespace.as_str();
+        let old = self.job_named(&spec.namespace, &spec.name).map(AsRef::as_ref);
+        let mut wanted = Usage::of_spec(spec);
+        let mut held = Usage::default();
+        if let Some(job) = old {
+            let versions = job.specs.values().map(AsRef::as_ref).chain([spec]);
+            wanted[Cap::JobBytes] = bound(versions, true)[Cap::JobBytes];
+            held = self.exact_usage(job, bound_of(old)[Cap::JobBytes]);
+        }
+        let mut more = wanted.minus(held);
+        more[Cap::Volumes] = self.missing_volumes(spec, old.and_then(Job::spec).map(AsRef::as_ref));
+        let upper = self.cap_bound(namespace);
+        if self.broken_cap(namespace, author, upper, upper.plus(more)).is_none() {
+            return Ok(());
+        }
+        let before = self.cap_usage(&spec.namespace);
+        self.check_caps(namespace, author, before, before.plus(more))
+    }
+
+    /// The cluster volumes that the tasks of `spec` would create, unless the stored spec has asked for them already.
+    fn missing_volumes(&self, spec: &JobSpec, stored: Option<&JobSpec>) -> u64 {
+        if stored.is_some_and(|old| old.volumes == spec.volumes && old.kind.width() >= spec.kind.width()) {
+            return 0;
+        }
+        let slots = if spec.kind.is_global() { self.nodes.len() as u64 } else { spec.kind.width().into() };
+        let missing = spec.volume_requests().map(|request| {
+            let first = request.name(spec, Slot(0));
+            if first == request.source {
+                return u64::from(self.volume(spec.namespace.as_str(), &first).is_none());
+            }
+            // The name of each slot's volume ends with the slot's number.
+            let stem = format!("{}/{}", spec.namespace, first.strip_suffix('0').unwrap_or(&first));
+            slots.saturating_sub(self.list::<VolumeRecord>(&stem).count() as u64)
+        });
+        missing.sum()
+    }
+}

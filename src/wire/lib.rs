@@ -23,6 +23,7 @@ mod generated {
 pub mod agent;
 pub mod api;
 pub mod common;
+pub mod connect;
 pub mod json;
 pub mod status;
 pub mod store;

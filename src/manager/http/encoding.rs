@@ -1,11 +1,10 @@
 //! Connect's message formats: codecs, compression and stream envelopes.
 
-use std::io::Read as _;
-
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use bytes::Bytes;
-use flate2::bufread::MultiGzDecoder;
+pub(super) use quorate_wire::connect::{END_STREAM, envelope};
 use quorate_wire::{
+    connect::{self, FramingError},
     json::Method,
     status::{ApiError, Reason},
 };
@@ -15,10 +14,6 @@ use super::{MAX_BODY, error::HttpError};
 
 const STREAM_ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
 const STREAM_ACCEPT_ENCODING: HeaderName = HeaderName::from_static("connect-accept-encoding");
-/// Envelope flag: the message is compressed.
-const COMPRESSED: u8 = 1;
-/// Envelope flag: the last envelope of a response, which holds the result as JSON.
-pub(super) const END_STREAM: u8 = 2;
 
 /// How the client serializes messages. Services always use protobuf.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,39 +88,24 @@ impl Compression {
 
     /// Decompresses `data`, stopping as soon as the output exceeds [`MAX_BODY`].
     pub(super) fn decompress(self, data: Bytes) -> Result<Bytes, HttpError> {
-        // In Connect, empty content is an empty message whatever the declared encoding.
-        if self == Self::Identity || data.is_empty() {
-            return Ok(data);
+        match self {
+            Self::Identity => Ok(data),
+            Self::Gzip => Ok(connect::gunzip(&data, MAX_BODY)?),
         }
-        let mut output = Vec::new();
-        MultiGzDecoder::new(&data[..]).take(MAX_BODY as u64 + 1).read_to_end(&mut output).map_err(
-            |error| HttpError::new(StatusCode::BAD_REQUEST, format!("invalid gzip data: {error}")),
-        )?;
-        if output.len() > MAX_BODY {
-            let message = format!("the body is larger than {} KiB after decompression", MAX_BODY >> 10);
-            return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
-        }
-        Ok(output.into())
     }
 }
 
 /// Extracts the message from a body that must consist of exactly one envelope.
 pub(super) fn single_message(body: &Bytes, compression: Compression) -> Result<Bytes, HttpError> {
-    let parsed = body.split_first_chunk::<5>().and_then(|([flags, length @ ..], message)| {
-        (u32::from_be_bytes(*length) as usize == message.len()).then(|| (*flags, body.slice_ref(message)))
-    });
-    let problem = match (parsed, compression) {
-        (Some((0, message)), _) => return Ok(message),
-        (Some((COMPRESSED, message)), Compression::Gzip) => return compression.decompress(message),
-        (Some((COMPRESSED, _)), _) => "a compressed envelope requires connect-content-encoding: gzip",
-        _ => "expected one envelope: a flag byte (0 or 1), a 4-byte big-endian length, then the message",
-    };
-    Err(HttpError::new(StatusCode::BAD_REQUEST, problem))
+    Ok(connect::single_message(body, compression == Compression::Gzip, MAX_BODY)?)
 }
 
-/// Wraps a message in an envelope.
-pub(super) fn envelope(flags: u8, message: &[u8]) -> Bytes {
-    // Messages are limited to far less than 4 GiB.
-    let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    [&[flags], length.to_be_bytes().as_slice(), message].concat().into()
+impl From<FramingError> for HttpError {
+    fn from(error: FramingError) -> Self {
+        let status = match error {
+            FramingError::TooLarge(_) => StatusCode::PAYLOAD_TOO_LARGE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self::new(status, error.to_string())
+    }
 }

@@ -99,6 +99,11 @@ case ${1:-} in
         # The number of seeds is fixed; the time limit allows for a machine at half the usual speed.
         within 17m raft-tests/sim.sh gate "${SEED_SECONDS:-900}" 2
         ;;
+    fuzz-parsers)
+        within 2m cargo fmt --manifest-path chaos/fuzz/Cargo.toml -- --check
+        within 30m cargo clippy --manifest-path chaos/fuzz/Cargo.toml --locked --target-dir "$TARGET/fuzz" -- -D warnings
+        within 40m chaos/fuzz/run.sh --seconds 20
+        ;;
     release) use_release ;;
     demo)
         drill demo --exit --runtime docker

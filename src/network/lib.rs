@@ -16,6 +16,8 @@ mod proxy;
 mod routes;
 mod socket;
 mod state;
+#[cfg(feature = "test-util")]
+pub mod test_util;
 #[cfg(test)]
 mod tests;
 

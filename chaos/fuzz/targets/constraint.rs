@@ -1,0 +1,71 @@
+//! Placement constraints. The input is a constraint, a NUL or a line feed, and the value of a node's attributes.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use quorate_base::time::Timestamp;
+use quorate_fuzz::within_memory;
+use quorate_model::{
+    ClusterVersion, Constraint, Node, NodeFacts, NodeId, NodeStatus, Operator, Revision, RuntimeKind,
+};
+
+const MAX_MEMORY: usize = 2 << 20;
+const MAX_CONSTRAINT_BYTES: usize = 512;
+
+fuzz_target!(|data: &[u8]| {
+    let Ok(input) = str::from_utf8(data) else { return };
+    let (text, value) = input.split_once('\0').or_else(|| input.split_once('\n')).unwrap_or((input, ""));
+    let constraint = match within_memory(MAX_MEMORY, || Constraint::parse("constraint", text)) {
+        Ok(constraint) => constraint,
+        Err(invalid) => return assert!(!invalid.reason.is_empty()),
+    };
+    // The log stores the canonical string, except for the forms of version 1, which may outgrow the limit.
+    let canonical = constraint.to_string();
+    let is_stored_as_fields = constraint.since() == ClusterVersion::V1;
+    if !is_stored_as_fields || canonical.len() <= MAX_CONSTRAINT_BYTES {
+        assert_eq!(Constraint::parse("constraint", &canonical).as_ref(), Ok(&constraint), "as {canonical:?}");
+    }
+    let node = node(value);
+    let holds = within_memory(MAX_MEMORY, || constraint.holds(&node));
+    if let Some(operator) = negation(&constraint.operator) {
+        assert_ne!(Constraint { operator, ..constraint }.holds(&node), holds, "the negation agrees");
+    }
+});
+
+fn negation(operator: &Operator) -> Option<Operator> {
+    match operator {
+        Operator::Equal => Some(Operator::NotEqual),
+        Operator::In(items) => Some(Operator::NotIn(items.clone())),
+        Operator::Matches(pattern) => Some(Operator::NotMatches(pattern.clone())),
+        Operator::Set => Some(Operator::Unset),
+        _ => None,
+    }
+}
+
+/// A node that reports `value` wherever an agent is free to choose.
+fn node(value: &str) -> Node {
+    let facts = NodeFacts {
+        hostname: value.into(),
+        os: value.into(),
+        arch: value.into(),
+        kernel: value.into(),
+        labels: ["a", "zone"].map(|key| (key.into(), value.into())).into(),
+        runtimes: [(RuntimeKind::Docker, value.into())].into(),
+        ..NodeFacts::default()
+    };
+    Node {
+        id: NodeId(1),
+        name: "n1".parse().unwrap(),
+        agent: String::new(),
+        facts,
+        status: NodeStatus::Ready,
+        reason: String::new(),
+        eligible: true,
+        labels: [].into(),
+        drain: None,
+        manager: false,
+        status_since: Timestamp::EPOCH,
+        created: Revision(1),
+        changed: Revision(1),
+    }
+}

@@ -1,0 +1,56 @@
+//! Traefik rules, alone and as the label of a Compose service.
+
+#![no_main]
+
+#[path = "../../../src/compose/convert/traefik/rule.rs"]
+mod rule;
+
+use std::collections::BTreeSet;
+
+use libfuzzer_sys::fuzz_target;
+use quorate_compose::{Level, Options, load_isolated};
+use quorate_fuzz::{check_job, within_memory};
+use rule::Match;
+use serde_json::json;
+
+const MAX_MEMORY: usize = 2 << 20;
+const MAX_MATCHES: usize = 64;
+
+fuzz_target!(|data: &[u8]| {
+    let Ok(text) = str::from_utf8(data) else { return };
+    if let Some(matches) = within_memory(MAX_MEMORY, || rule::parse(text)) {
+        check_matches(&matches);
+        check_routes("traefik.http.routers.a.rule", text, &matches);
+    }
+    if let Some(matches) = within_memory(MAX_MEMORY, || rule::parse_legacy(text)) {
+        check_matches(&matches);
+        check_routes("traefik.frontend.rule", text, &matches);
+    }
+});
+
+/// The matches are bounded, and can be written as a rule that means the same.
+fn check_matches(matches: &[Match]) {
+    assert!((1..=MAX_MATCHES).contains(&matches.len()), "{} matches", matches.len());
+    let write = |Match { host, path }: &Match| match host.as_str() {
+        "" => format!("PathPrefix(`{path}/`)"),
+        _ => format!("Host(`{host}`) && PathPrefix(`{path}/`)"),
+    };
+    let written = matches.iter().map(write).collect::<Vec<_>>().join(" || ");
+    assert_eq!(rule::parse(&written).as_deref(), Some(matches), "after writing as {written}");
+}
+
+/// The service gets exactly the rule's routes, or none and a diagnostic.
+fn check_routes(label: &str, rule: &str, matches: &[Match]) {
+    let file = json!({"services": {"a": {"image": "a", "expose": [80], "labels": {label: rule}}}});
+    let options = Options { project_name: Some("shop".into()), ..Options::default() };
+    let Ok(project) = load_isolated("compose.yaml", &file.to_string(), &options) else { return };
+    let spec = &project.services[0].spec;
+    check_job(spec);
+    let routes = spec.http_routes();
+    let published: BTreeSet<_> =
+        routes.iter().map(|one| (&*one.host, one.path.trim_end_matches('/'))).collect();
+    let expected: BTreeSet<_> = matches.iter().map(|one| (&*one.host, &*one.path)).collect();
+    let is_reported = project.diagnostics.iter().any(|one| one.level == Level::Unsupported);
+    let is_withheld = published.is_empty() && is_reported;
+    assert!(published == expected || is_withheld, "the rule {expected:?} became the routes {published:?}");
+}

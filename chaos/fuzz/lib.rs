@@ -5,7 +5,7 @@ mod memory;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-pub use memory::within_memory;
+pub use memory::{allocated, within_memory};
 use quorate_base::time::Timestamp;
 use quorate_jobfile::document::Problem;
 use quorate_model::{ClusterVersion, JobSpec, Revision};

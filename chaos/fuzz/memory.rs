@@ -28,6 +28,11 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
+/// The bytes that are allocated now.
+pub fn allocated() -> usize {
+    LIVE.load(Relaxed)
+}
+
 /// Runs `parse`, and panics if it had more than `max_bytes` allocated at any time.
 pub fn within_memory<T>(max_bytes: usize, parse: impl FnOnce() -> T) -> T {
     let before = LIVE.load(Relaxed);

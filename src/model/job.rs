@@ -19,7 +19,7 @@ pub const SERVICE_LABEL: &str = "quorate.service";
 /// How long after an edit new tasks join its trace. Chosen to outlast a rollout.
 const TRACED: Duration = Duration::from_secs(3600);
 /// The maximum number of constraints, ports, volumes or mounts of one job.
-const MAX_ITEMS: usize = 256;
+pub(crate) const MAX_ITEMS: usize = 256;
 
 /// What kind of work a job is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

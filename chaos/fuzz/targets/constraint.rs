@@ -4,29 +4,34 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate_base::time::Timestamp;
-use quorate_fuzz::within_memory;
+use quorate_fuzz::{allocated, within_memory};
 use quorate_model::{
     ClusterVersion, Constraint, Node, NodeFacts, NodeId, NodeStatus, Operator, Revision, RuntimeKind,
 };
 
-const MAX_MEMORY: usize = 2 << 20;
+/// A match takes scratch space for each state and group of its pattern, and frees it.
+const MAX_MEMORY: usize = 16 << 20;
 const MAX_CONSTRAINT_BYTES: usize = 512;
 
 fuzz_target!(|data: &[u8]| {
     let Ok(input) = str::from_utf8(data) else { return };
     let (text, value) = input.split_once('\0').or_else(|| input.split_once('\n')).unwrap_or((input, ""));
+    let node = node(value);
+    let before = allocated();
     let constraint = match within_memory(MAX_MEMORY, || Constraint::parse("constraint", text)) {
         Ok(constraint) => constraint,
         Err(invalid) => return assert!(!invalid.reason.is_empty()),
     };
+    let holds = within_memory(MAX_MEMORY, || constraint.holds(&node));
+    // Managers keep the constraints of every job, but limit only the size of their text.
+    let kept = allocated() - before;
+    assert!(kept <= 4096 + 512 * text.len(), "the constraint holds {kept} bytes");
     // The log stores the canonical string, except for the forms of version 1, which may outgrow the limit.
     let canonical = constraint.to_string();
     let is_stored_as_fields = constraint.since() == ClusterVersion::V1;
     if !is_stored_as_fields || canonical.len() <= MAX_CONSTRAINT_BYTES {
         assert_eq!(Constraint::parse("constraint", &canonical).as_ref(), Ok(&constraint), "as {canonical:?}");
     }
-    let node = node(value);
-    let holds = within_memory(MAX_MEMORY, || constraint.holds(&node));
     if let Some(operator) = negation(&constraint.operator) {
         assert_ne!(Constraint { operator, ..constraint }.holds(&node), holds, "the negation agrees");
     }

@@ -7,7 +7,8 @@ use quorate_proto::{
 
 use super::{by_text, choice, container::reschedule, containers, ports, restart, volumes};
 use crate::{
-    Constraint, InvalidList, JobKind, JobSpec, Name, Placement, RestartCondition, Strategy, options,
+    Constraint, InvalidList, JobKind, JobSpec, Name, Placement, RestartCondition, Strategy, job::MAX_ITEMS,
+    options,
 };
 
 const DEFAULT_PRIORITY: u8 = 50;
@@ -82,7 +83,13 @@ fn name(path: &str, text: &str, out: &mut InvalidList) -> Option<Name> {
 }
 
 fn placement(value: pb::Placement, out: &mut InvalidList) -> Placement {
-    let mut constraints = Vec::with_capacity(value.constraints.len());
+    // Counted before parsing, because each may compile a regular expression.
+    let count = value.constraints.len();
+    if count > MAX_ITEMS {
+        out.push("placement.constraints", format!("too many entries: {count}, at most {MAX_ITEMS}"));
+        return Placement::default();
+    }
+    let mut constraints = Vec::with_capacity(count);
     for (i, text) in value.constraints.iter().enumerate() {
         match Constraint::parse(&format!("placement.constraints[{i}]"), text) {
             Ok(constraint) => constraints.push(constraint),
@@ -146,5 +153,18 @@ impl From<&JobSpec> for TaskSpec {
             network: None,
             image_volumes: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn excess_constraints_are_refused_without_being_parsed() {
+        let mut out = InvalidList::default();
+        let constraints = vec!["invalid".to_owned(); MAX_ITEMS + 1];
+        placement(pb::Placement { constraints, ..pb::Placement::default() }, &mut out);
+        assert_eq!(out.to_string(), "placement.constraints: too many entries: 257, at most 256");
     }
 }

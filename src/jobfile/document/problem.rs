@@ -20,7 +20,7 @@ pub struct Problem {
     pub column: usize,
     /// What is wrong and how to fix it.
     pub message: String,
-    /// The line itself; empty when it concerns the whole file.
+    /// The part of the line that is shown; empty when it concerns the whole file.
     #[serde(skip)]
     text: String,
     /// Characters to underline.
@@ -49,15 +49,22 @@ impl Problem {
         let line = text[line_start..].lines().next().unwrap_or_default();
         let end = text.floor_char_boundary(span.end.min(line_start + line.len()));
         let within = text.get(start..end).unwrap_or_default();
+        let column = text[line_start..start].chars().count() + 1;
         Self {
             file: source.name.clone(),
             line: text[..line_start].matches('\n').count() + 1,
-            column: text[line_start..start].chars().count() + 1,
+            column,
             message: shorten(message.into()),
-            text: line.to_owned(),
+            // One long line can have thousands of problems.
+            text: line.chars().skip(skipped(column)).take(SHOWN).collect(),
             width: within.chars().count().max(1),
         }
     }
+}
+
+/// How many characters of a line are left out, so that it is shown around `column`.
+fn skipped(column: usize) -> usize {
+    column.saturating_sub(SHOWN / 2)
 }
 
 fn shorten(mut message: String) -> String {
@@ -75,18 +82,10 @@ impl fmt::Display for Problem {
             return write!(f, "{}: {}", self.file, self.message);
         }
         write!(f, "{}:{}:{}: {}", self.file, self.line, self.column, self.message)?;
-        // A long line is shown around the column, not from its start.
-        let skipped = self.column.saturating_sub(SHOWN / 2);
-        let shown: String = self
-            .text
-            .chars()
-            .skip(skipped)
-            .take(SHOWN)
-            .map(|c| if c.is_control() { ' ' } else { c })
-            .collect();
+        let shown = self.text.replace(char::is_control, " ");
         let number = self.line.to_string();
         let gutter = " ".repeat(number.len());
-        let lead = " ".repeat(self.column.saturating_sub(skipped + 1));
+        let lead = " ".repeat(self.column.saturating_sub(skipped(self.column) + 1));
         let carets = "^".repeat(self.width.min(SHOWN.saturating_sub(lead.len()).max(1)));
         write!(f, "\n  {gutter} |\n  {number} | {}\n  {gutter} | {lead}{carets}", shown.trim_end())
     }
@@ -149,5 +148,11 @@ mod tests {
         assert_eq!(lines[0], "web.yaml:1:3001: m");
         assert!(lines.iter().all(|line| line.len() <= 130), "{text}");
         assert!(lines[3].ends_with(&"^".repeat(60)), "{text}");
+    }
+
+    #[test]
+    fn a_problem_keeps_only_the_shown_part_of_its_line() {
+        let problem = Problem::at(&source(&"x".repeat(5_000)), Span { start: 3_000, end: 3_001 }, "m");
+        assert_eq!(problem.text.len(), SHOWN);
     }
 }

@@ -9,6 +9,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -22,6 +23,8 @@ const MAGIC: [u8; 4] = *b"QJ01";
 /// Magic, payload length, segment, frame number, frames in the previous segment, and CRC-32 of all but the
 /// magic.
 const HEAD: usize = 4 + 4 + 8 + 4 + 4 + 4;
+/// Valid segment numbers. The upper bound is never reached, and leaves room to count on from any of them.
+const SEGMENTS: Range<u64> = 1..1 << 63;
 /// The value length that denotes a deletion.
 const REMOVED: u32 = u32::MAX;
 
@@ -213,7 +216,7 @@ fn frame(bytes: &[u8]) -> Option<(u64, u32, u32, &[u8])> {
     let (len, place, before, crc) = (number(4)? as usize, number(16)?, number(20)?, number(24)?);
     let content = bytes.get(HEAD..HEAD.checked_add(len)?)?;
     let whole = bytes.starts_with(&MAGIC) && checksum(&bytes[..HEAD - 4], content) == crc;
-    whole.then_some((segment, place, before, content))
+    (whole && SEGMENTS.contains(&segment)).then_some((segment, place, before, content))
 }
 
 /// The changes of a frame, in their order.
@@ -249,7 +252,7 @@ mod tests {
     }
 
     /// Writes frames with these numbers.
-    fn write(journal: &mut Journal, numbers: std::ops::Range<u8>) {
+    fn write(journal: &mut Journal, numbers: Range<u8>) {
         for n in numbers {
             journal.add(&batch(n));
             journal.sync().unwrap();
@@ -288,6 +291,18 @@ mod tests {
         journal.rotate();
         write(&mut journal, 20..23);
         assert_eq!(found(dir.path(), 1), [10, 11, 20, 21, 22]);
+    }
+
+    #[test]
+    fn a_frame_with_an_impossible_segment_number_is_ignored() {
+        for segment in [0, u64::MAX] {
+            let dir = tempfile::tempdir().unwrap();
+            let (mut journal, _) = Journal::open(dir.path(), None).unwrap();
+            journal.segment = segment;
+            write(&mut journal, 0..1);
+            let (journal, written) = Journal::open(dir.path(), None).unwrap();
+            assert_eq!((journal.position(), written.batches.len()), (Position::start_of(1), 0));
+        }
     }
 
     #[test]

@@ -325,7 +325,7 @@ pub(crate) struct BenchArgs {
     /// Number of tasks (keys, for etcd) in the restart benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
-    /// An optimized executable of an earlier release, which the scale and recovery benchmarks measure in alternating rounds.
+    /// An optimized executable of an earlier release, which the scale, recovery and authorized benchmarks measure in alternating rounds.
     #[arg(long, value_name = "PATH")]
     pub(crate) baseline: Option<PathBuf>,
     /// Tasks in the scale benchmark's last round, as a multiple of --tasks; 1 omits that round.

@@ -125,6 +125,8 @@ pub enum Part {
     Rollout,
     /// Writes and failover with TLS and authorization, compared with plaintext.
     Tls,
+    /// Authorized writes, compared with the baseline.
+    Authorized,
     /// The memory of an idle agent.
     Agent,
     /// A first and an unchanged `compose up`, compared with Docker Compose.
@@ -169,6 +171,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Rollout) {
         Box::pin(rollout::print(plan, term)).await?;
+    }
+    if asked(Part::Authorized) {
+        Box::pin(tls::print_authorized(plan, term)).await?;
     }
     if asked(Part::Tls) {
         Box::pin(tls::print(plan, term)).await?;

@@ -10,7 +10,7 @@ trap stop_engine EXIT
 case $1 in
     foreign | upgrade) exec "$ROOT/chaos/$1.sh" "${@:2}" ;;
     install) exec "$ROOT/chaos/install/run.sh" "${@:2}" ;;
-    application | upgrade-stack | gateway | gateway-bench) exec "$ROOT/chaos/application/run.sh" "$@" ;;
+    application | upgrade-stack | gateway | tenants | gateway-bench) exec "$ROOT/chaos/application/run.sh" "$@" ;;
     scheduling | soak) exec "$ROOT/chaos/scheduling/run.sh" "$@" ;;
     ui) exec "$ROOT/chaos/ui.sh" drill "${@:2}" ;;
     network | network-bench) exec "$ROOT/chaos/application/network.sh" "$@" ;;

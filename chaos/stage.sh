@@ -129,7 +129,7 @@ case ${1:-} in
         within 40m chaos/released.sh >/dev/null
         drill_with_tools upgrade-stack
         ;;
-    foreign | balance | scheduling | network | application | gateway | deploy | engine) drill_with_tools "$1" ;;
+    foreign | balance | scheduling | network | application | gateway | tenants | deploy | engine) drill_with_tools "$1" ;;
     compose) drill_with_tools compose ;;
     compose-samples)
         use_release

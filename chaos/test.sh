@@ -9,7 +9,7 @@ lints=(format shell python javascript proto alerts clippy)
 fast=("${lints[@]}" build tests smoke compose-quick)
 full=("${fast[@]}" fresh-seeds rustdoc simulation fuzz-parsers
     release demo walkthrough ui kill-leader foreign kill-agents watch pause recover balance
-    upgrade upgrade-stack scheduling deploy engine network compose compose-samples compose-compare compose-stacks application gateway volumes
+    upgrade upgrade-stack scheduling deploy engine network compose compose-samples compose-compare compose-stacks application gateway tenants volumes
     secure-kill-leader secure-recover secure-clients install partition weather disk clock control)
 
 stages=()

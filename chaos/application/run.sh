@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a script of this directory in the test bed: run.sh application|upgrade-stack|gateway|gateway-bench [OPTION…]
+# Runs a script of this directory in the test bed: run.sh application|upgrade-stack|gateway|tenants|gateway-bench [OPTION…]
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
@@ -13,8 +13,13 @@ case ${1-} in
         images=(web redis postgres nginx) hosts=(--agents 1) script=(upgrade.py "$lease" "$(realpath -m "${QUORATE:-$TARGET/release/quorate}")")
         ;;
     gateway) images=(web) hosts=(--dedicated --agents 1) script=(certificates.py) ;;
+    tenants)
+        # Long enough for a busy machine to apply ten thousand services.
+        lease=15
+        images=(web) hosts=(--dedicated --agents 1) script=(tenants.py)
+        ;;
     gateway-bench) images=(nginx) hosts=(--managers 1) script=(benchmark.py "${@:2}") ;;
-    *) fail "name application, upgrade-stack, gateway or gateway-bench" ;;
+    *) fail "name application, upgrade-stack, gateway, tenants or gateway-bench" ;;
 esac
 trap stop_engine EXIT
 need_bed

@@ -1,6 +1,8 @@
 //! The cost of TLS and authorization: a plaintext and an mTLS cluster, measured in alternating rounds.
 
-use anyhow::Result;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
 
 use crate::bench::comparison::{Median, Sample, row};
 use crate::bench::failover::{self, Fault};
@@ -9,7 +11,7 @@ use crate::bench::pair::leader;
 use crate::bench::target::Ours;
 use crate::bench::writes::write;
 use crate::bench::{LIMIT, Plan, WARM_UP};
-use crate::cluster::{Cluster, secure};
+use crate::cluster::{Cluster, Plan as ClusterPlan, secure};
 use crate::drills::Run;
 use crate::report::{Spans, columns, millis};
 use crate::term::Term;
@@ -34,11 +36,40 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     };
     let mut sides = [target(plain)?, target(mtls)?];
     Box::pin(failovers(plan, &mut sides, term)).await?;
-    Box::pin(writes(plan, &mut sides, term)).await?;
+    Box::pin(writes(plan, &mut sides, ["plaintext", "mtls"], term)).await?;
     for side in &mut sides {
         side.cluster.stop().await?;
     }
     Ok(())
+}
+
+/// Compares authorized submissions with those of the baseline, both with mTLS.
+///
+/// # Errors
+/// There is no baseline, or a cluster fails or times out.
+pub async fn print_authorized(plan: &Plan, term: &Term) -> Result<()> {
+    let baseline = plan.baseline.as_deref().context("the authorized benchmark needs --baseline")?;
+    let mut sides = [
+        Box::pin(secure_side(plan, baseline, term)).await?,
+        Box::pin(secure_side(plan, &plan.quorate, term)).await?,
+    ];
+    Box::pin(writes(plan, &mut sides, ["baseline", "this build"], term)).await?;
+    for side in &mut sides {
+        side.cluster.stop().await?;
+    }
+    Ok(())
+}
+
+async fn secure_side(plan: &Plan, quorate: &Path, term: &Term) -> Result<Ours> {
+    let mut cluster = Cluster::empty(ClusterPlan { quorate: quorate.to_owned(), ..plan.cluster(3, 0, &[]) })?;
+    let version = version(quorate)?;
+    term.step(&format!("Starting 3 managers of {version} with mTLS"), async |note| {
+        Box::pin(secure::form_on_loopback(&mut cluster, &note)).await?;
+        Ok(((), format!("{} cores, load average {}", cores(), load_average())))
+    })
+    .await?;
+    let Run { ids, group, .. } = Run::begin(&cluster)?;
+    Ok(Ours { cluster, ids, group, version })
 }
 
 async fn failovers(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()> {
@@ -70,7 +101,7 @@ async fn failovers(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()
     Ok(())
 }
 
-async fn writes(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()> {
+async fn writes(plan: &Plan, sides: &mut [Ours; 2], names: [&str; 2], term: &Term) -> Result<()> {
     let mut rows = vec![
         ["CLIENTS", "", "WRITES/S", "RATIO", "P50", "P99", "CPU EACH", "HARNESS"]
             .map(ToOwned::to_owned)
@@ -90,10 +121,10 @@ async fn writes(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()> {
             Ok(((), String::new()))
         })
         .await?;
-        let [plain, mtls] = &samples;
-        let ratio = Median::of(plain.iter().zip(mtls).map(|(plain, mtls)| mtls.rate() / plain.rate()));
-        rows.push(row(clients.to_string(), "plaintext", plain, String::new()));
-        rows.push(row(String::new(), "mtls", mtls, format!("{} {}", ratio.fine(), ratio.spread(2))));
+        let [first, second] = &samples;
+        let ratio = Median::of(first.iter().zip(second).map(|(first, second)| second.rate() / first.rate()));
+        rows.push(row(clients.to_string(), names[0], first, String::new()));
+        rows.push(row(String::new(), names[1], second, format!("{} {}", ratio.fine(), ratio.spread(2))));
     }
     term.heading("Durable writes at the leader; with mTLS, each is authorized by token and audited");
     columns(&rows).iter().for_each(|line| term.quote(line));

@@ -63,7 +63,7 @@ impl Gate {
     /// Guards the services of the agent port, and adds enrollment, which checks its own callers.
     pub(crate) fn agents(&self, routes: Routes) -> Routes {
         let enrollment = Routes::new(EnrollmentServiceServer::new(self.clone()));
-        let enrollment = intake::bound(enrollment, intake::ANONYMOUS_BUDGET_BYTES).into_axum_router();
+        let enrollment = intake::bound(enrollment, intake::ANONYMOUS_BUDGET_BYTES);
         let path = format!("/{}/{{*rest}}", EnrollmentServiceServer::<Self>::NAME);
         self.guard(Profile::Agent, routes).into_axum_router().route_service(&path, enrollment).into()
     }

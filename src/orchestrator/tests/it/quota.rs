@@ -153,3 +153,47 @@ fn totals_survive_an_overflow_and_a_snapshot() {
     s.cluster.lab.state.records().for_each(|record| builder.push(record).unwrap());
     assert!(builder.finish().unwrap().records().eq(s.cluster.lab.state.records()));
 }
+
+/// A job that reserves `cpu_millis` in a task, and then waits for the promotion of a version that reserves nothing.
+fn shrink_without_promotion(s: &mut Scenario, name: &str, stack: &str, cpu_millis: u64) {
+    let mut spec = lab::spec(name, JobKind::Service { replicas: 1 }).unwrap();
+    spec.job_options.stack = stack.to_owned();
+    s.run(apply(reserving(spec.clone(), cpu_millis)), 20);
+    s.run(apply(release(reserving(spec, 0), "small", |update| update.canary = "1".into())), 20);
+}
+
+fn reserved_cpu(s: &Scenario) -> u64 {
+    let state = &s.cluster.lab.state;
+    state.nodes().map(|node| state.usage(node.id).cpu_millis).sum()
+}
+
+#[test]
+fn tasks_that_outlast_their_version_stay_charged() {
+    let mut s = Scenario::new(2, service(0));
+    s.run(limit("cpu", 300), 0);
+    shrink_without_promotion(&mut s, "a", "", 300);
+    let lingering = s.cluster.lab.state.lingering(&Name::default_namespace(), |_| true);
+    assert_eq!([used(&s, "cpu"), amount(&lingering, "cpu")], [0, 300]);
+    assert!(s.refused(apply(batch(1, 1))).contains("0.3 still held by tasks"));
+    s.cluster.delete("a", false);
+    assert!(s.refused(apply(batch(1, 1))).contains("0.3 still held by tasks"));
+    s.wait(1);
+    s.run(apply(batch(1, 1)), 0);
+}
+
+#[test]
+fn the_jobs_of_a_stack_hold_at_most_twice_the_quota() {
+    let mut s = Scenario::new(2, service(0));
+    s.run(limit("cpu", 300), 0);
+    shrink_without_promotion(&mut s, "a", "shop", 300);
+    shrink_without_promotion(&mut s, "b", "shop", 300);
+    let mut third = reserving(lab::spec("c", JobKind::Service { replicas: 1 }).unwrap(), 300);
+    third.job_options.stack = "shop".to_owned();
+    s.run(apply(third), 20);
+    assert_eq!(reserved_cpu(&s), 600);
+    let waiting = s.cluster.lab.state.unplaced().next().unwrap().explanation.clone().unwrap();
+    assert!(waiting.to_string().contains("twice its quota"), "{waiting}");
+    s.cluster.delete("a", false);
+    s.wait(5);
+    assert_eq!((s.cluster.lab.state.unplaced_count(), reserved_cpu(&s)), (0, 600));
+}

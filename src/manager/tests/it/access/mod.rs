@@ -1,5 +1,6 @@
 //! Access rules and the audit log.
 
+mod admission;
 mod audit;
 mod bad_fields;
 mod harness;
@@ -8,3 +9,4 @@ mod quotas;
 mod reading;
 mod scopes;
 mod stacks;
+mod worst_case;

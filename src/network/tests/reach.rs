@@ -47,6 +47,7 @@ fn control_ports_are_known_by_every_address_but_a_node_cannot_name_other_servers
         Vec::from_iter(table.sets["control"].elements.keys()),
         [
             "10.0.0.1 . 8000",
+            "10.0.0.1 . 8060",
             "10.0.0.2 . 9999",
             "10.0.0.8 . 7420",
             "10.0.0.9 . 9000",

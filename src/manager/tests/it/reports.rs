@@ -147,13 +147,16 @@ async fn every_manager_reports_node_usage() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let mut agent = Agent::dial(&cluster, leader, hello("n1", "a")).await;
     agent.opened().await;
+    cluster.jobs(leader).apply_job(apply(service("web", 1))).await.unwrap();
+    let Body::Increment(set) = agent.next().await else { panic!("no increment") };
+    let task_id = set.assignments[0].task_id;
     let usage = common::NodeUsage {
         cpu_millis: 700,
-        tasks: vec![common::TaskUsage { task_id: 1, cpu_millis: 600, ..Default::default() }; 300],
+        tasks: vec![common::TaskUsage { task_id, cpu_millis: 600, ..Default::default() }; 300],
         ..Default::default()
     };
     let progress =
-        vec![common::TaskProgress { task_id: 1, done_bytes: 5, total_bytes: 9, ..Default::default() }];
+        vec![common::TaskProgress { task_id, done_bytes: 5, total_bytes: 9, ..Default::default() }];
     let orphans = vec![pb::Orphan { task_id: 9, name: "x".to_owned(), ..Default::default() }];
     let heartbeat = pb::Heartbeat { usage: Some(usage), progress, orphans, ..Default::default() };
     say(&agent, session_request::Body::Heartbeat(heartbeat)).await;

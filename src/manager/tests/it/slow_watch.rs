@@ -114,9 +114,16 @@ fn note(jobs: &mut Jobs, change: &api::Change) {
 }
 
 async fn stored(cluster: &Cluster) -> Jobs {
-    let mut client = cluster.jobs(0).max_decoding_message_size(64 << 20);
-    let jobs = client.list_jobs(api::ListJobsRequest::default()).await.unwrap();
-    jobs.into_inner().jobs.into_iter().map(|job| (job.name, job.version)).collect()
+    let mut jobs = Jobs::new();
+    let mut request = api::ListJobsRequest::default();
+    loop {
+        let page = cluster.jobs(0).list_jobs(request.clone()).await.unwrap().into_inner();
+        jobs.extend(page.jobs.into_iter().map(|job| (job.name, job.version)));
+        if page.next_page_token.is_empty() {
+            return jobs;
+        }
+        request.page_token = page.next_page_token;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

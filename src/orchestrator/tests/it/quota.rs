@@ -64,6 +64,7 @@ fn every_way_to_grow_or_start_a_job_is_checked() {
         assert!(s.refused(command).contains("exceeds the quota"));
     }
     s.cluster.delete("web", false);
+    s.wait(1);
     s.run(apply(batch(1, 1)), 0);
     let restart = Kind::Restart(pb::RolloutRestart { namespace, job, ..Default::default() });
     for command in [scale(2), apply(service(2)), restart.into()] {

@@ -11,7 +11,7 @@ use prost_types::{
 };
 use quorate_wire::{
     footprint::{self, MAX_REQUEST_BYTES},
-    json::METHODS,
+    json::{METHODS, Method},
     status::Reason,
 };
 use serde_json::json;
@@ -140,16 +140,20 @@ fn kilobytes(key: &str) -> usize {
     line.trim().trim_end_matches("kB").trim().parse().unwrap()
 }
 
-/// The HTTP status and body of a JSON request.
-async fn post(api: &Api, path: &str, text: String) -> (u16, String) {
-    let mut request = axum::http::Request::post(path).header("content-type", "application/json");
+/// The response to a JSON request.
+async fn post(api: &Api, method: &Method, text: String) -> String {
+    let (media, body) = if method.is_streaming() {
+        ("application/connect+json", [&[0], &(text.len() as u32).to_be_bytes()[..], text.as_bytes()].concat())
+    } else {
+        ("application/json", text.into_bytes())
+    };
+    let mut request = axum::http::Request::post(method.path).header("content-type", media);
     for (name, value) in &api.headers {
         request = request.header(*name, value);
     }
-    let body = tonic::body::Body::new(axum::body::Body::from(text));
+    let body = tonic::body::Body::new(axum::body::Body::from(body));
     let response = api.channel.clone().oneshot(request.body(body).unwrap()).await.unwrap();
-    let status = response.status().as_u16();
-    (status, String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().into()).unwrap())
+    String::from_utf8_lossy(&response.into_body().collect().await.unwrap().to_bytes()).into_owned()
 }
 
 async fn send_all(policy: Option<&str>) {
@@ -158,14 +162,15 @@ async fn send_all(policy: Option<&str>) {
         Some(policy) => Api::user(&cluster, 0, "caller", &[policy]).await,
         None => Api { channel: cluster.api(0, &cluster.anonymous()), headers: Vec::new() },
     };
-    let (refused, status, max_growth) = match policy {
-        Some(_) => (Reason::ArgumentInvalid, 400, MAX_GROWTH),
-        None => (Reason::Unauthenticated, 401, MAX_ANONYMOUS_GROWTH),
+    let (refused, explained, max_growth) = match policy {
+        Some(_) => (Reason::ArgumentInvalid, "MiB of memory", MAX_GROWTH),
+        None => (Reason::Unauthenticated, "requires an access token", MAX_ANONYMOUS_GROWTH),
     };
     let set = descriptors();
     let all = messages(&set);
     let mut floods = 0;
-    for method in METHODS.iter().map(|method| method.path) {
+    for described in METHODS {
+        let method = described.path;
         let Bodies { largest, too_many, too_many_json } = bodies(&all, method);
         // Resets the peak to the present size.
         fs::write("/proc/self/clear_refs", "5").unwrap();
@@ -180,11 +185,8 @@ async fn send_all(policy: Option<&str>) {
             floods += 1;
         }
         if let Some(text) = too_many_json {
-            let (found, body) = post(&api, method, text).await;
-            assert!(
-                found == status && (policy.is_none() || body.contains("of memory")),
-                "{method}: {found} {body}"
-            );
+            let response = post(&api, described, text).await;
+            assert!(response.contains(explained), "{method}: {response}");
         }
         let growth = (kilobytes("VmHWM:") - before) << 10;
         assert!(growth <= max_growth, "{method} took {} MiB", growth >> 20);

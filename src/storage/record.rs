@@ -105,6 +105,9 @@ impl Record {
             PART if part < count => Body::Part { part, parts: count, bytes: value.slice(HEAD..body_end) },
             kind => return Err(format!("record kind {kind} with part {part} of {count} is unknown")),
         };
+        if first.checked_add(count.into()).is_none() {
+            return Err(format!("record index {first} is out of range"));
+        }
         let record = Record { first, durable_end, body };
         if record.key() != key {
             return Err(format!("record of index {first} lies under another key"));
@@ -252,6 +255,12 @@ mod tests {
             value[at] ^= 1 << bit;
             prop_assert!(Record::decode(&record.key(), Bytes::from(value)).is_err());
         }
+    }
+
+    #[test]
+    fn a_record_that_ends_beyond_the_last_index_is_refused() {
+        let record = Record { first: u64::MAX, durable_end: 0, body: Body::Packed(vec![Bytes::new()]) };
+        assert!(Record::decode(&record.key(), record.encode().into()).unwrap_err().contains("out of range"));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! checkpointed into sled later (see [`crate::journaled`]).
 //!
 //! Each *segment* overwrites one file from the start. Frames carry their segment and sequence numbers, so old
-//! data need not be erased: a segment ends where the numbers stop matching.
+//! data need not be erased: a segment ends where the numbers stop matching, or at the zeros after its last frame.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Seek as _};
@@ -20,6 +20,8 @@ const SEGMENT_BYTES: u64 = 8 << 20;
 /// Preallocation step. Syncing a frame inside the allocated space writes no metadata.
 const PREALLOCATE_BYTES: u64 = 1 << 20;
 const MAGIC: [u8; 4] = *b"QJ01";
+/// Written after each frame, and overwritten by the magic of the next.
+const TERMINATOR: [u8; MAGIC.len()] = [0; MAGIC.len()];
 /// Magic, payload length, segment, frame number, frames in the previous segment, and CRC-32 of all but the
 /// magic.
 const HEAD: usize = 4 + 4 + 8 + 4 + 4 + 4;
@@ -145,15 +147,20 @@ impl Journal {
         head.extend_from_slice(&crc.to_le_bytes());
         self.frame[..HEAD].copy_from_slice(&head);
         let file = (self.segment % 2) as usize;
-        let end = self.offset + self.frame.len() as u64;
+        let length = self.frame.len();
+        let end = self.offset + (length + TERMINATOR.len()) as u64;
         if end > self.lengths[file] {
             let zeros = vec![0; (end.next_multiple_of(PREALLOCATE_BYTES) - end) as usize];
             self.files[file].write_all_at(&zeros, end)?;
             self.lengths[file] = end + zeros.len() as u64;
         }
-        self.files[file].write_all_at(&self.frame, self.offset)?;
+        // Old values follow in the file, and a user can choose one that looks like the next frame.
+        self.frame.extend_from_slice(&TERMINATOR);
+        let written = self.files[file].write_all_at(&self.frame, self.offset);
+        self.frame.truncate(length);
+        written?;
         self.files[file].sync_data()?;
-        self.offset = end;
+        self.offset += length as u64;
         self.frames += 1;
         self.frame.truncate(HEAD);
         self.frame.shrink_to(SEGMENT_BYTES as usize / 8);
@@ -291,6 +298,30 @@ mod tests {
         journal.rotate();
         write(&mut journal, 20..23);
         assert_eq!(found(dir.path(), 1), [10, 11, 20, 21, 22]);
+    }
+
+    #[test]
+    fn an_old_value_that_looks_like_the_next_frame_is_not_replayed() {
+        // The bytes of segment 3's second frame.
+        let dir = tempfile::tempdir().unwrap();
+        let (mut journal, _) = Journal::open(dir.path(), Some(Position::start_of(3))).unwrap();
+        write(&mut journal, 0..1);
+        let start = journal.offset as usize;
+        write(&mut journal, 66..67);
+        let mut value = std::fs::read(dir.path().join("journal.1")).unwrap();
+        value.truncate(journal.offset as usize);
+
+        // Segment 1 stores them at the same offset, after the head, the tree and two lengths.
+        let dir = tempfile::tempdir().unwrap();
+        let (mut journal, _) = Journal::open(dir.path(), Some(Position::start_of(1))).unwrap();
+        value[..start].fill(0);
+        journal.add(&Batch { meta: Vec::new(), log: vec![(Vec::new(), Some(value.split_off(HEAD + 9)))] });
+        journal.sync().unwrap();
+        journal.rotate();
+        write(&mut journal, 1..2);
+        journal.rotate();
+        write(&mut journal, 2..3);
+        assert_eq!(found(dir.path(), 2), [2]);
     }
 
     #[test]

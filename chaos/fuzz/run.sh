@@ -59,7 +59,7 @@ fuzz() {
     local name=$1 log=$WORK/logs/$1.log directories
     mapfile -t directories < <(seeds "$name")
     mkdir -p "$WORK/corpus/$name" "$WORK/findings" "$WORK/logs"
-    { echo '"\x00"'; dictionary "$name"; } >"$scratch/dictionary"
+    { echo '# libFuzzer refuses an empty file.'; dictionary "$name"; } >"$scratch/dictionary"
     # libFuzzer adds new inputs to the first directory only.
     if ! TMPDIR=$scratch "$programs/$name" "${limits[@]}" -max_total_time="$seconds" -print_final_stats=1 -print_funcs=0 \
         -max_len="$(max_input_bytes "$name")" -dict="$scratch/dictionary" -artifact_prefix="$WORK/findings/$name-" \

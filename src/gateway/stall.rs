@@ -10,29 +10,29 @@ use quorate_base::{Clock, Mono};
 use crate::tasks::Tasks;
 
 #[derive(Clone, Copy)]
-enum Waiting {
+enum Awaited {
     /// The route's timeout applies.
-    ForResponse,
-    ForBackend,
-    ForClient {
+    Response,
+    Backend,
+    Client {
         since: Mono,
     },
 }
 
 tokio::task_local! {
     /// Set only in the tasks of HTTP/2 streams.
-    static WAITING: Cell<Waiting>;
+    static WAITING: Cell<Awaited>;
 }
 
 /// Notes that the current stream has something to send.
 pub(crate) fn wait_for_client() {
     let _http1 =
-        WAITING.try_with(|waiting| waiting.set(Waiting::ForClient { since: Clock::system().monotonic() }));
+        WAITING.try_with(|waiting| waiting.set(Awaited::Client { since: Clock::system().monotonic() }));
 }
 
 /// Notes that the current stream asked for data, and there was none.
 pub(crate) fn wait_for_backend() {
-    let _http1 = WAITING.try_with(|waiting| waiting.set(Waiting::ForBackend));
+    let _http1 = WAITING.try_with(|waiting| waiting.set(Awaited::Backend));
 }
 
 /// Runs the streams of a client connection.
@@ -45,7 +45,7 @@ pub(crate) struct Streams {
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Streams {
     fn execute(&self, stream: F) {
         let watched = watch(Box::pin(stream), self.limit);
-        self.tasks.spawn(WAITING.scope(Cell::new(Waiting::ForResponse), watched));
+        self.tasks.spawn(WAITING.scope(Cell::new(Awaited::Response), watched));
     }
 }
 
@@ -54,7 +54,7 @@ async fn watch(stream: impl Future, limit: Duration) {
     let mut stream = pin!(stream);
     let send = poll_fn(|cx| {
         // The client may have closed its window meanwhile, in which case the body is not asked again.
-        if matches!(WAITING.with(Cell::get), Waiting::ForBackend) {
+        if matches!(WAITING.with(Cell::get), Awaited::Backend) {
             wait_for_client();
         }
         stream.as_mut().poll(cx).map(drop)
@@ -71,8 +71,8 @@ async fn stalled(limit: Duration) {
     while !left.is_zero() {
         tokio::time::sleep(left).await;
         left = match WAITING.with(Cell::get) {
-            Waiting::ForClient { since } => limit.saturating_sub(Clock::system().monotonic().since(since)),
-            Waiting::ForResponse | Waiting::ForBackend => limit,
+            Awaited::Client { since } => limit.saturating_sub(Clock::system().monotonic().since(since)),
+            Awaited::Response | Awaited::Backend => limit,
         };
     }
 }

@@ -20,8 +20,9 @@ use crate::step::group::Members;
 const MAGIC: &[u8; 8] = b"QRTLEDG1";
 /// Magic, length (8 bytes) and CRC-32 (4 bytes), little-endian.
 const HEADER: usize = 20;
-/// A larger spec is stored once for all its tasks. Smaller ones are repeated, so that an older agent can read the file.
-const MAX_REPEATED_BYTES: usize = 8 << 10;
+/// A spec whose copies would take more than this is stored once for all its tasks. Others are repeated, so that an older
+/// agent can read the file.
+const MAX_REPEATED_BYTES: usize = 2 << 20;
 
 /// An unreadable ledger. The agent rebuilds its state from the managers and its runtimes.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -101,14 +102,15 @@ pub(super) fn encode(contents: &Contents) -> Vec<u8> {
 type SpecIds = BTreeMap<*const SharedSpec, u64>;
 
 fn shared_specs(contents: &Contents) -> (SpecIds, BTreeMap<u64, agent::TaskSpec>) {
-    let mut users = BTreeMap::<*const SharedSpec, u32>::new();
+    let mut users = BTreeMap::<*const SharedSpec, usize>::new();
+    let workloads = || contents.tasks.values().filter_map(|entry| entry.assigned.workload.as_ref());
+    workloads().for_each(|workload| *users.entry(Arc::as_ptr(&workload.spec)).or_default() += 1);
     let mut ids = SpecIds::new();
     let mut specs = BTreeMap::new();
-    for workload in contents.tasks.values().filter_map(|entry| entry.assigned.workload.as_ref()) {
-        let count = users.entry(Arc::as_ptr(&workload.spec)).or_default();
-        *count += 1;
-        let spec = (*count == 2).then(|| agent::TaskSpec::from(&*workload.spec));
-        if let Some(spec) = spec.filter(|spec| spec.encoded_len() > MAX_REPEATED_BYTES) {
+    for workload in workloads() {
+        let Some(copies @ 2..) = users.remove(&Arc::as_ptr(&workload.spec)) else { continue };
+        let spec = agent::TaskSpec::from(&*workload.spec);
+        if spec.encoded_len() * copies > MAX_REPEATED_BYTES {
             let id = specs.len() as u64 + 1;
             ids.insert(Arc::as_ptr(&workload.spec), id);
             specs.insert(id, spec);

@@ -164,7 +164,7 @@ pub(crate) fn check_spec(view: &State, spec: &JobSpec) -> Result<(), ApiError> {
 /// # Errors
 /// `PERMISSION_DENIED`, naming the job and the field.
 pub(crate) fn check_users_of(view: &State, id: DataId<'_>) -> Result<(), ApiError> {
-    CALL.try_with(|call| check::check_users_of(view, &call.caller, id, Rules::All)).unwrap_or(Ok(()))
+    CALL.try_with(|call| check::check_users_of(view, &call.caller, id, Rules::Inputs)).unwrap_or(Ok(()))
 }
 
 /// Authorizes one step of a larger call as a request for `method`, such as `JobService/ApplyJob`. Returns its audit

@@ -170,7 +170,7 @@ impl<'a> Check<'a> {
             return self;
         }
         // A command does whatever the task can, while stopping or restarting it changes nothing that it runs.
-        let rules = if permission == Permission::ExecTask { Rules::All } else { Rules::Stored };
+        let rules = if permission == Permission::ExecTask { Rules::Inputs } else { Rules::Stored };
         // The handler's newer view might find a task that is missing here, so that is an error too.
         self.require(found.and_then(|task| {
             view.spec_of(&task).map_or(Ok(()), |spec| check_spec(view, caller, spec, rules))
@@ -193,6 +193,8 @@ impl<'a> Check<'a> {
 pub(super) enum Rules {
     /// Those that every stored job was admitted by.
     Stored,
+    /// Also the rule for the volumes that its tasks write, for a caller who puts a command or a file into them.
+    Inputs,
     /// Also those for a change of what its tasks run.
     All,
 }
@@ -261,11 +263,15 @@ fn check_spec_with(
     rules: Rules,
     allows: impl Fn(Permission, Option<&str>) -> bool,
 ) -> Result<(), ApiError> {
-    let for_change = || (rules == Rules::All).then(|| change::missing(view, spec, &allows)).flatten();
-    let Some(missing) = spec::missing(view, spec, &allows).or_else(for_change) else { return Ok(()) };
+    let missing = spec::missing(view, spec, &allows)
+        .or_else(|| (rules == Rules::All).then(|| change::missing(view, spec, &allows))?)
+        .or_else(|| (rules != Rules::Stored).then(|| change::missing_for_volumes(view, spec, &allows))?);
+    let Some(missing) = missing else { return Ok(()) };
     let mut why = format!(", which {} of job {}/{} needs", missing.field, spec.namespace, spec.name);
     if missing.permission == Permission::UseHostPort {
-        why.push_str(": choose an open port on a public address (see quorate network status)");
+        why.push_str(
+            ": remove the port if only other jobs use it, or see the open ports in quorate network status",
+        );
     } else if missing.permission.is_root_equivalent() {
         why.push_str(": it amounts to root on the node");
     } else if missing.namespace != Some(spec.namespace.as_str()) {

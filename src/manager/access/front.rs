@@ -37,6 +37,8 @@ pub(crate) struct Front {
     /// `None` in plaintext modes.
     authenticator: Option<Arc<Authenticator>>,
     budget: Budget,
+    /// Separate, so that an administrator can always revoke the others.
+    admins: Budget,
     anonymous: Budget,
 }
 
@@ -67,6 +69,7 @@ impl Default for Front {
         Self {
             authenticator: None,
             budget: Budget::new(BUDGET_BYTES),
+            admins: Budget::new(BUDGET_BYTES),
             anonymous: Budget::new(ANONYMOUS_BUDGET_BYTES),
         }
     }
@@ -103,14 +106,15 @@ impl Front {
             // A load balancer's check must pass whatever the clients behind its address do.
             let is_free = parts.uri.path() == HEALTH_CHECK;
             let charge = (!is_free).then(|| account.charge(OPEN_BYTES)).transpose()?;
-            return Ok((None, Admitted { account, is_limited: true, charge }));
+            return Ok((None, Admitted { account, is_limited: !is_free, charge }));
         }
         let Some(connection) = parts.extensions.get::<Connection>() else {
             return Err(ApiError::new(Reason::Internal, "the request has no connection"));
         };
         let caller = authenticator.authenticate(parts, connection).await?;
-        let account = self.budget.account(caller.key());
         let is_limited = !caller.grants.is_admin();
+        let budget = if is_limited { &self.budget } else { &self.admins };
+        let account = budget.account(caller.key());
         // The manager that forwarded the call has counted it, and owns the connection.
         if !parts.headers.contains_key(CALLER) {
             authenticator.limit_rate(&caller)?;

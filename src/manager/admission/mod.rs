@@ -24,7 +24,7 @@ pub(crate) fn author() -> Author {
 /// The caller lacks a permission, the spec publishes a port of Quorate's or names a wrong certificate, or the namespace
 /// would exceed a cap.
 pub(crate) fn job(view: &State, spec: &JobSpec, key: impl Fn() -> Option<DataKey>) -> Result<(), ApiError> {
-    if let Err(invalid) = change::check_own_ports(view, spec)
+    if let Err(invalid) = change::check(view, spec)
         && !change::keeps_tasks(view, spec)
     {
         return Err(Rejection::JobInvalid(InvalidList::from(invalid)).into());

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use quorate_base::time::Mono;
 use quorate_model::{Name, NodeId, NodeStatus, TaskId};
 use quorate_telemetry::metrics;
@@ -177,25 +177,8 @@ impl Session {
                 message = self.inbound.message(), if reading => {
                     let Some(message) = message.map_err(|s| SessionError::Broken(Box::new(s)))? else { return Ok(()) };
                     self.leading.liveness.heard(state.node);
+                    reports.extend(Box::pin(self.receive(&mut state, message)).await?);
                     silence.as_mut().reset(self.lease_deadline());
-                    match message.body {
-                        Some(session_request::Body::Status(batch)) => {
-                            let report = Box::pin(self.report(&state, batch)).await?;
-                            reports.push(report.boxed());
-                        }
-                        Some(session_request::Body::Heartbeat(beat)) => {
-                            Box::pin(self.take_heartbeat(&mut state, beat)).await?;
-                        }
-                        Some(session_request::Body::SetWanted(pb::SetWanted {})) => {
-                            Box::pin(self.complete(&mut state, "asked")).await?;
-                        }
-                        Some(session_request::Body::Facts(facts)) => {
-                            Box::pin(self.update_facts(&state, facts)).await?;
-                            silence.as_mut().reset(self.lease_deadline());
-                        }
-                        // Ignore a repeated hello and message kinds from newer agents.
-                        Some(session_request::Body::Hello(_)) | None => {}
-                    }
                 }
                 () = handle.dirty.notified(), if writable => {
                     tokio::time::sleep(DEBOUNCE).await;
@@ -215,6 +198,29 @@ impl Session {
                 }
             }
         }
+    }
+
+    /// Handles one message. A batch of statuses results in a write that runs beside the session's other work.
+    async fn receive(
+        &mut self,
+        state: &mut SessionState,
+        message: pb::SessionRequest,
+    ) -> Result<Option<BoxFuture<'static, Result<pb::StatusAck, WriteError>>>, SessionError> {
+        match message.body {
+            Some(session_request::Body::Status(batch)) => {
+                return Ok(Some(Box::pin(self.report(state, batch)).await?.boxed()));
+            }
+            Some(session_request::Body::Heartbeat(beat)) => {
+                Box::pin(self.take_heartbeat(state, beat)).await?
+            }
+            Some(session_request::Body::SetWanted(pb::SetWanted {})) => {
+                Box::pin(self.complete(state, "asked")).await?
+            }
+            Some(session_request::Body::Facts(facts)) => Box::pin(self.update_facts(state, facts)).await?,
+            // Ignore a repeated hello and message kinds from newer agents.
+            Some(session_request::Body::Hello(_)) | None => {}
+        }
+        Ok(None)
     }
 
     /// Flushes pending acknowledgements, then returns whether the outbox has capacity.

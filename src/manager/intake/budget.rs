@@ -10,6 +10,9 @@ use quorate_wire::status::{ApiError, Reason};
 
 use crate::core::RETRY_AFTER;
 
+/// Whatever the others hold, a caller gets one part in this many.
+const LEAST_SHARE: usize = 32;
+
 /// A number of bytes, of which each caller may hold half of what the others leave. No caller can therefore take all.
 #[derive(Clone)]
 pub(crate) struct Budget {
@@ -61,10 +64,15 @@ impl Account {
         charge.grow(bytes).map(|()| charge)
     }
 
-    /// Takes memory that is already allocated. The caller's next requests are refused while it exceeds its share.
-    pub(crate) fn overdraw(&self, bytes: usize) -> Charge {
-        self.add(&mut lock(&self.budget.held), bytes);
-        Charge { account: self.clone(), bytes }
+    /// Takes memory that is already allocated, even if that exceeds the caller's share by these `bytes`.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub(crate) fn overdraw(&self, bytes: usize) -> Result<Charge, ApiError> {
+        let mut held = lock(&self.budget.held);
+        self.has_room(&held, 0)?;
+        self.add(&mut held, bytes);
+        Ok(Charge { account: self.clone(), bytes })
     }
 
     /// Checks that the caller is within its share.
@@ -77,7 +85,8 @@ impl Account {
 
     fn has_room(&self, held: &Held, more: usize) -> Result<(), ApiError> {
         let own = held.by_caller.get(&self.caller).copied().unwrap_or(0);
-        let share = self.budget.total.saturating_sub(held.sum - own) / 2;
+        let total = self.budget.total;
+        let share = (total.saturating_sub(held.sum - own) / 2).max(total / LEAST_SHARE);
         if own.saturating_add(more) <= share {
             return Ok(());
         }
@@ -139,8 +148,9 @@ mod tests {
         assert_eq!(taken.grow(1).unwrap_err().reason, Reason::Overloaded);
         assert!(shop.charge(26).is_err());
         assert!(shop.charge(25).is_ok());
-        let unread = eve.overdraw(1);
-        assert!(eve.check().is_err() && shop.check().is_ok());
+        let unread = eve.overdraw(1000).unwrap();
+        assert!(eve.check().is_err() && eve.overdraw(1).is_err());
+        assert!(shop.charge(3).is_ok(), "nobody is locked out");
         drop((taken, unread));
         assert!(eve.check().is_ok());
         assert!(lock(&budget.held).by_caller.is_empty());

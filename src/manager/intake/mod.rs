@@ -4,14 +4,24 @@
 mod budget;
 mod messages;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
-use axum::{body::Body, extract::Request, http::Extensions, middleware::map_request};
+use axum::{
+    body::{Body, HttpBody},
+    extract::Request,
+    http::Extensions,
+    middleware::map_request,
+};
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
+use hyper::body::{Frame, SizeHint};
 use quorate_pki::{Connection, Identity};
 use quorate_wire::footprint::MAX_REQUEST_BYTES;
-use tonic::service::Routes;
+use tonic::{Status, service::Routes};
 
 pub(crate) use self::{
     budget::{Account, Budget, Charge},
@@ -28,8 +38,6 @@ pub(crate) const MAX_API_MESSAGE: usize = 4 << 20;
 pub(crate) const MAX_AGENT_MESSAGE: usize = 16 << 20;
 /// The time limit for receiving a message or a buffered body.
 pub(crate) const MESSAGE_DEADLINE: Duration = Duration::from_secs(30);
-/// Smaller parts of a response are not worth counting.
-const FREE_RESPONSE_BYTES: usize = 16 << 10;
 
 /// The limits of one message, in bytes.
 #[derive(Debug, Clone, Copy)]
@@ -89,21 +97,74 @@ pub(crate) fn bound_request(request: Request, account: Account) -> Request {
     Request::from_parts(parts, body)
 }
 
-/// Charges each large part of a response until it has been sent, and keeps `call` until the response ends.
+/// Charges each part of a response until it has been sent, and keeps `call` until the response ends. The response breaks
+/// off if the caller has more than its share unread.
 pub(crate) fn charge_response(body: Body, account: Account, call: Option<Charge>) -> Body {
-    struct Unsent(Bytes, #[expect(dead_code, reason = "it is released on drop")] Charge);
+    Body::new(Charged { body, account, _call: call })
+}
 
-    impl AsRef<[u8]> for Unsent {
-        fn as_ref(&self) -> &[u8] {
-            &self.0
-        }
+struct Charged {
+    body: Body,
+    account: Account,
+    _call: Option<Charge>,
+}
+
+/// A part of a response that the connection has yet to send.
+struct Unsent {
+    data: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl HttpBody for Charged {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(context)?) else {
+            return Poll::Ready(None);
+        };
+        let charged = match frame.into_data() {
+            Ok(data) => match self.account.overdraw(data.len()) {
+                Ok(charge) => Ok(Frame::data(Bytes::from_owner(Unsent { data, _charge: charge }))),
+                Err(overloaded) => Err(axum::Error::new(Status::from(overloaded))),
+            },
+            Err(trailers) => Ok(trailers),
+        };
+        Poll::Ready(Some(charged))
     }
 
-    Body::new(body.map_frame(move |frame| {
-        let _kept = &call;
-        frame.map_data(|data: Bytes| match data.len() {
-            0..=FREE_RESPONSE_BYTES => data,
-            length => Bytes::from_owner(Unsent(data, account.overdraw(length))),
-        })
-    }))
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn responses_that_are_not_read_break_off_beyond_the_share() {
+        let account = Budget::new(100).account("eve".into());
+        let respond =
+            async || charge_response(Body::from(vec![0; 30]), account.clone(), None).frame().await.unwrap();
+        let unread = [respond().await.unwrap(), respond().await.unwrap()];
+        assert!(respond().await.is_err());
+        drop(unread);
+        assert!(respond().await.is_ok());
+    }
 }

@@ -5,7 +5,8 @@
 use std::net::IpAddr;
 
 use quorate_model::{
-    Invalid, JobSpec, Name, Port, PortOptions, Slot, Volume, options::PublishOptions, volume::Request,
+    Constraint, Invalid, JobSpec, Name, Operator, Port, PortOptions, Slot, Volume, options::PublishOptions,
+    volume::Request,
 };
 use quorate_proto::OWN_PORTS;
 
@@ -14,6 +15,9 @@ use super::{
     spec::{self, Requirement},
 };
 use crate::State;
+
+/// The leader matches each against every node whenever it schedules the job.
+const MAX_PATTERNS: usize = 16;
 
 /// Whether the job of `spec` exists and already runs what it says, whatever was resolved when it was stored.
 #[must_use]
@@ -43,11 +47,23 @@ pub fn keeps_tasks(state: &State, spec: &JobSpec) -> bool {
     })
 }
 
-/// Refuses the ports that Quorate listens on. No permission allows them: a manager could not start again.
+/// Refuses what no permission allows.
 ///
 /// # Errors
-/// The first such port.
-pub fn check_own_ports(state: &State, spec: &JobSpec) -> Result<(), Invalid> {
+/// The first such field.
+pub fn check(state: &State, spec: &JobSpec) -> Result<(), Invalid> {
+    let is_pattern =
+        |one: &&Constraint| matches!(one.operator, Operator::Matches(_) | Operator::NotMatches(_));
+    if spec.placement.constraints.iter().filter(is_pattern).count() > MAX_PATTERNS {
+        let reason =
+            format!("at most {MAX_PATTERNS} may be regular expressions: join them with |, or use in");
+        return Err(Invalid::new("placement.constraints", reason));
+    }
+    check_own_ports(state, spec)
+}
+
+/// Refuses the ports that Quorate listens on. A manager could not start again.
+fn check_own_ports(state: &State, spec: &JobSpec) -> Result<(), Invalid> {
     let addresses = || state.managers().flat_map(|one| [&one.api_addr, &one.agent_addr, &one.raft_addr]);
     let configured = || addresses().filter_map(|address| address.rsplit_once(':')?.1.parse::<u16>().ok());
     for (name, port) in &spec.ports {
@@ -66,7 +82,7 @@ pub fn check_own_ports(state: &State, spec: &JobSpec) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// The first requirement of these rules for which `allows` is false.
+/// The first requirement of the ports and numbers of `spec` for which `allows` is false.
 #[must_use]
 pub fn missing<'a>(
     state: &State,
@@ -81,8 +97,7 @@ pub fn missing<'a>(
         let beyond = ranges::beyond(&container.options).into_iter();
         beyond.map(move |(permission, field)| (permission, format!("containers.{name}.{field}")))
     });
-    let own = ports.chain(ranges).find(|(permission, _)| !allows(*permission, namespace));
-    let (permission, field) = own.or_else(|| missing_for_volumes(state, spec, &allows))?;
+    let (permission, field) = ports.chain(ranges).find(|(permission, _)| !allows(*permission, namespace))?;
     Some(Requirement { permission, namespace, field })
 }
 
@@ -101,11 +116,12 @@ fn restricted(state: &State, port: &Port) -> Option<String> {
 }
 
 /// A volume can hold a script, so writing to it needs the root-equivalent permissions of the other jobs that mount it.
-fn missing_for_volumes(
+#[must_use]
+pub fn missing_for_volumes<'a>(
     state: &State,
-    spec: &JobSpec,
-    allows: &impl Fn(Permission, Option<&str>) -> bool,
-) -> Option<(Permission, String)> {
+    spec: &'a JobSpec,
+    allows: impl Fn(Permission, Option<&str>) -> bool,
+) -> Option<Requirement<'a>> {
     let allows_root = |permission: Permission, space: Option<&str>| {
         !permission.is_root_equivalent() || allows(permission, space)
     };
@@ -122,10 +138,9 @@ fn missing_for_volumes(
                 let is_neighbor = job.namespace == spec.namespace;
                 let user =
                     if is_neighbor { format!("job {}", job.name) } else { "another namespace".to_owned() };
-                return Some((
-                    needed.permission,
-                    format!("volumes.{key} (writable, and mounted by {user} with that permission)"),
-                ));
+                let field = format!("volumes.{key} (writable, and mounted by {user} with that permission)");
+                let namespace = is_neighbor.then_some(spec.namespace.as_str());
+                return Some(Requirement { permission: needed.permission, namespace, field });
             }
         }
     }

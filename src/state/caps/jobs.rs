@@ -3,7 +3,7 @@
 //! The exact usage depends on tasks and deployments, and takes a pass over the namespace. An upper bound depends only on
 //! the job's record and is kept in an index, so that a write far from the caps needs no such pass.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use quorate_model::{
     Job, JobSpec, JobVersion, Name, Slot,
@@ -85,30 +85,55 @@ impl State {
             held = self.exact_usage(job, bound_of(old)[Cap::JobBytes]);
         }
         let mut more = wanted.minus(held);
-        more[Cap::Volumes] = self.missing_volumes(spec, old.and_then(Job::spec).map(AsRef::as_ref));
-        let upper = self.cap_bound(namespace);
-        if self.broken_cap(namespace, author, upper, upper.plus(more)).is_none() {
-            return Ok(());
+        let (promised, new) = self.missing_volumes(spec, old.and_then(Job::spec).map(AsRef::as_ref));
+        more[Cap::Volumes] = new;
+        let promised = Usage::of(Cap::Volumes, promised);
+        let upper = self.cap_bound(namespace).plus(promised);
+        match self.broken_cap(namespace, author, upper, upper.plus(more)) {
+            None => return Ok(()),
+            // For these the bound is exact.
+            Some((cap @ (Cap::StoredJobs | Cap::JobBytes | Cap::Volumes), limit)) => {
+                return Err(super::refusal(cap, namespace, upper.plus(more)[cap], limit));
+            }
+            Some(_) => {}
         }
-        let before = self.cap_usage(&spec.namespace);
+        let before = self.cap_usage(&spec.namespace).plus(promised);
         self.check_caps(namespace, author, before, before.plus(more))
     }
 
-    /// The cluster volumes that the tasks of `spec` would create, unless the stored spec has asked for them already.
-    fn missing_volumes(&self, spec: &JobSpec, stored: Option<&JobSpec>) -> u64 {
-        if stored.is_some_and(|old| old.volumes == spec.volumes && old.kind.width() >= spec.kind.width()) {
-            return 0;
+    /// The cluster volumes that the namespace's active jobs have yet to create, and those that `spec` would add. Both are 0
+    /// if it asks for none that the stored spec has not asked for.
+    fn missing_volumes(&self, spec: &JobSpec, stored: Option<&JobSpec>) -> (u64, u64) {
+        let is_known =
+            stored.is_some_and(|old| old.volumes == spec.volumes && old.kind.width() >= spec.kind.width());
+        if is_known || self.missing_by_name(spec).all(|(_, count)| count == 0) {
+            return (0, 0);
         }
+        // Jobs that name the same volume share it.
+        let mut wanted: BTreeMap<String, u64> = BTreeMap::new();
+        let active = self.jobs_by_name(Some(&spec.namespace), None).filter(|job| job.status.wants_tasks());
+        for (name, count) in active.filter_map(|job| job.spec()).flat_map(|spec| self.missing_by_name(spec)) {
+            let known = wanted.entry(name).or_default();
+            *known = count.max(*known);
+        }
+        let promised = wanted.values().sum();
+        let unpromised =
+            |(name, count): (String, u64)| count.saturating_sub(wanted.get(&name).copied().unwrap_or(0));
+        (promised, self.missing_by_name(spec).map(unpromised).sum())
+    }
+
+    /// For each volume of `spec`, or each set of one volume per slot, how many do not exist.
+    fn missing_by_name<'a>(&'a self, spec: &'a JobSpec) -> impl Iterator<Item = (String, u64)> + 'a {
         let slots = if spec.kind.is_global() { self.nodes.len() as u64 } else { spec.kind.width().into() };
-        let missing = spec.volume_requests().map(|request| {
+        spec.volume_requests().map(move |request| {
             let first = request.name(spec, Slot(0));
             if first == request.source {
-                return u64::from(self.volume(spec.namespace.as_str(), &first).is_none());
+                let is_missing = self.volume(spec.namespace.as_str(), &first).is_none();
+                return (first, is_missing.into());
             }
             // The name of each slot's volume ends with the slot's number.
             let stem = format!("{}/{}", spec.namespace, first.strip_suffix('0').unwrap_or(&first));
-            slots.saturating_sub(self.list::<VolumeRecord>(&stem).count() as u64)
-        });
-        missing.sum()
+            (first, slots.saturating_sub(self.list::<VolumeRecord>(&stem).count() as u64))
+        })
     }
 }

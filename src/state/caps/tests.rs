@@ -153,3 +153,22 @@ fn nothing_is_capped_while_an_older_manager_could_disagree() {
     as_confined(&mut lab, apply(service("web", 10_001))).unwrap();
     assert_eq!(used(&lab, Cap::Replicas), 10_001);
 }
+
+#[test]
+fn volumes_count_from_the_submission_of_their_job() {
+    let mut lab = Lab::newest();
+    set(&mut lab, Cap::Volumes, 2);
+    let mounting = |job: &str, source: &str| {
+        let options = quorate_model::VolumeOptions { managed: true, ..Default::default() };
+        let volume = quorate_model::Volume::Named { source: source.to_owned(), options };
+        let mut spec = JobSpec { volumes: [("v".parse().unwrap(), volume)].into(), ..service(job, 1) };
+        let mount =
+            quorate_model::Mount { volume: "v".parse().unwrap(), target: "/v".into(), read_only: false };
+        spec.containers.values_mut().next().unwrap().mounts.push(mount);
+        spec
+    };
+    for (job, source) in [("a", "one"), ("b", "two"), ("c", "two")] {
+        lab.job(mounting(job, source)).unwrap();
+    }
+    assert!(lab.job(mounting("d", "three")).unwrap_err().to_string().contains("cap on volumes"));
+}

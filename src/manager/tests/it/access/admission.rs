@@ -49,7 +49,11 @@ async fn ports_ranges_and_caps_are_checked_on_every_path() {
     let eve = Api::user(&cluster, 0, "eve", &["submitter:eve"]).await;
     let mut wide = spec("eve", "web");
     wide["service"] = json!({"replicas": 10_001});
+    let mut patterns = spec("eve", "web");
+    patterns["placement"] =
+        json!({"constraints": Vec::from_iter((0..17).map(|n| format!("node.name =~ a{n}")))});
     for (job, reason, expected) in [
+        (patterns, Reason::JobInvalid, "regular expressions"),
         (publishing(7420, ""), Reason::JobInvalid, "one of Quorate's own"),
         (publishing(22, ""), Reason::PermissionDenied, "host-port"),
         (publishing(8080, "::ffff:127.0.0.53"), Reason::PermissionDenied, "loopback"),
@@ -88,9 +92,13 @@ async fn ports_ranges_and_caps_are_checked_on_every_path() {
 
     // A job that is already stored can be applied again and scaled, but not changed.
     let mut stored = publishing(80, "");
+    stored["containers"]["app"]["options"] = json!({"configs": [{"name": "site"}]});
+    let config = |value: &str| json!({"namespace": "eve", "name": "site", "value": value});
+    eve.ok("CreateConfig", config("eA==")).await;
     admin.ok("ApplyJob", json!({"spec": stored})).await;
     assert_eq!(eve.ok("ApplyJob", json!({"spec": stored})).await["unchanged"], true);
     eve.ok("ScaleJob", json!({"namespace": "eve", "name": "web", "replicas": 0})).await;
+    eve.ok("RotateConfig", config("eQ==")).await;
     stored["containers"]["app"]["env"] = json!({"A": "b"});
     eve.denied("ApplyJob", json!({"spec": stored}), "host-port").await;
 }

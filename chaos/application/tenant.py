@@ -17,6 +17,7 @@ Json = dict[str, Any]
 Write = tuple[str, Json]
 # Enough to fill log entries, and below what a small machine can serve in time.
 WRITERS = 16
+FILLED_BY_FEW = {"ports", "replicas", "blob-bytes"}
 # The errors after which a client tries again.
 TRANSIENT = {"unavailable", "deadline_exceeded"}
 
@@ -60,8 +61,9 @@ class Tenant:
                 return "" if response.get("code") == "already_exists" else message
             time.sleep(0.2)
 
-    def fill(self, cap: str, write: Callable[[int], Write], writers: int = WRITERS) -> int:
+    def fill(self, cap: str, write: Callable[[int], Write]) -> int:
         """Sends numbered writes until the cap refuses one, and returns a number that it refuses."""
+        writers = 1 if cap in FILLED_BY_FEW else WRITERS
 
         def until_refused(first: int) -> int:
             number = first
@@ -100,7 +102,8 @@ class Tenant:
 
         def ports(n: int) -> Write:
             options = {"count": 256, "publish": {"mode": "ingress"}}
-            return self.job(f"ports-{n}", ports={"p": {"container": 1000, "host": 10_000 + 256 * n, "options": options}})
+            port = {"container": 1000, "host": 10_000 + 256 * n, "options": options}
+            return self.job(f"ports-{n}", ports={"p": port})
 
         def routes(n: int) -> Write:
             hosts = [{"host": f"h{n}-{index}.{self.namespace}.test"} for index in range(50)]
@@ -134,6 +137,6 @@ class Tenant:
             ("replicas", lambda n: self.job(f"wide-{n}", service={"replicas": 1000})),
             ("stored-jobs", lambda n: self.job(f"job-{n}")),
             ("job-bytes", lambda n: self.job(f"job-{n}", {"env": {"A": "a" * 1_000_000}})),
-            # A blob counts from its first chunk on. This one replaces an unfinished blob, so it needs no further slot.
+            # A blob counts from its first chunk on, so the cap is reached without sending that much.
             ("blob-bytes", lambda n: self.chunk(f"{n:064x}", 32 << 30, b"x")),
         ]

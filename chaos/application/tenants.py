@@ -59,7 +59,7 @@ def peak_memory(host: str) -> int:
 def fill_caps(eve: Tenant) -> None:
     for cap, write in eve.writes():
         started = time.monotonic()
-        refused = eve.fill(cap, write, writers=1) if cap in ("ports", "replicas", "blob-bytes") else eve.fill(cap, write)
+        refused = eve.fill(cap, write)
         filled = time.monotonic()
         expect(f"cap on {cap} " in eve.call(*write(refused)), f"{cap} has room again")
         refusal_ms = (time.monotonic() - filled) * 1000
@@ -85,7 +85,8 @@ def main() -> None:
             kill(host, signal.SIGTERM)
             start(host)
             until_healthy()
-            passed(f"{host} peaked at {memory} MiB; after its restart shop deploys in {deploy(shop.token, version):.0f} s")
+            seconds = deploy(shop.token, version)
+            passed(f"{host} peaked at {memory} MiB; after its restart shop deploys in {seconds:.0f} s")
     finally:
         done.set()
         client.join()

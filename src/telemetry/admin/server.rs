@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use quorate_base::sync::lock;
 use quorate_base::{TaskGroup, TaskKind};
@@ -20,6 +20,9 @@ const MAX_CONNECTIONS: usize = 512;
 const MAX_PER_ADDRESS: usize = 64;
 /// Bounds a connection's buffer, and so a request's headers.
 const MAX_BUFFER_BYTES: usize = 32 << 10;
+/// The concurrent requests of an HTTP/2 connection, and what they may send before it is read.
+const MAX_STREAMS: u32 = 4;
+const MAX_UNREAD_BYTES: u32 = 64 << 10;
 /// How long a connection may wait for the headers of its next request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection takes requests for this long, and then has as long again to finish the last one.
@@ -78,11 +81,18 @@ pub fn serve(listener: TcpListener, routes: Router, group: &TaskGroup) {
 }
 
 async fn respond(stream: TcpStream, routes: Router, _permit: Permit) -> Result<(), Infallible> {
-    let connection = http1::Builder::new()
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
-        .max_buf_size(MAX_BUFFER_BYTES)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
+        .max_buf_size(MAX_BUFFER_BYTES);
+    builder
+        .http2()
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(MAX_BUFFER_BYTES as u32)
+        .initial_connection_window_size(MAX_UNREAD_BYTES);
+    let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes));
     let mut connection = std::pin::pin!(connection);
     if timeout(LIFETIME, connection.as_mut()).await.is_err() {
         connection.as_mut().graceful_shutdown();

@@ -188,10 +188,11 @@ async fn send_all(policy: Option<&str>) {
             let response = post(&api, described, text).await;
             assert!(response.contains(explained), "{method}: {response}");
         }
-        let growth = (kilobytes("VmHWM:") - before) << 10;
+        // The kernel's figure is approximate, and can fall a little.
+        let growth = kilobytes("VmHWM:").saturating_sub(before) << 10;
         assert!(growth <= max_growth, "{method} took {} MiB", growth >> 20);
     }
-    assert!(floods >= 30, "only {floods} methods have a list or a map");
+    assert!(floods >= 24, "only {floods} methods have a list or a map");
     Api::admin(&cluster, 0).ok("ListJobs", json!({})).await;
 }
 

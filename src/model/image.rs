@@ -32,6 +32,18 @@ fn is_hex(text: &str) -> bool {
     text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 
+/// The digests of the uncompressed layers that an image's configuration names, without their prefix. `None` if this is no
+/// image configuration.
+#[must_use]
+pub fn layers_named_in(configuration: &[u8]) -> Option<Vec<String>> {
+    let parsed: serde_json::Value = serde_json::from_slice(configuration).ok()?;
+    let digest = |id: &serde_json::Value| Some(id.as_str()?.strip_prefix("sha256:")?.to_owned());
+    match parsed.get("rootfs")?.as_object()?.get("diff_ids") {
+        None | Some(serde_json::Value::Null) => Some(Vec::new()),
+        Some(ids) => ids.as_array()?.iter().map(digest).collect(),
+    }
+}
+
 /// Checks the blobs of one image.
 ///
 /// # Errors
@@ -52,6 +64,16 @@ pub fn check_blobs(path: &str, blobs: &[ImageBlob]) -> Result<(), Invalid> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_configuration_names_its_layers() {
+        let named = |text: &str| layers_named_in(text.as_bytes());
+        assert_eq!(named(r#"{"rootfs": {"diff_ids": ["sha256:0a"]}}"#), Some(vec!["0a".to_owned()]));
+        assert_eq!(named(r#"{"rootfs": {"diff_ids": null}}"#), Some(Vec::new()));
+        for text in ["junk", "{}", r#"{"rootfs": 1}"#, r#"{"rootfs": {"diff_ids": ["md5:0a"]}}"#] {
+            assert_eq!(named(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn only_well_formed_references_have_a_namespace() {

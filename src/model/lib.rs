@@ -26,6 +26,7 @@ pub mod name;
 pub mod network;
 pub mod node;
 pub mod options;
+pub mod platform;
 pub mod policy;
 pub mod pool;
 pub mod port;

@@ -42,12 +42,21 @@ pub enum NodeCondition {
     RuntimeUnavailable = 3,
     /// The agent is connected, but does not apply its assignments. The leader sets this one.
     Stalled = 4,
+    /// The machine is shutting down, and its agent starts no more tasks.
+    ShuttingDown = 5,
 }
 
 impl NodeCondition {
     /// All of them, by number.
-    pub const ALL: [Self; 4] =
-        [Self::DiskPressure, Self::MemoryPressure, Self::RuntimeUnavailable, Self::Stalled];
+    pub const ALL: [Self; 5] = [
+        Self::DiskPressure,
+        Self::MemoryPressure,
+        Self::RuntimeUnavailable,
+        Self::Stalled,
+        Self::ShuttingDown,
+    ];
+    /// Those that need cluster version 3.
+    const SINCE_V3: [Self; 2] = [Self::Stalled, Self::ShuttingDown];
 
     /// Whether it prevents all placement on the node.
     #[must_use]
@@ -75,6 +84,7 @@ impl NodeCondition {
             Self::MemoryPressure => "memory-pressure",
             Self::RuntimeUnavailable => "runtime-unavailable",
             Self::Stalled => "stalled",
+            Self::ShuttingDown => "shutting-down",
         }
     }
 
@@ -120,7 +130,7 @@ impl NodeFacts {
     /// The cluster version needed to store these facts.
     #[must_use]
     pub fn required_version(&self) -> ClusterVersion {
-        if self.conditions.contains_key(&NodeCondition::Stalled) {
+        if NodeCondition::SINCE_V3.iter().any(|condition| self.conditions.contains_key(condition)) {
             ClusterVersion::V3
         } else if self.kernel.is_empty()
             && self.capabilities.is_empty()
@@ -137,7 +147,7 @@ impl NodeFacts {
     #[must_use]
     pub fn limited_to(mut self, version: ClusterVersion) -> Self {
         if version < ClusterVersion::V3 {
-            self.conditions.remove(&NodeCondition::Stalled);
+            self.conditions.retain(|condition, _| !NodeCondition::SINCE_V3.contains(condition));
         }
         if version < ClusterVersion::V2 {
             self.capabilities.clear();

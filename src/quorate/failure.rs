@@ -17,7 +17,13 @@ use crate::render::words::age;
 const CODE_COLUMN: usize = 60;
 
 /// Suggested when no manager can be reached.
+#[cfg(feature = "server")]
 pub(crate) const DEV_HINT: &str = "quorate dev    start a local development cluster";
+
+/// Suggested when no manager can be reached.
+#[cfg(not(feature = "server"))]
+pub(crate) const DEV_HINT: &str =
+    "quorate cluster init --ssh USER@HOST    create a cluster on a Linux machine";
 
 /// A failed command.
 #[derive(Clone, Debug, Default)]

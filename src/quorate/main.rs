@@ -1,13 +1,18 @@
 //! The `quorate` executable: manager, agent and command-line client.
+//!
+//! Without the feature `server` it is only the client, which needs nothing that is specific to Linux.
 
 #![allow(
     rustdoc::broken_intra_doc_links,
     reason = "argument docs are help text, where JOB[SLOT] is not a link"
 )]
 
+mod addresses;
 mod cli;
 mod commands;
+#[cfg(feature = "server")]
 mod config;
+#[cfg(feature = "server")]
 mod daemon;
 mod failure;
 mod files;
@@ -20,17 +25,19 @@ use std::process::ExitCode;
 
 /// glibc's allocator grows thread heaps a few kilobytes at a time, which nearly doubles a manager's CPU time
 /// when thousands of agents reconnect at once.
+#[cfg(feature = "server")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The internal subcommand that supervises a process task.
+#[cfg(feature = "server")]
 const SHIM: &str = "agent-shim";
 
 fn main() -> ExitCode {
     // Handled before argument parsing, so that no flag or variable can prevent a shim from starting.
-    let mut args = std::env::args_os().skip(1);
-    if args.next().is_some_and(|first| first == SHIM) {
-        return quorate_agent::shim_main(args);
+    #[cfg(feature = "server")]
+    if std::env::args_os().nth(1).is_some_and(|first| first == SHIM) {
+        return quorate_agent::shim_main(std::env::args_os().skip(2));
     }
     let definition = <commands::Cli as clap::CommandFactory>::command;
     clap_complete::CompleteEnv::with_factory(definition).var(cli::complete::REQUEST_VARIABLE).complete();

@@ -10,7 +10,6 @@ use quorate_wire::api::{GetCaRequest, ListManagersRequest};
 
 use super::contexts_file::{Contexts, MAX_BYTES, Saved};
 use super::global::Global;
-use crate::config::tls::plaintext;
 use crate::failure::Failure;
 
 const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
@@ -54,6 +53,15 @@ pub(crate) fn overridden(global: &Global, mut saved: Saved) -> Result<Saved, Fai
     Ok(saved)
 }
 
+/// The transport of a mode that needs no credentials.
+pub(crate) fn plaintext(mode: Mode) -> Option<Security> {
+    match mode {
+        Mode::PlaintextLoopback => Some(Security::PlaintextLoopback),
+        Mode::PlaintextAnywhere => Some(Security::PlaintextAnywhere),
+        Mode::Mtls | Mode::MtlsPermissive => None,
+    }
+}
+
 /// The transport for `saved`. Credentials and `https://` addresses imply TLS, and a client never falls back from it.
 pub(crate) fn security(saved: &Saved) -> Result<Security, Failure> {
     let implies_tls = [&saved.ca, &saved.token, &saved.cert].iter().any(|part| part.is_some())
@@ -84,7 +92,8 @@ pub(crate) fn client(saved: &Saved, options: Options) -> Result<Client, Failure>
         saved.managers.iter().map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect();
     let security = security(&saved)?;
     let token = saved.token.filter(|_| security.tls().is_some());
-    let client = Client::new(&managers, Options { security, ..options })?;
+    let learns = options.learns && !saved.balanced;
+    let client = Client::new(&managers, Options { security, learns, ..options })?;
     match token {
         Some(token) => client.with_token(&token).map_err(|error| Failure::new(5, error.to_string())),
         None => Ok(client),

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::files;
-use crate::node::dir::NodeDir;
 
 pub(super) const MAX_BYTES: u64 = 1 << 20;
 
@@ -51,6 +50,9 @@ pub(crate) struct Saved {
     /// Whether commands update `managers` and `ca` from the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) refresh: bool,
+    /// Whether `managers` are the only way to the cluster, whose own addresses are out of reach.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) balanced: bool,
     /// A node on this machine, which knows managers that joined since the last refresh.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node_dir: Option<PathBuf>,
@@ -147,11 +149,9 @@ impl Contexts {
 impl Saved {
     /// Adds the managers that the linked node knows, if its directory is readable.
     pub(crate) fn add_managers_of_node(&mut self) {
-        let membership =
-            self.node_dir.as_deref().and_then(|dir| NodeDir::locate(Some(dir)).ok()?.membership());
-        for manager in membership.into_iter().flat_map(|membership| membership.managers) {
-            if !self.managers.contains(&manager.api) {
-                self.managers.push(manager.api);
+        for address in self.node_dir.as_deref().map(managers_of_node).unwrap_or_default() {
+            if !self.managers.contains(&address) {
+                self.managers.push(address);
             }
         }
     }
@@ -165,6 +165,24 @@ impl Saved {
         }
         Ok(())
     }
+}
+
+#[cfg(feature = "server")]
+fn managers_of_node(dir: &Path) -> Vec<String> {
+    let membership = crate::node::dir::NodeDir::locate(Some(dir)).ok().and_then(|dir| dir.membership());
+    membership.into_iter().flat_map(|membership| membership.managers).map(|manager| manager.api).collect()
+}
+
+/// The client-only build does not read a node's directory.
+#[cfg(not(feature = "server"))]
+fn managers_of_node(_dir: &Path) -> Vec<String> {
+    Vec::new()
+}
+
+/// `NAME`, `NAME-2`, `NAME-3` and so on.
+pub(crate) fn numbered(name: &str) -> impl Iterator<Item = String> + use<> {
+    let name = name.to_owned();
+    (1..).map(move |number| if number == 1 { name.clone() } else { format!("{name}-{number}") })
 }
 
 #[cfg(test)]

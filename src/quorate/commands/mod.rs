@@ -1,5 +1,6 @@
 //! The command tree. Each module holds the arguments, examples and implementation of its command.
 
+#[cfg(feature = "server")]
 mod agent;
 mod audit;
 mod auth;
@@ -10,12 +11,15 @@ mod compose;
 mod context;
 mod debug;
 mod deployment;
+#[cfg(feature = "server")]
 mod dev;
+#[cfg(feature = "server")]
 mod doctor;
 mod events;
 mod gateway;
 mod job;
 mod man;
+#[cfg(feature = "server")]
 mod manager;
 mod network;
 mod node;
@@ -23,14 +27,14 @@ pub(crate) mod parse;
 mod quota;
 mod raft;
 mod rebalance;
-#[cfg(test)]
+#[cfg(all(test, feature = "server"))]
 mod reference;
 mod secret;
 mod service;
 mod snapshot;
 mod status;
 mod task;
-#[cfg(test)]
+#[cfg(all(test, feature = "server"))]
 pub(crate) mod tests;
 mod top;
 mod ui;
@@ -45,6 +49,7 @@ use crate::cli::global::Global;
 use crate::cli::with_client;
 use crate::failure::Failure;
 
+#[cfg(feature = "server")]
 const EXAMPLES: &str = "\
 Examples:
   # Start a local single-node cluster
@@ -52,6 +57,15 @@ Examples:
   # In another terminal, create a job file and run it
   quorate job init
   quorate run example.yaml";
+
+#[cfg(not(feature = "server"))]
+const EXAMPLES: &str = "\
+This is the client-only build.
+
+Examples:
+  # Create a cluster on a Linux machine, and deploy a Compose file to it
+  quorate cluster init --ssh root@m1 --package quorate.deb
+  quorate compose up";
 
 /// A highly available control plane for containers.
 #[derive(Debug, Parser)]
@@ -66,6 +80,7 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Start a single-node cluster for local development
+    #[cfg(feature = "server")]
     Dev(dev::DevArgs),
     /// Submit job files and wait for the jobs to converge
     Run(job::run::RunArgs),
@@ -145,14 +160,17 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Raft(raft::RaftCommand),
     /// Check this machine's prerequisites and its connections to other nodes
+    #[cfg(feature = "server")]
     Doctor(doctor::DoctorArgs),
     /// Collect diagnostics and change log levels
     #[command(subcommand)]
     Debug(debug::DebugCommand),
     /// Run a manager
+    #[cfg(feature = "server")]
     #[command(subcommand)]
     Manager(manager::ManagerCommand),
     /// Run an agent
+    #[cfg(feature = "server")]
     #[command(subcommand)]
     Agent(agent::AgentCommand),
     /// Print the version
@@ -169,6 +187,7 @@ pub(crate) enum Command {
 
 pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> {
     match command {
+        #[cfg(feature = "server")]
         Command::Dev(args) => dev::run(&args),
         Command::Run(args) => job::dispatch(global, JobCommand::Run(args)),
         Command::Plan(args) => job::dispatch(global, JobCommand::Plan(args)),
@@ -200,9 +219,12 @@ pub(crate) fn dispatch(global: Global, command: Command) -> Result<(), Failure> 
         Command::Cluster(command) => cluster::dispatch(global, command),
         Command::Snapshot(command) => snapshot::dispatch(global, command),
         Command::Raft(command) => with_client(global, command, raft::run),
+        #[cfg(feature = "server")]
         Command::Doctor(args) => doctor::run(&global, &args),
         Command::Debug(command) => with_client(global, command, debug::run),
+        #[cfg(feature = "server")]
         Command::Manager(manager::ManagerCommand::Run(args)) => manager::run(&args, global.security),
+        #[cfg(feature = "server")]
         Command::Agent(command) => agent::dispatch(global, command),
         Command::Version => version::run(&global),
         Command::Context(command) => context::run(&global, command),

@@ -1,5 +1,6 @@
 //! `snapshot`: backups of the whole cluster.
 
+#[cfg(feature = "server")]
 mod restore;
 
 use std::fs::{self, File, OpenOptions};
@@ -49,6 +50,7 @@ pub(crate) enum SnapshotCommand {
         file: PathBuf,
     },
     /// Create a manager's data directory from a backup (offline)
+    #[cfg(feature = "server")]
     Restore(Box<restore::RestoreArgs>),
 }
 
@@ -132,6 +134,7 @@ pub(super) fn dispatch(global: Global, command: SnapshotCommand) -> Result<(), F
     match command {
         SnapshotCommand::Save { file } => with_client(global, file, save),
         SnapshotCommand::Inspect { file } => inspect(&global, &file),
+        #[cfg(feature = "server")]
         SnapshotCommand::Restore(args) => crate::cli::runtime()?.block_on(restore::run(&global, &args)),
     }
 }

@@ -144,6 +144,7 @@ fn every_leaf_command_has_an_example_and_all_examples_parse() {
     {
         let mut demonstrated = false;
         for words in examples(&command) {
+            let words = super::cluster::setup::expand_role(words.into_iter().map(Into::into).collect());
             let parsed = root.clone().try_get_matches_from(&words);
             let matches = parsed.unwrap_or_else(|error| panic!("{path}: {words:?}: {error}"));
             let invoked = std::iter::successors(matches.subcommand(), |(_, matches)| matches.subcommand())

@@ -14,13 +14,14 @@ pub(crate) mod network;
 mod storage;
 pub(crate) mod tls;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use quorate_jobfile::document::Node;
 use quorate_jobfile::document::fields;
 use quorate_telemetry::logging::{Format, Identity, LogConfig};
 
+pub(crate) use crate::addresses::{host, with_port};
 use layers::Layers;
 
 /// Settings of the log: `log.level`, `log.format`.
@@ -71,25 +72,4 @@ fn address(text: String) -> Result<String, String> {
         Some(Ok(port)) if port != 0 => Ok(text),
         _ => Err(format!("{text:?} is not a valid address: expected HOST:PORT, such as 10.0.0.1:7420")),
     }
-}
-
-/// Validates a host name or an IP address that others can dial.
-pub(crate) fn host(text: &str) -> Result<String, String> {
-    let label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
-    };
-    let name = text.strip_suffix('.').unwrap_or(text);
-    match text.trim_matches(['[', ']']).parse::<IpAddr>() {
-        Ok(ip) if ip.is_unspecified() => Err(format!("{ip} is a wildcard, which others cannot connect to")),
-        Ok(ip) => Ok(ip.to_string()),
-        Err(_) if name.len() <= 253 && name.split('.').all(label) && name.contains(char::is_alphabetic) => {
-            Ok(name.to_lowercase())
-        }
-        Err(_) => Err(format!("{text:?} is not a host name or an IP address without a port")),
-    }
-}
-
-pub(crate) fn with_port(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }

@@ -1,11 +1,12 @@
 //! The `[network]` table of an agent's configuration.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use quorate_agent::config::{NetworkConfig, ShimCommand};
 use quorate_jobfile::document::fields;
 
 use super::layers::{Layers, list};
+use crate::addresses::{data_address, interface, ip_address};
 
 pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketAddr>) -> NetworkConfig {
     let range = |text: String| quorate_network::parse_range(&text).map(|range| range.to_string());
@@ -16,7 +17,7 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
         dns: layers
             .get("network.dns", |node| list(node)?.iter().map(|text| name_server(text)).collect())
             .unwrap_or_default(),
-        listen: layers.get("network.listen", |node| address(&fields::text(node)?)),
+        listen: layers.get("network.listen", |node| ip_address(&fields::text(node)?)),
         trusted_proxies: layers
             .get("network.trusted_proxies", |node| list(node)?.into_iter().map(range).collect())
             .unwrap_or_default(),
@@ -30,29 +31,8 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
     }
 }
 
-pub(crate) fn interface(text: &str) -> Result<String, String> {
-    let name = text.trim();
-    let valid =
-        (1..=15).contains(&name.len()) && !name.contains(|c: char| c.is_whitespace() || "/:".contains(c));
-    if valid && name.parse::<IpAddr>().is_err() {
-        return Ok(name.to_owned());
-    }
-    Err(format!("invalid interface name {text:?}; use a name that ip link lists, such as eth1"))
-}
-
-fn address(text: &str) -> Result<IpAddr, String> {
-    text.trim().trim_matches(['[', ']']).parse().map_err(|_| format!("invalid IP address {text:?}"))
-}
-
-pub(crate) fn data_address(text: &str) -> Result<IpAddr, String> {
-    let reachable = |ip: &IpAddr| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast());
-    Some(address(text)?)
-        .filter(reachable)
-        .ok_or_else(|| format!("other nodes cannot reach {text}; use an address of this machine"))
-}
-
 fn name_server(text: &str) -> Result<SocketAddr, String> {
-    text.trim().parse().or_else(|_| address(text).map(|ip| SocketAddr::new(ip, 53)))
+    text.trim().parse().or_else(|_| ip_address(text).map(|ip| SocketAddr::new(ip, 53)))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use quorate_model::Name;
 use quorate_pki::{Mode, Security};
 
 use super::layers::{Layers, list};
+use crate::cli::connection::plaintext;
 use crate::failure::Failure;
 
 /// Parsed without touching the files, which may not exist yet.
@@ -63,14 +64,5 @@ impl TlsSettings {
             tls.set_api_certificate(cert, key).map_err(|error| invalid(&error))?;
         }
         Ok(security)
-    }
-}
-
-/// The transport of a mode that needs no credentials.
-pub(crate) fn plaintext(mode: Mode) -> Option<Security> {
-    match mode {
-        Mode::PlaintextLoopback => Some(Security::PlaintextLoopback),
-        Mode::PlaintextAnywhere => Some(Security::PlaintextAnywhere),
-        Mode::Mtls | Mode::MtlsPermissive => None,
     }
 }

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
@@ -12,7 +11,8 @@ use quorate_client::{Client, Options};
 use quorate_pki::{Membership, Mode};
 use serde::{Deserialize, Serialize};
 
-use super::options::NodeOptions;
+pub(crate) use super::args::DirArgs;
+use super::args::NodeOptions;
 use crate::cli::print::quoted;
 use crate::config::flags::{AgentRunArgs, LogArgs, ManagerRunArgs};
 use crate::daemon::notify::Health;
@@ -28,14 +28,6 @@ const LOCK: &str = "lock";
 /// Everything that a node keeps in its directory, in the order of deletion.
 pub(super) const ENTRIES: [&str; 8] =
     ["manager", "agent", "tls", HEALTH, MANAGER_FILE, AGENT_FILE, RECORD, LOCK];
-
-#[derive(Debug, Args)]
-pub(crate) struct DirArgs {
-    /// Directory for the node's configuration, keys and state [default: /var/lib/quorate/node for root, else
-    /// ~/.local/share/quorate/node]
-    #[arg(long, value_name = "DIR")]
-    data_dir: Option<PathBuf>,
-}
 
 impl DirArgs {
     pub(crate) fn locate(&self) -> Result<NodeDir, Failure> {

@@ -1,12 +1,11 @@
-//! The flags of `cluster init` and `cluster join`, and the configuration files that they produce.
+//! The configuration files that the flags of `cluster init` and `cluster join` produce.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use clap::Args;
-use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
+pub(crate) use super::args::NodeOptions;
 use super::detect;
 use crate::config;
 use crate::failure::Failure;
@@ -15,55 +14,6 @@ const DEFAULT_PORT: u16 = 7420;
 /// Keys that a node derives from its directory and its certificate.
 const DERIVED: [&str; 6] =
     ["node.name", "node.data_dir", "tls.mode", "tls.dir", "cluster.managers", "cluster.join"];
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct NodeOptions {
-    /// Name of this node, unique in the cluster [default: the host name]
-    #[arg(long)]
-    pub(crate) name: Option<String>,
-    /// IP address or host name at which other nodes reach this one [default: detected from the routing table]
-    #[arg(long, value_name = "HOST", value_parser = config::host)]
-    advertise: Option<String>,
-    /// IP address to listen on [default: the advertised IP address, or 0.0.0.0 for a host name]
-    #[arg(long, value_name = "IP")]
-    listen: Option<IpAddr>,
-    /// Network interface for traffic between tasks [default: the one with the advertised address]
-    #[arg(long, value_name = "NAME", value_parser = config::network::interface)]
-    data_interface: Option<String>,
-    /// IP address at which other nodes send traffic to this node's tasks [default: that of the data interface]
-    #[arg(long, value_name = "IP", value_parser = config::network::data_address)]
-    data_address: Option<IpAddr>,
-    /// API port; agents use PORT+1, Raft PORT+2, and health checks and metrics PORT+60 and PORT+61 [default: 7420]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65_474))]
-    port: Option<u16>,
-    /// IP address for health checks and metrics [default: 127.0.0.1]
-    #[arg(long, value_name = "IP")]
-    admin_listen: Option<IpAddr>,
-    /// Extra name for the API certificate, such as that of a load balancer; repeatable
-    #[arg(long = "api-name", value_name = "HOST", value_parser = config::host)]
-    api_names: Vec<String>,
-    /// Run no tasks on this manager
-    #[arg(long)]
-    pub(crate) dedicated: bool,
-    /// Node label; repeatable
-    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = pair)]
-    labels: Vec<(String, String)>,
-    /// Runtimes to enable: docker, process, fake [default: docker,process]
-    #[arg(long = "runtime", value_name = "NAME,…", value_delimiter = ',')]
-    runtimes: Vec<String>,
-    /// Path of the Docker engine's socket
-    #[arg(long, value_name = "PATH")]
-    docker_socket: Option<String>,
-    /// Any other setting, such as manager.raft.profile=wan or agent.node.max_tasks=50; repeatable
-    #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
-    settings: Vec<(String, String)>,
-}
-
-fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
-    Ok((key.trim().to_owned(), value.trim().to_owned()))
-}
 
 impl NodeOptions {
     /// The manager's and the agent's configuration files. `seeds` are the addresses to join at, if any.
@@ -141,7 +91,8 @@ impl NodeOptions {
             set(agent, "network.interface", name.as_str());
         }
         let advertised = self.advertise.as_deref().filter(|_| self.data_interface.is_none());
-        if let Some(address) = self.data_address.or_else(|| config::network::data_address(advertised?).ok()) {
+        if let Some(address) = self.data_address.or_else(|| crate::addresses::data_address(advertised?).ok())
+        {
             set(agent, "network.address", address.to_string());
         }
         Ok(())
@@ -165,7 +116,7 @@ fn set(root: &mut Table, path: &str, value: impl Into<Value>) {
 
 #[cfg(test)]
 mod tests {
-    use clap::FromArgMatches as _;
+    use clap::{Args as _, FromArgMatches as _};
 
     use super::*;
 

@@ -6,40 +6,21 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::Args;
-use clap::builder::FalseyValueParser;
 use quorate_base::{Clock, format_duration};
 use quorate_model::{Name, NodeFacts, Resources};
 use quorate_pki::{Mode, Role, Security};
 
+use super::args::{NodeOptions, SetupArgs};
 use super::daemon::{self, Startup};
-use super::dir::{AGENT_FILE, DirArgs, ENTRIES, MANAGER_FILE, NodeConfig, NodeDir, Record};
-use super::options::NodeOptions;
+use super::dir::{AGENT_FILE, ENTRIES, MANAGER_FILE, NodeConfig, NodeDir, Record};
 use super::systemd::{self, Unit};
 use crate::cli::global::Global;
 use crate::cli::print::say;
-use crate::config::flags::LogArgs;
 use crate::failure::Failure;
 use crate::files;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-#[derive(Debug, Args)]
-pub(crate) struct SetupArgs {
-    #[command(flatten)]
-    pub(crate) options: NodeOptions,
-    #[command(flatten)]
-    dir: DirArgs,
-    /// Run the node in this process instead of installing a systemd service
-    #[arg(long, env = "QUORATE_FOREGROUND", value_parser = FalseyValueParser::new())]
-    foreground: bool,
-    /// Directory for the systemd unit [default: /etc/systemd/system]
-    #[arg(long, value_name = "DIR")]
-    unit_dir: Option<PathBuf>,
-    #[command(flatten)]
-    log: LogArgs,
-}
 
 /// A node that is being set up. Dropping it removes a new node again, unless [`Setup::commit`] was called.
 pub(crate) struct Setup<'a> {

@@ -45,7 +45,7 @@ pub(crate) fn run(args: &FleetArgs, mode: Option<Mode>) -> Result<(), Failure> {
         Some(text) => text.parse::<Format>().map_err(|error| Failure::new(5, error.to_string()))?,
         None => Format::Auto,
     };
-    let security = crate::config::tls::plaintext(mode.unwrap_or_default())
+    let security = crate::cli::connection::plaintext(mode.unwrap_or_default())
         .ok_or_else(|| Failure::new(2, "simulated agents have no certificates: use a plaintext cluster"))?;
     let config = config(args, security)?;
     init_logging(LogConfig { filter, format, identity: Identity::Anonymous }, &config.security)?;

@@ -8,13 +8,15 @@ use quorate_pki::Mode;
 use quorate_wire::api::{GetCaRequest, WhoAmIRequest, WhoAmIResponse};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 
+#[cfg(feature = "server")]
 use super::create_admin_token;
-use crate::cli::contexts_file::{Contexts, Saved};
+use crate::cli::contexts_file::{Contexts, Saved, numbered};
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
 use crate::cli::{connection, context, runtime};
 use crate::failure::Failure;
+#[cfg(feature = "server")]
 use crate::node::dir::DirArgs;
 
 pub(super) const LOGIN: &str = "\
@@ -34,6 +36,7 @@ Examples:
   # Log out of the current context
   quorate auth logout";
 
+#[cfg(feature = "server")]
 pub(super) const RECOVER: &str = "\
 Uses the manager's own certificate to create an admin token, and logs in with it.
 
@@ -68,6 +71,7 @@ pub(super) fn login(global: &Global) -> Result<(), Failure> {
     runtime()?.block_on(verify_and_save(global, saved))
 }
 
+#[cfg(feature = "server")]
 pub(super) fn recover(global: &Global, dir: &DirArgs) -> Result<(), Failure> {
     let dir = dir.locate()?;
     runtime()?.block_on(async {
@@ -103,12 +107,6 @@ async fn verify_and_save(global: &Global, mut saved: Saved) -> Result<(), Failur
         Ok(contexts.current.insert(name).clone())
     })?;
     report(global, &name, &format!("logged in as {} (context {name}{namespace})", me.name))
-}
-
-/// `NAME`, `NAME-2`, `NAME-3` and so on.
-pub(super) fn numbered(name: &str) -> impl Iterator<Item = String> + use<> {
-    let name = name.to_owned();
-    (1..).map(move |number| if number == 1 { name.clone() } else { format!("{name}-{number}") })
 }
 
 /// The namespace of a caller that is confined to one. Its listings would otherwise be denied.

@@ -8,11 +8,13 @@ mod token;
 use clap::{Args, Subcommand};
 use quorate_wire::api::{CheckAccessRequest, WhoAmIRequest};
 
+#[cfg(feature = "server")]
 pub(crate) use self::token::create_admin_token;
 use crate::cli::context::Context;
 use crate::cli::global::Global;
 use crate::cli::with_client;
 use crate::failure::Failure;
+#[cfg(feature = "server")]
 use crate::node::dir::DirArgs;
 use crate::render;
 
@@ -54,6 +56,7 @@ pub(crate) enum AuthCommand {
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
     /// Regain admin access on a manager's machine
+    #[cfg(feature = "server")]
     #[command(after_help = login::RECOVER)]
     Recover(DirArgs),
 }
@@ -73,6 +76,7 @@ pub(crate) fn dispatch(global: Global, command: AuthCommand) -> Result<(), Failu
     match command {
         AuthCommand::Login => login::login(&global),
         AuthCommand::Logout => login::logout(&global),
+        #[cfg(feature = "server")]
         AuthCommand::Recover(dir) => login::recover(&global, &dir),
         AuthCommand::Whoami => with_client(global, (), whoami),
         AuthCommand::Can(args) => with_client(global, args, can),

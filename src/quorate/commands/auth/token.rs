@@ -9,8 +9,9 @@ use quorate_wire::api::{CreateTokenRequest, CreateTokenResponse, ListTokensReque
 use quorate_wire::common::duration;
 use quorate_wire::status::Reason;
 
-use super::login::numbered;
 use crate::cli::context::Context;
+#[cfg(feature = "server")]
+use crate::cli::contexts_file::numbered;
 use crate::cli::global::duration_arg;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
@@ -129,6 +130,7 @@ async fn register(
 }
 
 /// Creates an admin token that does not expire. A number is appended to `name` if it is taken.
+#[cfg(feature = "server")]
 pub(crate) async fn create_admin_token(client: &Client, name: &str) -> Result<String, Failure> {
     let (token, mut names) = (generate()?, numbered(name));
     loop {

@@ -1,8 +1,5 @@
-//! `cluster init`
+//! `cluster init` on this machine
 
-use std::time::Duration;
-
-use clap::Args;
 use quorate_client::{Client, Options};
 use quorate_pki::{Mode, Role};
 use quorate_wire::api::{
@@ -11,41 +8,17 @@ use quorate_wire::api::{
 };
 use quorate_wire::common::NetworkSettings;
 
+use super::setup::{InitArgs, context_name, founded_as, unlock_key_note};
 use super::token::join_command;
 use crate::cli::connection;
-use crate::cli::contexts_file::{Contexts, Saved};
-use crate::cli::global::{Global, duration_arg};
+use crate::cli::contexts_file::{Contexts, Saved, numbered};
+use crate::cli::global::Global;
 use crate::commands::auth::create_admin_token;
-use crate::commands::network::settings::InitNetworkArgs;
 use crate::failure::Failure;
-use crate::node::setup::{Setup, SetupArgs};
-
-const EXAMPLES: &str = "\
-Creates a certificate authority and an admin context (named by --context, default admin), starts the node and prints
-the commands that add other machines. Repeating it keeps the cluster and prints new join commands.
-
-Examples:
-  # Create a cluster on this machine
-  quorate cluster init
-  # Use a private address, and run no tasks on this manager
-  quorate cluster init --advertise 10.0.0.1 --dedicated";
-
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct InitArgs {
-    #[command(flatten)]
-    setup: SetupArgs,
-    /// Lifetime of node certificates, which renew automatically [default: 90d]
-    #[arg(long, value_name = "TIME", value_parser = duration_arg)]
-    cert_lifetime: Option<Duration>,
-    #[command(flatten)]
-    network: InitNetworkArgs,
-}
+use crate::node::setup::Setup;
 
 pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
-    let context = global.context.as_deref().filter(|name| !name.is_empty()).unwrap_or("admin");
-    crate::cli::context::name("--context", context)?;
-    Contexts::load()?;
+    let context = context_name(global)?;
     let mut setup = Setup::open(global, &args.setup)?;
     // A restored backup has an identity but no configuration.
     let is_new = !setup.dir.is_enrolled();
@@ -115,17 +88,11 @@ async fn finish(
         join_command(&agent),
         join_command(&manager)
     );
-    if let Some(key) = &unlock_key {
-        text.push_str(&format!(
-            "\n\nKeep this unlock key off the cluster. Restoring a backup needs it:\n  {key}"
-        ));
-    }
+    text.extend(unlock_key.as_deref().map(unlock_key_note));
     let fields = serde_json::json!({
         "context": context, "agentToken": agent.token, "managerToken": manager.token, "unlockKey": unlock_key,
     });
-    let role =
-        if is_new { "the first manager of a new cluster" } else { "a manager of its existing cluster" };
-    super::join::report(global, setup, role, fields, &text)
+    super::join::report(global, setup, founded_as(is_new), fields, &text)
 }
 
 /// Makes an admin context current and returns its name. Never replaces a context, which may be the only way into
@@ -154,9 +121,7 @@ async fn save_context(setup: &Setup<'_>, client: &Client, wanted: &str) -> Resul
         ..Saved::default()
     };
     Contexts::update(|contexts| {
-        let mut names =
-            std::iter::once(wanted.to_owned()).chain((2..).map(|number| format!("{wanted}-{number}")));
-        let name = names.find(|name| !contexts.contexts.contains_key(name)).unwrap_or_default();
+        let name = numbered(wanted).find(|name| !contexts.contexts.contains_key(name)).unwrap_or_default();
         contexts.contexts.insert(name.clone(), saved);
         Ok(contexts.current.insert(name).clone())
     })

@@ -1,71 +1,21 @@
-//! `cluster join`
+//! `cluster join` on this machine
 
-use std::path::PathBuf;
-
-use clap::Args;
 use quorate_base::format_duration;
 use quorate_pki::{Certificate, JoinToken, Role};
 use serde_json::{Value, json};
 
-use crate::cli::connection::read_secret;
+use super::setup::{JoinArgs, parse_token};
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, confirm, print};
 use crate::daemon::Signals;
 use crate::failure::Failure;
-use crate::node::setup::{Setup, SetupArgs, interrupted};
-use crate::{config, files};
-
-const EXAMPLES: &str = "\
-The token decides whether this machine becomes an agent or a manager. Repeating the command starts the same node.
-
-Examples:
-  # Use the line that cluster init or cluster token create printed
-  quorate cluster join --token TOKEN 10.0.0.1:7421
-  # Keep the token out of the process list
-  quorate cluster join --token-file token.txt 10.0.0.1 --label zone=b";
-
-const DEFAULT_PORT: u16 = 7421;
-
-#[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct JoinArgs {
-    /// Addresses on which managers listen for agents; one is enough [default port: 7421]
-    #[arg(required = true, value_name = "ADDRESS", value_delimiter = ',', value_parser = address)]
-    addresses: Vec<String>,
-    /// Join token
-    #[arg(long, env = "QUORATE_JOIN_TOKEN", hide_env_values = true, required_unless_present = "token_file")]
-    token: Option<String>,
-    /// Read the join token from a file, or from standard input with -
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
-    /// Enroll a stopped node again, keeping its tasks and discarding its manager's data
-    #[arg(long)]
-    force: bool,
-    #[command(flatten)]
-    setup: SetupArgs,
-}
-
-fn address(text: &str) -> Result<String, String> {
-    let text = text.trim().trim_start_matches("https://").trim_end_matches('/');
-    if let Ok(host) = config::host(text) {
-        return Ok(config::with_port(&host, DEFAULT_PORT));
-    }
-    let parsed = text.rsplit_once(':').and_then(|(host, port)| {
-        Some(config::with_port(&config::host(host).ok()?, port.parse().ok().filter(|port| *port != 0)?))
-    });
-    parsed.ok_or_else(|| "expected HOST or HOST:PORT, such as 10.0.0.1:7421".to_owned())
-}
+use crate::files;
+use crate::node::setup::{Setup, interrupted};
 
 pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
-    let text = match &args.token_file {
-        Some(path) => read_secret(path)?,
-        None => args.token.clone().unwrap_or_default(),
-    };
-    let token = text.trim().parse::<JoinToken>().map_err(|error| Failure::new(5, error.to_string()))?;
-    if args.setup.options.dedicated && token.role() != Role::Manager {
-        return Err(Failure::new(2, "--dedicated needs a manager token"));
-    }
+    let token = parse_token(&args.given_token()?.unwrap_or_default())?;
+    args.check_role(token.role())?;
     let mut setup = Setup::open(global, &args.setup)?;
     if setup.exists && !args.force {
         check_repeat(&setup, &token)?;
@@ -148,24 +98,4 @@ pub(super) fn report(
     fields["address"] = json!(config.agents.advertised(config.agents.listen));
     fields["dataDir"] = json!(setup.dir.path());
     Printer::new(global).object(&fields, config.name.as_str())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::address;
-
-    #[test]
-    fn addresses_get_the_default_port() {
-        for (given, parsed) in [
-            ("m1", "m1:7421"),
-            (" https://m1:9/", "m1:9"),
-            ("fd00::1", "[fd00::1]:7421"),
-            ("[::1]:9", "[::1]:9"),
-        ] {
-            assert_eq!(address(given).unwrap(), parsed);
-        }
-        for bad in ["", "m1:0", "m1:70000", "a b", "http://m1:1", "0.0.0.0"] {
-            assert!(address(bad).is_err(), "{bad}");
-        }
-    }
 }

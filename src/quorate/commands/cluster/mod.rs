@@ -1,12 +1,17 @@
 //! `cluster`
 
+#[cfg(feature = "server")]
 mod init;
+#[cfg(feature = "server")]
 mod join;
 pub(super) mod keyring;
+#[cfg(feature = "server")]
 mod leave;
 mod members;
 mod preemption;
 pub(super) mod recover;
+mod remote;
+pub(super) mod setup;
 mod status;
 mod token;
 mod upgrade;
@@ -32,11 +37,12 @@ pub(super) const NO_LEADER: u8 = 9;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Create a secure cluster with this machine as its first manager
-    Init(Box<init::InitArgs>),
-    /// Add this machine to a cluster
-    Join(Box<join::JoinArgs>),
+    /// Create a secure cluster with this machine, or one reached over SSH, as its first manager
+    Init(Box<setup::InitArgs>),
+    /// Add this machine, or one reached over SSH, to a cluster
+    Join(Box<setup::JoinArgs>),
     /// Take this machine out of its cluster
+    #[cfg(feature = "server")]
     Leave(leave::LeaveArgs),
     /// Manage join tokens
     #[command(subcommand)]
@@ -75,8 +81,9 @@ pub(crate) enum ClusterCommand {
 
 pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Failure> {
     match command {
-        ClusterCommand::Init(args) => init::run(&global, &args),
-        ClusterCommand::Join(args) => join::run(&global, &args),
+        ClusterCommand::Init(args) => setup::init(&global, &args),
+        ClusterCommand::Join(args) => setup::join(&global, &args),
+        #[cfg(feature = "server")]
         ClusterCommand::Leave(args) => crate::cli::runtime()?.block_on(leave::run(&global, &args)),
         ClusterCommand::Token(command) => with_client(global, command, token::run),
         ClusterCommand::Keyring(command) => keyring::dispatch(global, command),

@@ -10,12 +10,12 @@ use quorate_raft::{OfflineStore, RecoveryError, Voter};
 use quorate_storage::{OpenError, StorageError};
 use serde_json::Value;
 
+use crate::cli::connection::plaintext;
 use crate::cli::contexts_file::Contexts;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, confirm, print};
-use crate::config::tls::plaintext;
 use crate::failure::Failure;
 use crate::render::recovery::{Findings, founded, founded_json};
 

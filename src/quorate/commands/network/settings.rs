@@ -1,13 +1,15 @@
 //! `network status`, `network configure` and the network flags of `cluster init`.
 
+#[cfg(feature = "server")]
 use std::net::SocketAddr;
 
 use clap::{Args, value_parser};
-use quorate_wire::api::{GetNetworkSettingsRequest, UpdateNetworkSettingsRequest, merge_settings};
+use quorate_wire::api::{GetNetworkSettingsRequest, UpdateNetworkSettingsRequest};
 use quorate_wire::common::NetworkSettings;
 
 use crate::cli::context::Context;
 use crate::cli::list::ListArgs;
+#[cfg(feature = "server")]
 use crate::cli::print::say;
 use crate::failure::Failure;
 use crate::render::network as render;
@@ -120,12 +122,13 @@ impl InitNetworkArgs {
     }
 
     /// The settings of a new cluster, checked against this machine if it `runs_tasks`.
+    #[cfg(feature = "server")]
     pub(crate) fn initial(&self, advertised: &str, runs_tasks: bool) -> Result<NetworkSettings, Failure> {
         let loopback = advertised.starts_with("localhost:")
             || advertised.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
         let possible = !loopback && (!runs_tasks || nix::unistd::geteuid().is_root());
         let mode = self.network.as_deref().unwrap_or(if possible { "overlay" } else { "off" });
-        let settings = merge_settings(None, &self.settings.change(Some(mode)))
+        let settings = quorate_wire::api::merge_settings(None, &self.settings.change(Some(mode)))
             .map_err(|problems| Failure::new(5, format!("invalid network settings: {problems}")))?;
         if settings.is_overlay() && runs_tasks {
             crate::cli::runtime()?.block_on(quorate_network::host::preflight(&settings)).map_err(|why| {

@@ -2,6 +2,7 @@
 
 mod drain;
 mod edit;
+#[cfg(feature = "server")]
 mod run;
 
 use clap::Subcommand;
@@ -63,6 +64,7 @@ pub(crate) enum NodeCommand {
     /// Make managers agents, without restarting their tasks
     Demote(role::RoleArgs),
     /// Run this machine's node until SIGTERM or SIGINT; its tasks keep running after it exits
+    #[cfg(feature = "server")]
     Run(run::RunArgs),
 }
 
@@ -78,6 +80,7 @@ pub(super) fn dispatch(global: Global, command: NodeCommand) -> Result<(), Failu
         NodeCommand::Rm(args) => with_client(global, args, edit::remove),
         NodeCommand::Promote(args) => with_client(global, args, role::promote),
         NodeCommand::Demote(args) => with_client(global, args, role::demote),
+        #[cfg(feature = "server")]
         NodeCommand::Run(args) => run::run(&args),
     }
 }

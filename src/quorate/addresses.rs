@@ -1,0 +1,45 @@
+//! Host names, addresses and interface names, as flags and configuration files give them.
+
+use std::net::IpAddr;
+
+/// Validates a host name or an IP address that others can dial.
+pub(crate) fn host(text: &str) -> Result<String, String> {
+    let label = |label: &str| {
+        (1..=63).contains(&label.len())
+            && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    };
+    let name = text.strip_suffix('.').unwrap_or(text);
+    match text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) if ip.is_unspecified() => Err(format!("{ip} is a wildcard, which others cannot connect to")),
+        Ok(ip) => Ok(ip.to_string()),
+        Err(_) if name.len() <= 253 && name.split('.').all(label) && name.contains(char::is_alphabetic) => {
+            Ok(name.to_lowercase())
+        }
+        Err(_) => Err(format!("{text:?} is not a host name or an IP address without a port")),
+    }
+}
+
+pub(crate) fn with_port(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+pub(crate) fn interface(text: &str) -> Result<String, String> {
+    let name = text.trim();
+    let valid =
+        (1..=15).contains(&name.len()) && !name.contains(|c: char| c.is_whitespace() || "/:".contains(c));
+    if valid && name.parse::<IpAddr>().is_err() {
+        return Ok(name.to_owned());
+    }
+    Err(format!("invalid interface name {text:?}; use a name that ip link lists, such as eth1"))
+}
+
+pub(crate) fn ip_address(text: &str) -> Result<IpAddr, String> {
+    text.trim().trim_matches(['[', ']']).parse().map_err(|_| format!("invalid IP address {text:?}"))
+}
+
+pub(crate) fn data_address(text: &str) -> Result<IpAddr, String> {
+    let reachable = |ip: &IpAddr| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast());
+    Some(ip_address(text)?)
+        .filter(reachable)
+        .ok_or_else(|| format!("other nodes cannot reach {text}; use an address of this machine"))
+}

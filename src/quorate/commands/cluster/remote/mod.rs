@@ -1,0 +1,16 @@
+//! `cluster init --ssh` and `cluster join --ssh`: prepare another machine and run the same command there.
+//!
+//! Every step either changes nothing or is safe to repeat, so a failed command is simply run again.
+
+mod args;
+mod checkup;
+mod init;
+mod join;
+mod machine;
+mod package;
+mod route;
+mod ssh;
+
+pub(super) use self::args::SshArgs;
+pub(super) use self::init::run as init;
+pub(super) use self::join::run as join;

@@ -77,6 +77,8 @@ case ${1:-} in
         within 2m promtool test rules config/alerts.test.yml
         ;;
     clippy) within 30m cargo clippy "${workspace[@]}" --all-targets -- -D warnings ;;
+    client) within 20m chaos/client.sh ;;
+    client-macos) within 30m chaos/client.sh --macos ;;
     build) build ;;
     tests) run_tests ;;
     smoke)

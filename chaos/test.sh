@@ -5,9 +5,9 @@ set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-lints=(format shell python javascript proto alerts clippy)
+lints=(format shell python javascript proto alerts clippy client)
 fast=("${lints[@]}" build tests smoke compose-quick)
-full=("${fast[@]}" fresh-seeds rustdoc simulation fuzz-parsers
+full=("${fast[@]}" fresh-seeds rustdoc simulation fuzz-parsers client-macos
     release demo walkthrough ui kill-leader foreign kill-agents watch pause recover balance
     upgrade upgrade-stack scheduling deploy engine network compose compose-samples compose-compare compose-stacks application gateway tenants volumes
     secure-kill-leader secure-recover secure-clients install partition weather disk clock control)

@@ -1,7 +1,7 @@
 //! Log output and formatting.
 //!
-//! Each event is one line on standard error: text on a terminal, JSON otherwise. Libraries only emit `tracing`
-//! events; the executable calls [`init`] once.
+//! Each event is one line on standard error: text on a terminal or in the journal, JSON otherwise. Libraries only emit
+//! `tracing` events; the executable calls [`init`] once.
 
 mod journal;
 mod json;
@@ -26,6 +26,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
+pub use journal::as_error;
+
 /// The log format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
@@ -34,7 +36,7 @@ pub enum Format {
     /// For machines: one object with `ts level target msg`, the process's name, and every field of the event and of the
     /// spans around it.
     Json,
-    /// Text when standard error is a terminal, JSON otherwise.
+    /// Text when standard error is a terminal or systemd's journal, JSON otherwise.
     #[default]
     Auto,
 }
@@ -209,10 +211,11 @@ pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
     let clock = Clock::system();
     let ring = ring::Ring::new(clock.clone());
     let terminal = io::stderr().is_terminal();
+    let is_journal = journal::is_connected();
     let json = match config.format {
         Format::Text => false,
         Format::Json => true,
-        Format::Auto => !terminal,
+        Format::Auto => !terminal && !is_journal,
     };
     let lines: Box<dyn Layer<_> + Send + Sync> = if json {
         let both = io::stderr.and(ring.clone());
@@ -220,10 +223,10 @@ pub fn init(config: LogConfig) -> Result<LogHandle, LogError> {
     } else {
         let kept = json::JsonLayer::new(clock.clone(), &config.identity, ring.clone());
         let colour = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        let prefix = Prefix { clock: clock.clone(), identity: config.identity };
+        let prefix = Prefix { clock: (!is_journal).then(|| clock.clone()), identity: config.identity };
         let format = journal::Prioritised {
             inner: tracing_subscriber::fmt::format().with_timer(prefix),
-            on: journal::is_connected(),
+            on: is_journal,
         };
         let shown =
             tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(colour).event_format(format);
@@ -272,16 +275,18 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, LogError> {
 
 /// The prefix of a text line: time and process identity.
 struct Prefix {
-    clock: Clock,
+    /// `None` for the journal, which records the time itself.
+    clock: Option<Clock>,
     identity: Identity,
 }
 
 impl FormatTime for Prefix {
     fn format_time(&self, writer: &mut Writer<'_>) -> fmt::Result {
-        write!(writer, "{}", self.clock.now())?;
-        match self.identity.field() {
-            Some((_, name)) => write!(writer, " {name}"),
-            None => Ok(()),
+        match (&self.clock, self.identity.field()) {
+            (Some(clock), Some((_, name))) => write!(writer, "{} {name}", clock.now()),
+            (Some(clock), None) => write!(writer, "{}", clock.now()),
+            (None, Some((_, name))) => writer.write_str(name),
+            (None, None) => Ok(()),
         }
     }
 }

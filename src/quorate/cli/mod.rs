@@ -44,7 +44,7 @@ pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCod
                 }
                 _ => failure.to_text(style),
             };
-            print::say(&text);
+            print::say(&quorate_telemetry::logging::as_error(text));
             ExitCode::from(failure.exit)
         }
     }

@@ -8,6 +8,36 @@ use tracing_subscriber::fmt::FmtContext;
 use tracing_subscriber::fmt::format::{FormatEvent, FormatFields, Writer};
 use tracing_subscriber::registry::LookupSpan;
 
+/// The journal splits a line at 48 KiB, and would take a priority from the beginning of the rest.
+const MAX_LINE_BYTES: usize = 32 << 10;
+
+/// Gives each line of a fatal error its priority, if standard error is the journal.
+#[must_use]
+pub fn as_error(text: String) -> String {
+    if !is_connected() {
+        return text;
+    }
+    let lines = text.lines().map(|line| entry(Level::ERROR, line));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// One entry. Line breaks are escaped, so that text from users can neither add entries nor choose a priority.
+fn entry(level: Level, text: &str) -> String {
+    let mut line = format!("<{}>", priority(level));
+    for character in text.chars() {
+        if line.len() >= MAX_LINE_BYTES {
+            line.push('…');
+            break;
+        }
+        if character.is_control() {
+            line.extend(character.escape_default());
+        } else {
+            line.push(character);
+        }
+    }
+    line
+}
+
 /// Whether standard error is the journal. `JOURNAL_STREAM` is inherited even after redirection, so its device and
 /// inode are compared.
 pub(super) fn is_connected() -> bool {
@@ -20,7 +50,7 @@ fn names(stream: &str, device: u64, inode: u64) -> bool {
     dev.parse() == Ok(device) && ino.parse() == Ok(inode)
 }
 
-/// Puts the priority before what `inner` writes, if `on`.
+/// Turns what `inner` writes into an entry with a priority, if `on`.
 pub(super) struct Prioritised<F> {
     pub(super) inner: F,
     pub(super) on: bool,
@@ -38,10 +68,12 @@ where
         mut writer: Writer<'_>,
         event: &Event<'_>,
     ) -> fmt::Result {
-        if self.on {
-            write!(writer, "<{}>", priority(*event.metadata().level()))?;
+        if !self.on {
+            return self.inner.format_event(context, writer, event);
         }
-        self.inner.format_event(context, writer, event)
+        let mut text = String::new();
+        self.inner.format_event(context, Writer::new(&mut text), event)?;
+        writeln!(writer, "{}", entry(*event.metadata().level(), text.trim_end_matches('\n')))
     }
 }
 
@@ -99,6 +131,12 @@ mod tests {
     fn lines_begin_with_their_priority_for_the_journal_alone() {
         assert_eq!(written(true), "<3>ERROR x: a\n<4> WARN x: b\n<6> INFO x: c\n<7>DEBUG x: d\n");
         assert_eq!(written(false), "ERROR x: a\n WARN x: b\n INFO x: c\nDEBUG x: d\n");
+    }
+
+    #[test]
+    fn text_cannot_start_another_entry() {
+        assert_eq!(entry(Level::INFO, "a\n<0>b\0<1>c"), "<6>a\\n<0>b\\u{0}<1>c");
+        assert!(entry(Level::INFO, &"é".repeat(1 << 20)).len() < 48 << 10);
     }
 
     #[test]

@@ -41,10 +41,13 @@ tar --create --gzip --file "$out/$name.tar.gz" --sort=name --owner=0 --group=0 -
 root=$work/debian/quorate
 mv "$usr"/share/zsh/{site-functions,vendor-completions}
 install -D -m 644 -t "$root/lib/systemd/system" "$ROOT"/config/systemd/*.service
+install -D -m 644 -t "$root/lib/systemd/system/system.slice.d" "$ROOT"/config/systemd/system.slice.d/*
+install -D -m 644 "$ROOT/config/package/needrestart.conf" "$root/etc/needrestart/conf.d/quorate.conf"
 cat "$ROOT"/LICENSE-{MIT,APACHE} >"$usr/share/doc/quorate/copyright"
 for script in postinst prerm postrm; do
     install -D "$ROOT/config/package/$script.sh" "$root/DEBIAN/$script"
 done
+echo /etc/needrestart/conf.d/quorate.conf >"$root/DEBIAN/conffiles"
 (cd "$root" && find lib usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 touch "$work/debian/control"
 libraries=$(cd "$work" && dpkg-shlibdeps -O "$usr/bin/quorate")

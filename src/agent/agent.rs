@@ -75,6 +75,7 @@ pub struct Agent {
     identity: Identity,
     pub(crate) core: Arc<Core>,
     pub(crate) security: quorate_pki::Security,
+    worker: Arc<Worker>,
     session: watch::Receiver<SessionState>,
     tasks: TaskGroup,
     data_dir: Option<DataDir>,
@@ -152,9 +153,9 @@ impl Agent {
         core.network.start(&config, &identity.agent_id, session.state(), &tasks);
         spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
-        spawn_loops(&tasks, &core, worker, machine, session);
+        spawn_loops(&tasks, &core, Arc::clone(&worker), machine, session);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
-        Ok(Self { node, identity, core, security, session: state, tasks, data_dir, settings })
+        Ok(Self { node, identity, core, security, worker, session: state, tasks, data_dir, settings })
     }
 
     /// Waits until a session is established and the complete assignment set is applied.
@@ -204,6 +205,23 @@ impl Agent {
         }
     }
 
+    /// Begins a shutdown of the machine: starts no more tasks, and waits until other nodes send no traffic to the running
+    /// ones. Takes seconds at most, also without a leader.
+    pub async fn withdraw(&self) {
+        self.worker.withdraw_all().await;
+    }
+
+    /// The longest that [`Agent::stop_tasks`] takes.
+    #[must_use]
+    pub fn stop_limit(&self) -> Duration {
+        self.worker.stop_limit()
+    }
+
+    /// Stops the tasks after [`Agent::withdraw`]. They resume when an agent starts again. Returns false if time ran out.
+    pub async fn stop_tasks(&self) -> bool {
+        self.worker.stop_all().await
+    }
+
     /// Stops the agent. Its tasks keep running and are adopted at the next start.
     pub async fn shutdown(self) -> ShutdownReport {
         let report = self.tasks.shutdown(SHUTDOWN).await;
@@ -231,6 +249,7 @@ fn open_storage(
              assignments"
         );
     }
+    crate::boot::distrust_earlier_runs(data_dir.path(), &ledger);
     Ok((Some(data_dir), identity, ledger))
 }
 

@@ -7,6 +7,7 @@
 
 mod admin;
 mod agent;
+mod boot;
 pub mod config;
 mod data_dir;
 pub mod devices;
@@ -28,6 +29,7 @@ mod session;
 mod start;
 pub mod step;
 mod storage_client;
+pub mod systemd;
 pub mod volumes;
 mod worker;
 

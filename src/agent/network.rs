@@ -141,9 +141,14 @@ impl Network {
         }
     }
 
+    /// Whether the task belongs to a service.
+    pub(crate) fn is_endpoint(&self, task: TaskId) -> bool {
+        self.desired.borrow().map.endpoints.contains_key(&task.0)
+    }
+
     /// Waits until no live node sends new traffic to the task or has a gateway request to it, for at most `limit`.
     pub(crate) async fn withdrawn(&self, task: TaskId, limit: Duration) {
-        if !self.desired.borrow().map.endpoints.contains_key(&task.0) {
+        if !self.is_endpoint(task) {
             return;
         }
         self.withdrawing.send_if_modified(|tasks| tasks.insert(task.0));

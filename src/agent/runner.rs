@@ -24,9 +24,10 @@ use crate::runtime::{Runtime, Sandbox, Unit, Work, within};
 use crate::secrets::Secrets;
 use crate::start::Start;
 use crate::step::group::{copy_events, restart_policy};
-use crate::step::{Action, Goal, Observed, Outage, Step, View, needs_report, step};
+use crate::step::{Action, Goal, Halt, Observed, Outage, Step, View, needs_report, step};
 use crate::worker::Orphans;
 pub(crate) use group::GroupRunner;
+pub(crate) use sandbox::WITHDRAWAL;
 
 /// Backoff while the runtime is failing.
 const FAULT_BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(10));
@@ -103,6 +104,10 @@ pub(crate) struct Intent {
     pub(crate) restarts_asked: u32,
     /// Set if another agent runs this node's tasks. A run that began at or after this time is a duplicate.
     pub(crate) disowned: Option<Timestamp>,
+    /// See [`View::halt`].
+    pub(crate) halt: Option<Halt>,
+    /// See [`View::unconfirmed`].
+    pub(crate) unconfirmed: bool,
 }
 
 /// The result of one step.
@@ -194,17 +199,20 @@ impl Runner {
         }
     }
 
-    /// Runs until the task is removed or the worker drops its sender.
+    /// Runs until the task is removed, it has stopped for a shutdown of the machine, or the worker drops its sender.
     pub(crate) async fn run(&mut self) {
         // Fails once the worker has dropped its sender.
         while self.intent.has_changed().is_ok() {
             Box::pin(self.refresh_health()).await;
-            let Intent { desired, removed, restarts_asked, disowned } = *self.intent.borrow_and_update();
+            let Intent { desired, removed, restarts_asked, disowned, halt, unconfirmed } =
+                *self.intent.borrow_and_update();
             if let Some(since) = disowned {
                 return Box::pin(self.give_up(since)).await;
             }
             (self.goal.desired, self.goal.removed) = (desired, removed);
             self.goal.restarts_asked = restarts_asked;
+            self.view.halt = halt;
+            self.view.unconfirmed = unconfirmed;
             self.view.outage = self.outage();
             self.view.lease_lapsed = self.workload.spec.single_instance.then(|| self.core.lease.is_lapsed());
             let Some(Decision { action, durable, over, change }) = self.decide() else { return };
@@ -215,6 +223,7 @@ impl Runner {
             }
             match action {
                 _ if over && self.holds => Box::pin(self.release()).await,
+                Action::Suspend => return self.leave_group(),
                 Action::Forget => {
                     self.core.secrets.release(&self.unit);
                     return self.forget();
@@ -260,8 +269,9 @@ impl Runner {
             let settled = settled.then(|| (state, Arc::clone(&record.status.reason)));
             let changed = record != *own;
             // After a crash the agent must not repeat a restart, or take the exit of a stopped batch for its result.
+            let exit_is_no_result = record.is_interrupted() || !self.goal.restart.covers(false);
             let durable = record.restarts_done != own.restarts_done
-                || (changed && action == Action::Stop && !self.goal.restart.covers(false));
+                || (changed && action == Action::Stop && exit_is_no_result);
             let old = std::mem::replace(own, record);
             if let Some(new) = entry.members.records.get(&self.unit.container) {
                 let hook = (self.role != Role::Main).then_some(&self.unit.container);

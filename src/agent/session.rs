@@ -380,6 +380,9 @@ impl Session {
                 .conditions
                 .insert(NodeCondition::RuntimeUnavailable, cut(&problem, MAX_CONDITION).to_owned());
         }
+        if self.worker.halting().borrow().is_some() {
+            facts.conditions.insert(NodeCondition::ShuttingDown, "its machine is shutting down".to_owned());
+        }
         facts
     }
 

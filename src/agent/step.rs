@@ -5,6 +5,7 @@
 //! transitions, in-place restarts, and rejection versus failure.
 
 pub(crate) mod group;
+mod halt;
 mod health;
 mod history;
 mod observed;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use quorate_base::{Timestamp, format_duration};
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, health::LEASE_LAPSED};
 
+pub use halt::Halt;
 pub use health::Verdict;
 pub(crate) use history::needs_report;
 use history::with_event;
@@ -61,7 +63,7 @@ pub struct Record {
     pub restarts_done: u32,
     /// Recent exit times, oldest first. They delimit the runs in the log.
     pub ends: Vec<Timestamp>,
-    /// Why the agent is stopping the current run: empty if it was asked to, or else the failure.
+    /// Why the agent is stopping the current run: empty if it was asked to, or else the failure or a machine shutdown.
     pub stop_cause: Option<String>,
 }
 
@@ -153,6 +155,10 @@ pub struct View {
     pub outage: Option<Outage>,
     /// Whether this is a single-instance task and the agent has no lease. `None` for other tasks.
     pub lease_lapsed: Option<bool>,
+    /// How far the shutdown of the machine has come, if it has begun.
+    pub halt: Option<Halt>,
+    /// Whether a shutdown interrupted the task, and no leader has assigned it since.
+    pub unconfirmed: bool,
 }
 
 /// How long a runtime has been unavailable.
@@ -189,6 +195,8 @@ pub enum Action {
     Remove,
     /// Delete the task's record.
     Forget,
+    /// Do nothing more until the machine has booted again.
+    Suspend,
 }
 
 /// The updated record and the next action.
@@ -216,7 +224,10 @@ pub fn step(goal: &Goal, record: &Record, view: &View, now: Timestamp) -> Step {
     if let Some(kind) = view.done {
         transition.event(kind, None, "");
     }
-    let action = transition.decide(view);
+    let action = match view.halt {
+        Some(halt) => transition.halt(halt, view),
+        None => transition.decide(view),
+    };
     transition.reset_health_if_down();
     if needs_report(&record.status, &transition.record.status) {
         transition.record.status.at = now;
@@ -234,15 +245,20 @@ struct Transition<'a> {
 }
 
 impl Transition<'_> {
-    fn decide(&mut self, view: &View) -> Action {
-        let winding_down = self.goal.removed
+    fn is_winding_down(&self) -> bool {
+        self.goal.removed
             || self.goal.desired >= TaskState::Shutdown
-            || self.record.status.state.is_terminal();
+            || self.record.status.state.is_terminal()
+    }
+
+    fn decide(&mut self, view: &View) -> Action {
+        let winding_down = self.is_winding_down();
         if let Some(fault) = &view.fault {
             if let Some(outage) = view.outage {
                 return self.unreachable(fault, outage, view.lease_lapsed.is_some());
             }
-            let ending = winding_down || self.restart_due() || self.record.stop_cause.is_some();
+            let is_stopping = self.record.stop_cause.is_some() && !self.record.is_interrupted();
+            let ending = winding_down || self.restart_due() || is_stopping;
             return if ending { self.cannot_end(fault) } else { self.faulted(fault) };
         }
         let Some(seen) = &view.seen else { return Action::Inspect };
@@ -254,10 +270,17 @@ impl Transition<'_> {
             return self.wind_down(seen);
         }
         if view.started {
-            // The retry has started, so any exit observed now belongs to it.
-            self.record.retry_at = None;
+            self.begin_run();
         }
         if self.restart_due() { self.restart(seen, view) } else { self.advance(seen, view) }
+    }
+
+    /// The retry has started, so any exit observed from now on belongs to it.
+    fn begin_run(&mut self) {
+        self.record.retry_at = None;
+        if self.record.is_interrupted() {
+            self.record.stop_cause = None;
+        }
     }
 
     /// Marks the task unknown, and ends it after the grace period so that the leader replaces it. Its container is
@@ -356,7 +379,7 @@ impl Transition<'_> {
         match (seen, self.wait()) {
             (Observed::Running { instance, since }, _) => self.running(instance, *since, view),
             (_, Some(wait)) if !wait.is_zero() => Action::Wait(wait),
-            (Observed::Exited(_), Some(_)) => self.start(),
+            (Observed::Exited(_), Some(_)) => self.start(view),
             (Observed::Exited(exit), None) => {
                 if view.started {
                     // It exited before it was observed running.
@@ -367,7 +390,7 @@ impl Transition<'_> {
             (Observed::Created, None) if view.started || self.record.status.state >= TaskState::Running => {
                 self.ended(&Exit::unseen("exited with unknown status"))
             }
-            (Observed::Created, _) => self.start(),
+            (Observed::Created, _) => self.start(view),
             (Observed::Absent, None) if self.record.status.state >= TaskState::Starting => {
                 self.ended(&Exit::unseen("its container is gone"))
             }
@@ -424,13 +447,18 @@ impl Transition<'_> {
         Action::Stop
     }
 
-    fn start(&mut self) -> Action {
+    fn start(&mut self, view: &View) -> Action {
         self.raise(TaskState::Ready);
-        if self.goal.desired < TaskState::Running {
+        if self.goal.desired < TaskState::Running || view.halt.is_some() {
+            return Action::Rest;
+        }
+        // Work that runs to completion may have been done on another node meanwhile.
+        if view.unconfirmed && !self.goal.restart.covers(false) {
+            self.reason("waiting for the leader, because the machine was shut down");
             return Action::Rest;
         }
         if self.lease_lapsed {
-            if self.record.status.state >= TaskState::Starting {
+            if self.record.status.state >= TaskState::Starting && !self.record.is_interrupted() {
                 self.end(TaskState::Failed, LEASE_LAPSED);
             } else {
                 self.reason("waiting for the leader to grant a lease (onNodeLoss.singleInstance)");

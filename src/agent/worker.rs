@@ -1,5 +1,6 @@
 //! Applies assignments to the ledger and manages one runner per task.
 
+mod halt;
 mod measure;
 mod orphans;
 
@@ -20,8 +21,8 @@ use crate::config::MAX_TASKS;
 use crate::ledger::{Contents, TaskEntry};
 use crate::runner::{Core, GroupRunner, Intent, Runner};
 use crate::runtime::{Owner, Runtime, Unit, Work};
-use crate::step::Record;
 use crate::step::group::Members;
+use crate::step::{Halt, Record};
 pub(crate) use orphans::Orphans;
 
 /// Maximum terminal tasks kept for their logs, in addition to live tasks.
@@ -66,6 +67,8 @@ pub(crate) struct Worker {
     synced_epoch: watch::Sender<Option<u64>>,
     /// See [`Changes::awaited`]. Their containers are no orphans.
     awaited: Mutex<BTreeSet<TaskId>>,
+    /// Set when the machine shuts down. It changes only under the lock of `intents`.
+    halt: watch::Sender<Option<Halt>>,
 }
 
 impl Worker {
@@ -80,6 +83,7 @@ impl Worker {
             intents: Mutex::default(),
             synced_epoch,
             awaited: Mutex::default(),
+            halt: watch::Sender::default(),
         }
     }
 
@@ -90,7 +94,9 @@ impl Worker {
             if entry.record.status.state.may_be_reported() {
                 self.core.reporter.report(entry.assigned.id, entry.record.status.clone());
             }
-            self.drive(&entry);
+            let unconfirmed =
+                entry.members.records.values().chain([&entry.record]).any(Record::is_interrupted);
+            self.drive(&entry, Intent { unconfirmed, ..intent_of(&entry) });
         }
     }
 
@@ -322,23 +328,16 @@ impl Worker {
 
     fn notify_runner(self: &Arc<Self>, entry: &TaskEntry, removed: bool) {
         let intent = Intent { removed, ..intent_of(entry) };
-        let known = match lock(&self.intents).get(&entry.assigned.id) {
-            Some(sender) => {
-                sender.send_if_modified(|old| std::mem::replace(old, intent) != intent);
-                true
-            }
-            None => false,
-        };
-        if !known {
-            self.drive(entry);
-            if removed && let Some(sender) = lock(&self.intents).get(&entry.assigned.id) {
-                sender.send_replace(intent);
-            }
+        if let Some(sender) = lock(&self.intents).get(&entry.assigned.id) {
+            let intent = Intent { halt: *self.halt.borrow(), ..intent };
+            sender.send_if_modified(|old| std::mem::replace(old, intent) != intent);
+            return;
         }
+        self.drive(entry, intent);
     }
 
     /// Starts a task's runner, or rejects the task if it cannot run here.
-    fn drive(self: &Arc<Self>, entry: &TaskEntry) {
+    fn drive(self: &Arc<Self>, entry: &TaskEntry, intent: Intent) {
         let id = entry.assigned.id;
         let (work, runtime) = match self.work(entry, "") {
             Ok(found) => found,
@@ -350,9 +349,11 @@ impl Worker {
         let trace = entry.assigned.trace;
         let trace_id = trace.map(|trace| trace.trace_id_text());
         let span = tracing::error_span!("drive", task = %id, job, trace_id);
-        let (sender, intent) = watch::channel(intent_of(entry));
+        let mut intents = lock(&self.intents);
+        let (sender, intent) = watch::channel(Intent { halt: *self.halt.borrow(), ..intent });
         let own = intent.clone();
-        lock(&self.intents).insert(id, sender);
+        intents.insert(id, sender);
+        drop(intents);
         let (core, unit) = (Arc::clone(&self.core), work.unit);
         let run = if workload.spec.containers.len() > 1 {
             GroupRunner { core, unit, workload, runtime, intent }.run(trace).boxed()
@@ -450,5 +451,7 @@ fn intent_of(entry: &TaskEntry) -> Intent {
         removed: false,
         restarts_asked: assigned.restarts_asked,
         disowned: None,
+        halt: None,
+        unconfirmed: false,
     }
 }

@@ -9,7 +9,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use control::{Supervisor, free_control_ports, remove, status};
+pub use control::{Supervisor, drain, free_control_ports, remove, status};
 pub use files::load;
 use quorate_base::TaskGroup;
 use tokio::net::{UnixListener, UnixStream};

@@ -14,7 +14,7 @@ use super::{Core, FAULT_BACKOFF, Intent, Runner};
 use crate::ledger::TaskEntry;
 use crate::runtime::{Runtime, Unit};
 use crate::step::group::Group;
-use crate::step::{Observed, needs_report};
+use crate::step::{Halt, Observed, needs_report};
 
 /// What the runners of a task share.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(super) struct Shared {
     pub(super) holder: Mutex<()>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Seen {
     /// For each container that has been inspected, whether it may be running.
     running: BTreeMap<Name, bool>,
@@ -44,6 +44,12 @@ impl Runner {
                 seen.running.insert(self.unit.container.clone(), running);
             }
         });
+    }
+
+    /// Lets the next container of the task stop for a shutdown, even if the runtime did not confirm this one's exit.
+    pub(super) fn leave_group(&self) {
+        let Some(shared) = &self.group else { return };
+        shared.seen.send_modify(|seen| _ = seen.running.insert(self.unit.container.clone(), false));
     }
 }
 
@@ -66,8 +72,14 @@ impl GroupRunner {
     pub(crate) async fn run(mut self, trace: Option<TraceContext>) {
         let (shared, mut intents, mut runs) = (Arc::<Shared>::default(), Intents::new(), Vec::new());
         for (name, spec) in &self.workload.spec.containers {
-            let waiting =
-                Intent { desired: TaskState::Ready, removed: false, restarts_asked: 0, disowned: None };
+            let waiting = Intent {
+                desired: TaskState::Ready,
+                removed: false,
+                restarts_asked: 0,
+                disowned: None,
+                halt: None,
+                unconfirmed: false,
+            };
             let (sender, intent) = watch::channel(waiting);
             intents.insert(name.clone(), sender);
             let (core, workload) = (Arc::clone(&self.core), Arc::clone(&self.workload));
@@ -82,7 +94,7 @@ impl GroupRunner {
             () = async { self.direct(&shared, intents).await; std::future::pending().await } => {}
             _ = join_all(runs) => {}
         }
-        if self.intent.has_changed().is_ok() {
+        if self.intent.has_changed().is_ok() && self.intent.borrow().halt.is_none() {
             self.core.forget(self.unit.task);
         }
     }
@@ -94,12 +106,12 @@ impl GroupRunner {
         let mut release_tried = false;
         loop {
             let lapsed = self.workload.spec.single_instance.then(|| self.core.lease.is_lapsed());
-            let (inspected, stopped, given_up) = {
-                let Seen { running, given_up } = &*seen.borrow_and_update();
-                (running.len() == intents.len(), !running.values().any(|runs| *runs), *given_up)
-            };
+            let Seen { running, given_up } = seen.borrow_and_update().clone();
+            let inspected = running.len() == intents.len();
+            let stopped = !running.values().any(|runs| *runs);
             let situation = Situation {
                 intent: *self.intent.borrow_and_update(),
+                running: &running,
                 inspected,
                 lease_lapsed: lapsed == Some(true),
                 given_up,
@@ -137,8 +149,8 @@ impl GroupRunner {
 
     /// Reports the task's status and directs the runners. Returns whether all containers have ended, and whether the
     /// entry changed.
-    fn update(&self, entry: &mut TaskEntry, now: Situation, intents: &Intents) -> Option<(bool, bool)> {
-        let Intent { desired, removed, restarts_asked, disowned } = now.intent;
+    fn update(&self, entry: &mut TaskEntry, now: Situation<'_>, intents: &Intents) -> Option<(bool, bool)> {
+        let Intent { desired, removed, restarts_asked, .. } = now.intent;
         let group = Group::new(&self.workload.spec.containers, &entry.members, desired, restarts_asked)?;
         let status = &mut entry.record.status;
         let given_up =
@@ -154,14 +166,20 @@ impl GroupRunner {
             }
         }
         let stop_all = status.state.is_terminal() || (now.lease_lapsed && group.is_ending());
-        for (name, own, restarts_asked) in group.goals() {
+        // A shutdown stops the containers in the reverse of their start order.
+        let mut halt = now.intent.halt;
+        for (name, own, restarts_asked) in group.goals().into_iter().rev() {
             let desired = match (now.released, stop_all) {
                 (true, _) => desired.max(TaskState::Shutdown),
                 (false, true) => TaskState::Shutdown,
                 (false, false) => own,
             };
-            let intent = Intent { desired, removed: removed && now.released, restarts_asked, disowned };
+            let intent =
+                Intent { desired, removed: removed && now.released, restarts_asked, halt, ..now.intent };
             intents.get(name)?.send_if_modified(|old| std::mem::replace(old, intent) != intent);
+            if now.running.get(name) != Some(&false) {
+                halt = halt.min(Some(Halt::Withdraw));
+            }
         }
         Some((group.has_ended(), changed))
     }
@@ -169,8 +187,10 @@ impl GroupRunner {
 
 /// The inputs of [`GroupRunner::update`] that are not in the ledger.
 #[derive(Debug, Clone, Copy)]
-struct Situation {
+struct Situation<'a> {
     intent: Intent,
+    /// See [`Seen::running`].
+    running: &'a BTreeMap<Name, bool>,
     /// Whether every container has been inspected. An earlier report could make an adopted task look unready.
     inspected: bool,
     lease_lapsed: bool,

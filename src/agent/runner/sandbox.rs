@@ -8,10 +8,10 @@ use quorate_model::group::Role;
 
 use super::Runner;
 use crate::runtime::{Sandbox, Work};
-use crate::step::Fault;
+use crate::step::{Fault, Halt};
 
 /// How long the stop signal waits for other nodes. It exceeds the time that a gateway gives its open requests.
-const WITHDRAWAL: Duration = Duration::from_secs(12);
+pub(crate) const WITHDRAWAL: Duration = Duration::from_secs(12);
 
 impl Runner {
     /// The main container's work, which also describes the holder. `None` if the task has no holder.
@@ -86,7 +86,8 @@ impl Runner {
 
     /// Waits until the task has left every balancer, but not past a needed lease.
     pub(super) async fn withdraw(&mut self) {
-        if self.role == Role::Main {
+        // A shutdown has waited for all tasks together before it stops them.
+        if self.role == Role::Main && self.view.halt != Some(Halt::Stop) {
             tokio::select! {
                 biased;
                 () = self.core.lease.changed_from(self.workload.spec.single_instance.then_some(false)) => {}

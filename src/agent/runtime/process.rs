@@ -12,6 +12,7 @@ mod terminal;
 pub(crate) mod user;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -37,6 +38,7 @@ use crate::config::{LogLimits, ShimCommand};
 use crate::durable;
 use crate::machine::group_usage;
 use crate::step::{Cause, Exit, Fault, Observed};
+use crate::systemd::{self, Scope};
 use dir::{TaskDir, TaskDirs};
 
 /// The default `PATH`.
@@ -110,32 +112,57 @@ impl ProcessRuntime {
         if let seen @ (Observed::Running { .. } | Observed::Absent) = observe(&dir)? {
             return Ok(seen);
         }
-        let mut command = Command::new(&self.shim.program);
-        command.args(&self.shim.args).arg(dir.path());
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).current_dir("/");
+        let command = match systemd::service() {
+            Some(service) => self.shim_in_scope(service, work, &dir),
+            None => {
+                let mut command = Command::new(&self.shim.program);
+                command.args(&self.shim.args).arg(dir.path()).stderr(Stdio::null());
+                command
+            }
+        };
+        let seen = self.supervise(command, &dir).await?;
+        seen.ok_or_else(|| Fault::transient(format!("cannot start {}: its supervisor exited", work.unit)))
+    }
+
+    /// The command that runs a shim in a scope of its own. Errors go to the agent's log.
+    fn shim_in_scope(&self, service: &str, work: &Work, dir: &TaskDir) -> Command {
+        let scope = Scope {
+            service,
+            name: format!("{}-{}-{}", work.unit.task, work.unit.container, self.clock.now().as_millis()),
+            grace: work.spec.stop.grace,
+            limits_pids: work.spec.limit.pids > 0,
+        };
+        let mut shim = vec![OsString::from(&self.shim.program)];
+        shim.extend(self.shim.args.iter().map(OsString::from));
+        shim.push(dir.path().into());
+        let mut command = Command::new("systemd-run");
+        command.args(scope.arguments(&shim)).env_remove("NOTIFY_SOCKET");
+        command
+    }
+
+    /// Starts a shim. `None` if it exits without a report.
+    async fn supervise(&self, mut command: Command, dir: &TaskDir) -> Result<Option<Observed>, Fault> {
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).current_dir("/");
         let mut shim = command.spawn().map_err(|error| {
-            let program = self.shim.program.display();
+            let program = command.as_std().get_program().display();
             Fault::transient(format!("cannot start the supervisor {program}: {}", durable::text(&error)))
         })?;
         let stdout = shim.stdout.take();
         // Reap the shim. If the agent exits first, init does.
         self.tasks.spawn(TaskKind::best_effort("shim"), async move { shim.wait().await.map(drop) });
-        let Some(stdout) = stdout else { return observe(&dir) };
+        let Some(stdout) = stdout else { return observe(dir).map(Some) };
         let mut line = String::new();
         let mut reader = BufReader::new(stdout);
         let read = within(&self.clock, START_DEADLINE, reader.read_line(&mut line)).await;
         match (read, serde_json::from_str(&line)) {
-            (Some(Ok(_)), Ok(State::Running(process))) => Ok(running(&process)),
+            (Some(Ok(_)), Ok(State::Running(process))) => Ok(Some(running(&process))),
             (Some(Ok(_)), Ok(State::Failed { message, transient })) => {
                 // Wait for the shim to release the directory, or it would block the next attempt.
-                let _ = tokio::time::timeout(START_DEADLINE, shim_ended(&dir)).await;
+                let _ = tokio::time::timeout(START_DEADLINE, shim_ended(dir)).await;
                 Err(if transient { Fault::transient(message) } else { Fault::permanent(message) })
             }
             // No report: the shim died, or another one holds the directory.
-            _ => match observe(&dir)? {
-                seen @ Observed::Running { .. } => Ok(seen),
-                _ => Err(Fault::transient(format!("cannot start {}: its supervisor exited", work.unit))),
-            },
+            _ => Ok(Some(observe(dir)?).filter(|seen| matches!(seen, Observed::Running { .. }))),
         }
     }
 

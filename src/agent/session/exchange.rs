@@ -117,6 +117,7 @@ impl Session {
         let outbound = link.outbound();
         let mut offer = self.core.runtimes.offer();
         offer.mark_unchanged();
+        let mut halting = self.worker.halting();
         let mut shape = self.shape(&mut link);
         let mut exchange = Exchange::new(clock.monotonic(), &welcome);
         exchange.applying = Some(Box::pin(self.persist(&welcome)));
@@ -165,6 +166,7 @@ impl Session {
                 },
                 // These fail only while the agent shuts down.
                 Ok(()) = offer.changed() => session_request::Body::Facts((&self.facts()).into()),
+                Ok(()) = halting.changed() => session_request::Body::Facts((&self.facts()).into()),
                 Ok(()) = shape.changed() => session_request::Body::Facts((&self.facts()).into()),
                 () = pending_or(timeout.map(|deadline| Box::pin(clock.sleep_until(deadline)))), if reading => {
                     return Err(End::Broken("the leader is not acknowledging status reports".to_owned()));

@@ -171,6 +171,24 @@ pub async fn free_control_ports(dir: &Path, control: &[SocketAddr]) {
     }
 }
 
+/// Lets the daemon of `dir` close its ports and finish its open connections, and kills it after `limit`. No
+/// [`Supervisor`] may be running.
+pub async fn drain(dir: &Path, limit: Duration) {
+    let Some(pid) = files::owner(dir) else { return };
+    let drained = async {
+        let mut stream = connect(dir).await?;
+        protocol::write(&mut stream, &[]).await?;
+        // The daemon releases its lock before it has drained. The link is also gone from a zombie.
+        while std::fs::read_link(format!("/proc/{pid}/exe")).is_ok() {
+            sleep(POLL).await;
+        }
+        io::Result::Ok(())
+    };
+    if !matches!(timeout(limit, drained).await, Ok(Ok(()))) {
+        let _ended = kill(pid, Signal::SIGKILL);
+    }
+}
+
 /// Kills the daemon and the commands that it runs.
 async fn stop(dir: &Path) {
     let Some(pid) = files::owner(dir) else { return };

@@ -2,6 +2,7 @@
 
 pub(crate) mod notify;
 pub(crate) mod services;
+mod shutdown;
 
 use std::future::Future;
 use std::io;
@@ -50,10 +51,11 @@ pub(crate) fn runtime() -> Result<Runtime, Failure> {
     })
 }
 
-/// Handles SIGTERM and SIGINT from construction onwards.
+/// Handles SIGTERM, SIGINT and SIGPWR from construction onwards.
 pub(crate) struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
+    power: tokio::signal::unix::Signal,
     hangup: Option<tokio::signal::unix::Signal>,
 }
 
@@ -67,6 +69,7 @@ impl Signals {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
+            power: listen(SignalKind::from_raw(nix::libc::SIGPWR))?,
             hangup: None,
         })
     }
@@ -89,6 +92,7 @@ impl Signals {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
+            _ = self.power.recv() => "SIGPWR",
             Some(()) = async { self.hangup.as_mut()?.recv().await } => "SIGHUP",
         }
     }

@@ -4,8 +4,10 @@ use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::pending;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_agent::config::Storage;
 use quorate_agent::{Agent, AgentConfig, SessionState};
 use quorate_base::{Clock, TaskGroup, TaskKind};
 use quorate_manager::{Manager, ManagerConfig};
@@ -15,7 +17,7 @@ use quorate_telemetry::logging::LogHandle;
 use quorate_telemetry::metrics;
 
 use super::notify::{self, Health, Notifier};
-use super::{Signals, group};
+use super::{Signals, group, shutdown};
 use crate::failure::Failure;
 
 /// Intervals between health checks.
@@ -28,6 +30,8 @@ pub(crate) struct Services {
     pub(crate) manager: Option<Manager>,
     agent: Option<Agent>,
     agent_tasks: TaskGroup,
+    /// The directory of the agent's network daemon.
+    network_dir: Option<PathBuf>,
     /// Certificate renewal and the watchdog.
     pub(crate) background: TaskGroup,
 }
@@ -41,7 +45,15 @@ impl Services {
                 match Box::pin(tls.renew(seeds)).await {}
             });
         }
-        Self { name, security, manager: None, agent: None, agent_tasks: group("agent"), background }
+        Self {
+            name,
+            security,
+            manager: None,
+            agent: None,
+            agent_tasks: group("agent"),
+            network_dir: None,
+            background,
+        }
     }
 
     pub(crate) async fn start_manager(&mut self, config: ManagerConfig) -> Result<(), Failure> {
@@ -66,6 +78,10 @@ impl Services {
             }
             None => None,
         };
+        if let Storage::Directory(dir) = &config.storage {
+            self.network_dir = Some(dir.join(quorate_network::daemon::DIRECTORY));
+        }
+        quorate_agent::systemd::prepare().await;
         let started = Agent::start(config, Clock::system(), self.agent_tasks.clone()).await;
         let agent = started.map_err(|error| failed(&error))?;
         match listener {
@@ -138,21 +154,32 @@ impl Services {
         Health { ready: !ready.contains(&false), status }
     }
 
-    /// Stops the agent last, so that its lease does not lapse while the manager drains. Tasks keep running.
+    /// Stops the agent last, so that its lease does not lapse while the manager drains. Tasks keep running, unless the
+    /// machine is shutting down.
     pub(crate) async fn stop(self, signal: Option<&'static str>) {
         notify::send(sd_notify::NotifyState::Stopping);
-        let tasks = if self.agent.is_some() { "; tasks keep running" } else { "" };
-        tracing::info!(signal, "shutting down{tasks}");
-        let mut reports = Vec::new();
-        if let Some(manager) = self.manager {
+        let is_machine_stopping = shutdown::is_announced_by(signal).await;
+        if let Some(agent) = self.agent.as_ref().filter(|_| is_machine_stopping) {
+            Box::pin(shutdown::evacuate(agent, self.manager.as_ref())).await;
+        } else {
+            let tasks = if self.agent.is_some() { "; tasks keep running" } else { "" };
+            tracing::info!(signal, "shutting down{tasks}");
             // Ctrl-C implies interactive use, with no load balancer to drain.
-            if signal == Some("SIGTERM") {
+            let should_drain = is_machine_stopping || signal == Some("SIGTERM");
+            if let Some(manager) = self.manager.as_ref().filter(|_| should_drain) {
                 manager.drain().await;
             }
+        }
+        let mut reports = Vec::new();
+        if let Some(manager) = self.manager {
             reports.push(manager.shutdown().await);
         }
         if let Some(agent) = self.agent {
             reports.push(agent.shutdown().await);
+        }
+        // Last, because stopping tasks need its DNS server, and the agent would start it again.
+        if let Some(dir) = self.network_dir.filter(|_| is_machine_stopping) {
+            quorate_network::daemon::drain(&dir, shutdown::CONNECTION_GRACE).await;
         }
         self.background.cancel();
         for report in reports.iter().filter(|report| !report.is_clean()) {

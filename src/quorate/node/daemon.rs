@@ -35,6 +35,7 @@ pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Re
         return Err(Failure::new(5, "a node needs tls.mode mtls"));
     };
     let log = init_logging(agent.log.clone(), &security)?;
+    super::systemd::update_own_unit(dir);
     (manager.config.security, agent.config.security) = (security.clone(), security.clone());
     manager.config.log = Some(log.clone());
 

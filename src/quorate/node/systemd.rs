@@ -1,18 +1,34 @@
 //! Installs and removes a node's systemd service.
 
+mod host_files;
+mod text;
+
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::dir::NodeDir;
 use crate::failure::Failure;
 use crate::files;
-
-const TEMPLATE: &str = include_str!("../../../config/systemd/quorate.service");
+use text::{arguments, render};
 
 /// The directory for units, if systemd runs this machine and this user may add services.
 pub(super) fn unit_dir() -> Option<PathBuf> {
     (nix::unistd::geteuid().is_root() && sd_notify::booted().unwrap_or(false))
         .then(|| "/etc/systemd/system".into())
+}
+
+/// Brings the unit that an earlier release installed up to date, if this process runs as that unit. No package can do
+/// that, because the unit belongs to none.
+pub(super) fn update_own_unit(dir: &NodeDir) {
+    let unit = dir.record().ok().flatten().and_then(|record| record.unit).map(Unit);
+    let Some(unit) = unit.filter(|unit| quorate_agent::systemd::own_service() == Some(unit.name())) else {
+        return;
+    };
+    if let Err(failure) = unit.update(dir.path()) {
+        tracing::warn!("cannot update {}: {}", unit.name(), failure.message());
+    }
 }
 
 /// The path of a unit file.
@@ -45,68 +61,76 @@ impl Unit {
             let text = render(&crate::daemon::shim_command()?.program, data_dir)?;
             fs::write(&self.0, text).map_err(files::cannot("write", &self.0))?;
         }
+        host_files::install(&self.0)?;
         systemctl(&["daemon-reload"])
     }
 
-    pub(super) fn start(&self) -> Result<(), Failure> {
+    fn update(&self, data_dir: &Path) -> Result<(), Failure> {
+        let old = fs::read_to_string(&self.0).map_err(files::cannot("read", &self.0))?;
+        let Some(new) = text::update(&old, data_dir) else { return Ok(()) };
+        // First, so that a failure is retried at the next start.
+        host_files::install(&self.0)?;
+        self.replace(&new).map_err(files::cannot("write", &self.0))?;
+        systemctl(&["daemon-reload"])?;
+        tracing::info!(unit = %self.0.display(), "updated the unit of an earlier release");
+        // systemd applies this setting only at a start. It may come from the operator's drop-in.
+        let score = systemctl_output(&["show", "--value", "--property=OOMScoreAdjust", &self.name()])?;
+        let own = Path::new("/proc/self/oom_score_adj");
+        fs::write(own, score.trim()).map_err(files::cannot("write", own))
+    }
+
+    /// A power cut must not leave a node without its unit.
+    fn replace(&self, text: &str) -> std::io::Result<()> {
+        let path = fs::canonicalize(&self.0)?;
+        let temporary = path.with_extension("tmp");
+        let mut file = fs::File::create(&temporary)?;
+        file.set_permissions(fs::metadata(&path)?.permissions())?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(temporary, path)
+    }
+
+    /// Stops the service. Its tasks keep running.
+    pub(crate) fn stop(&self) -> Result<(), Failure> {
+        systemctl(&["stop", &self.name()])
+    }
+
+    pub(crate) fn start(&self) -> Result<(), Failure> {
         systemctl(&["enable", "--now", &self.name()]).map_err(|failure| {
             failure.first_hint(format!("journalctl -u {}    show the node's log", self.name()))
         })
     }
 
-    /// Stops the service and deletes the unit.
+    /// Stops the service, and deletes the unit and the files that were installed with it.
     pub(crate) fn remove(&self) -> Result<(), Failure> {
         if !self.0.exists() {
-            return Ok(());
+            return host_files::remove(&self.0);
         }
         systemctl(&["disable", "--now", &self.name()])?;
+        host_files::remove(&self.0)?;
         files::remove(&self.0)?;
         systemctl(&["daemon-reload"])
     }
 }
 
 fn systemctl(args: &[&str]) -> Result<(), Failure> {
-    let why = match Command::new("systemctl").args(args).output() {
-        Ok(output) if output.status.success() => return Ok(()),
+    systemctl_output(args).map(drop)
+}
+
+fn systemctl_output(args: &[&str]) -> Result<String, Failure> {
+    let why = match Command::new("systemctl").args(args).env_remove("NOTIFY_SOCKET").output() {
+        Ok(output) if output.status.success() => {
+            return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        }
         Ok(output) => format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status),
         Err(error) => error.to_string(),
     };
     Err(Failure::new(1, format!("systemctl {} failed: {why}", args.join(" "))))
 }
 
-fn render(program: &Path, data_dir: &Path) -> Result<String, Failure> {
-    // systemd refuses these in the path of an executable, even if they are escaped.
-    if program.to_str().is_none_or(|text| text.contains(|c: char| c.is_control() || "\"'\\$".contains(c))) {
-        return Err(Failure::new(5, format!("systemd cannot run {program:?}: move it to /usr/local/bin")));
-    }
-    let condition = format!("Executable={}\n", program.to_string_lossy().replace('%', "%%"));
-    Ok(TEMPLATE
-        .replace("Executable=/usr/bin/quorate\n", &condition)
-        .replace("/usr/bin/quorate node run\n", &format!("{} {}", quote(program), arguments(data_dir))))
-}
-
-fn arguments(data_dir: &Path) -> String {
-    format!("node run --data-dir {}\n", quote(data_dir))
-}
-
-/// Quotes a word of `ExecStart`, where `%` starts a specifier and `$` a variable.
-fn quote(path: &Path) -> String {
-    let text = path.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
-    format!("\"{}\"", text.replace('%', "%%").replace('$', "$$"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn paths_stay_text_in_the_unit() {
-        let unit = render(Path::new("/opt/my tools/quorate"), Path::new(r#"/a "b" %h $HOME\"#)).unwrap();
-        let expected = r#"ExecStart="/opt/my tools/quorate" node run --data-dir "/a \"b\" %%h $$HOME\\""#;
-        assert!(unit.lines().any(|line| line == expected), "{unit}");
-        assert!(unit.contains("\nConditionFileIsExecutable=/opt/my tools/quorate\n"), "{unit}");
-        assert_eq!(render(Path::new("/a\nb"), Path::new("/d")).unwrap_err().exit, 5);
-    }
 
     #[test]
     fn the_unit_of_another_node_is_never_chosen() {
@@ -120,19 +144,5 @@ mod tests {
             fs::write(unit.0, render(Path::new("/q"), Path::new(data)).unwrap()).unwrap();
         }
         assert!(choose("/c").is_err());
-    }
-
-    #[test]
-    fn units_always_restart_and_leave_tasks_running() {
-        let agent = include_str!("../../../config/systemd/quorate-agent.service");
-        let manager = include_str!("../../../config/systemd/quorate-manager.service");
-        let has =
-            |unit: &str, lines: &str| lines.split(' ').all(|wanted| unit.lines().any(|line| line == wanted));
-        for unit in [TEMPLATE, agent, manager] {
-            assert!(has(unit, "Type=notify Restart=always StartLimitIntervalSec=0"), "{unit}");
-        }
-        for unit in [TEMPLATE, agent] {
-            assert!(has(unit, "KillMode=process Delegate=yes OOMPolicy=continue"), "{unit}");
-        }
     }
 }

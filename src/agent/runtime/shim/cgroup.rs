@@ -8,11 +8,14 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
 use crate::durable;
+use crate::systemd::SCOPE_PREFIX;
 
 const MOUNT: &str = "/sys/fs/cgroup";
-/// The parent of all tasks in cgroup v2. It is outside the agent's cgroup, because a cgroup that passes controllers
-/// to its children cannot contain processes, and systemd could then not restart the agent.
+/// The parent of all tasks in cgroup v2, unless they have scopes. It is outside the agent's cgroup, because a cgroup that
+/// passes controllers to its children cannot contain processes.
 const SLICE: &str = "quorate.slice";
+/// The shim's own cgroup within a scope, for the same reason. The task's limits do not apply to it.
+const SUPERVISOR: &str = "supervisor";
 /// The file in the task's directory that records the cgroup.
 const RECORD: &str = "cgroup.json";
 /// The CPU scheduler's default period and smallest quota, in microseconds.
@@ -71,7 +74,9 @@ impl Cgroup {
             if !limited && !self.0.is_empty() {
                 continue;
             }
-            let parent = if unified {
+            let parent = if unified && is_scope(own) {
+                scope_parent(mount, own, limited.then_some(controller))?
+            } else if unified {
                 unified_parent(mount, own, limited.then_some(controller))?
             } else {
                 // In a container, the mount's root is already the agent's own cgroup.
@@ -122,6 +127,19 @@ impl Cgroup {
         }
         empty
     }
+}
+
+/// Whether the shim runs in a scope that systemd has delegated to it.
+fn is_scope(own: &str) -> bool {
+    own_path(own, "").file_name().is_some_and(|name| name.to_string_lossy().starts_with(SCOPE_PREFIX))
+}
+
+/// Moves the shim to [`SUPERVISOR`], so that its scope can pass `controller` on.
+fn scope_parent(mount: &Path, own: &str, controller: Option<&str>) -> Result<PathBuf, String> {
+    let scope = mount.join(own_path(own, ""));
+    write(&create_dir(scope.join(SUPERVISOR))?, "cgroup.procs", "0")?;
+    controller.map_or(Ok(()), |name| write(&scope, "cgroup.subtree_control", &format!("+{name}")))?;
+    Ok(scope)
 }
 
 /// Creates [`SLICE`] at the root or else beside the agent's cgroup, where a user's systemd instance allows it.
@@ -177,6 +195,18 @@ mod tests {
         let values = ["cpu.max", "memory.max", "pids.max"]
             .map(|file| fs::read_to_string(cgroup.0[0].join(file)).unwrap());
         assert_eq!(values, ["25000", "16777216", "9"]);
+    }
+
+    #[test]
+    fn a_scope_has_the_task_beside_its_shim_and_nothing_outside() {
+        let mount = tempfile::tempdir().unwrap();
+        let scope = mount.path().join("a.slice/quorate-task-1.scope");
+        fs::create_dir_all(&scope).unwrap();
+        write(mount.path(), "cgroup.controllers", "").unwrap();
+        let mut cgroup = Cgroup::default();
+        cgroup.build(mount.path(), "0::/a.slice/quorate-task-1.scope\n", "t1", LIMITS).unwrap();
+        assert_eq!(cgroup.0, [scope.join("t1")]);
+        assert!(scope.join("supervisor/cgroup.procs").exists() && !mount.path().join(SLICE).exists());
     }
 
     #[test]

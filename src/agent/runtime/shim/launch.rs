@@ -90,6 +90,7 @@ impl Launch {
 
     fn enter(&self) -> Result<(), Failure> {
         self.cgroup.join().map_err(|message| Failure { message, code: None })?;
+        drop_oom_protection()?;
         if self.input == Input::Terminal {
             setsid().map_err(io::Error::from)?;
             rustix::process::ioctl_tiocsctty(io::stdin()).map_err(io::Error::from)?;
@@ -114,6 +115,13 @@ impl Launch {
         setgroups(&self.groups.iter().copied().map(Gid::from_raw).collect::<Vec<_>>())?;
         self.home.as_ref().map_or(Ok(()), |home| expose(&home.canonicalize()?, uid))
     }
+}
+
+/// The daemons' low OOM score is inherited, but the kernel must kill tasks first.
+fn drop_oom_protection() -> io::Result<()> {
+    const SCORE: &str = "/proc/self/oom_score_adj";
+    let is_protected = fs::read_to_string(SCORE).is_ok_and(|score| score.starts_with('-'));
+    if is_protected { fs::write(SCORE, "0") } else { Ok(()) }
 }
 
 /// Lets `uid` reach `home` by its absolute path, although the agent's data directory is private.

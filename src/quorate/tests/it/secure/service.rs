@@ -22,7 +22,8 @@ fn init_installs_a_service_that_notifies_and_leave_removes_it() {
     // The real systemctl is not on this path.
     let quorate = format!("env -u QUORATE_FOREGROUND PATH=units '{}'", env!("CARGO_BIN_EXE_quorate"));
     let init = format!("{quorate} cluster init --unit-dir units {}", machine.flags("m1"));
-    let is_clean = || !machine.path("m1").exists() && !machine.path("units/quorate.service").exists();
+    let installed = ["m1", "units/quorate.service", "units/system.slice.d"];
+    let is_clean = || installed.iter().all(|path| !machine.path(path).exists());
 
     machine.write("broken", "");
     machine.fails(1, &init, "Job failed");
@@ -53,6 +54,8 @@ fn init_installs_a_service_that_notifies_and_leave_removes_it() {
     }
     until("init reports the unit", || machine.read("init.out").contains("systemd unit quorate.service"));
 
+    assert!(installed.iter().all(|path| machine.path(path).exists()));
+
     let tasks = machine.run_job(1);
     machine.stop("m1", Signal::SIGTERM);
     expect("STOPPING=1");
@@ -64,4 +67,43 @@ fn init_installs_a_service_that_notifies_and_leave_removes_it() {
     assert!(is_clean() && machine.live_tasks().is_empty());
     let calls = "daemon-reload\nenable --now quorate.service\ndisable --now quorate.service\ndaemon-reload\n";
     assert_eq!(machine.read("calls"), calls);
+}
+
+#[test]
+fn a_machine_shutdown_stops_containers_in_order_and_costs_no_restart() {
+    let machine = Machine::new();
+    machine.start("m1", &machine.init_line("m1"));
+    machine.write("log", "");
+    let script = r#"trap 'sleep 0.3; echo "stop $1" >> "$0"; exit 0' INT
+                    echo "start $1" >> "$0"; while [ -e "$0" ]; do sleep 0.1; done"#;
+    let container = |name: &str| {
+        serde_json::json!({
+            "runtime": "process",
+            "command": ["sh", "-c", script, machine.path("log"), name],
+            "stop": { "signal": "SIGINT" },
+        })
+    };
+    let mut sidecar = container("sidecar");
+    sidecar["hook"] = "sidecar".into();
+    let job = serde_json::json!({
+        "apiVersion": "quorate/v1",
+        "name": "web",
+        "containers": { "main": container("main"), "proxy": sidecar },
+    });
+    machine.write("job.yaml", &job.to_string());
+    machine.ok("quorate run job.yaml --timeout 60s");
+    let starts = || machine.read("log").matches("start").count();
+    until("both containers have started", || starts() == 2);
+
+    machine.stop("m1", Signal::SIGPWR);
+    assert!(machine.read("log").ends_with("stop main\nstop sidecar\n"), "{}", machine.read("log"));
+
+    machine.spawn("m1", "quorate node run --data-dir m1");
+    until("both containers have started again", || starts() == 4);
+    let tasks = || machine.json("quorate ps web -o json")["tasks"].clone();
+    until("the task is reported as running", || {
+        machine.succeeds("quorate ps web") && tasks()[0]["runningSince"].is_string()
+    });
+    assert_eq!(tasks().as_array().unwrap().len(), 1);
+    assert_eq!(tasks()[0]["restarts"].as_u64().unwrap_or(0), 0);
 }

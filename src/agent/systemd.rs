@@ -1,0 +1,172 @@
+//! The runtime units of an agent that is a systemd service.
+//!
+//! The agent writes them to `/run` itself, so they also serve a unit file that predates them or that an operator wrote.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::Duration;
+use std::{fs, io};
+
+use tokio::process::Command;
+
+/// The slice of all tasks.
+pub(crate) const TASK_SLICE: &str = "system-quorate_tasks.slice";
+/// How the name of a process task's scope begins.
+pub(crate) const SCOPE_PREFIX: &str = "quorate-task-";
+const UNIT_DIR: &str = "/run/systemd/system";
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Default dependencies would stop the slice, and with it all tasks, as soon as a shutdown begins.
+const SLICE_UNIT: &str = "\
+# Written by Quorate. Customize it with `systemctl edit`.
+[Unit]
+Description=Quorate tasks
+DefaultDependencies=no
+
+[Slice]
+# The remaining process IDs are for the daemons.
+TasksMax=80%
+";
+
+static SERVICE: OnceLock<String> = OnceLock::new();
+
+/// The agent's service, once [`prepare`] has set up the slice.
+pub(crate) fn service() -> Option<&'static str> {
+    SERVICE.get().map(String::as_str)
+}
+
+/// The system service that this process runs as, if any.
+#[must_use]
+pub fn own_service() -> Option<String> {
+    let is_main_process =
+        std::env::var("SYSTEMD_EXEC_PID").is_ok_and(|pid| pid == std::process::id().to_string());
+    let is_privileged = nix::unistd::geteuid().is_root() && Path::new(UNIT_DIR).is_dir();
+    let cgroups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    // The variable needs systemd 248.
+    let name = service_in(&cgroups).filter(|name| is_main_process || name.starts_with("quorate"))?;
+    is_privileged.then(|| name.to_owned())
+}
+
+fn service_in(cgroups: &str) -> Option<&str> {
+    let path = cgroups.lines().find(|line| line.contains(":name=systemd:") || line.starts_with("0::"))?;
+    path.rsplit('/').next().filter(|name| name.ends_with(".service") && !path.contains("/user@"))
+}
+
+/// Sets up the tasks' slice and the shutdown order, if this process is a system service. Call it before the agent starts.
+pub async fn prepare() {
+    let Some(service) = own_service() else { return };
+    if let Err(error) = order_shutdown(&service).await {
+        tracing::warn!(%error, "a shutdown may stop the container engine before the tasks");
+    }
+    match write_unit(TASK_SLICE, SLICE_UNIT).await {
+        Ok(()) => _ = SERVICE.set(service),
+        Err(error) => {
+            tracing::warn!(%error, "cannot set up {TASK_SLICE}, so tasks can use up all process IDs")
+        }
+    }
+}
+
+/// `After=docker.service` on the service would make its start wait for the engine too. A target between the two has the
+/// same effect on the order of stopping, and is started without waiting for anything.
+async fn order_shutdown(service: &str) -> io::Result<()> {
+    let target = format!("{}-engine.target", service.trim_end_matches(".service").replace('@', "-"));
+    let text = format!(
+        "# Written by Quorate.\n\
+         [Unit]\n\
+         Description=Services that stop after {service}\n\
+         After=docker.service docker.socket containerd.service podman.service podman.socket quorate-manager.service\n\
+         Before={service}\n"
+    );
+    write_unit(&target, &text).await?;
+    systemctl(&["start", "--no-block", "--job-mode=ignore-dependencies", &target]).await
+}
+
+async fn write_unit(name: &str, text: &str) -> io::Result<()> {
+    let path = Path::new(UNIT_DIR).join(name);
+    let old = fs::read_to_string(&path).ok();
+    if old.as_deref() == Some(text) {
+        return Ok(());
+    }
+    fs::write(&path, text)?;
+    // systemd finds a new file by itself.
+    if old.is_some() { systemctl(&["daemon-reload"]).await } else { Ok(()) }
+}
+
+async fn systemctl(args: &[&str]) -> io::Result<()> {
+    let mut command = Command::new("systemctl");
+    command.args(args).env_remove("NOTIFY_SOCKET").kill_on_drop(true);
+    let output = tokio::time::timeout(TIMEOUT, command.output()).await??;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    output
+        .status
+        .success()
+        .then_some(())
+        .ok_or_else(|| io::Error::other(format!("systemctl: {}", stderr.trim())))
+}
+
+/// The delegated scope of one run of a process task.
+#[derive(Debug)]
+pub(crate) struct Scope<'a> {
+    /// The agent's service. It stops the task at a shutdown, so systemd must leave the scope alone until it has stopped.
+    pub(crate) service: &'a str,
+    /// Unique for each run, because systemd removes an ended scope asynchronously.
+    pub(crate) name: String,
+    /// How long systemd waits for the task if the agent is not running at a shutdown.
+    pub(crate) grace: Duration,
+    /// Whether the task has a limit of its own, which replaces systemd's default.
+    pub(crate) limits_pids: bool,
+}
+
+impl Scope<'_> {
+    /// The arguments with which `systemd-run` enters the scope and then becomes `command`.
+    pub(crate) fn arguments(&self, command: &[OsString]) -> Vec<OsString> {
+        let mut options = vec![
+            "--scope".to_owned(),
+            "--quiet".to_owned(),
+            "--collect".to_owned(),
+            format!("--unit={SCOPE_PREFIX}{}.scope", self.name),
+            format!("--description=Quorate task {}", self.name),
+            format!("--slice={TASK_SLICE}"),
+            "--property=Delegate=yes".to_owned(),
+            format!("--property=Before={}", self.service),
+            format!("--property=TimeoutStopSec={}", self.grace.as_secs().saturating_add(1)),
+        ];
+        if self.limits_pids {
+            options.push("--property=TasksMax=infinity".to_owned());
+        }
+        // The option needs systemd 254, so it is passed only where it matters.
+        if command.iter().any(|word| word.as_encoded_bytes().contains(&b'$')) {
+            options.push("--expand-environment=no".to_owned());
+        }
+        options.push("--".to_owned());
+        options.into_iter().map(OsString::from).chain(command.iter().cloned()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_system_service_is_recognized() {
+        for (cgroups, expected) in [
+            ("0::/system.slice/quorate.service\n", Some("quorate.service")),
+            ("2:cpu:/\n1:name=systemd:/system.slice/a.service\n0::/\n", Some("a.service")),
+            ("0::/user.slice/user-0.slice/session-1.scope\n", None),
+            ("0::/user.slice/user-0.slice/user@0.service/app.slice/quorate.service\n", None),
+            ("0::/\n", None),
+        ] {
+            assert_eq!(service_in(cgroups), expected, "{cgroups}");
+        }
+    }
+
+    #[test]
+    fn a_path_stays_text_in_a_scope() {
+        let scope =
+            Scope { service: "q.service", name: "t1".to_owned(), grace: Duration::ZERO, limits_pids: false };
+        let command = ["/q".into(), "/data/$HOME".into()];
+        let arguments = scope.arguments(&command);
+        assert_eq!(arguments[arguments.len() - 4..], ["--expand-environment=no", "--", "/q", "/data/$HOME"]);
+    }
+}

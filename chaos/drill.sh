@@ -10,6 +10,8 @@ trap stop_engine EXIT
 case $1 in
     foreign | upgrade) exec "$ROOT/chaos/$1.sh" "${@:2}" ;;
     install) exec "$ROOT/chaos/install/run.sh" "${@:2}" ;;
+    machines) exec "$ROOT/chaos/machines/run.sh" drill "${@:2}" ;;
+    vm) exec "$ROOT/chaos/machines/run.sh" "$@" ;;
     application | upgrade-stack | gateway | tenants | gateway-bench) exec "$ROOT/chaos/application/run.sh" "$@" ;;
     scheduling | soak) exec "$ROOT/chaos/scheduling/run.sh" "$@" ;;
     ui) exec "$ROOT/chaos/ui.sh" drill "${@:2}" ;;

@@ -148,6 +148,12 @@ case ${1:-} in
     volumes) drill_with_tools volumes ;;
     secure-kill-leader | secure-recover | secure-clients) drill_with_tools secure "${1#secure-}" ;;
     install) drill_with_tools install ;;
+    machines)
+        use_release
+        # Built first, so that the drill's time limit does not include it.
+        within 40m chaos/released.sh >/dev/null
+        within 45m chaos/machines/run.sh drill
+        ;;
     # One round for each kind of fault.
     partition | disk) drill_with_tools "$1" --rounds 9 ;;
     clock) drill_with_tools clock --rounds 7 ;;

@@ -1,0 +1,2 @@
+FROM quorate-test/busybox:1
+RUN echo Hello >/greeting

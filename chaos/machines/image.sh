@@ -1,0 +1,113 @@
+#!/usr/bin/env bash
+# Builds layers of the machines' root file system, unless they are cached: image.sh DIRECTORY LAYER…
+#   base      Debian 13 with an SSH server. Docker and Quorate's other dependencies are downloaded, not installed.
+#   docker26  Debian 13's Docker, on top of base.
+#   docker28  The next Debian release's Docker with the containerd image store, on top of base.
+#   kernel    A kernel for the VM, on top of docker26.
+set -euo pipefail
+# shellcheck source=chaos/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+
+IMAGE=$1
+shift
+# Increase this when a layer's contents change, so that cached layers are rebuilt.
+REVISION=1
+KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
+export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8
+
+mirror() {
+    local found
+    # shellcheck disable=SC2016 # The field is apt's, not the shell's.
+    found=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Identifier: Packages' | sed -n 1p)
+    [[ -n $found ]] || fail "apt has no Debian mirror: run apt-get update on a Debian host"
+    printf '%s\n' "$found"
+}
+
+# inside ROOT SCRIPT: runs the script in that root, with the host's name resolution and without starting services.
+inside() {
+    # shellcheck disable=SC2016 # Expanded by the inner shell.
+    unshare --mount bash -euc '
+        mount -t proc proc "$1/proc"
+        mount --rbind /dev "$1/dev"
+        mount -t tmpfs tmpfs "$1/run"
+        install -D -m 644 /etc/resolv.conf "$1/run/systemd/resolve/stub-resolv.conf"
+        mount --bind /etc/hosts "$1/etc/hosts"
+        printf "#!/bin/sh\nexit 101\n" | install -m 755 /dev/stdin "$1/usr/sbin/policy-rc.d"
+        NEEDRESTART_SUSPEND=1 chroot "$1" sh -euc "$2"
+        rm "$1/usr/sbin/policy-rc.d"' - "$1" "$2"
+}
+
+base() {
+    local root=$IMAGE/base
+    local packages=systemd-sysv,dbus,udev,systemd-resolved,libpam-systemd,openssh-server,sudo,needrestart,ufw,firewalld
+    packages+=,curl,ca-certificates,iproute2,procps,e2fsprogs,kmod,less,zstd,busybox
+    mmdebstrap --mode=root --variant=minbase --keyring="$KEYRING" --include="$packages" \
+        --dpkgopt=force-unsafe-io --dpkgopt='path-exclude=/usr/share/man/*' --dpkgopt='path-exclude=/usr/share/locale/*' \
+        --aptopt='Acquire::Check-Valid-Until "false"' --aptopt='Acquire::Check-Date "false"' \
+        --aptopt='Acquire::Languages "none"' --aptopt='APT::Keep-Downloaded-Packages "true"' \
+        trixie "$root" "deb $(mirror) trixie main"
+    rm -f "$root/etc/hostname" "$root/etc/resolv.conf"
+    ln -s ../run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
+    echo '127.0.0.1 localhost' >"$root/etc/hosts"
+    : >"$root/etc/machine-id"
+    : >"$root/etc/fstab"
+    inside "$root" '
+        useradd --create-home --shell /bin/bash admin
+        useradd --create-home --shell /bin/bash guest
+        echo "admin ALL=(ALL) NOPASSWD: ALL" >/etc/sudoers.d/admin
+        systemctl enable systemd-networkd systemd-resolved
+        systemctl disable firewalld apt-daily.timer apt-daily-upgrade.timer
+        apt-get update
+        apt-get install -y --download-only docker.io nftables conntrack wireguard-go wireguard-tools'
+}
+
+# layer NAME LOWER SCRIPT: keeps what the script changes in the LOWER layers (an overlay lowerdir) as layer NAME.
+layer() {
+    local scratch=$IMAGE/$1.scratch
+    local status=0
+    mkdir -p "$IMAGE/$1" "$scratch/work" "$scratch/root"
+    mount -t overlay overlay -o "lowerdir=$2,upperdir=$IMAGE/$1,workdir=$scratch/work" "$scratch/root"
+    inside "$scratch/root" "$3" || status=$?
+    umount "$scratch/root"
+    rm -rf "$scratch"
+    return "$status"
+}
+
+docker26() {
+    layer docker26 "$IMAGE/base" 'apt-get install -y --no-install-recommends docker.io docker-cli nftables conntrack wireguard-go wireguard-tools'
+}
+
+docker28() {
+    layer docker28 "$IMAGE/base" "
+        echo 'deb $(mirror) forky main' >/etc/apt/sources.list.d/forky.list
+        echo 'APT::Default-Release \"trixie\";' >/etc/apt/apt.conf.d/90release
+        apt-get update
+        apt-get install -y --no-install-recommends docker.io/forky docker-cli/forky docker-buildx/forky \
+            containerd/forky runc/forky tini-static/forky nftables conntrack wireguard-go wireguard-tools
+        rm /etc/apt/sources.list.d/forky.list /var/lib/apt/lists/*forky* /var/cache/apt/*.bin
+        mkdir -p /etc/docker
+        echo '{\"features\": {\"containerd-snapshotter\": true}}' >/etc/docker/daemon.json"
+}
+
+kernel() {
+    # The initial RAM disk gets only the drivers of the VM's disk, which shortens an emulated boot.
+    layer kernel "$IMAGE/docker26:$IMAGE/base" '
+        mkdir -p /etc/initramfs-tools/conf.d
+        printf "MODULES=list\nCOMPRESSLEVEL=1\n" >/etc/initramfs-tools/conf.d/small
+        printf "virtio_pci\nvirtio_blk\next4\n" >/etc/initramfs-tools/modules
+        apt-get install -y --no-install-recommends initramfs-tools linux-image-cloud-amd64'
+}
+
+mkdir -p "$IMAGE"
+for name in "$@"; do
+    [[ $name =~ ^(base|docker26|docker28|kernel)$ ]] || fail "unknown layer '$name'"
+    exec {lock}>"$IMAGE/$name.lock"
+    flock "$lock"
+    if [[ $(cat "$IMAGE/$name.done" 2>/dev/null) != "$REVISION" ]]; then
+        say "building the machines' layer $name (once; log: $IMAGE/$name.log) …"
+        rm -rf "${IMAGE:?}/$name"
+        "$name" >"$IMAGE/$name.log" 2>&1
+        echo "$REVISION" >"$IMAGE/$name.done"
+    fi
+    exec {lock}>&-
+done

@@ -1,0 +1,112 @@
+"""What only a kernel of its own can show: cgroup v2 controllers, OOM scores and a power cut."""
+
+import itertools
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from fleet import main_pid
+from machine import Machine, until
+from steps import expect, passed
+from vm_cluster import PATIENCE, VmCluster
+
+LIMITS = "resources: {limit: {cpu: 600m, memory: 48MiB, pids: 32}, reserve: {cpu: 100m}}"
+LIMIT_FILES = {"cpu.max": "60000 100000", "memory.max": str(48 << 20), "pids.max": "32"}
+WRITES_BEFORE_THE_CUT = 30
+
+
+class Sleeper:
+    """A task that the drill recognises by how long it sleeps."""
+
+    def __init__(self, cluster: VmCluster, name: str, seconds: int, more: str = "") -> None:
+        self.cluster = cluster
+        self.name = name
+        self.seconds = seconds
+        cluster.submit(name, f"exec sleep {seconds}", more)
+
+    def read(self, *files: str) -> list[str]:
+        """Files of its process and its cgroup, written as `$process/NAME` and `$cgroup/NAME`."""
+        self.cluster.await_running(self.name)
+        locate = (
+            f"process=/proc/$(pgrep -xf 'sleep {self.seconds}'); cgroup=/sys/fs/cgroup$(cut -d: -f3 $process/cgroup)"
+        )
+        return self.cluster.vm.run(f"{locate}; cat {' '.join(files)}").splitlines()
+
+
+def limits(cluster: VmCluster) -> None:
+    plain = Sleeper(cluster, "plain", 100001)
+    container = Sleeper(cluster, "limited", 100002, LIMITS)
+    process = Sleeper(cluster, "limited-process", 100003, f"runtime: process\n{LIMITS}")
+    for task in (container, process):
+        found = task.read(*(f"$cgroup/{file}" for file in LIMIT_FILES))
+        expect(found == list(LIMIT_FILES.values()), f"{task.name} has the limits {found}")
+    passed("a container and a process task have their CPU, memory and process limits in cgroup v2")
+
+    reserved = int(container.read("$cgroup/cpu.weight")[0])
+    unreserved = int(plain.read("$cgroup/cpu.weight")[0])
+    expect(reserved > unreserved, f"reserving CPU gives the weight {reserved}, and not reserving {unreserved}")
+    passed(f"reserving 100m raises a container's CPU weight from {unreserved} to {reserved}")
+
+    daemon = int(cluster.vm.run(f"cat /proc/{main_pid(cluster.vm)}/oom_score_adj"))
+    scores = [int(task.read("$process/oom_score_adj")[0]) for task in (plain, process)]
+    expect(daemon < 0 <= min(scores), f"the daemon's OOM score is {daemon}, and the tasks have {scores}")
+    passed(f"the daemon's OOM score is {daemon}; a container and a process task have {scores}")
+    for task in (plain, container, process):
+        cluster.delete(task.name)
+
+
+def memory_limit(cluster: VmCluster) -> None:
+    jobs = {"greedy": "", "greedy-process": "runtime: process"}
+    for name, runtime in jobs.items():
+        cluster.submit(name, "exec dd if=/dev/zero of=/dev/null bs=100M count=1", f"{runtime}\n{LIMITS}")
+    for name in jobs:
+        until(f"{name} is reported", partial(was_out_of_memory, cluster, name), PATIENCE, interval=3)
+        cluster.delete(name)
+    passed("a container and a process task that exceed their memory limit are killed, and reported as out of memory")
+
+
+def was_out_of_memory(cluster: VmCluster, job: str) -> bool:
+    return "out of memory" in cluster.quorate(f"ps --all -o json {job}").lower()
+
+
+def write_until(client: Machine, prefix: str, acknowledged: list[str], stopping: threading.Event) -> None:
+    for number in itertools.count():
+        name = f"{prefix}-{number}"
+        if client.succeeds(f"echo {name} | quorate config create {name} -"):
+            acknowledged.append(name)
+        if stopping.is_set():
+            return
+
+
+def power_cut(cluster: VmCluster) -> None:
+    # With other voters, their copies would hide a write that the VM's disk had lost.
+    cluster.set_voters(1)
+    vm = cluster.vm
+    volume = 'volumes: {data: {size: 32MiB}}\nmounts: ["data:/data"]'
+    cluster.submit("store", "date >>/data/starts; sync /data/starts /data; cat /data/starts; exec sleep 86400", volume)
+    first_start = until("the task has written", lambda: cluster.quorate("logs store"), PATIENCE, interval=3)
+    boot = vm.boot_id()
+    acknowledged: list[str] = []
+    stopping = threading.Event()
+    with ThreadPoolExecutor() as threads:
+        for writer in "abc":
+            threads.submit(write_until, cluster.client, f"cut-{boot[:8]}-{writer}", acknowledged, stopping)
+        try:
+            until("writes succeed", lambda: len(acknowledged) >= WRITES_BEFORE_THE_CUT, PATIENCE, interval=0.01)
+            vm.kill()
+        finally:
+            stopping.set()
+    vm.start()
+    vm.await_boot(boot)
+    stored = until("the manager serves", lambda: cluster.quorate("config ls -q"), PATIENCE, interval=3).split()
+    lost = set(acknowledged) - {name.rpartition("/")[2] for name in stored}
+    expect(not lost, f"acknowledged writes were lost: {sorted(lost)}")
+    passed(f"all {len(acknowledged)} writes that the only manager had acknowledged survived a power cut")
+
+    def starts() -> list[str] | None:
+        lines = cluster.quorate("exec --timeout 3m store -- cat /data/starts").splitlines()
+        return lines if len(lines) > 1 else None
+
+    expect(until("the task has returned", starts, PATIENCE, interval=5)[0] in first_start, "the volume lost data")
+    cluster.delete("store")
+    passed("the task returned with the data of its volume")

@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Builds what the machine drills install: packages.sh DIRECTORY current|released
+# `current` packages QUORATE, or the release build. `released` packages the last release with that commit's own scripts.
+set -euo pipefail
+# shellcheck source=chaos/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
+
+RELEASE=0.2.0
+COMMIT=b5938aa1dd000affc8f1738b9b3542fcf22a0cf6
+out=$1
+
+case $2 in
+    current)
+        need_programs
+        QUORATE=${QUORATE:-$TARGET/release/quorate}
+        sources=$ROOT
+        ;;
+    released)
+        QUORATE=$("$ROOT/chaos/released.sh" $RELEASE)
+        sources=$(mktemp -d)
+        trap 'rm -rf "$sources"' EXIT
+        git -C "$ROOT" archive $COMMIT | tar -x -C "$sources"
+        ;;
+    *) fail "name current or released" ;;
+esac
+
+inputs=$(cd "$sources" && cksum "$QUORATE" config/package/* config/systemd/*.* | cksum)
+[[ $(cat "$out/inputs" 2>/dev/null) != "$inputs" ]] || exit 0
+say "packaging $QUORATE …"
+rm -rf "$out"
+QUORATE=$QUORATE "$sources/config/package/build.sh" "$out" >/dev/null
+echo "$inputs" >"$out/inputs"

@@ -1,0 +1,19 @@
+"""The VM drill: a manager on an emulated machine with cgroup v2, its own OOM killer and its own disk."""
+
+import exhaustion_steps
+import kernel_steps
+import vm_cluster
+from steps import run_steps
+
+STEPS = {
+    "limits": kernel_steps.limits,
+    "memory-limit": kernel_steps.memory_limit,
+    "cpu": exhaustion_steps.cpu,
+    "memory": exhaustion_steps.memory,
+    "process-ids": exhaustion_steps.process_ids,
+    "disk": exhaustion_steps.disk,
+    "power-cut": kernel_steps.power_cut,
+}
+
+if __name__ == "__main__":
+    run_steps("vm", vm_cluster.set_up, STEPS)

@@ -15,6 +15,12 @@ ADDRESS = "127.0.0.1:9090"
 ALERTS = ROOT / "config/alerts.yml"
 BACKUPS = "/var/backups/quorate"
 ABSENT_WHEN_HEALTHY = {"quorate_raft_proposals_failed_total"}
+# This cluster has no route with TLS. The gateway drill checks these.
+PER_HOST = {
+    "quorate_gateway_certificate_expiry_timestamp_seconds",
+    "quorate_gateway_certificate_lifetime_seconds",
+    "quorate_gateway_certificate_failed_orders",
+}
 # Makes the panels about restarts and pending tasks show something.
 TROUBLED_JOBS = """\
 {apiVersion: quorate/v1, name: crashes, runtime: process, command: [sleep, "12"]}
@@ -59,7 +65,7 @@ def check_queries() -> str:
     panels = json.loads((ROOT / "config/grafana.json").read_text())["panels"]
     queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
     rules = re.findall(r"expr: (.*)", ALERTS.read_text())
-    selectors = sorted(set(re.findall(r"quorate_\w+(?:\{.*?\})?", " ".join(rules))) - ABSENT_WHEN_HEALTHY)
+    selectors = sorted(set(re.findall(r"quorate_\w+(?:\{.*?\})?", " ".join(rules))) - ABSENT_WHEN_HEALTHY - PER_HOST)
     for query in queries + selectors:
         expanded = query.replace("$job", "quorate").replace("$__rate_interval", "2m")
         until(f"data for {query}", partial(values, expanded))

@@ -60,7 +60,7 @@ Version: $release
 Architecture: $architecture
 Maintainer: ${MAINTAINER:-The Quorate contributors}
 Installed-Size: $(du -sk --apparent-size "$root" | cut -f1)
-Depends: ${libraries#shlibs:Depends=}, conntrack, e2fsprogs, iproute2, iptables, nftables, passwd
+Depends: ${libraries#shlibs:Depends=}, conntrack, e2fsprogs, iproute2, iptables, nftables (>= 0.9.8), passwd
 Recommends: ca-certificates, docker.io | docker-ce | moby-engine
 Suggests: wireguard-tools
 Section: admin

@@ -5,6 +5,7 @@ mod text;
 
 use std::fs;
 use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -59,7 +60,7 @@ impl Unit {
     pub(super) fn install(&self, data_dir: &Path) -> Result<(), Failure> {
         if !self.0.exists() {
             let text = render(&crate::daemon::shim_command()?.program, data_dir)?;
-            fs::write(&self.0, text).map_err(files::cannot("write", &self.0))?;
+            write(&self.0, &text)?;
         }
         host_files::install(&self.0)?;
         systemctl(&["daemon-reload"])
@@ -70,24 +71,13 @@ impl Unit {
         let Some(new) = text::update(&old, data_dir) else { return Ok(()) };
         // First, so that a failure is retried at the next start.
         host_files::install(&self.0)?;
-        self.replace(&new).map_err(files::cannot("write", &self.0))?;
+        write(&self.0, &new)?;
         systemctl(&["daemon-reload"])?;
         tracing::info!(unit = %self.0.display(), "updated the unit of an earlier release");
         // systemd applies this setting only at a start. It may come from the operator's drop-in.
         let score = systemctl_output(&["show", "--value", "--property=OOMScoreAdjust", &self.name()])?;
         let own = Path::new("/proc/self/oom_score_adj");
         fs::write(own, score.trim()).map_err(files::cannot("write", own))
-    }
-
-    /// A power cut must not leave a node without its unit.
-    fn replace(&self, text: &str) -> std::io::Result<()> {
-        let path = fs::canonicalize(&self.0)?;
-        let temporary = path.with_extension("tmp");
-        let mut file = fs::File::create(&temporary)?;
-        file.set_permissions(fs::metadata(&path)?.permissions())?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(temporary, path)
     }
 
     /// Stops the service. Its tasks keep running.
@@ -111,6 +101,23 @@ impl Unit {
         files::remove(&self.0)?;
         systemctl(&["daemon-reload"])
     }
+}
+
+/// Replaces a file atomically and durably, keeping its mode. systemd takes an empty unit for a masked one.
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let dir = target.parent().unwrap_or(&target);
+    let mode = fs::metadata(&target).map_or(0o644, |old| old.permissions().mode());
+    let replace = || {
+        fs::create_dir_all(dir)?;
+        let mut file = tempfile::NamedTempFile::new_in(dir)?;
+        file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(&target)?;
+        fs::File::open(dir)?.sync_all()
+    };
+    replace().map_err(files::cannot("write", path))
 }
 
 fn systemctl(args: &[&str]) -> Result<(), Failure> {

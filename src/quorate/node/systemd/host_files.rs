@@ -25,8 +25,7 @@ fn of_unit(unit: &Path) -> Vec<(PathBuf, &'static str)> {
 /// Writes the files that do not exist.
 pub(super) fn install(unit: &Path) -> Result<(), Failure> {
     for (path, text) in of_unit(unit).into_iter().filter(|(path, _)| !path.exists()) {
-        let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(&path, text));
-        written.map_err(files::cannot("write", &path))?;
+        super::write(&path, text)?;
     }
     Ok(())
 }

@@ -148,6 +148,16 @@ case ${1:-} in
     volumes) drill_with_tools volumes ;;
     secure-kill-leader | secure-recover | secure-clients) drill_with_tools secure "${1#secure-}" ;;
     install) drill_with_tools install ;;
+    docker-versions)
+        # The engine's namespaces have no network, so everything is installed and built first.
+        need_nextest
+        need_registry
+        build
+        for engine in docker28:containerd docker28:classic docker26:classic; do
+            within 30m chaos/machines/with_engine.sh "${engine%:*}" "${engine#*:}" \
+                cargo nextest run "${workspace[@]}" --offline --tests -E 'kind(test) & test(/docker/)'
+        done
+        ;;
     machines)
         use_release
         # Built first, so that the drill's time limit does not include it.

@@ -10,7 +10,7 @@ fast=("${lints[@]}" build tests smoke compose-quick)
 full=("${fast[@]}" fresh-seeds rustdoc simulation fuzz-parsers client-macos
     release demo walkthrough ui kill-leader foreign kill-agents watch pause recover balance
     upgrade upgrade-stack scheduling deploy engine network compose compose-samples compose-compare compose-stacks application gateway tenants volumes
-    secure-kill-leader secure-recover secure-clients install machines partition weather disk clock control)
+    secure-kill-leader secure-recover secure-clients install machines docker-versions partition weather disk clock control)
 
 stages=()
 for name in "${@:-fast}"; do

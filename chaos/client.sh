@@ -1,0 +1,38 @@
+#!/usr/bin/env bash
+# Guards the client-only build: it contains none of a node's crates, and compiles without a warning.
+# With --macos it is also compiled and linked for Apple silicon, with a Rust from conda-forge and Zig as the C compiler.
+set -euo pipefail
+# shellcheck source=chaos/lib.sh
+source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+cd "$ROOT"
+
+client=(--locked --package quorate --no-default-features)
+
+check_here() {
+    local crates
+    crates=$(cargo tree "${client[@]}" --edges normal --prefix none --format '{p}')
+    if grep -E '^(quorate-(manager|agent|network|gateway)|bollard|nix|sd-notify) ' <<<"$crates" >&2; then
+        fail "the client depends on these crates of a node; make them part of the feature 'server'"
+    fi
+    cargo clippy "${client[@]}" -- -D warnings
+}
+
+build_for_macos() {
+    local platform=aarch64-apple-darwin
+    local version=1.96.0
+    local rust=$TOOLS/rust-macos
+    if [[ ! -d $rust/lib/rustlib/$platform ]]; then
+        have micromamba || fail "micromamba is missing: install it, so that a Rust for macOS can be fetched"
+        say "installing Rust $version with the standard library of macOS (conda-forge) …"
+        micromamba create --quiet --yes --prefix "$rust" --channel conda-forge "rust=$version" "rust-std-$platform=$version" >&2
+    fi
+    need_venv zig ziglang==0.17.1 cargo-zigbuild==0.24.1
+    PATH=$VENV/bin:$rust/bin:$PATH \
+        cargo-zigbuild build "${client[@]}" --profile quick --target "$platform" --target-dir "$TARGET/macos"
+}
+
+case ${1:-} in
+    '') check_here ;;
+    --macos) build_for_macos ;;
+    *) fail "usage: chaos/client.sh [--macos]" ;;
+esac

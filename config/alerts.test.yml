@@ -150,3 +150,27 @@ tests:
         exp_samples:
           - { labels: '{alertname="QuorateBackupStale", instance="hung"}', value: 1 }
           - { labels: '{alertname="QuorateBackupFailed", instance="failed"}', value: 1 }
+
+  - name: gateway certificates alert per host, relative to their lifetime and across a leader change
+    interval: 1m
+    input_series:
+      # 13 and 20 days left of 90, 13 days left of a year, and 2 days left of 6.
+      - { series: 'quorate_gateway_certificate_expiry_timestamp_seconds{instance="m1", host="late", source="acme"}', values: 1123200x66 stale }
+      - { series: 'quorate_gateway_certificate_lifetime_seconds{instance="m1", host="late", source="acme"}', values: 7776000x66 stale }
+      - { series: 'quorate_gateway_certificate_expiry_timestamp_seconds{instance="m2", host="late", source="acme"}', values: _x67 1123200x3 }
+      - { series: 'quorate_gateway_certificate_lifetime_seconds{instance="m2", host="late", source="acme"}', values: _x67 7776000x3 }
+      - { series: 'quorate_gateway_certificate_expiry_timestamp_seconds{instance="m1", host="fresh", source="acme"}', values: 1728000x70 }
+      - { series: 'quorate_gateway_certificate_lifetime_seconds{instance="m1", host="fresh", source="acme"}', values: 7776000x70 }
+      - { series: 'quorate_gateway_certificate_expiry_timestamp_seconds{instance="m1", host="uploaded", source="secret"}', values: 1123200x70 }
+      - { series: 'quorate_gateway_certificate_lifetime_seconds{instance="m1", host="uploaded", source="secret"}', values: 31536000x70 }
+      - { series: 'quorate_gateway_certificate_expiry_timestamp_seconds{instance="m1", host="short-lived", source="acme"}', values: 172800x70 }
+      - { series: 'quorate_gateway_certificate_lifetime_seconds{instance="m1", host="short-lived", source="acme"}', values: 518400x70 }
+      - { series: 'quorate_gateway_certificate_failed_orders{instance="m1", host="never-issued"}', values: 4x70 }
+      - { series: 'quorate_gateway_certificate_failed_orders{instance="m1", host="fresh"}', values: 2x10 0x60 }
+    promql_expr_test:
+      - expr: count by (alertname, host) (ALERTS{alertstate="firing"})
+        eval_time: 69m
+        exp_samples:
+          - { labels: '{alertname="QuorateGatewayCertificateExpiring", host="late"}', value: 1 }
+          - { labels: '{alertname="QuorateGatewayCertificateExpiring", host="uploaded"}', value: 1 }
+          - { labels: '{alertname="QuorateGatewayOrdersFailing", host="never-issued"}', value: 1 }

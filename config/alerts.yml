@@ -128,6 +128,21 @@ groups:
         annotations:
           summary: "A certificate expires within 7 days"
           description: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} is about to expire. For node, check the log for renewal errors; for ca, run 'quorate cluster ca rotate'; for api, replace the file."
+      - alert: QuorateGatewayCertificateExpiring
+        # 14 days, or the last sixth of a short-lived certificate. ACME renews before its last quarter.
+        expr: max without (instance) (quorate_gateway_certificate_expiry_timestamp_seconds - time() < clamp_max(quorate_gateway_certificate_lifetime_seconds / 6, 14 * 86400))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A gateway certificate is about to expire"
+          description: "The certificate of {{ $labels.host }} in namespace {{ $labels.namespace }} expires soon or has expired. Run 'quorate gateway certificates' for the date and any ACME error. Replace an uploaded one with 'quorate secret rotate'."
+      - alert: QuorateGatewayOrdersFailing
+        expr: max without (instance) (quorate_gateway_certificate_failed_orders) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "ACME orders are failing"
+          description: "No certificate could be obtained for {{ $labels.host }} in namespace {{ $labels.namespace }} for an hour. Run 'quorate gateway certificates' for the error."
       - alert: QuorateBackupFailed
         expr: quorate_backup_failing == 1
         labels: { severity: warning }

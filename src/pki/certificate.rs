@@ -112,6 +112,11 @@ impl Certificate {
         })
     }
 
+    /// The certificate without its chain.
+    pub const fn der(&self) -> &CertificateDer<'static> {
+        &self.leaf
+    }
+
     /// The SHA-256 hash of the certificate, in hexadecimal.
     pub fn fingerprint(&self) -> String {
         hex(digest(&SHA256, &self.leaf).as_ref())

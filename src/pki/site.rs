@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::server::ResolvesServerCert;
@@ -79,6 +80,11 @@ pub fn client_config(pem: &str) -> Result<ClientConfig, PkiError> {
     parse_pem(pem)?.into_iter().try_for_each(|root| roots.add(root)).map_err(rejected)?;
     let builder = ClientConfig::builder_with_provider(PROVIDER.clone()).with_safe_default_protocol_versions();
     Ok(builder.map_err(rejected)?.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// The cryptography for a client that trusts the system's roots.
+pub fn provider() -> Arc<CryptoProvider> {
+    PROVIDER.clone()
 }
 
 fn rejected(error: rustls::Error) -> PkiError {

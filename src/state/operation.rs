@@ -29,6 +29,7 @@ impl Operation {
             Area::Volume(operation) => crate::volume::since(operation),
             Area::Quota(operation) => crate::quota::since(operation),
             Area::Network(operation) => crate::network::since(operation),
+            Area::Acme(operation) => crate::acme::since(operation),
             _ => ClusterVersion::V2,
         }
     }

@@ -4,6 +4,7 @@
 //! and [`process`] samples this process. [`admin`] serves them over HTTP. [`trace`] creates and exports spans.
 
 pub mod admin;
+pub mod certificate_metrics;
 pub mod job_metrics;
 pub mod logging;
 pub mod metrics;

@@ -1,7 +1,7 @@
 //! Defines every metric: name, kind, unit, labels, help and recording function.
 //!
 //! Names follow Prometheus conventions (`quorate_` prefix, base units, `_total`). Label values come from small
-//! fixed sets, never IDs; only the agents' task metrics are labelled by job, up to a limit. Gauges of replicated
+//! fixed sets, never IDs; only task metrics are labelled by job, and certificate metrics by host. Gauges of replicated
 //! state ([`LEADER_ONLY`]) are exported only by the leader.
 //!
 //! Calls do nothing until a recorder is installed.
@@ -336,6 +336,15 @@ metrics! {
     /// Expiry of a certificate in use (node, ca, api), in seconds since the Unix epoch.
     CERTIFICATE_EXPIRY = "quorate_certificate_expiry_timestamp_seconds" gauge in Seconds:
         certificate_expiry(certificate,; at: u64);
+    /// Expiry of a routed host's certificate, by source (acme, secret), in seconds since the Unix epoch.
+    GATEWAY_CERTIFICATE_EXPIRY = "quorate_gateway_certificate_expiry_timestamp_seconds" gauge in Seconds:
+        gateway_certificate_expiry(namespace, host, source,; at: u64);
+    /// Total validity of a routed host's certificate.
+    GATEWAY_CERTIFICATE_LIFETIME = "quorate_gateway_certificate_lifetime_seconds" gauge in Seconds:
+        gateway_certificate_lifetime(namespace, host, source,; span: Duration);
+    /// Consecutive failed ACME orders for a routed host.
+    GATEWAY_CERTIFICATE_FAILED_ORDERS = "quorate_gateway_certificate_failed_orders" gauge in Count:
+        gateway_certificate_failed_orders(namespace, host,; count: u64);
     /// CPU time used by this process.
     PROCESS_CPU = "quorate_process_cpu_seconds" gauge in Seconds: process_cpu(; used: Duration);
     /// Resident memory of this process.
@@ -396,6 +405,9 @@ pub const LEADER_ONLY: &[Metric] = &[
     RAFT_REPLICATION_LAG,
     RAFT_PEER_RTT,
     RAFT_FAILURE_TOLERANCE,
+    GATEWAY_CERTIFICATE_EXPIRY,
+    GATEWAY_CERTIFICATE_LIFETIME,
+    GATEWAY_CERTIFICATE_FAILED_ORDERS,
 ];
 
 /// Converts a value for the recorder: a count, seconds, or 1 for true.

@@ -7,9 +7,9 @@ use quorate_model::{Filter, JobKind, NodeStatus, Resources, Task, TaskState};
 use quorate_raft::MemberStatus;
 use quorate_state::{State, pb::DeploymentStatus};
 use quorate_storage::SnapshotStore;
-use quorate_telemetry::metrics;
+use quorate_telemetry::{certificate_metrics, metrics};
 
-use crate::core::Core;
+use crate::{core::Core, gateway::certificate_gauges, secrets};
 
 /// Why a task may wait for a node.
 const PENDING_REASONS: [&str; 14] = [
@@ -84,6 +84,8 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
         metrics::raft_failure_tolerance(voters().filter(answers).count().saturating_sub(quorum));
         count(&core.node.view());
         count_deployments(&core.node.view());
+        let key = secrets::data_key(core).ok();
+        certificate_metrics::set(certificate_gauges(&core.node.view(), key.as_ref()));
     }
     now.me
 }

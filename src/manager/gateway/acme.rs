@@ -1,19 +1,16 @@
 //! The exchanges with an ACME directory (RFC 8555), using the HTTP-01 challenge.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use instant_acme::{
-    Account, AccountBuilder, AuthorizationStatus, BodyWrapper, ChallengeType, Identifier, NewAccount,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, HttpClient, Identifier, NewAccount,
     NewOrder, Order, OrderStatus, RetryPolicy,
 };
-use quorate_pki::keyring::DataKey;
+use quorate_pki::{Certificate, keyring::DataKey};
 use quorate_state::pb::{AcmeAccount, AcmeChallenge, AcmeIssued, AcmeSettings};
 
-use super::{key_context, sites::certificate_for};
+use super::{key_context, sites::certificate_for, transport};
 
 pub(super) type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -23,18 +20,19 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::f
 const MAX_CHAIN_BYTES: usize = 64 << 10;
 const MAX_TOKEN_BYTES: usize = 512;
 
-fn client(settings: &AcmeSettings) -> Result<AccountBuilder, Error> {
-    if settings.ca_pem.is_empty() {
-        return Ok(Account::builder()?);
-    }
-    let tls = quorate_pki::site::client_config(&settings.ca_pem)?;
-    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build();
-    let client = Client::builder(TokioExecutor::new()).build::<_, BodyWrapper<Bytes>>(connector);
-    Ok(Account::builder_with_http(Box::new(client)))
+/// Opens a registered account.
+pub(super) async fn open(
+    http: Box<dyn HttpClient>,
+    stored: &AcmeAccount,
+    key: &DataKey,
+) -> Result<Account, Error> {
+    let credentials = serde_json::from_slice(&key.open(ACCOUNT_CONTEXT, &stored.sealed_credentials)?)?;
+    Ok(Account::builder_with_http(http).from_credentials(credentials).await?)
 }
 
 /// Opens the stored account or registers one. Also returns its current record.
 pub(super) async fn account(
+    http: Box<dyn HttpClient>,
     settings: &AcmeSettings,
     stored: Option<&AcmeAccount>,
     key: &DataKey,
@@ -43,27 +41,59 @@ pub(super) async fn account(
     let mailto = format!("mailto:{email}");
     let contact = Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
     if let Some(stored) = stored.filter(|stored| stored.directory == directory) {
-        let credentials = serde_json::from_slice(&key.open(ACCOUNT_CONTEXT, &stored.sealed_credentials)?)?;
-        let account = client(settings)?.from_credentials(credentials).await?;
+        let account = open(http, stored, key).await?;
         if stored.email != email {
             account.update_contacts(&contact).await?;
         }
         return Ok((account, AcmeAccount { email, ..stored.clone() }));
     }
     let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-    let (account, credentials) = client(settings)?.create(&new, directory.clone(), None).await?;
+    let (account, credentials) =
+        Account::builder_with_http(http).create(&new, directory.clone(), None).await?;
     let sealed_credentials = key.seal(ACCOUNT_CONTEXT, &serde_json::to_vec(&credentials)?)?.into();
     Ok((account, AcmeAccount { directory, email, sealed_credentials, key_id: key.id().to_owned() }))
+}
+
+fn identifier(issued: &AcmeIssued) -> Result<CertificateIdentifier<'static>, Error> {
+    let certificate = Certificate::from_pem(&issued.chain_pem)?;
+    Ok(CertificateIdentifier::try_from(certificate.der())?.into_owned())
+}
+
+/// When the authority would like a certificate to be renewed, and how soon to ask again (RFC 9773).
+pub(super) async fn renewal_window(
+    account: &Account,
+    issued: &AcmeIssued,
+) -> Result<(Range<u64>, Duration), Error> {
+    let (info, ask_again) = account.renewal_info(&identifier(issued)?).await?;
+    let millis = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
+    let window = info.suggested_window;
+    Ok((millis(window.start.unix_timestamp())..millis(window.end.unix_timestamp()), ask_again))
+}
+
+/// Names the `previous` certificate if the authority accepts that, which exempts a renewal from its rate limits. It
+/// refuses one that is another account's or already replaced.
+async fn new_order(account: &Account, host: &str, previous: Option<&AcmeIssued>) -> Result<Order, Error> {
+    let identifiers = [Identifier::Dns(host.to_owned())];
+    if let Some(replaced) = previous.and_then(|previous| identifier(previous).ok()) {
+        match account.new_order(&NewOrder::new(&identifiers).replaces(replaced)).await.map_err(Error::from) {
+            Err(error) if transport::retry_after(&error).is_none() => {
+                tracing::debug!(host, %error, "ordering without naming the previous certificate");
+            }
+            result => return result,
+        }
+    }
+    Ok(account.new_order(&NewOrder::new(&identifiers)).await?)
 }
 
 /// Orders a certificate with a new key. `publish` returns once the gateways serve a challenge.
 pub(super) async fn order<'a>(
     account: &Account,
     host: &str,
+    previous: Option<&AcmeIssued>,
     key: &DataKey,
     publish: impl Fn(AcmeChallenge) -> BoxFuture<'a, Result<(), Error>>,
 ) -> Result<AcmeIssued, Error> {
-    let mut order = account.new_order(&NewOrder::new(&[Identifier::Dns(host.to_owned())])).await?;
+    let mut order = Box::pin(new_order(account, host, previous)).await?;
     let mut authorizations = order.authorizations();
     while let Some(mut authorization) = authorizations.next().await.transpose()? {
         if authorization.status != AuthorizationStatus::Pending {

@@ -1,5 +1,6 @@
 //! The leader's duty: orders the ACME certificates that are due. A new leader starts an interrupted order again.
 
+mod hints;
 mod queue;
 
 use std::{
@@ -26,6 +27,7 @@ use self::queue::{Order, Outcome, Queue};
 use super::{
     acme::{self, Error},
     sites::sites,
+    transport,
 };
 use crate::{core::Core, secrets};
 
@@ -52,6 +54,13 @@ struct Duty {
     account_lost: AtomicBool,
 }
 
+/// A failed exchange with the directory.
+struct Failure {
+    message: String,
+    /// How long the authority asked to wait, or zero.
+    retry_after: Duration,
+}
+
 /// The hosts to order, and the unrouted ones to forget. A valid certificate is kept in case its route returns.
 fn plan(view: &State, now_ms: u64) -> (Vec<Order>, Vec<String>) {
     let mut wanted = sites(view);
@@ -76,6 +85,7 @@ impl Duty {
             };
             tokio::select! {
                 () = self.serve(&settings).boxed() => {}
+                () = self.follow_hints(&settings).boxed() => {}
                 () = reconfigured => {}
             }
         }
@@ -136,7 +146,8 @@ impl Duty {
             .get::<AcmeAccount>("")
             .cloned()
             .filter(|_| !self.account_lost.load(Relaxed));
-        let (account, record) = acme::account(settings, stored.as_ref(), key).await?;
+        let http = transport::client(settings, &self.core.clock)?;
+        let (account, record) = acme::account(http, settings, stored.as_ref(), key).await?;
         if stored.as_ref() != Some(&record) {
             self.submit(Action::Register(record)).await?;
             self.account_lost.store(false, Relaxed);
@@ -147,26 +158,37 @@ impl Duty {
     async fn order(
         &self,
         settings: &AcmeSettings,
-        account: &Result<Account, String>,
+        account: &Result<Account, Failure>,
         key: &DataKey,
         order: Order,
     ) -> (Order, Outcome, Result<(), Error>) {
         let host = order.host.as_str();
         let publish = |challenge| self.publish(settings, host, challenge).boxed();
+        let previous = self.core.node.view().get::<AcmeCertificate>(host).and_then(|one| one.issued.clone());
         let issued = match account {
-            Ok(account) => self.attempt(acme::order(account, host, key, publish).boxed()).await,
-            Err(error) => Err(format!("cannot use the directory: {error}")),
+            Ok(account) => {
+                self.attempt(acme::order(account, host, previous.as_ref(), key, publish).boxed()).await
+            }
+            Err(failure) => Err(Failure {
+                message: format!("cannot use the directory: {}", failure.message),
+                retry_after: failure.retry_after,
+            }),
         };
         match &issued {
             Ok(_) => info!(host, "obtained a certificate"),
-            Err(error) => warn!(host, %error, "cannot obtain a certificate"),
+            Err(failure) => warn!(host, error = failure.message, "cannot obtain a certificate"),
         }
         let outcome = match (account, &issued) {
             (Err(_), _) => Outcome::NotSent,
             (Ok(_), Ok(_)) => Outcome::Issued,
             (Ok(_), Err(_)) => Outcome::Failed,
         };
-        let recorded = self.record(settings, host, issued.map_or_else(Step::Failed, Step::Issued)).await;
+        let recorded = match issued {
+            Ok(issued) => self.record(settings, host, Step::Issued(issued), Duration::ZERO).await,
+            Err(failure) => {
+                self.record(settings, host, Step::Failed(failure.message), failure.retry_after).await
+            }
+        };
         (order, outcome, recorded)
     }
 
@@ -176,37 +198,43 @@ impl Duty {
         host: &str,
         challenge: AcmeChallenge,
     ) -> Result<(), Error> {
-        self.record(settings, host, Step::Challenge(challenge)).await?;
+        self.record(settings, host, Step::Challenge(challenge), Duration::ZERO).await?;
         self.core.clock.sleep(PROPAGATION).await;
         Ok(())
     }
 
     /// Bounds an exchange with the directory, and describes its failure with all causes.
-    async fn attempt<T>(&self, exchange: BoxFuture<'_, Result<T, Error>>) -> Result<T, String> {
-        let result = tokio::time::timeout(TIMEOUT, exchange)
-            .await
-            .map_err(|_| "the authority did not respond in time")?;
+    async fn attempt<T>(&self, exchange: BoxFuture<'_, Result<T, Error>>) -> Result<T, Failure> {
+        let result = tokio::time::timeout(TIMEOUT, exchange).await;
+        let result = result.unwrap_or_else(|_| Err("the authority did not respond in time".into()));
         result.map_err(|error| {
-            let mut text = error.to_string();
-            for cause in
-                std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string)
-            {
-                if !text.contains(&cause) {
-                    text = format!("{text}: {cause}");
-                }
-            }
+            let text = transport::with_causes(error.as_ref());
             self.account_lost.fetch_or(text.contains("acme:error:accountDoesNotExist"), Relaxed);
-            text.trim_start_matches("API error: ")
-                .replace(char::is_control, " ")
-                .chars()
-                .take(MAX_ERROR_CHARS)
-                .collect()
+            let line = text.trim_start_matches("API error: ").replace(char::is_control, " ");
+            Failure {
+                message: line.chars().take(MAX_ERROR_CHARS).collect(),
+                retry_after: transport::retry_after(&error).unwrap_or_default(),
+            }
         })
     }
 
-    async fn record(&self, settings: &AcmeSettings, host: &str, step: Step) -> Result<(), Error> {
-        let (host, directory) = (host.to_owned(), settings.directory.clone());
-        self.submit(Action::Progress(AcmeProgress { host, directory, step: Some(step) })).await
+    async fn record(
+        &self,
+        settings: &AcmeSettings,
+        host: &str,
+        step: Step,
+        retry_after: Duration,
+    ) -> Result<(), Error> {
+        let mut progress = AcmeProgress {
+            host: host.to_owned(),
+            directory: settings.directory.clone(),
+            step: Some(step),
+            retry_after_ms: 0,
+        };
+        if self.core.node.view().has_safeguards() {
+            progress.retry_after_ms = u64::try_from(retry_after.as_millis())?;
+        }
+        self.submit(Action::Progress(progress)).await
     }
 
     async fn submit(&self, action: Action) -> Result<(), Error> {

@@ -4,12 +4,15 @@ mod acme;
 mod api;
 mod delivery;
 mod duty;
+mod gauges;
 mod sites;
+mod transport;
 
 pub(crate) use self::{
     api::api_routes,
     delivery::TlsFeed,
     duty::start,
+    gauges::certificate_gauges,
     sites::{check_rotation, check_spec},
 };
 

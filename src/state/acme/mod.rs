@@ -3,12 +3,14 @@
 #[cfg(test)]
 mod tests;
 
+use quorate_model::ClusterVersion;
+
 use crate::{
     Command, ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
     pb::{
-        AcmeAccount, AcmeCertificate, AcmeOperation, AcmeProgress, AcmeSettings, acme_operation::Action,
-        acme_progress::Step,
+        AcmeAccount, AcmeCertificate, AcmeOperation, AcmeProgress, AcmeReschedule, AcmeSettings,
+        acme_operation::Action, acme_progress::Step,
     },
     resource::Kind,
 };
@@ -53,6 +55,21 @@ impl From<Action> for Command {
     }
 }
 
+pub(crate) fn since(operation: &AcmeOperation) -> ClusterVersion {
+    match &operation.action {
+        Some(Action::Reschedule(_)) => ClusterVersion::V3,
+        Some(Action::Progress(progress)) if progress.retry_after_ms > 0 => ClusterVersion::V3,
+        _ => ClusterVersion::V2,
+    }
+}
+
+/// Whether the next order of a host is a regular renewal that is still ahead. Only that one follows the authority's
+/// advice, which must neither delay an order that a user asked for nor shorten a back-off.
+#[must_use]
+pub const fn awaits_renewal(stored: &AcmeCertificate, now_ms: u64) -> bool {
+    stored.failures == 0 && stored.due_ms > now_ms
+}
+
 pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &AcmeOperation) -> Result<Receipt, Rejection> {
     match &operation.action {
         Some(Action::Configure(settings)) => configure(tx, settings),
@@ -69,6 +86,7 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &AcmeOperation) -> Resu
             let due = AcmeCertificate { due_ms: 0, ..certificate(tx.state, host) };
             tx.put(due);
         }
+        Some(Action::Reschedule(advice)) => reschedule(tx, advice),
         None => return Err(Rejection::new(ErrorKind::Invalid, "the operation has no action")),
     }
     Ok(Receipt::Done)
@@ -108,13 +126,23 @@ fn record(tx: &mut Transaction<'_>, progress: &AcmeProgress) -> Result<(), Rejec
         }
         Some(Step::Failed(error)) => {
             let delay = FIRST_RETRY_MS.saturating_mul(3_u64.saturating_pow(stored.failures));
-            stored.due_ms = now.saturating_add(delay.min(MAX_RETRY_MS));
+            stored.due_ms = now.saturating_add(delay.min(MAX_RETRY_MS).max(progress.retry_after_ms));
             (stored.failures, stored.error) = (stored.failures.saturating_add(1), error.clone());
         }
         None => return Err(Rejection::new(ErrorKind::Invalid, "the order has no step")),
     }
     tx.put(stored);
     Ok(())
+}
+
+fn reschedule(tx: &mut Transaction<'_>, advice: &AcmeReschedule) {
+    let now = tx.state.now().as_millis();
+    let stored = certificate(tx.state, &advice.host);
+    let is_same = stored.issued.as_ref().is_some_and(|issued| issued.not_after_ms == advice.not_after_ms);
+    if is_same && awaits_renewal(&stored, now) {
+        let due_ms = advice.due_ms.max(now.saturating_add(MIN_RENEWAL_MS));
+        tx.put(AcmeCertificate { due_ms, ..stored });
+    }
 }
 
 fn certificate(state: &State, host: &str) -> AcmeCertificate {
@@ -140,6 +168,7 @@ pub(crate) fn summary(operation: &AcmeOperation) -> String {
         Some(Action::Progress(progress)) => format!("update the certificate of {}", progress.host),
         Some(Action::Forget(host)) => format!("delete the certificate of {host}"),
         Some(Action::Renew(host)) => format!("renew the certificate of {host}"),
+        Some(Action::Reschedule(advice)) => format!("reschedule the renewal of {}", advice.host),
         None => String::new(),
     }
 }

@@ -21,9 +21,12 @@ fn registered() -> Lab {
     lab
 }
 
+fn progress(step: Step) -> AcmeProgress {
+    AcmeProgress { host: "a.test".into(), directory: "first".into(), step: Some(step), retry_after_ms: 0 }
+}
+
 fn step(step: Step) -> Command {
-    Action::Progress(AcmeProgress { host: "a.test".into(), directory: "first".into(), step: Some(step) })
-        .into()
+    Action::Progress(progress(step)).into()
 }
 
 fn issued(lab: &Lab) -> Command {
@@ -67,4 +70,35 @@ fn only_another_directory_replaces_certificates() {
     configure(&mut lab, "second", "");
     assert!(lab.done(issued(&lab)).is_err());
     assert_eq!(due_in(&lab), 0);
+}
+
+#[test]
+fn retry_after_only_lengthens_the_back_off() {
+    let mut lab = registered();
+    for (retry_after_ms, expected) in [(DAY, DAY), (1, 3 * FIRST_RETRY_MS)] {
+        let failed = AcmeProgress { retry_after_ms, ..progress(Step::Failed("rate limited".into())) };
+        let command = Command::from(Action::Progress(failed));
+        assert_eq!(command.since(), ClusterVersion::V3);
+        lab.done(command).unwrap();
+        assert_eq!(due_in(&lab), expected);
+    }
+}
+
+#[test]
+fn advice_moves_only_the_regular_renewal_of_its_certificate() {
+    let mut lab = registered();
+    lab.done(issued(&lab)).unwrap();
+    let expiry = certificate(&lab.state, "a.test").issued.unwrap().not_after_ms;
+    let advise = |lab: &mut Lab, not_after_ms, days| {
+        let due_ms = lab.state.now().as_millis() + days * DAY;
+        let advice = AcmeReschedule { host: "a.test".into(), not_after_ms, due_ms };
+        lab.done(Action::Reschedule(advice).into()).unwrap();
+        due_in(lab).div_ceil(DAY)
+    };
+    assert_eq!(advise(&mut lab, expiry + 1, 5), 60, "another certificate");
+    assert_eq!(advise(&mut lab, expiry, 5), 5);
+    lab.done(Action::Renew("a.test".into()).into()).unwrap();
+    assert_eq!(advise(&mut lab, expiry, 5), 0, "a requested order");
+    lab.done(step(Step::Failed("refused".into()))).unwrap();
+    assert_eq!(advise(&mut lab, expiry, 5), 1, "a back-off");
 }

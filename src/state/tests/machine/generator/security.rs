@@ -139,7 +139,7 @@ impl Generator<'_> {
         let directory = self.text(&["https://acme.test", "https://acme.test", "https://acme.test", ""]);
         let host = self.text(&["a.test", "b.test"]);
         let key_id = self.key_id();
-        match self.rng.below(6) {
+        match self.rng.below(7) {
             0..=1 => Acme::Configure(pb::AcmeSettings { directory, ..Default::default() }),
             2 => Acme::Register(pb::AcmeAccount { directory, key_id, ..Default::default() }),
             3 => {
@@ -154,9 +154,15 @@ impl Generator<'_> {
                     Step::Issued(issued),
                     Step::Failed("script".into()),
                 ];
-                Acme::Progress(pb::AcmeProgress { host, directory, step: Some(self.one_of(&steps)) })
+                let step = Some(self.one_of(&steps));
+                let retry_after_ms = self.one_of(&[0, 0, u64::MAX]);
+                Acme::Progress(pb::AcmeProgress { host, directory, step, retry_after_ms })
             }
             4 => Acme::Forget(host),
+            5 => {
+                let due_ms = self.one_of(&[0, u64::MAX]);
+                Acme::Reschedule(pb::AcmeReschedule { host, not_after_ms: u64::MAX, due_ms })
+            }
             _ => Acme::Renew(host),
         }
     }

@@ -25,6 +25,8 @@ status=$REBOOT
 while ((status == REBOOT)); do
     # A new network namespace for each boot, because a reboot forgets interfaces, routes and firewall rules.
     ip netns add "$namespace"
+    # The namespace inherits this from the host, where Docker has enabled it.
+    nsenter "--net=/run/netns/$namespace" sysctl --quiet --write net.ipv4.ip_forward=0
     in_lab ip link add "$name" type veth peer name eth0 netns "$namespace"
     in_lab ip link set "$name" master br0 up
     in_lab ip neighbour flush dev br0

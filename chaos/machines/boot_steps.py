@@ -40,7 +40,7 @@ def rolling_reboot(fleet: Fleet) -> None:
             # The hardest case: the machine leads and has a replica.
             if fleet.leader() != node.name:
                 fleet.quorate(f"cluster transfer-leader {node.name}")
-            expect(any(task["node"] == node.name for task in fleet.running("-n hello web")), "it has no replica")
+            expect(any(task["node"] == node.name for task in fleet.running("hello-web")), "it has no replica")
             node.run(f"rm -f {STOP_RECORD}")
             load.remove(node)
             began = time.monotonic()
@@ -84,4 +84,6 @@ def hung_docker(fleet: Fleet) -> None:
     finally:
         node.run(f"rm {HANGING_DOCKER}; systemctl daemon-reload; systemctl restart docker")
     fleet.await_healthy()
+    policy = node.run("iptables --list-rules FORWARD").splitlines()[0]
+    expect(policy == "-P FORWARD DROP", f"starting before Docker left the machine a router: {policy}")
     passed("a manager starts and can lead while Docker hangs at boot, and the node recovers with Docker")

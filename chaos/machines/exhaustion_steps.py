@@ -21,7 +21,7 @@ def standing(cluster: VmCluster) -> dict[str, str]:
     node = cluster.node("vm")
     return {
         "leader": cluster.leader(),
-        "term": str(cluster.document("cluster status")["raft"]["term"]),
+        "term": str(cluster.document("node ls")["meta"]["term"]),
         "status": node["status"],
         "since": node["statusTime"],
         "daemon": main_pid(cluster.vm),

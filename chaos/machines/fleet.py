@@ -1,6 +1,7 @@
 """The cluster of the machine drill: three managers, and the machine whose CLI controls them."""
 
 import json
+import shlex
 from dataclasses import dataclass
 from typing import Any
 
@@ -46,6 +47,12 @@ class Client:
         wanted = [task for task in tasks if task["desiredState"].endswith("_RUNNING") and not task.get("nodeDown")]
         return [task for task in wanted if task["state"].endswith("_RUNNING")]
 
+    def execute(self, job: str, script: str) -> str:
+        """Runs a shell script in the job's running task."""
+        tasks = self.running(job)
+        expect(tasks, f"{job} has no running task")
+        return self.quorate(f"exec --timeout 3m {tasks[0]['id']} -- sh -c {shlex.quote(script)}")
+
 
 @dataclass(frozen=True)
 class Fleet(Client):
@@ -64,7 +71,7 @@ class Fleet(Client):
         expect(status.count(" follower ") == len(self.nodes) - 1, f"a manager does not follow:\n{status}")
         for node in self.document("node ls")["nodes"]:
             expect(node["status"].endswith("_READY") and not node.get("conditions"), f"a node is not ready: {node}")
-        web = self.running("-n hello web")
+        web = self.running("hello-web")
         expect(len(web) == REPLICAS and all(task.get("ready") for task in web), f"the application's tasks are {web}")
         expect(len(self.running("graceful")) == len(self.nodes), "a node does not run the process task")
         return all(self.expect_served(machine) for machine in self.nodes)
@@ -76,12 +83,12 @@ class Fleet(Client):
         """Gives each node a replica again, after earlier steps have moved them."""
         self.await_healthy()
         if not self.is_spread():
-            self.quorate("rebalance start hello/web")
+            self.quorate("rebalance start hello-web")
             until("each node has a replica", self.is_spread, seconds=180, interval=1)
             self.await_healthy()
 
     def is_spread(self) -> bool:
-        return sorted(task["node"] for task in self.running("-n hello web")) == [node.name for node in self.nodes]
+        return sorted(task["node"] for task in self.running("hello-web")) == [node.name for node in self.nodes]
 
     def instances(self) -> list[str]:
         """Every container and process task with its start time, according to the machines instead of Quorate."""

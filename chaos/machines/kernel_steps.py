@@ -104,7 +104,7 @@ def power_cut(cluster: VmCluster) -> None:
     passed(f"all {len(acknowledged)} writes that the only manager had acknowledged survived a power cut")
 
     def starts() -> list[str] | None:
-        lines = cluster.quorate("exec --timeout 3m store -- cat /data/starts").splitlines()
+        lines = cluster.execute("store", "cat /data/starts").splitlines()
         return lines if len(lines) > 1 else None
 
     expect(until("the task has returned", starts, PATIENCE, interval=5)[0] in first_start, "the volume lost data")

@@ -1,14 +1,11 @@
 """Host firewalls and changed addresses."""
 
+import json
+
 from fleet import Fleet
 from machine import SUBNET, Machine, until
 from steps import expect, passed
 from traffic import Load
-
-# From docs/cluster.md, and SSH.
-TCP_PORTS = "22 80 443 7420 7421 7422"
-TUNNEL_PORT = "4790"
-TASK_RANGE = "10.210.0.0/16"
 
 
 def expect_diagnosis(machine: Machine, word: str) -> None:
@@ -20,33 +17,46 @@ def expect_working(fleet: Fleet, machine: Machine) -> str:
     """Each port balances over the replicas of all nodes, so this crosses the firewall in both directions."""
     until("`doctor` passes", lambda: machine.run("quorate doctor"))
     fleet.await_healthy()
-    with Load(fleet.nodes) as load:
+    with Load(fleet.nodes, fleet.ports) as load:
         until("each client has sent 20 requests", lambda: all(client.sent >= 20 for client in load.clients), 300)
     return load.expect_no_failures()
 
 
+def follow_advice(machine: Machine) -> None:
+    """Runs the commands that `doctor` prints for the firewall."""
+    report = json.loads(machine.run("quorate doctor -o json || true"))
+    findings = [
+        check["detail"] for check in report["checks"] if check["name"] == "firewall" and check["result"] != "ok"
+    ]
+    expect(findings, f"`doctor` has no advice for the firewall: {report}")
+    for finding in findings:
+        machine.run(finding.partition("Run: ")[2])
+
+
+def open_firewall(fleet: Fleet, node: Machine, name: str, reload: str) -> None:
+    expect_diagnosis(node, f"{name} blocks")
+    follow_advice(node)
+    fleet.spread()
+    passed(f"`doctor` fails behind {name}; after its commands, {expect_working(fleet, node)}")
+    node.run(reload)
+    passed(f"after `{reload}`, {expect_working(fleet, node)}")
+
+
 def ufw(fleet: Fleet) -> None:
     node = fleet.nodes[0]
-    fleet.spread()
     try:
         # The machine cannot load the kernel's module for logging packets.
-        node.run(f"for port in {TCP_PORTS}; do ufw allow $port/tcp; done; ufw logging off; ufw --force enable")
-        expect_diagnosis(node, TUNNEL_PORT)
-        node.run(f"ufw allow {TUNNEL_PORT}/udp")
-        passed(f"with ufw, `doctor` names the closed tunnel port; once it is open, {expect_working(fleet, node)}")
+        node.run("ufw allow 22/tcp; ufw logging off; ufw --force enable")
+        open_firewall(fleet, node, "ufw", "ufw reload")
     finally:
         node.run("ufw --force reset")
 
 
 def firewalld(fleet: Fleet) -> None:
     node = fleet.nodes[1]
-    fleet.spread()
-    ports = " ".join([*(f"--add-port={port}/tcp" for port in TCP_PORTS.split()), f"--add-port={TUNNEL_PORT}/udp"])
     try:
-        node.run(f"firewall-offline-cmd {ports}; systemctl start firewalld; firewall-cmd --state")
-        expect_diagnosis(node, "trusted")
-        node.run(f"firewall-cmd --permanent --zone=trusted --add-source={TASK_RANGE}; firewall-cmd --reload")
-        passed(f"with firewalld, `doctor` asks for the trusted zone; with that, {expect_working(fleet, node)}")
+        node.run("systemctl start firewalld; firewall-cmd --state")
+        open_firewall(fleet, node, "firewalld", "firewall-cmd --reload")
     finally:
         node.run("systemctl stop firewalld; rm -f /etc/firewalld/zones/*")
 

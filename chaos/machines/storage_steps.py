@@ -21,7 +21,7 @@ mounts: ["{name}:/data"]
 
 
 def expect_data(fleet: Fleet, name: str) -> None:
-    content = until("the task reads its file", lambda: fleet.quorate(f"exec {name} -- cat /data/file"), 180, 1)
+    content = until("the task reads its file", lambda: fleet.execute(name, "cat /data/file"), 180, 1)
     expect(content == "precious", f"the file contains {content!r}")
 
 
@@ -33,7 +33,7 @@ def delete(fleet: Fleet, name: str) -> None:
 def rejoin(fleet: Fleet) -> None:
     node = fleet.nodes[2]
     fleet.quorate("run -", stdin=job("kept", node.name, "{managed: true}"))
-    fleet.quorate("exec kept -- sh -c 'echo precious >/data/file'")
+    fleet.execute("kept", "echo precious >/data/file")
     fleet.quorate(f"node demote --yes {node.name}")
     until("the node leaves", lambda: node.run("quorate cluster leave --yes; echo ok"))
     expect(not node.run("docker ps --quiet"), "`cluster leave` left a container running")
@@ -65,7 +65,7 @@ def missing_mount(fleet: Fleet) -> None:
         node.run(mount)
         until("the class is offered", is_offered)
         fleet.quorate("run -", stdin=job("media", node.name, "{class: nfs}"))
-        fleet.quorate("exec media -- sh -c 'echo precious >/data/file'")
+        fleet.execute("media", "echo precious >/data/file")
 
         # Nothing mounts it at boot.
         node.reboot()

@@ -17,7 +17,7 @@ SLOW_UNITS += ["e2scrub_reap", "user@", "getty@", "serial-getty@", "modprobe@", 
 SLOW_GENERATORS = ["ssh", "gpt-auto", "sysv", "hibernate-resume", "getty", "tpm2", "debug", "run", "rc-local"]
 # Few enough for an emulated fork loop to use them all before it runs out of memory.
 THREADS = 3000
-KERNEL_OPTIONS = f"quiet mitigations=off net.ifnames=0 apparmor=0 sysctl.kernel.threads-max={THREADS}"
+KERNEL_OPTIONS = f"quiet mitigations=off net.ifnames=0 apparmor=0 tsc=reliable sysctl.kernel.threads-max={THREADS}"
 
 
 class VirtualMachine(Machine):
@@ -46,7 +46,7 @@ class VirtualMachine(Machine):
     def start(self, binds: Sequence[Path] = ()) -> None:
         mac = (self.directory / "mac").read_text()
         options = {
-            "-machine": "q35",
+            "-machine": "q35,sata=off,smbus=off",
             "-accel": "tcg,tb-size=512",
             "-cpu": "Westmere",
             "-m": str(MEMORY_MIB),

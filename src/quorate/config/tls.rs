@@ -8,7 +8,7 @@ use quorate_model::Name;
 use quorate_pki::{Mode, Security};
 
 use super::layers::{Layers, list};
-use crate::cli::connection::plaintext;
+pub(crate) use crate::cli::connection::plaintext;
 use crate::failure::Failure;
 
 /// Parsed without touching the files, which may not exist yet.

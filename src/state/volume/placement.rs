@@ -43,7 +43,7 @@ impl Demand {
             let home = record.home().filter(|home| super::node(state, home).is_none())?;
             let name = &record.spec().name;
             Some(format!(
-                "volume {name} is on {home}, which was removed: to start afresh, run quorate volume rm"
+                "volume {name} is on {home}, which was removed: let that machine join again under its name"
             ))
         });
         demand.conflict = demand.conflict.or(orphaned);

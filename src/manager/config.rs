@@ -77,6 +77,8 @@ pub struct ManagerConfig {
     pub zone: Option<String>,
     /// The directory for the log, vote and snapshots.
     pub data_dir: PathBuf,
+    /// The space that the store sets aside there, for when other programs fill the disk.
+    pub disk_reserve: u64,
     /// For clients.
     pub api: Address,
     /// How long to keep serving after readiness turns false, so that load balancers can react.
@@ -124,6 +126,7 @@ impl ManagerConfig {
             name,
             zone: None,
             data_dir,
+            disk_reserve: 0,
             api: any(),
             drain: Duration::ZERO,
             agents: any(),

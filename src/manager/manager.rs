@@ -96,6 +96,14 @@ pub enum StartError {
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
+impl StartError {
+    /// Whether the disk is full. The same start can succeed later.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_disk_full())
+    }
+}
+
 /// A running manager.
 pub struct Manager {
     core: Core,
@@ -337,8 +345,15 @@ fn prepare_tls(config: &ManagerConfig, bound: Addresses) -> Result<(), PkiError>
 /// Opens the data directory on a blocking thread and logs any damage.
 async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, StartError> {
     let (path, name) = (config.data_dir.clone(), config.name.to_string());
-    let options =
-        LogOptions { on_flush: |took| metrics::store_fsync_duration("log", took), ..LogOptions::default() };
+    let options = LogOptions {
+        on_flush: |took| metrics::store_fsync_duration("log", took),
+        reserve_bytes: config.disk_reserve,
+        on_reserve_used: |left| {
+            let left = quorate_model::quantity::memory(left);
+            warn!(left, "the disk is full, and the manager is using its reserve: free some space");
+        },
+        ..LogOptions::default()
+    };
     let opened = tokio::task::spawn_blocking(move || Storage::open(&path, &name, options, &mut rng));
     let opened = opened.await.map_err(|e| ConsensusError::Core { reason: e.to_string() })??;
     if let Some(quarantined) = &opened.quarantined {

@@ -108,9 +108,7 @@ impl StorageError {
     /// Whether the device ran out of space.
     pub fn is_disk_full(&self) -> bool {
         match self {
-            StorageError::Io { source, .. } => {
-                matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-            }
+            StorageError::Io { source, .. } => crate::reserve::is_full(source),
             StorageError::Failed { cause } => cause.is_disk_full(),
             StorageError::Closed
             | StorageError::Damaged { .. }

@@ -7,6 +7,7 @@ use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
 use crate::fsync;
+use crate::reserve::Reserve;
 
 /// A file being written.
 pub(crate) trait FileWriter: Write + Send {
@@ -33,7 +34,10 @@ pub(crate) trait Files: Debug + Send + Sync {
 
 /// A directory on disk.
 #[derive(Debug)]
-pub(crate) struct Directory(PathBuf);
+pub(crate) struct Directory {
+    path: PathBuf,
+    reserve: Reserve,
+}
 
 impl Directory {
     /// Uses `dir`, creating it (durably) if it is missing.
@@ -45,20 +49,45 @@ impl Directory {
                 fsync::directory(parent)?;
             }
         }
-        Ok(Directory(dir.to_owned()))
+        Ok(Directory::at(dir))
+    }
+
+    fn at(dir: &Path) -> Directory {
+        Directory { path: dir.to_owned(), reserve: Reserve::default() }
+    }
+
+    /// Lets new files use `reserve` when the disk is full.
+    pub(crate) fn with_reserve(self, reserve: Reserve) -> Directory {
+        Directory { reserve, ..self }
     }
 }
 
-impl FileWriter for File {
+/// A new file of a [`Directory`].
+struct NewFile {
+    file: File,
+    reserve: Reserve,
+}
+
+impl Write for NewFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.reserve.extend(&self.file, || (&self.file).write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl FileWriter for NewFile {
     fn sync(&mut self) -> io::Result<()> {
-        self.sync_all()
+        self.file.sync_all()
     }
 }
 
 impl Files for Directory {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.0)? {
+        for entry in fs::read_dir(&self.path)? {
             names.push(entry?.file_name().to_string_lossy().into_owned());
         }
         names.sort();
@@ -66,27 +95,28 @@ impl Files for Directory {
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn FileWriter>> {
-        Ok(Box::new(File::create(self.0.join(name))?))
+        let file = self.reserve.retry(|| File::create(self.path.join(name)))?;
+        Ok(Box::new(NewFile { file, reserve: self.reserve.clone() }))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn FileReader>> {
-        Ok(Box::new(File::open(self.0.join(name))?))
+        Ok(Box::new(File::open(self.path.join(name))?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.0.join(from), self.0.join(to))
+        fs::rename(self.path.join(from), self.path.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.0.join(name))
+        fs::remove_file(self.path.join(name))
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        fsync::directory(&self.0)
+        fsync::directory(&self.path)
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.path.join(name)
     }
 }
 
@@ -97,7 +127,7 @@ pub(crate) struct ReadOnlyDirectory(Directory);
 impl ReadOnlyDirectory {
     /// Uses `dir`, which may be missing.
     pub(crate) fn new(dir: &Path) -> ReadOnlyDirectory {
-        ReadOnlyDirectory(Directory(dir.to_owned()))
+        ReadOnlyDirectory(Directory::at(dir))
     }
 }
 

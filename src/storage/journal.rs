@@ -14,6 +14,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use crate::backend::{Batch, Change};
+use crate::reserve::Reserve;
 
 /// The size at which a segment is rotated.
 const SEGMENT_BYTES: u64 = 8 << 20;
@@ -41,6 +42,7 @@ pub(crate) struct Journal {
     offset: u64,
     /// The next frame, with room for its head.
     frame: Vec<u8>,
+    reserve: Reserve,
 }
 
 /// A point in the journal: after the first `frames` frames of `segment`. Segments count from 1.
@@ -108,8 +110,22 @@ impl Journal {
         }
         let lengths = [files[0].metadata()?.len(), files[1].metadata()?.len()];
         let (segment, frame) = (last + 1, vec![0; HEAD]);
-        let journal = Journal { files, lengths, segment, frames: 0, before: 0, offset: 0, frame };
+        let reserve = Reserve::default();
+        let journal = Journal { files, lengths, segment, frames: 0, before: 0, offset: 0, frame, reserve };
         Ok((journal, written))
+    }
+
+    /// Allocates a whole segment in each file, and lets larger ones use `reserve` when the disk is full.
+    pub(crate) fn set_reserve(&mut self, reserve: Reserve) {
+        for file in &self.files {
+            reserve.allocate_if_free(file, SEGMENT_BYTES + PREALLOCATE_BYTES);
+        }
+        self.reserve = reserve;
+    }
+
+    fn write_at(&self, file: usize, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let file = &self.files[file];
+        self.reserve.extend(file, || file.write_all_at(bytes, offset))
     }
 
     /// The end of the synced frames.
@@ -151,12 +167,12 @@ impl Journal {
         let end = self.offset + (length + TERMINATOR.len()) as u64;
         if end > self.lengths[file] {
             let zeros = vec![0; (end.next_multiple_of(PREALLOCATE_BYTES) - end) as usize];
-            self.files[file].write_all_at(&zeros, end)?;
+            self.write_at(file, &zeros, end)?;
             self.lengths[file] = end + zeros.len() as u64;
         }
         // Old values follow in the file, and a user can choose one that looks like the next frame.
         self.frame.extend_from_slice(&TERMINATOR);
-        let written = self.files[file].write_all_at(&self.frame, self.offset);
+        let written = self.write_at(file, &self.frame, self.offset);
         self.frame.truncate(length);
         written?;
         self.files[file].sync_data()?;

@@ -14,6 +14,7 @@ use crate::backend::{Backend, Batch, Reader, Watermark, named};
 use crate::checkpoint::{self, Checkpointer};
 use crate::journal::{Journal, Position};
 use crate::overlay::{Merged, Overlay};
+use crate::reserve::Reserve;
 use crate::sled_store::{self, SledReader};
 use crate::watermark::WatermarkFile;
 
@@ -26,22 +27,25 @@ pub(crate) struct Journaled {
 }
 
 /// Opens the store in `dir`. Damage is reported as [`StorageError::Damaged`].
-pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Journaled, StorageError> {
-    open_with(dir, cache_bytes, false).map(|(store, _)| store)
+pub(crate) fn open(dir: &Path, cache_bytes: u64, reserve: &Reserve) -> Result<Journaled, StorageError> {
+    open_with(dir, cache_bytes, reserve, false).map(|(store, _)| store)
 }
 
 /// Like [`open`]. With `allow_gap`, an incomplete journal is replayed up to the gap, which is returned.
 pub(crate) fn open_with(
     dir: &Path,
     cache_bytes: u64,
+    reserve: &Reserve,
     allow_gap: bool,
 ) -> Result<(Journaled, Option<StorageError>), StorageError> {
     let has_sled = dir.join("db").exists();
     let mut store = sled_store::open(dir, cache_bytes)?;
+    store.set_reserve(reserve.clone());
     let reader = store.reader();
     let failed = named("reading the journal");
     let checkpointed = checkpoint::position(&reader).map_err(&failed)?;
-    let (journal, written) = Journal::open(dir, has_sled.then_some(checkpointed)).map_err(&failed)?;
+    let (mut journal, written) = Journal::open(dir, has_sled.then_some(checkpointed)).map_err(&failed)?;
+    journal.set_reserve(reserve.clone());
     let gap = written.gap.map(|gap| StorageError::damaged("the log store", gap));
     if let Some(gap) = gap.as_ref().filter(|_| !allow_gap) {
         return Err(gap.clone());
@@ -137,6 +141,10 @@ mod tests {
     use crate::{LogOptions, LogStore, Recovered};
 
     const CACHE: u64 = 1 << 20;
+
+    fn open(dir: &Path, cache_bytes: u64) -> Result<Journaled, StorageError> {
+        super::open(dir, cache_bytes, &Reserve::default())
+    }
 
     #[derive(Debug, Clone)]
     enum Op {

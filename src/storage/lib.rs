@@ -27,6 +27,7 @@ mod overlay;
 mod read_only;
 mod record;
 mod recover;
+mod reserve;
 mod sled_store;
 mod snapshot;
 mod snapshot_file;

@@ -53,6 +53,10 @@ pub struct LogOptions {
     pub checkpoint_delay: Duration,
     /// Metrics callback with each flush's duration, called on the writer thread.
     pub on_flush: fn(Duration),
+    /// Space that a data directory sets aside for when its disk is full. Default none.
+    pub reserve_bytes: u64,
+    /// Called with the bytes that are left of that space, whenever some of it is used.
+    pub on_reserve_used: fn(u64),
 }
 
 impl Default for LogOptions {
@@ -66,6 +70,8 @@ impl Default for LogOptions {
             purge_step: 32,
             checkpoint_delay: Duration::from_secs(2),
             on_flush: |_| {},
+            reserve_bytes: 0,
+            on_reserve_used: |_| {},
         }
     }
 }

@@ -14,6 +14,7 @@ use crate::header::{self, DATA_VERSION, HEADER, Header, HeaderStore};
 use crate::log::{LogOptions, LogStore};
 use crate::memory::{MemoryClaim, MemoryDisk};
 use crate::recover::{Recovered, check_owner, recover};
+use crate::reserve::{RESERVE, Reserve};
 use crate::snapshot::{DamagedSnapshot, SnapshotStore};
 use crate::{StorageError, fsync, journaled, staged};
 
@@ -123,6 +124,13 @@ pub enum OpenError {
     Storage(#[from] StorageError),
 }
 
+impl OpenError {
+    /// Whether the device ran out of space.
+    pub fn is_disk_full(&self) -> bool {
+        matches!(self, OpenError::Storage(error) if error.is_disk_full())
+    }
+}
+
 /// A store that would not open and was moved aside.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quarantined {
@@ -174,9 +182,26 @@ impl Storage {
     /// empty one with a new Raft id: starting empty under the old id would
     /// forget votes.
     pub fn open(path: &Path, node: &str, options: LogOptions, rng: &mut Rng) -> Result<Opened, OpenError> {
+        let reserve = Reserve::new(path, options.reserve_bytes, options.on_reserve_used);
+        loop {
+            // An attempt that fails leaves what a crash at that point would.
+            match Storage::try_open(path, node, &options, &reserve, rng) {
+                Err(error) if error.is_disk_full() && reserve.release() => {}
+                opened => return opened.inspect(|_| reserve.refill()),
+            }
+        }
+    }
+
+    fn try_open(
+        path: &Path,
+        node: &str,
+        options: &LogOptions,
+        reserve: &Reserve,
+        rng: &mut Rng,
+    ) -> Result<Opened, OpenError> {
         let at = |what| move |e| StorageError::io_at(what, path, e);
-        let root: Arc<dyn Files> =
-            Arc::new(Directory::create(path).map_err(at("creating the data directory"))?);
+        let root = Directory::create(path).map_err(at("creating the data directory"))?;
+        let root: Arc<dyn Files> = Arc::new(root.with_reserve(reserve.clone()));
         let lock = lock_directory(path)?;
         staged::complete(path)?;
         let stored = header::read(&*root).map_err(at("reading the header of the data directory"))?;
@@ -185,11 +210,11 @@ impl Storage {
             None => first_header(path, node, rng)?,
         };
         let header = HeaderStore::new(root, header);
-        let (parts, quarantined) = match open_parts(path, &header, &options) {
+        let (parts, quarantined) = match open_parts(path, &header, options, reserve) {
             Ok(parts) => (parts, None),
             Err(e) if e.is_damage() => {
                 let quarantined = quarantine(path, &header, e.to_string(), rng)?;
-                (open_parts(path, &header, &options)?, Some(quarantined))
+                (open_parts(path, &header, options, reserve)?, Some(quarantined))
             }
             Err(e) => return Err(e.into()),
         };
@@ -371,7 +396,7 @@ fn first_header(path: &Path, node: &str, rng: &mut Rng) -> Result<Header, OpenEr
 /// Whether a directory contains nothing worth keeping.
 pub(crate) fn is_empty(path: &Path) -> Result<bool, StorageError> {
     // A node's identity outlives its store. The last two are what an interrupted first start or restore leaves behind.
-    const HARMLESS: [&str; 5] = [LOCK, "lost+found", "tls", "header.tmp", staged::STAGING];
+    const HARMLESS: [&str; 6] = [LOCK, RESERVE, "lost+found", "tls", "header.tmp", staged::STAGING];
     let failed = |e| StorageError::io_at("listing the data directory", path, e);
     for entry in fs::read_dir(path).map_err(failed)? {
         let name = entry.map_err(failed)?.file_name();
@@ -383,7 +408,12 @@ pub(crate) fn is_empty(path: &Path) -> Result<bool, StorageError> {
 }
 
 /// Opens or creates log and snapshots.
-fn open_parts(path: &Path, header: &HeaderStore, options: &LogOptions) -> Result<Parts, StorageError> {
+fn open_parts(
+    path: &Path,
+    header: &HeaderStore,
+    options: &LogOptions,
+    reserve: &Reserve,
+) -> Result<Parts, StorageError> {
     let (log_dir, ready) = (path.join(LOG), header.get().ready);
     if ready && !log_dir.join("db").exists() {
         return Err(StorageError::damaged("the log store", "it is missing"));
@@ -394,10 +424,10 @@ fn open_parts(path: &Path, header: &HeaderStore, options: &LogOptions) -> Result
         let removed = if log_dir.exists() { fs::remove_dir_all(&log_dir) } else { Ok(()) };
         removed.map_err(|e| StorageError::io_at("clearing an unfinished log store", &log_dir, e))?;
     }
-    let snapshots = Directory::create(&path.join(SNAPSHOTS));
+    let snapshots = Directory::create(&path.join(SNAPSHOTS)).map(|dir| dir.with_reserve(reserve.clone()));
     let snapshots = snapshots
         .map_err(|e| StorageError::io_at("creating the snapshot directory", path.join(SNAPSHOTS), e))?;
-    let backend = journaled::open(&log_dir, SLED_CACHE_BYTES)?;
+    let backend = journaled::open(&log_dir, SLED_CACHE_BYTES, reserve)?;
     Parts::start(Box::new(backend), Arc::new(snapshots), header, options.clone())
 }
 

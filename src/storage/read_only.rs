@@ -15,6 +15,7 @@ use crate::files::ReadOnlyDirectory;
 use crate::header::{self, Header};
 use crate::open::{LOCK, LOG, OpenError, SLED_CACHE_BYTES, SNAPSHOTS, claim, readable};
 use crate::recover::{Recovered, has_owner, missing_owner, read, salvage};
+use crate::reserve::Reserve;
 use crate::snapshot::{DamagedSnapshot, SnapshotStore};
 use crate::{StorageError, journaled, sled_store, staged};
 
@@ -134,7 +135,7 @@ impl ReadOnlyLog {
                 Source::Journal => sled_store::remove(&copy.0, true).map(|()| copy),
             })
             .map_err(|e| StorageError::io_at("copying the log store to read it", log, e))?;
-        let (mut backend, gap) = journaled::open_with(&copy.0, SLED_CACHE_BYTES, true)?;
+        let (mut backend, gap) = journaled::open_with(&copy.0, SLED_CACHE_BYTES, &Reserve::default(), true)?;
         let reader = backend.reader();
         let missing_owner = (!has_owner(&*reader, raft_id)?).then(missing_owner);
         let (recovered, cut) = salvage(&mut backend, needed)?;

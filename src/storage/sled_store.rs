@@ -12,14 +12,21 @@ use std::path::Path;
 
 use crate::StorageError;
 use crate::backend::{Batch, Change};
+use crate::reserve::Reserve;
 
 /// 16 records of 24 KiB, which may share a page, stay below a quarter of this;
 /// larger pages would go to blob files, which sled never syncs.
 const SEGMENT_BYTES: usize = 2 << 20;
 
+/// How far the file is allocated beyond its end while the disk has room.
+const HEADROOM_BYTES: u64 = 32 << 20;
+/// The same on a full disk. It covers one write, with the segments that sled rewrites meanwhile.
+const MIN_HEADROOM_BYTES: u64 = 4 * SEGMENT_BYTES as u64;
+
 pub(crate) struct SledStore {
     trees: SledReader,
     file: File,
+    reserve: Reserve,
 }
 
 /// Opens the store in `dir`. Damage comes back as [`StorageError::Damaged`].
@@ -35,8 +42,9 @@ pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<SledStore, StorageErr
         _ => StorageError::io_at("opening the log store", dir, e),
     })?;
     let path = dir.join("db");
-    let file = File::open(&path).map_err(|e| StorageError::io_at("opening the log store", &path, e))?;
-    Ok(SledStore { trees, file })
+    let file = File::options().write(true).open(&path);
+    let file = file.map_err(|e| StorageError::io_at("opening the log store", &path, e))?;
+    Ok(SledStore { trees, file, reserve: Reserve::default() })
 }
 
 /// Reports a panic as damage. sled panics on bytes that it does not expect, in recovery or when it first needs the page.
@@ -82,6 +90,7 @@ fn forget_cached(dir: &Path) -> io::Result<()> {
             let file = File::open(&path)?;
             // Dirty pages are not evicted, so sync first.
             file.sync_data()?;
+            #[cfg(target_os = "linux")]
             rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
         }
     }
@@ -140,11 +149,27 @@ fn batch(changes: Vec<Change>) -> sled::Batch {
 }
 
 impl SledStore {
+    /// Lets writes use `reserve` when the disk is full.
+    pub(crate) fn set_reserve(&mut self, reserve: Reserve) {
+        self.reserve = reserve;
+    }
+
+    /// Allocates the space for the next write, because sled cannot repeat one that failed. sled also shortens its
+    /// file, which frees what was allocated before.
+    fn allocate_ahead(&self) -> io::Result<()> {
+        let length = self.file.metadata()?.len();
+        self.reserve.allocate(&self.file, length + MIN_HEADROOM_BYTES);
+        self.reserve.allocate_if_free(&self.file, length + HEADROOM_BYTES);
+        self.reserve.refill();
+        Ok(())
+    }
+
     /// Applies a batch, the changes to the meta tree first; returns once it is on the device.
     pub(crate) fn write(&mut self, changes: Batch) -> io::Result<()> {
         if changes.is_empty() {
             return Ok(());
         }
+        self.allocate_ahead()?;
         for (tree, changes) in [(&self.trees.meta, changes.meta), (&self.trees.log, changes.log)] {
             if !changes.is_empty() {
                 guarded("a write", || tree.apply_batch(batch(changes)).map_err(plain))?;

@@ -12,6 +12,7 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
         name,
         zone,
         data_dir,
+        disk_reserve,
         api,
         drain,
         agents,
@@ -34,7 +35,7 @@ pub(crate) fn of(config: &ManagerConfig) -> Value {
     let timers = consensus.timers;
     let mut all = json!({
         "version": version,
-        "node": { "name": name.as_str(), "data_dir": data_dir },
+        "node": { "name": name.as_str(), "data_dir": data_dir, "disk_reserve": disk_reserve },
         "api": at(api),
         "agents": at(agents),
         "raft": at(raft),

@@ -73,6 +73,7 @@ fn every_manager_key_works_from_the_environment() {
         nodes.suspect_for = "5m"
         node.dedicated = true
         node.zone = "a"
+        node.disk_reserve = "64MiB"
         tls.api_names = ["lb.example", "10.0.0.9"]
         tls.api_cert = "api.pem"
         tls.api_key = "api-key.pem"

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_jobfile::document::Problems;
-use quorate_jobfile::document::fields;
+use quorate_jobfile::document::{Node, Problems, fields};
 use quorate_manager::{Address, ManagerConfig, WatchLimits};
 use quorate_model::{Name, Settings, Strategy};
 use quorate_pki::Mode;
@@ -21,12 +20,16 @@ use super::{LOG_KEYS, files, host_port, log, socket};
 /// Read when no file is given.
 pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/manager.toml";
 
+/// The default of `node.disk_reserve`.
+const DISK_RESERVE: u64 = 256 << 20;
+
 pub(super) const SCHEMA: Schema = Schema {
     prefix: "QUORATE_MANAGER_",
     keys: &[
         "node.name",
         "node.data_dir",
         "node.dedicated",
+        "node.disk_reserve",
         "node.zone",
         "api.listen",
         "api.advertise",
@@ -103,6 +106,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
     });
     let data_dir = layers.require("node.data_dir", "--data-dir", fields::text).map(PathBuf::from);
     let dedicated = layers.get("node.dedicated", fields::flag).unwrap_or(false);
+    let disk_reserve = layers.get("node.disk_reserve", disk_reserve).unwrap_or(DISK_RESERVE);
     let zone = layers.get("node.zone", fields::text).map(|zone| zone.trim().to_owned());
     let api = address(layers, "api", 7420);
     let drain = layers.get("api.drain_delay", fields::duration).unwrap_or(quorate_manager::DRAIN);
@@ -127,6 +131,7 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         name: name?,
         zone,
         data_dir: data_dir?,
+        disk_reserve,
         api,
         drain,
         agents,
@@ -146,6 +151,14 @@ fn read(layers: &mut Layers) -> Option<Loaded> {
         log: None,
     };
     Some(Loaded { config, log, tls, dedicated })
+}
+
+fn disk_reserve(node: &Node) -> Result<u64, String> {
+    if fields::scalar(node).is_ok_and(|text| text == "0") {
+        return Ok(0);
+    }
+    let bytes = Some(fields::memory(node)?).filter(|bytes| (16 << 20..=16 << 30).contains(bytes));
+    bytes.ok_or_else(|| "out of range: use 16MiB to 16GiB, or 0 for none".to_owned())
 }
 
 fn loopback(port: u16) -> SocketAddr {

@@ -3,16 +3,20 @@
 //! A volume is created when the leader orders it, and deleted only when the leader orders that. One that the leader does
 //! not mention is kept and reported.
 
+mod class_dir;
 mod classes;
 mod disk;
 mod image;
 mod inventory;
+mod kept;
 mod locate;
+mod mounts;
+mod offers;
 mod sync;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,19 +26,23 @@ use quorate_model::{RuntimeKind, Volume};
 use quorate_wire::agent::NodeVolume;
 use tokio::sync::{OwnedMutexGuard, watch};
 
+use self::class_dir::ClassDir;
 use self::classes::Classes;
 pub use self::classes::StorageClass;
+use self::disk::Disk;
 use self::inventory::Held;
 pub(crate) use self::inventory::has_record;
-use crate::config::{AgentConfig, DockerConfig, Storage};
+pub use self::kept::{Kept, kept, leave_shared, release};
+pub use self::mounts::require_mounted;
+use self::offers::Offers;
+pub use self::offers::check_classes;
+use crate::config::{AgentConfig, Storage};
 use crate::runtime::docker::DockerRuntime;
 use crate::runtime::{Unit, Work};
 use crate::step::Fault;
 
 /// How long one attempt to start a task waits for the leader's order.
 const ORDER_WAIT: Duration = Duration::from_secs(10);
-const MISSING: &str =
-    "its data is missing on this node: bring it back, or start afresh with quorate volume rm --force";
 
 /// The exclusive right to work on one volume. Blocking work shares it, and so keeps it if its task is cancelled.
 pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
@@ -44,6 +52,7 @@ pub(crate) type Turn = Arc<OwnedMutexGuard<()>>;
 pub(crate) struct Volumes {
     root: PathBuf,
     classes: Classes,
+    offers: watch::Sender<Offers>,
     engine: DockerRuntime,
     held: watch::Sender<BTreeMap<String, Held>>,
     turns: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
@@ -67,21 +76,26 @@ pub(crate) async fn blocking<T: Send + 'static>(
         .map_err(|error| Fault::transient(crate::durable::text(&error)))
 }
 
-/// Unmounts the volumes in `dir` after their agent and its tasks have stopped, and returns how many there are. Their
-/// data is kept.
-pub async fn release(dir: &Path, docker: DockerConfig) -> usize {
-    let engine =
-        DockerRuntime::new(DockerConfig { volumes_dir: Some(dir.to_owned()), ..docker }, Clock::system());
-    let all = inventory::load(dir);
-    for held in &all {
-        let (Some(disk), volume) = (held.disk(), held.volume.engine_name()) else { continue };
-        // The engine's volume only points at the directory.
-        let removed = engine.remove_volume(&volume).await.map_err(io::Error::other);
-        if let Err(error) = disk.unmount().and(removed) {
-            tracing::warn!(volume, %error, "cannot unmount the volume");
-        }
+/// The fault for a volume whose data is not where it was. It is usually intact on a file system that is absent.
+fn missing(place: impl std::fmt::Display) -> Fault {
+    Fault::permanent(format!(
+        "its data is not in {place} on this node: mount the file system that has it, or restore it"
+    ))
+}
+
+/// Creates or mounts a volume's directory, unless that would put it on the wrong file system. Blocks.
+fn provide_disk(disk: &Disk, parent: &ClassDir, held: &Held) -> io::Result<Result<(), Fault>> {
+    // Local data is right wherever it is found. Below an unused mount point, shared data is a stray copy.
+    if (parent.shared || !disk.exists())
+        && let Err(why) = parent.check()
+    {
+        // A task with a shared volume can run on another node, and one with a local volume has to wait.
+        return Ok(Err(if parent.shared { Fault::permanent(why) } else { Fault::unavailable(why) }));
     }
-    all.len()
+    if held.created && !disk.exists() {
+        return Ok(Err(missing(disk.0.display())));
+    }
+    disk.provide(held.image_bytes).map(Ok)
 }
 
 impl Volumes {
@@ -95,7 +109,8 @@ impl Volumes {
         let root = docker.volumes_dir.clone()?;
         let held = inventory::load(&root).into_iter().map(|held| (held.volume.engine_name(), held));
         Some(Self {
-            classes: Classes::new(root.clone(), docker.storage.clone()),
+            classes: Classes::new(root.clone(), data_dir, docker.storage.clone()),
+            offers: watch::Sender::default(),
             engine: DockerRuntime::new(docker.clone(), clock.clone()),
             held: watch::Sender::new(held.collect()),
             turns: Mutex::default(),
@@ -186,7 +201,7 @@ impl Volumes {
     async fn accept(&self, volume: &NodeVolume, created: bool) {
         let turn = self.turn(&volume.engine_name()).await;
         let held = self.get(&volume.engine_name()).unwrap_or_default();
-        let held = Held { volume: volume.clone(), created: created || held.created, ..held };
+        let held = Held { volume: volume.clone(), created: created || held.created, dormant: false, ..held };
         let _reported = self.settle(&turn, held).await;
     }
 
@@ -204,18 +219,15 @@ impl Volumes {
             *held =
                 Held { created: held.created, ..self.classes.plan(&held.volume).map_err(Fault::permanent)? };
         }
-        let (name, created, size) = (held.volume.engine_name(), held.created, held.image_bytes);
-        if let Some(disk) = held.disk() {
-            let provide =
-                move || if created && !disk.exists() { Ok(false) } else { disk.provide(size).map(|()| true) };
-            if !blocking(turn, provide).await? {
-                return Err(Fault::permanent(MISSING));
-            }
+        let name = held.volume.engine_name();
+        if let Some((disk, parent)) = self.classes.dirs_of(held) {
+            let held = held.clone();
+            blocking(turn, move || provide_disk(&disk, &parent, &held)).await??;
         }
         let mount_point = match self.engine.find_volume(&name).await? {
             Some(found) => found,
-            None if created && held.driver == "local" && held.options.is_empty() => {
-                return Err(Fault::permanent(MISSING));
+            None if held.created && held.driver == "local" && held.options.is_empty() => {
+                return Err(missing("Docker's data directory"));
             }
             None => {
                 let mut labels = held.volume.labels.clone();
@@ -242,7 +254,15 @@ impl Volumes {
         let turn = self.turn(&name).await;
         self.engine.remove_volume(&name).await?;
         if let Some(held) = self.get(&name).or_else(|| self.classes.plan(volume).ok()) {
-            blocking(&turn, move || held.erase(&root)).await?;
+            let dirs = self.classes.dirs_of(&held);
+            let erase = move || {
+                // Data on a file system that is absent has not been deleted.
+                if let Some((_, parent)) = dirs.filter(|(disk, _)| !disk.0.exists()) {
+                    parent.check().map_err(io::Error::other)?;
+                }
+                held.erase(&root)
+            };
+            blocking(&turn, erase).await?;
         }
         if self.held.send_if_modified(|all| all.remove(&name).is_some()) {
             tracing::info!(volume = name, "deleted a volume");

@@ -127,7 +127,11 @@ pub(crate) fn managers(dir: &Path) -> Vec<ManagerAddresses> {
     read(&dir.join(MANAGERS)).unwrap_or_default().lines().filter_map(manager).collect()
 }
 
-pub(crate) fn write_managers(dir: &Path, managers: &[ManagerAddresses]) -> Result<(), PkiError> {
+/// Stores the managers that a node in `dir` connects to at its next start.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn write_managers(dir: &Path, managers: &[ManagerAddresses]) -> Result<(), PkiError> {
     let lines = managers.iter().map(|m| format!("{} {} {} {}\n", m.name, m.api, m.agents, m.raft));
     write(dir, MANAGERS, &lines.collect::<String>())
 }

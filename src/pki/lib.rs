@@ -43,7 +43,7 @@ pub use connect::{EndpointError, connect, knock, open};
 pub use connection::{Connection, Connections};
 pub use credentials::{CredentialFiles, Credentials};
 pub use dialer::{Dialer, Io, tls_failure};
-pub use directory::{Bootstrap, enroll_offline, init, is_enrolled};
+pub use directory::{Bootstrap, enroll_offline, init, is_enrolled, write_managers};
 pub use enroll::join;
 pub use error::PkiError;
 pub use join_token::JoinToken;

@@ -116,7 +116,12 @@ impl Tls {
             if response.stale && self.shared.membership.borrow().removed {
                 return Ok(None);
             }
-            if let Some(enrollment) = response.enrollment {
+            if let Some(mut enrollment) = response.enrollment {
+                let known = self.shared.membership.borrow().managers.clone();
+                // Managers that have all moved list their old addresses until they have a leader again.
+                if response.stale && !known.is_empty() {
+                    enrollment.managers = known;
+                }
                 *revision = enrollment.revision;
                 let reissued = !enrollment.certificate.is_empty();
                 self.install(enrollment).await?;

@@ -18,12 +18,15 @@ const CODE_COLUMN: usize = 60;
 
 /// Suggested when no manager can be reached.
 #[cfg(feature = "server")]
-pub(crate) const DEV_HINT: &str = "quorate dev    start a local development cluster";
+pub(crate) fn no_cluster_hint() -> &'static str {
+    crate::node::local::unreachable_hint().unwrap_or("quorate dev    start a local development cluster")
+}
 
 /// Suggested when no manager can be reached.
 #[cfg(not(feature = "server"))]
-pub(crate) const DEV_HINT: &str =
-    "quorate cluster init --ssh USER@HOST    create a cluster on a Linux machine";
+pub(crate) const fn no_cluster_hint() -> &'static str {
+    "quorate cluster init --ssh USER@HOST    create a cluster on a Linux machine"
+}
 
 /// A failed command.
 #[derive(Clone, Debug, Default)]
@@ -267,7 +270,7 @@ impl From<ClientError> for Failure {
                 .is_some_and(|(_, reason)| *reason == Reason::Unreachable.to_string())
         {
             let hints = &mut failure.report.hints;
-            hints.insert(hints.len().min(1), DEV_HINT.to_owned());
+            hints.insert(hints.len().min(1), no_cluster_hint().to_owned());
         }
         failure.report.request_id = request_id;
         failure

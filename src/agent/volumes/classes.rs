@@ -7,6 +7,7 @@ use quorate_model::volume::DEFAULT_CLASS;
 use quorate_wire::agent::NodeVolume;
 use quorate_wire::common::StorageOffer;
 
+use super::class_dir::ClassDir;
 use super::disk::{self, Disk};
 use super::inventory::Held;
 
@@ -32,33 +33,40 @@ pub struct StorageClass {
 #[derive(Debug)]
 pub(super) struct Classes {
     root: PathBuf,
-    all: BTreeMap<String, StorageClass>,
+    /// Where the mount points of their directories are recorded.
+    mount_records: PathBuf,
+    pub(super) all: BTreeMap<String, StorageClass>,
+}
+
+impl StorageClass {
+    /// What a node offers in `dir`, where volumes already take up `taken` bytes. Blocks.
+    pub(super) fn offer(&self, dir: &Path, taken: u64) -> StorageOffer {
+        let capacity = || self.capacity.unwrap_or_else(|| taken + spare(dir));
+        StorageOffer {
+            capacity_bytes: if self.shared { 0 } else { capacity() },
+            shared: self.shared,
+            unenforced: unenforced(self).unwrap_or_default(),
+        }
+    }
 }
 
 impl Classes {
-    pub(super) fn new(root: PathBuf, mut all: BTreeMap<String, StorageClass>) -> Self {
+    pub(super) fn new(root: PathBuf, data_dir: &Path, mut all: BTreeMap<String, StorageClass>) -> Self {
         all.entry(DEFAULT_CLASS.to_owned()).or_default();
-        Self { root, all }
+        Self { root, mount_records: data_dir.join("mounts"), all }
     }
 
-    /// What the node offers, given the volumes that already take up space.
-    pub(super) fn offers(&self, held: &[Held]) -> BTreeMap<String, StorageOffer> {
-        let offer = |(name, class): (&String, &StorageClass)| {
-            let taken = held
-                .iter()
-                .filter(|held| held.volume.class == *name)
-                .map(|held| held.image_bytes)
-                .sum::<u64>();
-            let capacity =
-                || class.capacity.unwrap_or_else(|| taken + spare(class.path.as_ref().unwrap_or(&self.root)));
-            let offer = StorageOffer {
-                capacity_bytes: if class.shared { 0 } else { capacity() },
-                shared: class.shared,
-                unenforced: unenforced(class).unwrap_or_default(),
-            };
-            (name.clone(), offer)
-        };
-        self.all.iter().map(offer).collect()
+    /// The directory for a class's volumes. `None` if a driver keeps them.
+    pub(super) fn dir(&self, class: &StorageClass) -> Option<ClassDir> {
+        let path = class.path.as_ref().unwrap_or(&self.root);
+        class.driver.is_none().then(|| ClassDir::new(path, class.shared, &self.mount_records))
+    }
+
+    /// A volume's directory and the one that holds it. Its class may have moved or gone since it was created.
+    pub(super) fn dirs_of(&self, held: &Held) -> Option<(Disk, ClassDir)> {
+        let disk = held.disk()?;
+        let parent = ClassDir::new(disk.0.parent()?, held.volume.shared, &self.mount_records);
+        Some((disk, parent))
     }
 
     /// Decides how a new volume is stored.
@@ -129,7 +137,8 @@ mod tests {
         let san =
             StorageClass { driver: Some("san".into()), options, shared: true, ..StorageClass::default() };
         let nfs = StorageClass { path: Some("/nfs".into()), shared: true, ..StorageClass::default() };
-        let classes = Classes::new("/v".into(), [("san".into(), san), ("nfs".into(), nfs)].into());
+        let classes =
+            Classes::new("/v".into(), "/a".as_ref(), [("san".into(), san), ("nfs".into(), nfs)].into());
         let plan = |class: &str, size_bytes| {
             let (namespace, id, class) = ("shop".into(), "db.1".into(), class.into());
             let held =

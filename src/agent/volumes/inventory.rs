@@ -37,6 +37,9 @@ pub(super) struct Held {
     /// The last failure.
     #[prost(string, tag = "8")]
     pub(super) error: String,
+    /// Whether it belongs to a cluster that this node has left. It is then not reported until a leader names it.
+    #[prost(bool, tag = "9")]
+    pub(super) dormant: bool,
 }
 
 impl Held {

@@ -1,15 +1,18 @@
 //! Reports the node's storage to the leader, and carries out its orders.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_base::{Backoff, Clock, Rng};
 use quorate_wire::agent::{NodeVolume, SyncVolumesRequest, SyncVolumesResponse, VolumeOrders, volume_pages};
+use quorate_wire::common::StorageOffer;
 use tonic::Status;
 
 use super::Volumes;
 use super::inventory::Held;
+use super::offers::Offers;
 use crate::runtime::Owner;
 use crate::storage_client::StorageClient;
 
@@ -27,18 +30,32 @@ impl Volumes {
         clock: &Clock,
         rng: Rng,
     ) {
-        let classes = self.classes.offers(&self.all());
+        tokio::join!(self.follow_mounts(clock), Box::pin(self.report(client, cluster, clock, rng)));
+    }
+
+    async fn report(
+        &self,
+        client: &StorageClient,
+        cluster: &(dyn Fn() -> Arc<str> + Sync),
+        clock: &Clock,
+        rng: Rng,
+    ) {
+        let mut offers = self.offers.subscribe();
+        // An earlier report would withdraw the classes that are still being checked.
+        let _checked = offers.wait_for(|all| all.len() == self.classes.all.len()).await.is_ok();
         let mut delays = RETRY.delays(rng);
         let mut known = SyncVolumesResponse::default();
         let mut reports_asked = self.reports_asked.subscribe();
         let mut answered = 0;
         loop {
+            let classes = offered(&offers.borrow_and_update());
             let orders = known.orders.clone().unwrap_or_default();
             let deleted = self.obey(&orders).await;
             self.reports_done.send_replace(answered);
             let asked = *reports_asked.borrow_and_update();
             let mut held = self.held.subscribe();
-            let volumes: Vec<_> = self.all().into_iter().map(Held::into_status).collect();
+            let volumes: Vec<_> =
+                self.all().into_iter().filter(|held| !held.dormant).map(Held::into_status).collect();
             let failing =
                 deleted.len() < orders.delete.len() || volumes.iter().any(|one| !one.error.is_empty());
             let found = match client.node.parse() {
@@ -50,7 +67,7 @@ impl Volumes {
             let request = SyncVolumesRequest {
                 node: client.node.clone(),
                 agent_id: client.agent_id.clone(),
-                classes: classes.clone(),
+                classes,
                 volumes,
                 deleted,
                 found,
@@ -61,6 +78,7 @@ impl Volumes {
             let response = tokio::select! {
                 response = exchange(client, request) => response,
                 _ = held.changed(), if !is_urgent => continue,
+                _ = offers.changed(), if !is_urgent => continue,
                 _ = reports_asked.changed(), if !is_urgent => continue,
                 () = clock.sleep(ORDER_RETRY), if failing && !is_urgent => continue,
             };
@@ -94,16 +112,18 @@ impl Volumes {
         let mut pending = Vec::new();
         for order in &orders.keep {
             let Some(volume) = &order.volume else { continue };
-            if self
-                .get(&volume.engine_name())
-                .is_none_or(|held| held.volume != *volume || !held.error.is_empty())
-            {
+            let is_settled = |held: Held| held.volume == *volume && held.error.is_empty() && !held.dormant;
+            if !self.get(&volume.engine_name()).is_some_and(is_settled) || self.is_withheld(&volume.class) {
                 pending.push(Box::pin(self.accept(volume, order.created)));
             }
         }
         join_all(pending).await;
         deleted
     }
+}
+
+fn offered(offers: &Offers) -> BTreeMap<String, StorageOffer> {
+    offers.iter().filter_map(|(name, offer)| Some((name.clone(), offer.clone().ok()?))).collect()
 }
 
 /// Sends a report in parts, and collects the pages of the orders.

@@ -6,6 +6,7 @@
 //! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
 //!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
 //! - Nodes that fall silent together are only suspected at first (`hold`), unless a new agent asks for the node's name.
+//! - A leader whose address has changed waits for the nodes that do not know the new one yet.
 //! - Only a limited number of nodes are marked down per lease (`limit`).
 
 mod clock;
@@ -42,6 +43,9 @@ const CHECKS_PER_LEASE: u32 = 20;
 /// How long a former leader remembers silent nodes. They may have reported to other leaders since.
 const REMEMBERED_FOR: Duration = Duration::from_secs(180);
 
+/// How long an operator has to give the nodes the new addresses of the managers.
+pub(super) const AFTER_MOVE: Duration = Duration::from_secs(600);
+
 /// The last contact with each agent in this term.
 #[derive(Debug)]
 pub struct Liveness {
@@ -67,6 +71,8 @@ struct Contacts {
     /// For nodes not heard in this term, their silence in this manager's earlier terms.
     earlier: BTreeMap<NodeId, Duration>,
     holds: Holds,
+    /// The nodes not heard since this manager moved, each with the end of the wait for it.
+    awaited: BTreeMap<NodeId, Duration>,
     /// The last agent that was refused each node's name.
     claimants: BTreeMap<NodeId, Claimant>,
     limit: RateLimit,
@@ -134,6 +140,8 @@ impl std::fmt::Display for Hold {
 pub(super) struct Unheard {
     at: Mono,
     silences: BTreeMap<NodeId, Duration>,
+    /// What is left of the waits after a move.
+    awaited: BTreeMap<NodeId, Duration>,
 }
 
 /// Suspends a node's lease until dropped.
@@ -192,9 +200,17 @@ impl Liveness {
             contacts.earlier.remove(&node);
         }
         contacts.holds.heard(node, now);
+        contacts.awaited.remove(&node);
         if contacts.suspected.remove(&node) {
             self.returned.notify_one();
         }
+    }
+
+    /// Gives every ready node [`AFTER_MOVE`] to find this manager at its new address.
+    pub(super) fn await_nodes(&self, view: &State) {
+        let mut contacts = lock(&self.contacts);
+        let end = self.now(&contacts) + AFTER_MOVE;
+        contacts.awaited = ready_nodes(view).map(|node| (node, end)).collect();
     }
 
     /// Records that another agent was refused the node's name.
@@ -286,13 +302,16 @@ impl Liveness {
         let silences = ready_nodes(view)
             .map(|node| (node, contacts.quiet(node, now) + contacts.earlier(node)))
             .filter(|(_, silence)| *silence >= lease);
-        Unheard { at: self.clock.monotonic(), silences: silences.collect() }
+        let awaited = contacts.awaited.iter().map(|(node, end)| (*node, end.saturating_sub(now)));
+        Unheard { at: self.clock.monotonic(), silences: silences.collect(), awaited: awaited.collect() }
     }
 
     /// Continues the holds of this manager's previous term, if that was recent. Every node still gets a full lease.
     pub(super) fn inherit(&self, unheard: Unheard) {
         if self.clock.monotonic().since(unheard.at) <= REMEMBERED_FOR {
-            lock(&self.contacts).earlier = unheard.silences;
+            let mut contacts = lock(&self.contacts);
+            contacts.earlier = unheard.silences;
+            contacts.awaited = unheard.awaited;
         }
     }
 }
@@ -307,6 +326,7 @@ impl Contacts {
             resumed: Duration::ZERO,
             earlier: BTreeMap::new(),
             holds: Holds::default(),
+            awaited: BTreeMap::new(),
             claimants: BTreeMap::new(),
             limit: RateLimit::default(),
             verdicts: BTreeSet::new(),
@@ -349,6 +369,12 @@ impl Contacts {
         (start + lease).saturating_sub(now)
     }
 
+    /// What is left of the wait for a node that has not been heard since this manager moved.
+    fn move_wait_left(&self, node: NodeId, now: Duration) -> Duration {
+        let end = self.awaited.get(&node).filter(|_| !self.is_superseded(node));
+        end.map_or(Duration::ZERO, |end| end.saturating_sub(now))
+    }
+
     fn check(&mut self, view: &State, suspect_for: Option<Duration>, now: Duration) -> Silence {
         let lease = view.settings().node_lease;
         let policy = Policy::new(lease, suspect_for);
@@ -371,7 +397,8 @@ impl Contacts {
         let mut expired = Vec::new();
         for &SilentNode { node, quiet, .. } in &silent {
             let lease_left = lease.saturating_sub(quiet);
-            let left = lease_left.max(grace_left).max(held.get(&node).copied().unwrap_or_default());
+            let hold_left = held.get(&node).copied().unwrap_or_default();
+            let left = lease_left.max(grace_left).max(hold_left).max(self.move_wait_left(node, now));
             if left.is_zero() {
                 expired.push((quiet, node));
                 continue;

@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 use quorate_base::tasks::{TaskGroup, TaskKind};
 use quorate_model::{Epoch, Name, Settings, Term};
 use quorate_raft::Leadership;
-use quorate_state::{Actor, Command, Rejection};
+use quorate_state::{Actor, Command, Rejection, State};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -125,6 +125,12 @@ impl Duties {
         if let Some(unheard) = unheard.take() {
             liveness.inherit(unheard);
         }
+        // Before the duty `members` records the new address.
+        if self.has_moved(&view) {
+            let limit = quorate_base::format_duration(liveness::AFTER_MOVE);
+            info!(limit, "the leader's address has changed; waiting for the nodes to find it");
+            liveness.await_nodes(&view);
+        }
         let network = crate::network::Feed::start(&self.core.node, group);
         let tls = crate::gateway::TlsFeed::start(&self.core, group);
         let leading = Leading { fence, tls, network, group: group.clone(), liveness: liveness.clone() };
@@ -143,6 +149,14 @@ impl Duties {
         info!(term = term.0, revision = view.applied().index.0, "leader duties started");
         let failure = group.failed().await;
         warn!(term = term.0, %failure, "a leader duty failed; restarting all duties");
+    }
+
+    /// Whether the state has this manager on another host. No earlier leader has then seen it here, so the nodes may
+    /// know no address of any manager.
+    fn has_moved(&self, view: &State) -> bool {
+        let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
+        let identity = self.core.node.identity();
+        view.manager(identity.id).is_some_and(|recorded| host(&recorded.raft_addr) != host(&identity.addr))
     }
 
     /// Writes the ID and initial settings of a new cluster.

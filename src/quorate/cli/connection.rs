@@ -12,7 +12,7 @@ use super::contexts_file::{Contexts, MAX_BYTES, Saved};
 use super::global::Global;
 use crate::failure::Failure;
 
-const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
+pub(crate) const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
 /// The longest that refreshing a context may delay a command.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -21,6 +21,10 @@ pub(crate) fn resolve(global: &Global) -> Result<(Option<String>, Saved), Failur
     let contexts = Contexts::load()?;
     let name = global.context.clone().filter(|name| !name.is_empty()).or_else(|| contexts.current.clone());
     let mut saved = contexts.choose(name.as_deref())?;
+    #[cfg(feature = "server")]
+    if name.is_none() && global.managers.is_empty() && global.security.is_none_or(|mode| mode == Mode::Mtls) {
+        saved = crate::node::local::manager_context().unwrap_or(saved);
+    }
     if !global.managers.is_empty()
         && (global.tls_ca.is_some() || saved.ca.is_none() && saved.managers != global.managers)
     {

@@ -29,6 +29,8 @@ Examples:
   quorate context set local -m 127.0.0.1:7420
   # Change its namespace and keep the other settings
   quorate context set local -n shop
+  # Find a secure cluster again after all its managers have moved
+  quorate context set prod -m 10.1.0.1:7420 --refresh
   # Save a secure cluster
   quorate context set prod -m 10.0.0.1:7420 --tls-ca ca.pem --auth-token-file token.txt";
 
@@ -72,6 +74,9 @@ pub(crate) enum ContextCommand {
     Set {
         /// Context name
         name: String,
+        /// Keep the managers and the root certificate up to date from the cluster, also with --manager
+        #[arg(long)]
+        refresh: bool,
     },
     /// Print a context, including its credentials
     #[command(after_help = EXPORT_EXAMPLES)]
@@ -176,15 +181,23 @@ pub(super) fn run(global: &Global, command: ContextCommand) -> Result<(), Failur
             if contexts.contexts.contains_key(&name) {
                 confirm(global, &format!("Replace context {name}?"))?;
             }
-            save(global, &name, Saved { node_dir: None, ..saved })
+            save(global, &name, connection::overridden(global, Saved { node_dir: None, ..saved })?)
         }
         ContextCommand::Use { name } => update(global, &format!("switched to context {name}"), |contexts| {
             contexts.get(&name)?;
             contexts.current = Some(name.clone());
             Ok(())
         }),
-        ContextCommand::Set { name } => {
-            save(global, &name, contexts.contexts.get(&name).cloned().unwrap_or_default())
+        ContextCommand::Set { name, refresh } => {
+            let saved =
+                connection::overridden(global, contexts.contexts.get(&name).cloned().unwrap_or_default())?;
+            if refresh && (saved.ca.is_none() || global.balanced) {
+                return Err(Failure::new(
+                    2,
+                    "--refresh needs the cluster's own CA (--tls-ca), and no --balanced",
+                ));
+            }
+            save(global, &name, Saved { refresh: refresh || saved.refresh, ..saved })
         }
         ContextCommand::Rm { name } => {
             contexts.get(&name)?;
@@ -210,11 +223,9 @@ fn update(
     Ok(())
 }
 
-/// Stores `base` with the global options applied.
-fn save(global: &Global, name: &str, base: Saved) -> Result<(), Failure> {
+fn save(global: &Global, name: &str, saved: Saved) -> Result<(), Failure> {
     let invalid = |why: String| Failure::new(5, why);
     Name::parse("context", name).map_err(|error| invalid(error.to_string()))?;
-    let saved = connection::overridden(global, base)?;
     if saved.managers.is_empty() {
         return Err(Failure::new(2, format!("context {name} needs managers: add --manager HOST:PORT,…")));
     }

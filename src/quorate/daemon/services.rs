@@ -8,9 +8,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_agent::config::Storage;
+use quorate_agent::volumes::require_mounted;
 use quorate_agent::{Agent, AgentConfig, SessionState};
 use quorate_base::{Clock, TaskGroup, TaskKind};
-use quorate_manager::{Manager, ManagerConfig};
+use quorate_manager::{Manager, ManagerConfig, StartError};
 use quorate_model::Name;
 use quorate_pki::{Profile, Security};
 use quorate_telemetry::logging::LogHandle;
@@ -28,6 +29,8 @@ pub(crate) struct Services {
     name: Name,
     security: Security,
     pub(crate) manager: Option<Manager>,
+    /// Why the manager that this process should run is not running.
+    pub(crate) manager_waits: Option<String>,
     agent: Option<Agent>,
     agent_tasks: TaskGroup,
     /// The directory of the agent's network daemon.
@@ -49,6 +52,7 @@ impl Services {
             name,
             security,
             manager: None,
+            manager_waits: None,
             agent: None,
             agent_tasks: group("agent"),
             network_dir: None,
@@ -57,10 +61,26 @@ impl Services {
     }
 
     pub(crate) async fn start_manager(&mut self, config: ManagerConfig) -> Result<(), Failure> {
-        let started = Box::pin(Manager::start(config, Clock::system(), group("manager"))).await;
-        let failed = |error| Failure::new(1, format!("manager {} failed to start: {error}", self.name));
-        self.manager = Some(started.map_err(failed)?);
+        require_mounted(&config.data_dir).map_err(|why| self.start_failure("manager", &why))?;
+        self.try_start_manager(config).await.map_err(|error| self.start_failure("manager", &error))
+    }
+
+    pub(crate) async fn try_start_manager(&mut self, config: ManagerConfig) -> Result<(), StartError> {
+        self.manager = Some(Box::pin(Manager::start(config, Clock::system(), group("manager"))).await?);
+        self.manager_waits = None;
         Ok(())
+    }
+
+    pub(crate) fn start_failure(&self, part: &str, error: &dyn Display) -> Failure {
+        Failure::new(1, format!("{part} {} failed to start: {error}", self.name))
+    }
+
+    /// Opens the admin port of an agent that was started without one.
+    pub(crate) async fn open_agent_admin(&self, address: SocketAddr, log: LogHandle) -> Result<(), String> {
+        let Some(agent) = &self.agent else { return Ok(()) };
+        let listener =
+            self.security.listen(Profile::Admin, address).await.map_err(|error| error.to_string())?;
+        agent.serve_admin(listener, Some(log)).map_err(|error| error.to_string())
     }
 
     pub(crate) async fn start_agent(
@@ -79,6 +99,7 @@ impl Services {
             None => None,
         };
         if let Storage::Directory(dir) = &config.storage {
+            require_mounted(dir).map_err(|why| failed(&why))?;
             self.network_dir = Some(dir.join(quorate_network::daemon::DIRECTORY));
         }
         quorate_agent::systemd::prepare().await;
@@ -144,6 +165,7 @@ impl Services {
                 None => (false, "manager: no leader".to_owned()),
             }
         });
+        let manager = manager.or_else(|| Some((false, format!("manager: {}", self.manager_waits.as_ref()?))));
         let agent = self.agent.as_ref().map(|agent| match agent.status().session {
             SessionState::Connected { leader, .. } => (true, format!("agent: connected to {leader}")),
             SessionState::Connecting => (false, "agent: connecting".to_owned()),

@@ -1,13 +1,19 @@
 //! Runs a node, starting and stopping its manager as its role changes.
+//!
+//! A manager whose address, file system or disk space is missing waits for it, and the agent runs meanwhile.
 
 use std::future::pending;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
+use quorate_agent::volumes::require_mounted;
 use quorate_manager::ManagerConfig;
 use quorate_pki::{Membership, Role};
+use quorate_telemetry::logging::LogHandle;
 use tokio::sync::watch;
 
+use super::address;
 use super::dir::{NodeConfig, NodeDir};
 use crate::daemon::notify::{Health, Notifier};
 use crate::daemon::services::Services;
@@ -17,6 +23,8 @@ use crate::files;
 
 /// Delay before a promoted node tries again to start its manager.
 const RETRY: Duration = Duration::from_secs(5);
+/// Delay before a waiting manager tries again to start.
+const WAITING_RETRY: Duration = Duration::from_secs(1);
 /// How long a node whose manager failed waits to learn that it is no longer one, as after a recovery without it.
 const DEMOTION_GRACE: Duration = Duration::from_secs(2);
 
@@ -55,12 +63,18 @@ pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Re
         let network_dir = dir.agent().join(quorate_network::daemon::DIRECTORY);
         quorate_network::daemon::free_control_ports(&network_dir, &agent.config.network.node.control).await;
         let services = Services::new(name.clone(), security, agent.config.managers.clone());
-        let mut node = Node { dir, services, membership, manager: manager.config, suspended: false };
+        let admin = agent.admin.filter(|admin| address::is_local(admin.ip()));
+        let late_admin = agent.admin.filter(|_| admin.is_none() && !manager.dedicated).map(|late| {
+            tracing::warn!("the agent's admin port is closed: {}", address::advice(dir, late.ip()));
+            (late, log.clone())
+        });
+        let mut node =
+            Node { dir, services, membership, manager: manager.config, suspended: false, late_admin };
         if initial.role == Role::Manager {
             node.start_manager().await?;
         }
         if !manager.dedicated
-            && let Err(failure) = node.services.start_agent(agent.config, agent.admin, log).await
+            && let Err(failure) = node.services.start_agent(agent.config, admin, log).await
         {
             node.services.stop(None).await;
             return Err(failure);
@@ -77,6 +91,18 @@ struct Node<'a> {
     manager: ManagerConfig,
     /// Whether the manager was stopped, with its data kept, because the cluster refuses this node.
     suspended: bool,
+    /// The agent's admin port, while the machine lacks its address.
+    late_admin: Option<(SocketAddr, LogHandle)>,
+}
+
+/// A change that a running node reacts to.
+enum Event {
+    RoleChanged,
+    ManagerRemoved,
+    AddressLost,
+    /// A waiting manager should try again.
+    RetryDue,
+    AdminAddressAppeared,
 }
 
 impl Node<'_> {
@@ -96,19 +122,19 @@ impl Node<'_> {
                     self.dir.save_health(health);
                 }
             };
-            tokio::select! {
+            let event = tokio::select! {
                 ended = &mut end => break ended,
-                () = self.role_changed(delay) => {}
-                () = self.manager_removed() => self.suspended = true,
+                event = self.next_event(delay) => event,
                 failure = self.services.supervise(report) => {
                     let demoted = tokio::time::timeout(DEMOTION_GRACE, self.role_changed(Duration::ZERO));
                     if !is_manager || demoted.await.is_err() {
                         return Err(failure);
                     }
+                    Event::RoleChanged
                 }
-            }
+            };
             // A failure here must not stop the agent.
-            delay = match self.change_role().await {
+            delay = match self.handle(event).await {
                 Ok(()) => Duration::ZERO,
                 Err(failure) => {
                     tracing::error!("cannot complete the role change: {}", failure.message());
@@ -121,11 +147,70 @@ impl Node<'_> {
         ended.map(drop)
     }
 
+    async fn next_event(&self, role_delay: Duration) -> Event {
+        let admin_address = async {
+            match &self.late_admin {
+                Some((admin, _)) => address::appeared(admin.ip()).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = self.role_changed(role_delay) => Event::RoleChanged,
+            () = self.manager_removed() => Event::ManagerRemoved,
+            () = address::lost(&self.manager), if self.services.manager.is_some() => Event::AddressLost,
+            () = tokio::time::sleep(WAITING_RETRY), if self.services.manager_waits.is_some() => Event::RetryDue,
+            () = admin_address => Event::AdminAddressAppeared,
+        }
+    }
+
+    async fn handle(&mut self, event: Event) -> Result<(), Failure> {
+        match event {
+            Event::RoleChanged => return self.change_role().await,
+            Event::ManagerRemoved => {
+                self.suspended = true;
+                return self.change_role().await;
+            }
+            // It can still dial the other managers, and so could lead while no agent or client can reach it.
+            Event::AddressLost => {
+                if let Some(manager) = self.services.manager.take() {
+                    manager.shutdown().await;
+                }
+                self.wait(self.obstacle().unwrap_or_else(|| "restarting".to_owned()));
+            }
+            Event::RetryDue => {
+                if let Err(failure) = self.start_manager().await {
+                    self.wait(failure.message().to_owned());
+                }
+            }
+            Event::AdminAddressAppeared => {
+                if let Some((admin, log)) = self.late_admin.take()
+                    && let Err(error) = self.services.open_agent_admin(admin, log).await
+                {
+                    tracing::error!(error, "cannot open the agent's admin port");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What the machine lacks for the manager to start.
+    fn obstacle(&self) -> Option<String> {
+        let missing_address = address::missing(&self.manager).map(|ip| address::advice(self.dir, ip));
+        missing_address.or_else(|| require_mounted(&self.manager.data_dir).err())
+    }
+
+    fn wait(&mut self, reason: String) {
+        if self.services.manager_waits.as_ref() != Some(&reason) {
+            tracing::error!("the manager cannot run, and keeps trying: {reason}");
+            self.services.manager_waits = Some(reason);
+        }
+    }
+
     /// Waits until the node's role differs from what it runs.
     async fn role_changed(&self, delay: Duration) {
         tokio::time::sleep(delay).await;
-        let differs =
-            |now: &Membership| !now.removed && (now.role == Role::Manager) != self.services.manager.is_some();
+        let has_manager = self.services.manager.is_some() || self.services.manager_waits.is_some();
+        let differs = |now: &Membership| !now.removed && (now.role == Role::Manager) != has_manager;
         if self.membership.clone().wait_for(differs).await.is_err() {
             pending::<()>().await;
         }
@@ -156,6 +241,10 @@ impl Node<'_> {
             manager.shutdown().await;
             return discard();
         }
+        if self.services.manager_waits.take().is_some() {
+            tracing::info!("this node is no longer a manager");
+            return discard();
+        }
         tracing::info!("this node is now a manager");
         discard()?;
         self.start_manager().await?;
@@ -163,7 +252,12 @@ impl Node<'_> {
         Ok(())
     }
 
+    /// Starts the manager, or lets it wait for what the machine lacks.
     async fn start_manager(&mut self) -> Result<(), Failure> {
+        if let Some(obstacle) = self.obstacle() {
+            self.wait(obstacle);
+            return Ok(());
+        }
         let mut config = self.manager.clone();
         let known = self.membership.borrow().managers.clone();
         let others = known.iter().filter(|one| one.name != config.name.as_str());
@@ -175,6 +269,15 @@ impl Node<'_> {
             let message = format!("{} is missing, and this is the only manager", config.data_dir.display());
             return Err(Failure::new(1, message).hint("quorate snapshot restore    restore a backup"));
         }
-        self.services.start_manager(config).await
+        match self.services.try_start_manager(config).await {
+            Err(error) if error.is_disk_full() => {
+                self.wait(format!(
+                    "the file system of {} is full: free some space",
+                    self.manager.data_dir.display()
+                ));
+                Ok(())
+            }
+            started => started.map_err(|error| self.services.start_failure("manager", &error)),
+        }
     }
 }

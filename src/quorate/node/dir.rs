@@ -19,12 +19,14 @@ use crate::daemon::notify::Health;
 use crate::failure::Failure;
 use crate::{config, files};
 
-const SYSTEM_DIR: &str = "/var/lib/quorate/node";
-pub(super) const MANAGER_FILE: &str = "manager.toml";
-pub(super) const AGENT_FILE: &str = "agent.toml";
+pub(super) const SYSTEM_DIR: &str = "/var/lib/quorate/node";
+pub(crate) const MANAGER_FILE: &str = "manager.toml";
+pub(crate) const AGENT_FILE: &str = "agent.toml";
 const RECORD: &str = "setup.json";
 const HEALTH: &str = "health.json";
 const LOCK: &str = "lock";
+/// The default directory of the volumes, which outlive the node.
+pub(super) const VOLUMES: &str = "volumes";
 /// Everything that a node keeps in its directory, in the order of deletion.
 pub(super) const ENTRIES: [&str; 8] =
     ["manager", "agent", "tls", HEALTH, MANAGER_FILE, AGENT_FILE, RECORD, LOCK];
@@ -98,6 +100,11 @@ impl NodeDir {
         quorate_pki::is_enrolled(&self.tls())
     }
 
+    /// The cluster's root certificates in PEM, or an empty string.
+    pub(crate) fn roots(&self) -> String {
+        fs::read_to_string(self.tls().join("ca.pem")).unwrap_or_default()
+    }
+
     /// The node's role and managers as last stored.
     pub(crate) fn membership(&self) -> Option<Membership> {
         let membership = Mode::Mtls.load(&self.tls()).ok()?.tls()?.membership();
@@ -112,7 +119,13 @@ impl NodeDir {
         }
     }
 
+    /// Fails if the directory only seems empty, because its file system is not mounted.
+    pub(super) fn require_mounted(&self) -> Result<(), Failure> {
+        quorate_agent::volumes::require_mounted(&self.0).map_err(|why| Failure::new(1, why))
+    }
+
     pub(crate) fn require_record(&self) -> Result<Record, Failure> {
+        self.require_mounted()?;
         self.record()?.ok_or_else(|| {
             Failure::new(6, format!("there is no node in {}", self.0.display()))
                 .hint("pass the node's --data-dir, as the user that set it up")
@@ -124,13 +137,13 @@ impl NodeDir {
         self.write(RECORD, &format!("{:#}\n", serde_json::json!(record)))
     }
 
-    pub(super) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let path = self.0.join(name);
         files::write_private(&path, text).map_err(files::cannot("write", &path))
     }
 
     /// The last health report of the running daemon.
-    pub(super) fn health(&self) -> Option<Health> {
+    pub(crate) fn health(&self) -> Option<Health> {
         serde_json::from_slice(&fs::read(self.0.join(HEALTH)).ok()?).ok()
     }
 
@@ -165,7 +178,7 @@ impl NodeDir {
         )?;
         // Outside the agent's directory, which leaving the cluster deletes.
         if let Some(docker) = &mut agent.config.runtimes.docker {
-            docker.volumes_dir.get_or_insert_with(|| self.0.join("volumes"));
+            docker.volumes_dir.get_or_insert_with(|| self.0.join(VOLUMES));
         }
         Ok(NodeConfig { manager, agent })
     }

@@ -1,6 +1,7 @@
 //! The steps that `cluster init` and `cluster join` share: configure a node, start it, and undo a failed attempt.
 
 use std::cell::Cell;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use quorate_pki::{Mode, Role, Security};
 
 use super::args::{NodeOptions, SetupArgs};
 use super::daemon::{self, Startup};
-use super::dir::{AGENT_FILE, ENTRIES, MANAGER_FILE, NodeConfig, NodeDir, Record};
+use super::dir::{AGENT_FILE, ENTRIES, MANAGER_FILE, NodeConfig, NodeDir, Record, VOLUMES};
 use super::systemd::{self, Unit};
 use crate::cli::global::Global;
 use crate::cli::print::say;
@@ -51,6 +52,7 @@ impl<'a> Setup<'a> {
             .hint("remove --security and unset QUORATE_SECURITY"));
         }
         let dir = args.dir.locate()?;
+        dir.require_mounted()?;
         let record = dir.record()?;
         if !dir.is_enrolled() && record.is_none() {
             require_empty(dir.path())?;
@@ -72,7 +74,10 @@ impl<'a> Setup<'a> {
     /// Continues with an existing node, provided that the flags do not contradict it.
     pub(crate) fn resume(&mut self) -> Result<(), Failure> {
         if ![&NodeOptions::default(), &self.record.options].contains(&&self.args.options) {
-            return Err(self.conflict("was set up with other options; edit its .toml files to change them"));
+            let failure = self.conflict("was set up with other options; edit its .toml files to change them");
+            let has_moved = self.args.options.advertise != self.record.options.advertise;
+            let hint = format!("{}    change its address", self.dir.command("node set-address"));
+            return Err(if has_moved { failure.first_hint(hint) } else { failure });
         }
         if self.running {
             return Ok(());
@@ -259,12 +264,17 @@ pub(crate) fn interrupted() -> Failure {
     Failure::new(130, "interrupted before the node was set up")
 }
 
+/// Accepts what `cluster leave` leaves behind: the volumes, and beside them any files of the operator.
 fn require_empty(dir: &Path) -> Result<(), Failure> {
+    let is_of_a_node = |name: &OsString| ENTRIES.iter().any(|entry| name == entry);
+    let has_volumes = !quorate_agent::volumes::kept(&dir.join(VOLUMES)).is_empty();
+    let is_in_the_way =
+        |name: &OsString| is_of_a_node(name) || !(has_volumes || name == "lost+found" || name == VOLUMES);
     let mut names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let Some(name) = names.find(|name| name != "lost+found") else { return Ok(()) };
+    let Some(name) = names.find(is_in_the_way) else { return Ok(()) };
     let failure = Failure::new(7, format!("{} is not empty: it contains {name:?}", dir.display()))
         .hint("choose an empty --data-dir");
-    if ENTRIES.iter().any(|entry| name == *entry) {
+    if is_of_a_node(&name) {
         return Err(failure.hint("to move a plaintext cluster to mutual TLS, see docs/security.md"));
     }
     Err(failure)

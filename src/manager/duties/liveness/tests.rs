@@ -328,3 +328,17 @@ fn of_very_many_dead_nodes_the_longest_silent_go_down_first_and_the_rest_are_sus
     leader.run(secs(4), |index| index >= 2 * MAX_LOST);
     assert_eq!(leader.down.len(), 2 * MAX_LOST);
 }
+
+#[test]
+fn a_leader_that_moved_waits_only_for_the_nodes_that_have_not_found_it() {
+    let mut leader = Leader::of(5);
+    leader.liveness.await_nodes(&leader.lab.state);
+    // Node 3 is given the new address late, and node 4 never.
+    leader.run(secs(300), |index| index < 3);
+    assert!(leader.down.is_empty(), "{:?}", leader.down);
+    leader.run(secs(60), |index| index < 4);
+    leader.run(secs(60), |index| index < 3);
+    assert_eq!(Vec::from_iter(leader.down.keys()), [&3], "a node that was heard has an ordinary lease");
+    leader.run(secs(190), |index| index < 3);
+    assert!(leader.down[&4] >= AFTER_MOVE, "{:?}", leader.down);
+}

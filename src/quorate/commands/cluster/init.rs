@@ -15,6 +15,7 @@ use crate::cli::contexts_file::{Contexts, Saved, numbered};
 use crate::cli::global::Global;
 use crate::commands::auth::create_admin_token;
 use crate::failure::Failure;
+use crate::node::kept_volumes;
 use crate::node::setup::Setup;
 
 pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
@@ -33,6 +34,7 @@ pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
     } else {
         let name = setup.configure(Role::Manager, &[])?;
         if is_new {
+            kept_volumes::note_init(&setup.config()?);
             let lifetime = args.cert_lifetime.unwrap_or(quorate_pki::DEFAULT_LIFETIME);
             quorate_pki::init(&setup.dir.tls(), name.as_str(), lifetime)
                 .map_err(|error| Failure::new(5, error.to_string()))?;

@@ -11,6 +11,7 @@ use crate::cli::print::{Printer, confirm, print};
 use crate::daemon::Signals;
 use crate::failure::Failure;
 use crate::files;
+use crate::node::kept_volumes;
 use crate::node::setup::{Setup, interrupted};
 
 pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
@@ -22,6 +23,9 @@ pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
         setup.resume()?;
     } else {
         let name = setup.configure(token.role(), &args.addresses)?;
+        if !setup.exists {
+            kept_volumes::confirm_join(global, &setup.config()?, &token)?;
+        }
         if setup.dir.manager().exists() {
             confirm(global, &format!("Discard the manager's data in {}?", setup.dir.manager().display()))?;
         }
@@ -50,8 +54,7 @@ fn check_repeat(setup: &Setup<'_>, token: &JoinToken) -> Result<(), Failure> {
     if setup.record.token_id.as_deref() == Some(token.id()) {
         return Ok(());
     }
-    let roots = std::fs::read_to_string(setup.dir.tls().join("ca.pem")).unwrap_or_default();
-    if !Certificate::from_pem(&roots).is_ok_and(|root| token.pins(&root)) {
+    if !Certificate::from_pem(&setup.dir.roots()).is_ok_and(|root| token.pins(&root)) {
         return Err(
             setup.conflict("belongs to a cluster with another CA; if this is the same cluster, add --force")
         );

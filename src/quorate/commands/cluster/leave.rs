@@ -13,6 +13,7 @@ use crate::cli::print::{Printer, confirm, print, say};
 use crate::config::flags::LogArgs;
 use crate::failure::Failure;
 use crate::node::dir::{DirArgs, NodeDir};
+use crate::node::kept_volumes;
 use crate::node::leftovers::Leftovers;
 use crate::node::systemd::Unit;
 
@@ -57,12 +58,16 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
                 .hint("if the cluster has already removed it, add --force")
         });
     }
+    kept_volumes::check_before_leave(&dir, &config)?;
     let linked =
         Contexts::load()?.contexts.values().any(|saved| saved.node_dir.as_deref() == Some(dir.path()));
     let what = if is_last { "the whole cluster's state" } else { "its data" };
     confirm(
         global,
-        &format!("Stop node {name} and its tasks, and delete {what} in {}?", dir.path().display()),
+        &format!(
+            "Stop node {name} and its tasks, and delete {what} in {}? Volumes are kept.",
+            dir.path().display()
+        ),
     )?;
 
     record.unit.map_or(Ok(()), |path| Unit(path).remove())?;
@@ -72,7 +77,7 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         leftovers.stop().await;
         leftovers.remove().await?;
     }
-    release_volumes(&config.agent.config).await;
+    kept_volumes::keep(&dir, &config, !is_last).await?;
     remove_network(&dir).await?;
     if !is_manager
         && dir.is_enrolled()
@@ -105,18 +110,6 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
             print(&format!("node {name} has left\nTo free its name: quorate node rm --force {name}"))
         }
         _ => Printer::new(global).object(&serde_json::json!({ "name": name.as_str() }), name.as_str()),
-    }
-}
-
-async fn release_volumes(config: &quorate_agent::AgentConfig) {
-    if let Some(docker) = &config.runtimes.docker
-        && let Some(dir) = &docker.volumes_dir
-        && Box::pin(quorate_agent::volumes::release(dir, docker.clone())).await > 0
-    {
-        say(&format!(
-            "note: the volumes recorded in {} are kept, and return if the node joins again",
-            dir.display()
-        ));
     }
 }
 

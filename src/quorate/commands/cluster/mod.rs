@@ -120,5 +120,5 @@ pub(super) async fn check_credentials(context: &Context) -> Result<(), Failure> 
 pub(super) fn no_manager() -> Failure {
     Failure::new(NO_LEADER, "no manager is reachable")
         .hint("start the managers, or pass their addresses with --manager HOST:PORT,…")
-        .hint(crate::failure::DEV_HINT)
+        .hint(crate::failure::no_cluster_hint())
 }

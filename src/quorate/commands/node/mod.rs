@@ -4,6 +4,8 @@ mod drain;
 mod edit;
 #[cfg(feature = "server")]
 mod run;
+#[cfg(feature = "server")]
+mod set_address;
 
 use clap::Subcommand;
 use clap_complete::ArgValueCandidates;
@@ -66,6 +68,9 @@ pub(crate) enum NodeCommand {
     /// Run this machine's node until SIGTERM or SIGINT; its tasks keep running after it exits
     #[cfg(feature = "server")]
     Run(run::RunArgs),
+    /// Tell this machine's node that its address, or those of the managers, have changed
+    #[cfg(feature = "server")]
+    SetAddress(set_address::SetAddressArgs),
 }
 
 pub(super) fn dispatch(global: Global, command: NodeCommand) -> Result<(), Failure> {
@@ -82,6 +87,8 @@ pub(super) fn dispatch(global: Global, command: NodeCommand) -> Result<(), Failu
         NodeCommand::Demote(args) => with_client(global, args, role::demote),
         #[cfg(feature = "server")]
         NodeCommand::Run(args) => run::run(&args),
+        #[cfg(feature = "server")]
+        NodeCommand::SetAddress(args) => set_address::run(&global, &args),
     }
 }
 

@@ -1,6 +1,7 @@
 //! Clusters with mutual TLS, made of real processes.
 
 mod access;
+mod address;
 mod harness;
 mod lifecycle;
 mod migration;

@@ -96,3 +96,16 @@ fn bad_tokens_are_refused_and_commands_can_be_repeated() {
         machine.get("m1", "admin", "/metrics").contains(r#"quorate_deployments{status="rolled_back"} 0"#)
     );
 }
+
+#[test]
+fn kept_volumes_survive_a_failed_setup_and_do_not_prevent_the_next() {
+    let machine = Machine::new();
+    let init = machine.init_line("m1");
+    machine.write("m1/volumes/shop_db/disk.img", "precious");
+    // The last step fails, when the node is already running.
+    machine.fails(1, &format!("env -u HOME {init}"), "cannot locate the contexts file");
+    machine.start("m1", &init);
+    machine.stop("m1", Signal::SIGTERM);
+    machine.ok("quorate cluster leave --data-dir m1 --force --yes");
+    assert_eq!(machine.read("m1/volumes/shop_db/disk.img"), "precious");
+}

@@ -1,0 +1,129 @@
+//! The volumes that stay on a machine between `cluster leave` and its next cluster.
+
+use std::path::Path;
+
+use quorate_agent::config::DockerConfig;
+use quorate_agent::volumes::{self, Kept};
+use quorate_pki::{Certificate, JoinToken};
+use serde::{Deserialize, Serialize};
+
+use super::dir::{AGENT_FILE, ENTRIES, NodeConfig, NodeDir, VOLUMES};
+use crate::cli::global::Global;
+use crate::cli::print::{confirm, say};
+use crate::failure::Failure;
+use crate::files;
+
+const ORIGIN: &str = "origin.json";
+const OLD_SETTINGS: &str = "agent.toml.old";
+/// How many volumes a message names.
+const MAX_NAMED: usize = 5;
+
+/// The node that the volumes belonged to.
+#[derive(Debug, Serialize, Deserialize)]
+struct Origin {
+    node: String,
+    /// The root certificates of its cluster, in PEM.
+    roots: String,
+}
+
+/// The settings of the Docker runtime, and the directory with its volume records.
+fn storage(config: &NodeConfig) -> Option<(&DockerConfig, &Path)> {
+    let docker = config.agent.config.runtimes.docker.as_ref()?;
+    Some((docker, docker.volumes_dir.as_deref()?))
+}
+
+/// Fails if leaving would delete a volume along with the node's own files.
+pub(crate) fn check_before_leave(dir: &NodeDir, config: &NodeConfig) -> Result<(), Failure> {
+    let Some((_, records)) = storage(config) else { return Ok(()) };
+    for Kept { name, dir: data, .. } in volumes::kept(records) {
+        let data = data.and_then(|data| data.canonicalize().ok());
+        if let Some(data) =
+            data.filter(|data| ENTRIES.iter().any(|entry| data.starts_with(dir.path().join(entry))))
+        {
+            return Err(Failure::new(
+                7,
+                format!("volume {name} is in {}, which leaving deletes", data.display()),
+            )
+            .hint("stop its tasks and move that directory elsewhere first"));
+        }
+    }
+    Ok(())
+}
+
+/// Unmounts the volumes of a stopped node, and records where they came from. `cluster_lives_on` is false when its last
+/// manager leaves.
+pub(crate) async fn keep(dir: &NodeDir, config: &NodeConfig, cluster_lives_on: bool) -> Result<(), Failure> {
+    let Some((docker, records)) = storage(config) else { return Ok(()) };
+    if volumes::kept(records).is_empty() {
+        return Ok(());
+    }
+    Box::pin(volumes::release(records, docker.clone())).await;
+    if cluster_lives_on {
+        volumes::leave_shared(records).map_err(files::cannot("write to", records))?;
+    }
+    let write = |name: &str, text: &str| {
+        let path = records.join(name);
+        files::write_private(&path, text).map_err(files::cannot("write", &path))
+    };
+    let origin = Origin { node: config.manager.config.name.to_string(), roots: dir.roots() };
+    // An interrupted leave may already have deleted the certificates.
+    if !origin.roots.is_empty() {
+        write(ORIGIN, &serde_json::json!(origin).to_string())?;
+    }
+    say(&format!(
+        "note: the volumes recorded in {} are kept, and return if the node joins again as {}",
+        records.display(),
+        origin.node
+    ));
+    let has_storage_settings = !docker.storage.is_empty() || records != dir.path().join(VOLUMES);
+    if has_storage_settings && let Ok(settings) = std::fs::read_to_string(dir.path().join(AGENT_FILE)) {
+        write(OLD_SETTINGS, &settings)?;
+        say(&format!(
+            "note: it then needs its storage settings again, which are in {}",
+            records.join(OLD_SETTINGS).display()
+        ));
+    }
+    Ok(())
+}
+
+/// Asks before a node takes its volumes into another cluster, or leaves them behind under another name.
+pub(crate) fn confirm_join(global: &Global, config: &NodeConfig, token: &JoinToken) -> Result<(), Failure> {
+    let Some((_, records)) = storage(config) else { return Ok(()) };
+    let origin = std::fs::read(records.join(ORIGIN)).ok();
+    let origin = origin.and_then(|bytes| serde_json::from_slice::<Origin>(&bytes).ok());
+    let (Some(origin), Some(names)) = (origin, reported_names(records)) else { return Ok(()) };
+    if !Certificate::from_pem(&origin.roots).is_ok_and(|root| token.pins(&root)) {
+        let question = format!(
+            "This machine has volumes of a cluster with another CA ({names}). The jobs of the new cluster will be able \
+             to use and delete them. Join?"
+        );
+        let hint = format!("to keep them out of the new cluster, move {} elsewhere", records.display());
+        return confirm(global, &question).map_err(|failure| failure.hint(hint));
+    }
+    let name = &config.manager.config.name;
+    if origin.node != name.as_str() {
+        let question = format!(
+            "The volumes of this machine ({names}) return only to node {}. Join as {name}?",
+            origin.node
+        );
+        return confirm(global, &question)
+            .map_err(|failure| failure.first_hint(format!("add --name {}", origin.node)));
+    }
+    Ok(())
+}
+
+/// Says which volumes a new cluster takes over from this machine.
+pub(crate) fn note_init(config: &NodeConfig) {
+    if let Some(names) = storage(config).and_then(|(_, records)| reported_names(records)) {
+        say(&format!("note: the new cluster takes over the volumes on this machine: {names}"));
+    }
+}
+
+fn reported_names(records: &Path) -> Option<String> {
+    let reported = volumes::kept(records).into_iter().filter(|volume| volume.is_reported);
+    let mut names: Vec<String> = reported.map(|volume| volume.name).collect();
+    let more = names.len().saturating_sub(MAX_NAMED);
+    names.truncate(MAX_NAMED);
+    names.extend((more > 0).then(|| format!("and {more} more")));
+    (!names.is_empty()).then(|| names.join(", "))
+}

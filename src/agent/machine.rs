@@ -21,7 +21,7 @@ use crate::runtime::Counters;
 use crate::worker::Worker;
 use jobs::Jobs;
 pub(crate) use jobs::TaskInfo;
-use pressure::{Disk, Sample, evaluate};
+use pressure::{Disk, Sample, evaluate, is_filling_up};
 pub(crate) use proc::groups as group_usage;
 
 /// The sampling interval.
@@ -108,8 +108,9 @@ impl Machine {
             if !self.configured {
                 self.resize(facts::capacity());
             }
-            self.evaluate(&worker.data_roots());
-            if self.shape.borrow().conditions.contains_key(&NodeCondition::DiskPressure) {
+            let roots = worker.data_roots();
+            self.evaluate(&roots);
+            if self.needs_space(&roots) {
                 worker.collect_images().await;
             }
             let tasks = worker.counters().await;
@@ -156,6 +157,12 @@ impl Machine {
         if changed {
             tracing::info!(%capacity, "node capacity changed");
         }
+    }
+
+    /// Whether a disk that holds images is close to pressure, or under it.
+    fn needs_space(&self, roots: &[PathBuf]) -> bool {
+        let Some(limits) = &self.limits else { return false };
+        roots.iter().filter_map(|root| proc::disk(root)).any(|space| is_filling_up(space, limits))
     }
 
     /// Checks disk and memory pressure and notifies subscribers of changes.

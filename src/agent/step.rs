@@ -13,7 +13,7 @@ mod observed;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_base::{Timestamp, format_duration};
+use quorate_base::{Backoff, Timestamp, format_duration};
 use quorate_model::{RestartPolicy, TaskEventKind, TaskState, TaskStatus, health::LEASE_LAPSED};
 
 pub use halt::Halt;
@@ -26,6 +26,8 @@ pub use observed::{Cause, Exit, Observed};
 const MAX_REMEMBERED: usize = 256;
 /// Endless restarts are for a program that exits. If the node cannot start it, another node must get its turn.
 const MAX_START_ATTEMPTS: u32 = 7;
+/// A registry's limit may be per second or per day, and each attempt can count against it.
+const THROTTLED: Backoff = Backoff::doubling(Duration::from_secs(30), Duration::from_secs(600));
 
 /// Whether a restart policy allows more attempts than are ever counted.
 fn is_endless(attempts: u32) -> bool {
@@ -99,6 +101,8 @@ impl Record {
 pub enum FaultClass {
     /// The runtime is unreachable. Retry without using the restart policy.
     Unavailable,
+    /// A registry limits the rate of pulls. Retry after a long wait, without using the restart policy.
+    Throttled,
     /// Retry according to the restart policy.
     Transient,
     /// Retrying cannot help, so the task ends.
@@ -119,6 +123,11 @@ impl Fault {
     /// See [`FaultClass::Unavailable`].
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self { class: FaultClass::Unavailable, message: message.into() }
+    }
+
+    /// See [`FaultClass::Throttled`].
+    pub fn throttled(message: impl Into<String>) -> Self {
+        Self { class: FaultClass::Throttled, message: message.into() }
     }
 
     /// See [`FaultClass::Transient`].
@@ -147,6 +156,8 @@ pub struct View {
     pub adopting: bool,
     /// The last action's fault, if any.
     pub fault: Option<Fault>,
+    /// How many pulls in a row were throttled.
+    pub throttled_pulls: u32,
     /// The health of a running container. `None` if nothing checks it.
     pub health: Option<Verdict>,
     /// How a running container differs from its spec.
@@ -259,7 +270,7 @@ impl Transition<'_> {
             }
             let is_stopping = self.record.stop_cause.is_some() && !self.record.is_interrupted();
             let ending = winding_down || self.restart_due() || is_stopping;
-            return if ending { self.cannot_end(fault) } else { self.faulted(fault) };
+            return if ending { self.cannot_end(fault) } else { self.faulted(fault, view.throttled_pulls) };
         }
         let Some(seen) = &view.seen else { return Action::Inspect };
         if self.record.status.unknown && !self.ended {
@@ -527,7 +538,7 @@ impl Transition<'_> {
         Action::Rest
     }
 
-    fn faulted(&mut self, fault: &Fault) -> Action {
+    fn faulted(&mut self, fault: &Fault, throttled_pulls: u32) -> Action {
         let running = self.record.status.state >= TaskState::Running && self.record.retry_at.is_none();
         let end = if self.record.status.state < TaskState::Starting {
             TaskState::Rejected
@@ -546,6 +557,11 @@ impl Transition<'_> {
                     self.reason(&fault.message);
                 }
                 Action::BackOff
+            }
+            FaultClass::Throttled => {
+                let wait = THROTTLED.nominal(throttled_pulls.saturating_sub(1));
+                self.reason(&format!("trying again in {}: {}", format_duration(wait), fault.message));
+                Action::Wait(wait)
             }
             FaultClass::Permanent => {
                 self.end(end, &fault.message);

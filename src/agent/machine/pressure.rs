@@ -10,6 +10,8 @@ use crate::config::Pressure;
 
 /// Percentage points by which usage must recover before a condition clears.
 const HYSTERESIS: u64 = 3;
+/// Percentage points before disk pressure at which unused images are removed.
+const COLLECTION_MARGIN: u64 = 10;
 
 /// A monitored file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +63,16 @@ fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
         limits.disk_used_percent,
         quantity::memory(limits.disk_free_bytes)
     ))
+}
+
+/// Whether it is time to free space, so that the node keeps taking tasks.
+pub(super) fn is_filling_up(space: Space, limits: &Pressure) -> bool {
+    let Space { used, available, .. } = space;
+    // A threshold of 100 turns the rule off.
+    let margin = if limits.disk_used_percent < 100 { COLLECTION_MARGIN } else { 0 };
+    let most_used = u64::from(limits.disk_used_percent).saturating_sub(margin);
+    percent(used, used.saturating_add(available)) >= most_used
+        || available < limits.disk_free_bytes.saturating_mul(2)
 }
 
 fn memory(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
@@ -120,6 +132,22 @@ mod tests {
         for (sample, expected) in table {
             known = evaluate(&known, &sample, &limits);
             assert_eq!(words(&known), expected, "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn space_is_freed_before_pressure_starts() {
+        let lenient = Pressure { disk_used_percent: 100, ..Pressure::default() };
+        for (used, available, limits, expected) in [
+            (79, 21, Pressure::default(), false),
+            (80, 20, Pressure::default(), true),
+            (1, 4, Pressure::default(), false),
+            (1, 3, Pressure::default(), true),
+            (95, 5, lenient, false),
+        ] {
+            let sample = sample(used, available, 50);
+            assert_eq!(is_filling_up(sample.disks[0].space, &limits), expected, "{sample:?}");
+            assert_eq!(evaluate(&BTreeMap::new(), &sample, &limits), BTreeMap::new());
         }
     }
 

@@ -102,6 +102,9 @@ impl Runner {
         };
         self.phase(part, "pulled", pulled.as_ref().unwrap_or(&Err(Fault::transient("left"))));
         if let Some(result) = pulled {
+            let is_throttled = result.as_ref().is_err_and(|fault| fault.class == FaultClass::Throttled);
+            self.view.throttled_pulls =
+                if is_throttled { self.view.throttled_pulls.saturating_add(1) } else { 0 };
             self.view.pulled = result.is_ok();
             self.view.done = result.is_ok().then_some(TaskEventKind::Pulled);
             self.record_result("pull", result.map(|()| Observed::Absent));

@@ -7,12 +7,14 @@ mod access;
 mod auth;
 mod bridge;
 mod collect;
+mod connect;
 mod create;
 mod details;
 mod events;
 mod exec;
 mod fault;
 mod holder;
+mod host;
 mod image;
 mod inspect;
 mod layer;
@@ -25,6 +27,7 @@ pub(crate) mod reference;
 pub(crate) mod seed;
 mod seed_owner;
 pub(crate) mod seed_record;
+mod slice;
 mod stats;
 mod tty;
 mod tuning;
@@ -33,20 +36,20 @@ mod uploaded;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::RwLock;
 use std::time::Duration;
 
+use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, KillContainerOptionsBuilder,
     ListContainersOptionsBuilder, RenameContainerOptionsBuilder, WaitContainerOptionsBuilder,
 };
-use bollard::{API_DEFAULT_VERSION, Docker};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
-use quorate_base::Clock;
+use quorate_base::{Clock, Timestamp};
 use quorate_model::{ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
@@ -57,9 +60,8 @@ use crate::config::{DockerConfig, OUTAGE_GRACE};
 use crate::secrets::RegistrySecret;
 use crate::step::{Fault, Observed};
 use fault::{Operation, is_status};
+use host::Host;
 
-/// Timeout of an engine call, in seconds.
-const CALL_SECONDS: u64 = 60;
 /// How long a container may survive SIGKILL before the stop fails.
 const KILL_DEADLINE: Duration = Duration::from_secs(30);
 /// How long to wait for an OOM event after an exit. On a busy machine it can be over a second late.
@@ -89,21 +91,6 @@ pub struct DockerRuntime {
     setup: tokio::sync::Mutex<()>,
     /// Read-locked until a new network or tmpfs volume has a container, and write-locked to remove unused ones.
     shared: tokio::sync::RwLock<()>,
-}
-
-/// The parts of `docker info` that the agent uses.
-#[derive(Debug, Clone, Default)]
-struct Host {
-    /// The engine's data directory.
-    root: Option<PathBuf>,
-    /// The key under which credentials for the default registry are stored.
-    index: String,
-    /// The number of processors.
-    cpus: Option<i64>,
-    /// The architecture, as images name it.
-    architecture: String,
-    /// Whether containerd keeps the images.
-    has_containerd_store: bool,
 }
 
 impl DockerRuntime {
@@ -160,27 +147,10 @@ impl DockerRuntime {
     }
 
     async fn connect(&self) -> Result<String, Fault> {
-        let client = match &self.config.socket {
-            Some(path) => Docker::connect_with_unix(&socket_text(path), CALL_SECONDS, API_DEFAULT_VERSION),
-            None => Docker::connect_with_defaults(),
-        };
-        let client = client.map_err(|error| Operation::Connect.fault(&error))?;
-        let client =
-            client.with_timeout(Duration::from_secs(CALL_SECONDS)).with_request_modifier(auth::url_safe);
-        // Older engines reject the newest API version.
-        let client = client.negotiate_version().await.map_err(|error| Operation::Connect.fault(&error))?;
-        let version = client.version().await.map_err(|error| Operation::Connect.fault(&error))?;
+        let (client, version) = Box::pin(connect::connect(self.config.socket.as_deref())).await?;
         let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
-        let mut driver = info.driver_status.iter().flatten().flatten();
-        let has_containerd_store = driver.any(|value| value.starts_with("io.containerd.snapshotter"));
-        let (root, index) = (info.docker_root_dir.map(PathBuf::from), info.index_server_address);
-        *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Host {
-            root,
-            index: index.unwrap_or_default(),
-            cpus: info.ncpu,
-            architecture: version.arch.unwrap_or_default(),
-            has_containerd_store,
-        };
+        let host = Host::new(info, version.arch.unwrap_or_default());
+        *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) = host;
         *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client);
         Ok(version.version.unwrap_or_default())
     }
@@ -235,12 +205,16 @@ impl DockerRuntime {
     /// Looks for an OOM event of the container's last run. The query includes past events, because
     /// [`Self::follow`] may have been disconnected when the event was sent.
     async fn was_oom_killed(&self, container: &ContainerInspectResponse, id: &str) -> bool {
-        let (Ok(engine), Some(state)) = (self.engine().await, &container.state) else { return false };
+        if self.ooms.has(id) {
+            return true;
+        }
+        let Ok(engine) = self.engine().await else { return false };
+        let started = inspect::started_at(container).unwrap_or_default();
         let filters = HashMap::from([("container", vec![id]), ("event", vec!["oom"])]);
         let end = self.clock.now().saturating_add(OOM_EVENT_DELAY);
         let options = EventsOptionsBuilder::new()
-            .since(state.started_at.as_deref().unwrap_or("0"))
-            .until(&end.as_millis().div_ceil(1000).to_string())
+            .since(&unix_time(started))
+            .until(&unix_time(end))
             .filters(&filters)
             .build();
         let found = async {
@@ -269,7 +243,13 @@ impl DockerRuntime {
         let mut body = create::body(work, self.config.logs)?;
         let (image, image_id) = Box::pin(self.image_for(&engine, work)).await?;
         body.image = Some(image);
-        create::fit_cpu_limit(body.host_config.get_or_insert_default(), self.host().cpus);
+        let limits = body.host_config.get_or_insert_default();
+        create::fit_cpu_limit(limits, self.host().cpus);
+        let reserved = create::cpu_shares(work.spec.reserve.cpu_millis, self.host().has_cgroup_v2);
+        limits.cpu_shares = limits.cpu_shares.or(reserved);
+        if limits.cgroup_parent.is_none() && self.is_local() {
+            limits.cgroup_parent = self.host().cgroup_parent.map(str::to_owned);
+        }
         let _in_use = match work.sandbox.holder(&work.unit) {
             Some(main) => {
                 holder::join(&mut body, &main);
@@ -414,9 +394,9 @@ async fn restore_name(engine: &Docker, unit: &Unit) -> Result<bool, Fault> {
     Ok(false)
 }
 
-/// bollard takes the path as a string. Configured paths are always UTF-8.
-fn socket_text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
+/// Seconds since the epoch, the only form of a time that the engine's queries accept.
+fn unix_time(at: Timestamp) -> String {
+    format!("{}.{:03}000000", at.as_millis() / 1_000, at.as_millis() % 1_000)
 }
 
 impl Runtime for DockerRuntime {
@@ -564,7 +544,7 @@ impl Runtime for DockerRuntime {
         )
     }
 
-    fn data_root(&self) -> Option<PathBuf> {
-        self.host().root
+    fn data_roots(&self) -> Vec<PathBuf> {
+        self.host().roots
     }
 }

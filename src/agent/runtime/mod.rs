@@ -337,9 +337,9 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         self.resolve(image, fresh)
     }
 
-    /// The runtime's own data directory, if any, to monitor for disk pressure.
-    fn data_root(&self) -> Option<PathBuf> {
-        None
+    /// The runtime's own data directories, to monitor for disk pressure.
+    fn data_roots(&self) -> Vec<PathBuf> {
+        Vec::new()
     }
 }
 

@@ -64,6 +64,16 @@ fn a_container_that_needs_no_image_is_created_at_once() {
 }
 
 #[test]
+fn a_throttled_pull_waits_ever_longer_and_uses_no_restart() {
+    for (throttled_pulls, seconds) in [(1, 30), (2, 60), (50, 600)] {
+        let view = View { throttled_pulls, ..fault(FaultClass::Throttled) };
+        let got = step(&goal(TaskState::Running), &record(TaskState::Preparing), &view, NOW);
+        assert_eq!(got.action, Action::Wait(Duration::from_secs(seconds)));
+        assert_eq!((got.record.status.state, got.record.recent.len()), (TaskState::Preparing, 0));
+    }
+}
+
+#[test]
 fn shutdown_transitions() {
     use TaskState::*;
     let table = [

@@ -30,7 +30,7 @@ impl Worker {
 
     /// Where the runtimes keep their containers.
     pub(crate) fn data_roots(&self) -> Vec<PathBuf> {
-        self.core.runtimes.all().filter_map(|runtime| runtime.data_root()).collect()
+        self.core.runtimes.all().flat_map(|runtime| runtime.data_roots()).collect()
     }
 
     /// The resource usage of running tasks, skipping unavailable runtimes.

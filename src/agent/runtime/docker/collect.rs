@@ -55,6 +55,12 @@ impl PulledImages {
         self.images.lock().await.iter().any(|image| image.id == id)
     }
 
+    /// Whether this agent pulled the image with this ID under this tag, with or without a digest.
+    pub(super) async fn came_from(&self, tag: &str, id: &str) -> bool {
+        let images = self.images.lock().await;
+        images.iter().any(|image| image.id == id && image.reference.split('@').next() == Some(tag))
+    }
+
     /// Removes the recorded images that neither `needed` nor a container uses.
     pub(super) async fn collect(&self, engine: &Docker, needed: &[ContainerSpec]) {
         let needed: BTreeSet<String> = needed.iter().flat_map(platform::possible_names).collect();

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bollard::models::{
-    ContainerCreateBody, HostConfig, Mount, MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig,
+    ContainerCreateBody, HostConfig, Mount, MountBindOptions, MountType, MountVolumeOptions,
+    MountVolumeOptionsDriverConfig,
 };
 use quorate_model::{Epoch, JobVersion, Name, Slot, Volume};
 
@@ -13,8 +14,11 @@ use crate::config::LogLimits;
 use crate::runtime::{Owner, Unit, Work};
 use crate::step::Fault;
 
-/// The smallest CPU weight that the engine accepts.
-const MIN_SHARES: u64 = 2;
+/// The CPU shares of a container that sets none, under cgroup v1.
+const DEFAULT_SHARES: u64 = 1_024;
+/// The shares that reach cgroup v2's default weight of 100 with every OCI runtime. Older ones turn 1,024 into 39.
+const DEFAULT_SHARES_V2: u64 = 2_600;
+const MAX_SHARES: u64 = 262_144;
 /// One processor, in the unit of the engine's CPU limit.
 const CPU: i64 = 1_000_000_000;
 
@@ -51,17 +55,21 @@ pub(super) fn fit_cpu_limit(host: &mut HostConfig, cpus: Option<i64>) {
     host.nano_cpus = host.nano_cpus.map(|limit| limit.clamp(CPU / 100, max));
 }
 
+/// The CPU weight for a reservation: that of a container without one, and as much again for each reserved processor.
+pub(super) fn cpu_shares(reserved_millis: u64, has_cgroup_v2: bool) -> Option<i64> {
+    let default = if has_cgroup_v2 { DEFAULT_SHARES_V2 } else { DEFAULT_SHARES };
+    let shares = default + default.saturating_mul(reserved_millis) / 1_000;
+    i64::try_from(shares.min(MAX_SHARES)).ok().filter(|_| reserved_millis > 0)
+}
+
 pub(super) fn host_config(work: &Work) -> HostConfig {
-    let (limit, reserve) = (work.spec.limit, work.spec.reserve);
+    let limit = work.spec.limit;
     // 0 means unlimited, so leave the field out.
     let amount = |value: u64| (value > 0).then(|| i64::try_from(value).unwrap_or(i64::MAX));
-    let shares = (reserve.cpu_millis.saturating_mul(1_024) / 1_000).max(MIN_SHARES);
     HostConfig {
         nano_cpus: amount(limit.cpu_millis.saturating_mul(1_000_000)),
         memory: amount(limit.memory_bytes),
         pids_limit: amount(limit.pids),
-        // As in other orchestrators, a reservation sets the CPU weight under contention.
-        cpu_shares: (reserve.cpu_millis > 0).then_some(shares).and_then(amount),
         mounts: Some(mounts(work)),
         ..HostConfig::default()
     }
@@ -102,6 +110,8 @@ fn mounts(work: &Work) -> Vec<Mount> {
         source: Some(source.to_string_lossy().into_owned()),
         target: Some(target.clone()),
         read_only: Some(true),
+        // A recursively read-only mount, the default since Docker 25, would keep the `noexec` of `/run`.
+        bind_options: Some(MountBindOptions { read_only_non_recursive: Some(true), ..Default::default() }),
         ..Mount::default()
     });
     mounts.chain(secrets).collect()
@@ -233,7 +243,7 @@ mod tests {
             "WorkingDir": "/work", "StopSignal": "SIGINT", "StopTimeout": 7,
             "Labels": labels(&unit(7)), "ExposedPorts": {"80/tcp": {}, "53/udp": {}},
             "HostConfig": {
-                "NanoCpus": 1_500_000_000, "Memory": 64 << 20, "PidsLimit": 100, "CpuShares": 512,
+                "NanoCpus": 1_500_000_000, "Memory": 64 << 20, "PidsLimit": 100,
                 "PortBindings": {"80/tcp": [{"HostPort": "8081"}, {"HostPort": "8080"}]},
                 "Mounts": [
                     {"Type": "bind", "Source": "/srv", "Target": "/host", "ReadOnly": true},
@@ -244,6 +254,16 @@ mod tests {
             },
         });
         assert_eq!(serde_json::to_value(body).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_reservation_never_lowers_the_cpu_weight() {
+        let weight_in_older_runc = |shares: i64| 1 + (shares - 2) * 9_999 / 262_142;
+        let millis = [1, 500, 2_000, u64::MAX];
+        assert_eq!(millis.map(|millis| cpu_shares(millis, false).unwrap()), [1_025, 1_536, 3_072, 262_144]);
+        let weights = millis.map(|millis| weight_in_older_runc(cpu_shares(millis, true).unwrap()));
+        assert_eq!(weights, [100, 149, 298, 10_000]);
+        assert_eq!(cpu_shares(0, true), None);
     }
 
     #[test]

@@ -21,6 +21,8 @@ const REFUSED_OPTIONS: &[&str] = &[
     "seccomp profile",
 ];
 
+const FORBIDDEN: &str = "its registry forbids access";
+
 /// The engine operation that failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation<'a> {
@@ -126,6 +128,7 @@ impl Operation<'_> {
 pub(super) fn needs_login(fault: &Fault) -> bool {
     fault.message.contains("its registry requires a login")
         || fault.message.contains("requires a valid login")
+        || fault.message.contains(FORBIDDEN)
 }
 
 /// Classifies a pull error by its message, whose wording varies between registries.
@@ -137,6 +140,16 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
     {
         return Fault::transient(format!(
             "image {image}: the registry's content does not match the digest: {text}"
+        ));
+    }
+    if status == 429 || has(&["toomanyrequests", "too many requests", "http 429"]) {
+        return Fault::throttled(format!(
+            "image {image}: its registry's rate limit is reached; a login or a mirror may raise it: {text}"
+        ));
+    }
+    if has(&["403 forbidden", "http 403", "unknown: forbidden"]) {
+        return Fault::permanent(format!(
+            "image {image}: {FORBIDDEN}; check the login's rights and any proxy or address filter: {text}"
         ));
     }
     if has(&["unauthorized", "authentication required", "no basic auth", "incorrect username or password"]) {
@@ -358,6 +371,25 @@ mod tests {
                 Transient,
                 "cannot reach the registry",
             ),
+            (
+                500,
+                "toomanyrequests: You have reached your pull rate limit",
+                Throttled,
+                "image a:1: its registry's rate",
+            ),
+            (
+                500,
+                "unexpected status from HEAD request: 429 Too Many Requests",
+                Throttled,
+                "image a:1: its registry's rate",
+            ),
+            (
+                500,
+                "error parsing HTTP 403 response body",
+                Permanent,
+                "image a:1: its registry forbids access",
+            ),
+            (500, "dial tcp 127.0.0.1:4290: connection refused", Transient, "cannot reach the registry"),
             (500, "write /x: no space left on device", Transient, "cannot pull a:1: the disk is full"),
         ];
         for (status_code, message, class, text) in table {

@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::CreateImageInfo;
+use bollard::models::{CreateImageInfo, ImageInspect};
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures::{Stream, StreamExt as _};
 use quorate_base::sync::lock;
 use quorate_base::{Clock, format_duration};
+use quorate_model::platform::Platform;
 use quorate_model::{ImagePull, JobVersion, Name};
 
 use super::access::{Local, id_of};
 use super::fault::Operation;
-use super::{DockerRuntime, collect, platform, reference, tuning};
+use super::{DockerRuntime, collect, reference, tuning};
 use crate::runtime::{PullProgress, Work, within};
 use crate::secrets::RegistrySecret;
 use crate::step::{Fault, FaultClass};
@@ -161,7 +162,7 @@ impl DockerRuntime {
                 found
             }
         };
-        let (wanted, _) = platform::parse(platform);
+        let wanted = Platform::parse(platform).architecture;
         Ok(*policy == ImagePull::Never || wanted.is_empty() || found.architecture == Some(wanted))
     }
 
@@ -173,7 +174,9 @@ impl DockerRuntime {
         layers: &Layers,
     ) -> Result<(), Fault> {
         let Key { image, policy, platform, namespace, .. } = key;
-        if *policy != ImagePull::Always && self.is_present(engine, key, secret).await? {
+        // A digest cannot move, so pulling it again would only make the task depend on the registry.
+        let may_be_stale = *policy == ImagePull::Always && !image.contains('@');
+        if !may_be_stale && self.is_present(engine, key, secret).await? {
             return Ok(());
         }
         if *policy == ImagePull::Never {
@@ -230,9 +233,29 @@ impl DockerRuntime {
     ) -> Result<String, Fault> {
         let engine = self.engine().await?;
         if !fresh && let Local::Usable(found) = self.local(&engine, image, None).await? {
-            return Ok(self.references.known_digest(image, &found.repo_digests.unwrap_or_default()).await);
+            return Ok(Box::pin(self.registry_digest(&engine, image, &found, secret)).await);
         }
         self.ask_registry(&engine, image, secret).await
+    }
+
+    /// The digest by which other nodes can pull a local image, or an empty string.
+    async fn registry_digest(
+        &self,
+        engine: &Docker,
+        image: &str,
+        found: &ImageInspect,
+        secret: Option<&RegistrySecret>,
+    ) -> String {
+        let digests = found.repo_digests.as_deref().unwrap_or_default();
+        let digest = self.references.known_digest(image, digests).await;
+        // The classic store records a digest at a pull or a push. The containerd store also has one for a local image.
+        let is_certain =
+            !self.host().has_containerd_store || self.pulled.came_from(image, id_of(found)).await;
+        if digest.is_empty() || is_certain {
+            return digest;
+        }
+        let confirmed = self.ask_registry(engine, &format!("{image}@{digest}"), secret).await;
+        confirmed.ok().filter(|confirmed| *confirmed == digest).unwrap_or_default()
     }
 
     /// The registry's digest for a reference, asked with a job's credentials or else the node's.

@@ -23,7 +23,7 @@ pub(super) fn seen(container: &ContainerInspectResponse, was_oom_killed: bool) -
         Some(Status::RUNNING | Status::PAUSED | Status::RESTARTING | Status::STOPPING) => {
             Ok(Observed::Running {
                 instance: container.id.as_deref().unwrap_or_default().into(),
-                since: state.and_then(|state| parse_timestamp(state.started_at.as_deref()?)),
+                since: started_at(container),
             })
         }
         Some(Status::EXITED | Status::DEAD) => {
@@ -41,6 +41,11 @@ pub(super) fn may_be_oom_kill(container: &ContainerInspectResponse) -> bool {
     let limited = container.host_config.as_ref().and_then(|host| host.memory).is_some_and(|bytes| bytes > 0);
     let state = container.state.as_ref();
     limited && state.is_some_and(|state| state.exit_code == Some(KILLED) && state.oom_killed != Some(true))
+}
+
+/// When the container last started.
+pub(super) fn started_at(container: &ContainerInspectResponse) -> Option<Timestamp> {
+    parse_timestamp(container.state.as_ref()?.started_at.as_deref()?)
 }
 
 /// When the container last exited.

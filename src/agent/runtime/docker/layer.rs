@@ -8,26 +8,8 @@ use std::sync::{Arc, Mutex};
 
 use quorate_base::sync::lock;
 use quorate_pki::Checksum;
-use serde::Deserialize;
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
-
-#[derive(Deserialize)]
-struct Configuration {
-    rootfs: RootFs,
-}
-
-#[derive(Deserialize)]
-struct RootFs {
-    diff_ids: Option<Vec<String>>,
-}
-
-/// The digests of the uncompressed layers that an image's configuration names, without their prefix.
-pub(super) fn named_in(configuration: &[u8]) -> Option<Vec<String>> {
-    let parsed: Configuration = serde_json::from_slice(configuration).ok()?;
-    let ids = parsed.rootfs.diff_ids.unwrap_or_default();
-    ids.iter().map(|id| id.strip_prefix("sha256:").map(str::to_owned)).collect()
-}
 
 #[derive(Clone, Default)]
 struct Hasher(Arc<Mutex<Checksum>>);
@@ -90,6 +72,5 @@ mod tests {
             assert_eq!(unpacked.unwrap().hex(), expected.hex());
         }
         assert!(Unpacked::new(b"junk").unwrap().update(b"junk, not a layer").is_err());
-        assert_eq!(named_in(br#"{"rootfs": {"diff_ids": ["sha256:0a"]}}"#), Some(vec!["0a".to_owned()]));
     }
 }

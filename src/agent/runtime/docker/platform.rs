@@ -7,6 +7,7 @@ use bollard::Docker;
 use bollard::models::ImageInspect;
 use bollard::query_parameters::{RemoveImageOptionsBuilder, TagImageOptionsBuilder};
 use quorate_model::ContainerSpec;
+use quorate_model::platform::Platform;
 use quorate_pki::Checksum;
 
 use super::access::{id_of, inspect};
@@ -16,20 +17,6 @@ use crate::step::Fault;
 
 /// No registry has this name, so no pull can move one of its tags.
 const REPOSITORY: &str = "quorate.invalid/platform";
-
-/// The architecture and the variant in `OS/ARCH/VARIANT`, as the engine spells them. Empty if they are not given.
-pub(super) fn parse(platform: &str) -> (String, String) {
-    let platform = platform.to_ascii_lowercase();
-    let mut parts = platform.split('/').skip(usize::from(platform.contains('/') || platform == "linux"));
-    let architecture = match parts.next().unwrap_or_default() {
-        "x86_64" | "x86-64" => "amd64",
-        "aarch64" => "arm64",
-        "i386" => "386",
-        "armhf" | "armel" => "arm",
-        other => other,
-    };
-    (architecture.to_owned(), parts.next().unwrap_or_default().to_owned())
-}
 
 fn is_foreign(architecture: &str, variant: &str, native: &str) -> bool {
     let is_baseline = native == "arm" || ["", "v1", "v8"].contains(&variant);
@@ -43,7 +30,7 @@ fn alias_tag(reference: &str, architecture: &str) -> String {
 }
 
 fn alias(reference: &str, platform: &str) -> String {
-    format!("{REPOSITORY}:{}", alias_tag(reference, &parse(platform).0))
+    format!("{REPOSITORY}:{}", alias_tag(reference, &Platform::parse(platform).architecture))
 }
 
 /// The names under which a node may have a container's image.
@@ -54,7 +41,7 @@ pub(super) fn possible_names(spec: &ContainerSpec) -> [String; 2] {
 
 impl DockerRuntime {
     pub(super) fn is_foreign_platform(&self, platform: &str) -> bool {
-        let (architecture, variant) = parse(platform);
+        let Platform { architecture, variant } = Platform::parse(platform);
         is_foreign(&architecture, &variant, &self.host().architecture)
     }
 
@@ -123,7 +110,7 @@ mod tests {
     #[test]
     fn only_another_architecture_or_variant_is_foreign() {
         let on_amd64 = |platform: &str| {
-            let (architecture, variant) = parse(platform);
+            let Platform { architecture, variant } = Platform::parse(platform);
             is_foreign(&architecture, &variant, "amd64")
         };
         for platform in ["", "linux", "linux/amd64", "Linux/x86_64", "amd64", "linux/amd64/v1"] {

@@ -13,7 +13,7 @@ use bollard::query_parameters::{ImportImageOptionsBuilder, TagImageOptionsBuilde
 use futures::TryStreamExt as _;
 use prost::bytes::Bytes;
 use quorate_base::sync::lock;
-use quorate_model::image::{PREFIX, namespace_of};
+use quorate_model::image::{PREFIX, layers_named_in, namespace_of};
 use quorate_pki::Checksum;
 use quorate_wire::agent::{DescribeImageRequest, ReadImageRequest};
 use quorate_wire::common::ImageBlob;
@@ -25,7 +25,7 @@ use super::DockerRuntime;
 use super::access::{id_of, inspect};
 use super::fault::Operation;
 use super::image::Layers;
-use super::layer::{self, Unpacked};
+use super::layer::Unpacked;
 use crate::runtime::{Unit, within};
 use crate::step::Fault;
 use crate::storage_client::StorageClient;
@@ -113,7 +113,7 @@ async fn named_layers(
     if checksum.hex() != configuration.digest {
         return Err(damaged(&image.reference, &configuration.digest));
     }
-    layer::named_in(&content).ok_or_else(|| malformed(&image.reference))
+    layers_named_in(&content).ok_or_else(|| malformed(&image.reference))
 }
 
 /// Adds a piece of a compressed layer. `None` if it cannot be unpacked.

@@ -5,6 +5,7 @@ mod health;
 mod images;
 mod operator;
 mod options;
+mod protocol;
 mod recovery;
 mod registry;
 mod sandbox;
@@ -116,9 +117,26 @@ async fn the_container_matches_its_spec() {
     let id = work.unit.to_string();
     let format =
         "{{.HostConfig.NanoCpus}} {{.HostConfig.Memory}} {{.HostConfig.PidsLimit}} {{.HostConfig.CpuShares}}";
-    assert_eq!(docker(&["inspect", "--format", format, &id]), "500000000 67108864 50 256");
+    let shares = if docker(&["info", "--format", "{{.CgroupVersion}}"]) == "2" { 3_250 } else { 1_280 };
+    assert_eq!(docker(&["inspect", "--format", format, &id]), format!("500000000 67108864 50 {shares}"));
     let format = "{{index .Config.Labels \"quorate.job\"}} {{index .Config.Labels \"quorate.task\"}}";
     assert_eq!(docker(&["inspect", "--format", format, &id]), "web t1");
+}
+
+/// The stage `docker-versions` mounts `/dev/shm` with `noexec`, as Debian does `/run`.
+#[tokio::test]
+async fn an_executable_config_runs() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir_in("/dev/shm").unwrap();
+    let script = dir.path().join("entrypoint.sh");
+    std::fs::write(&script, "#!/bin/sh\necho started").unwrap();
+    std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o555)).unwrap();
+    let mut work = cluster.shell(1, "/entrypoint.sh && ! touch /entrypoint.sh 2>/dev/null");
+    work.secrets.mounts = vec![(script, "/entrypoint.sh".to_owned())];
+    let (exit, output) = outcome(&engine(), &work).await;
+    assert_eq!((exit.code, output.trim()), (Some(0), "started"));
 }
 
 #[tokio::test]

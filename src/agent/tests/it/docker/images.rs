@@ -122,6 +122,27 @@ async fn an_image_with_a_digest_is_run_by_it_and_never_another() {
 }
 
 #[tokio::test]
+async fn a_registry_that_refuses_is_named_as_such_and_does_not_block_a_digest_on_the_node() {
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
+    let mut work = pulled(&cluster, &registry.image);
+    let digest = runtime.resolve(&registry.image, true).await.unwrap();
+    runtime.pull(&work).await.unwrap();
+    for (status, class, text) in
+        [(403, FaultClass::Permanent, "forbids access"), (429, FaultClass::Throttled, "rate limit")]
+    {
+        registry.refuse_with(status);
+        let fault = runtime.pull(&work).await.unwrap_err();
+        assert!(fault.class == class && fault.message.contains(text), "{fault:?}");
+    }
+    assert_eq!(runtime.resolve(&registry.image, false).await.unwrap(), digest, "the agent pulled it");
+    work.spec.digest = Some(digest);
+    assert_eq!(runtime.pull(&work).await, Ok(()));
+    docker(&["rmi", &registry.image]);
+}
+
+#[tokio::test]
 async fn tasks_that_want_one_image_at_once_share_its_pull() {
     let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
     let work = pulled(&cluster, &registry.image);
@@ -250,7 +271,7 @@ async fn a_running_container_is_measured() {
     assert_eq!(used.len(), 1, "what does not run is left out");
     let used = used[&work.unit.task];
     assert!(used.memory_bytes > 0 && used.pids > 0, "{used:?}");
-    assert!(runtime.data_root().is_some());
+    assert!(!runtime.data_roots().is_empty());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 
 use quorate_agent::config::DockerConfig;
 use quorate_agent::runtime::docker::DockerRuntime;
@@ -104,6 +104,11 @@ impl Registry {
         self.contents.asked.load(Ordering::SeqCst)
     }
 
+    /// Answers every request for content with this HTTP status from now on.
+    pub(crate) fn refuse_with(&self, status: u16) {
+        self.contents.refusal.store(status, Ordering::SeqCst);
+    }
+
     /// The same, behind a login: `NAME:PASSWORD` in base64.
     pub(crate) async fn start_behind(login: Option<&str>) -> Self {
         Self::start_as(login.map_or(Auth::Open, |login| Auth::Basic(login.to_owned())), None).await
@@ -174,6 +179,8 @@ struct Contents {
     auth: Auth,
     address: String,
     asked: AtomicUsize,
+    /// The status of every response with content, or 0.
+    refusal: AtomicU16,
     manifest: String,
     blobs: BTreeMap<String, Vec<u8>>,
 }
@@ -202,7 +209,14 @@ impl Contents {
         });
         let blobs = [(digest, config), (layer_digest, layer)].into();
         let (auth, address) = (Auth::Open, String::new());
-        Self { auth, address, asked: AtomicUsize::new(0), manifest: manifest.to_string(), blobs }
+        Self {
+            auth,
+            address,
+            asked: AtomicUsize::new(0),
+            refusal: AtomicU16::new(0),
+            manifest: manifest.to_string(),
+            blobs,
+        }
     }
 
     /// Whether a request with that `Authorization` may enter; otherwise what it needs.
@@ -228,8 +242,10 @@ impl Contents {
 
     fn response(&self, path: &str) -> (u16, &'static str, Vec<u8>) {
         let missing = br#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#.to_vec();
+        let refusal = self.refusal.load(Ordering::SeqCst);
         match path.rsplit('/').next().unwrap_or_default() {
             "" => (200, "application/json", b"{}".to_vec()),
+            _ if refusal != 0 => (refusal, "text/html", b"<h1>Not now</h1>".to_vec()),
             // By its tag, and then by its digest, which the engine computes.
             reference
                 if path.contains("/manifests/") && (reference == "1" || reference.starts_with("sha256:")) =>
@@ -283,8 +299,10 @@ async fn connection(stream: TcpStream, contents: Arc<Contents>) -> std::io::Resu
         refused()
     };
     let challenge = admitted.err().map(|text| format!("WWW-Authenticate: {text}\r\n")).unwrap_or_default();
+    // Engines quote the reason in their errors.
+    let status = hyper::StatusCode::from_u16(status).unwrap();
     let head = format!(
-        "HTTP/1.1 {status} x\r\n{challenge}Content-Type: {kind}\r\n\
+        "HTTP/1.1 {status}\r\n{challenge}Content-Type: {kind}\r\n\
          Content-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()
     );

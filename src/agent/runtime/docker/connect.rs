@@ -1,0 +1,119 @@
+//! Connects to the engine and agrees on an API version.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bollard::models::SystemVersion;
+use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker};
+
+use super::auth;
+use super::fault::Operation;
+use crate::step::Fault;
+
+/// Timeout of an engine call, in seconds.
+const CALL_SECONDS: u64 = 60;
+/// The API of Docker Engine 20.10. Older engines ignore settings that they do not know.
+const MIN_API: ClientVersion = ClientVersion { major_version: 1, minor_version: 41 };
+
+/// The value of `DOCKER_HOST`. As for the Docker client, an empty one is unset.
+pub(super) fn host_variable() -> Option<String> {
+    std::env::var("DOCKER_HOST").ok().filter(|host| !host.is_empty())
+}
+
+/// Connects to `socket`, or else to `DOCKER_HOST` or the standard socket.
+///
+/// # Errors
+/// The engine is unreachable or unsupported.
+pub(super) async fn connect(socket: Option<&Path>) -> Result<(Docker, SystemVersion), Fault> {
+    let failed = |error| Operation::Connect.fault(&error);
+    let client = match (socket, host_variable()) {
+        // bollard takes the path as a string. Configured paths are always UTF-8.
+        (Some(path), _) => {
+            Docker::connect_with_unix(&path.to_string_lossy(), CALL_SECONDS, API_DEFAULT_VERSION)
+        }
+        (None, Some(host)) if host.starts_with("ssh://") => {
+            return Err(Fault::unavailable(
+                "DOCKER_HOST is an SSH address: unset it, or name a local socket",
+            ));
+        }
+        (None, Some(host)) => Docker::connect_with_host(&host),
+        (None, None) => Docker::connect_with_unix_defaults(),
+    };
+    let client = client.map_err(failed)?.with_timeout(Duration::from_secs(CALL_SECONDS));
+    // These two requests name no version, so every engine accepts them.
+    let version = client.version().await.map_err(failed)?;
+    check_supported(&version)?;
+    let client = client.negotiate_version().await.map_err(failed)?;
+    let api = client.client_version();
+    Ok((client.with_request_modifier(move |request| with_version(auth::url_safe(request), api)), version))
+}
+
+fn parse_version(text: Option<&str>) -> Option<ClientVersion> {
+    let (major, minor) = text?.split_once('.')?;
+    Some(ClientVersion { major_version: major.parse().ok()?, minor_version: minor.parse().ok()? })
+}
+
+fn check_supported(engine: &SystemVersion) -> Result<(), Fault> {
+    let release = engine.version.as_deref().unwrap_or_default();
+    if let Some(newest) = parse_version(engine.api_version.as_deref())
+        && newest < MIN_API
+    {
+        return Err(Fault::unavailable(format!(
+            "Docker Engine {release} (API {newest}) is too old: upgrade it to 20.10 or later"
+        )));
+    }
+    if let Some(oldest) = parse_version(engine.min_api_version.as_deref())
+        && oldest > *API_DEFAULT_VERSION
+    {
+        return Err(Fault::unavailable(format!(
+            "Docker Engine {release} needs API {oldest} or later, and Quorate supports up to {API_DEFAULT_VERSION}: \
+             upgrade Quorate, or install an older engine"
+        )));
+    }
+    Ok(())
+}
+
+/// Puts the version in front of the path. bollard drops it, and the engine would then use its newest API, whose fields
+/// and defaults change between releases.
+fn with_version<B>(mut request: hyper::Request<B>, api: ClientVersion) -> hyper::Request<B> {
+    let mut parts = request.uri().clone().into_parts();
+    let prefix = format!("/v{api}");
+    parts.path_and_query = parts.path_and_query.map(|path| {
+        let bare = path.as_str().strip_prefix(&prefix).unwrap_or(path.as_str());
+        format!("{prefix}{bare}").parse().unwrap_or(path)
+    });
+    if let Ok(uri) = hyper::Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_request_names_the_version_once() {
+        for (path, expected) in [
+            ("/volumes?all=true", "unix://2f/v1.41/volumes?all=true"),
+            ("/v1.41/info", "unix://2f/v1.41/info"),
+        ] {
+            let request = hyper::Request::get(format!("unix://2f{path}")).body(()).unwrap();
+            assert_eq!(with_version(request, MIN_API).uri().to_string(), expected);
+        }
+    }
+
+    #[test]
+    fn an_unsupported_engine_is_refused_with_the_remedy() {
+        let check = |oldest: &str, newest: &str| {
+            check_supported(&SystemVersion {
+                min_api_version: Some(oldest.to_owned()),
+                api_version: Some(newest.to_owned()),
+                ..SystemVersion::default()
+            })
+        };
+        assert_eq!([check("1.12", "1.41"), check("1.44", "1.100"), check("", "")], [Ok(()), Ok(()), Ok(())]);
+        assert!(check("1.12", "1.40").unwrap_err().message.ends_with("upgrade it to 20.10 or later"));
+        assert!(check("1.100", "1.101").unwrap_err().message.contains("upgrade Quorate"));
+    }
+}

@@ -1,0 +1,97 @@
+//! What the agent needs to know about the engine and its machine.
+
+use std::path::PathBuf;
+
+use bollard::models::{SystemInfo, SystemInfoCgroupVersionEnum};
+
+const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
+const CONTAINERD_ROOT: &str = "/var/lib/containerd";
+const CONTAINERD_SOCKET: &str = "/run/containerd/containerd.sock";
+
+/// The parts of `docker info` that the agent uses.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Host {
+    /// The directories that hold images and containers.
+    pub(super) roots: Vec<PathBuf>,
+    /// The key under which credentials for the default registry are stored.
+    pub(super) index: String,
+    /// The number of processors.
+    pub(super) cpus: Option<i64>,
+    /// The architecture, as images name it.
+    pub(super) architecture: String,
+    /// Whether containerd keeps the images.
+    pub(super) has_containerd_store: bool,
+    pub(super) has_cgroup_v2: bool,
+    /// See [`super::slice::default_parent`].
+    pub(super) cgroup_parent: Option<&'static str>,
+}
+
+impl Host {
+    pub(super) fn new(info: SystemInfo, architecture: String) -> Self {
+        let cgroup_parent = super::slice::default_parent(&info);
+        let mut driver = info.driver_status.iter().flatten().flatten();
+        let has_containerd_store = driver.any(|value| value.starts_with("io.containerd.snapshotter"));
+        // A containerd that the engine starts itself keeps its data in the engine's directory. Older engines do not say.
+        let address = info.containerd.and_then(|containerd| containerd.address);
+        let uses_system_containerd = address.is_none_or(|address| address.ends_with(CONTAINERD_SOCKET));
+        let mut roots: Vec<PathBuf> = info.docker_root_dir.into_iter().map(PathBuf::from).collect();
+        if has_containerd_store && uses_system_containerd {
+            roots.push(containerd_root(&std::fs::read_to_string(CONTAINERD_CONFIG).unwrap_or_default()));
+        }
+        Self {
+            roots,
+            index: info.index_server_address.unwrap_or_default(),
+            cpus: info.ncpu,
+            architecture,
+            has_containerd_store,
+            cgroup_parent,
+            has_cgroup_v2: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2),
+        }
+    }
+}
+
+/// The top-level `root` in containerd's configuration. The engine's API does not report it.
+fn containerd_root(config: &str) -> PathBuf {
+    let top_level = config.lines().map(str::trim).take_while(|line| !line.starts_with('['));
+    let mut settings = top_level.filter_map(|line| line.split_once('='));
+    let value = settings.find(|(key, _)| key.trim() == "root").map(|(_, value)| value);
+    let path = value.and_then(|value| value.split(['"', '\'']).nth(1));
+    path.filter(|path| !path.is_empty()).unwrap_or(CONTAINERD_ROOT).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_configured_root_of_containerd_is_found() {
+        for (config, root) in [
+            ("", CONTAINERD_ROOT),
+            ("#root = \"/old\"\n[plugins.x]\n  root = \"/other\"", CONTAINERD_ROOT),
+            ("version = 2\nroot = \"/data/containerd\" # moved", "/data/containerd"),
+            ("root='/data'", "/data"),
+        ] {
+            assert_eq!(containerd_root(config), PathBuf::from(root), "{config}");
+        }
+    }
+
+    #[test]
+    fn the_containerd_store_has_a_directory_of_its_own_unless_the_engine_runs_containerd() {
+        for (driver, address, count) in [
+            ("extfs", CONTAINERD_SOCKET, 1),
+            ("io.containerd.snapshotter.v1", CONTAINERD_SOCKET, 2),
+            ("io.containerd.snapshotter.v1", "/var/run/docker/containerd/containerd.sock", 1),
+        ] {
+            let info = json!({
+                "DockerRootDir": "/var/lib/docker", "DriverStatus": [["type", driver]], "Containerd": {"Address": address},
+            });
+            assert_eq!(
+                Host::new(from_value(info).unwrap(), String::new()).roots.len(),
+                count,
+                "{driver} {address}"
+            );
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The engine's API, with a mock for what a real engine cannot be made to do on demand.
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use quorate_agent::config::DockerConfig;
+use quorate_agent::runtime::Runtime as _;
+use quorate_agent::runtime::docker::DockerRuntime;
+use quorate_agent::step::{Cause, Observed};
+use quorate_base::Clock;
+use serde_json::json;
+
+use crate::support::{soon, unit};
+
+/// An engine that has recorded a container's exit before its OOM event. It accepts only its own API version.
+async fn respond(request: Request) -> (StatusCode, String) {
+    let query = request.uri().query().unwrap_or_default();
+    let body = match request.uri().path() {
+        "/version" => json!({"Version": "24.0.0", "ApiVersion": "1.43"}),
+        "/v1.43/info" => json!({}),
+        "/v1.43/events" if query.contains("since=1767225600.250000000") => json!({"Action": "oom"}),
+        path if path.starts_with("/v1.43/containers/") => json!({
+            "Id": "c1", "StatusCode": 0, "HostConfig": {"Memory": 1 << 20},
+            "State": {"Status": "exited", "ExitCode": 137, "OOMKilled": false, "StartedAt": "2026-01-01T00:00:00.25Z"},
+        }),
+        _ => return (StatusCode::BAD_REQUEST, json!({"message": request.uri().to_string()}).to_string()),
+    };
+    (StatusCode::OK, format!("{body}\n"))
+}
+
+#[tokio::test]
+async fn requests_name_the_api_version_and_a_late_oom_event_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("docker.sock");
+    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+    let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
+    let runtime = DockerRuntime::new(config, Clock::system());
+    let container = unit(1);
+    let seen = tokio::select! {
+        seen = soon("the exit", runtime.wait(&container)) => seen,
+        ended = axum::serve(listener, axum::Router::new().fallback(respond)) => panic!("{ended:?}"),
+    };
+    assert!(matches!(&seen, Ok(Observed::Exited(exit)) if exit.cause == Cause::OutOfMemory), "{seen:?}");
+}

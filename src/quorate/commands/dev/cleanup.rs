@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_agent::config::{DockerConfig, LogLimits};
+use quorate_agent::config::LogLimits;
 use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::runtime::process::ProcessRuntime;
 use quorate_agent::runtime::{Owner, Runtime};
@@ -49,7 +49,7 @@ pub(super) fn leftovers(cluster: &DevCluster) -> Option<Leftovers> {
     let processes = ProcessRuntime::new(dir, shim, LogLimits::default(), Clock::system(), group("cleanup"));
     let mut runtimes: Vec<Box<dyn Runtime>> = vec![Box::new(processes)];
     if cluster.docker.is_ok() || status.runtimes.contains_key(&RuntimeKind::Docker) {
-        runtimes.push(Box::new(DockerRuntime::new(DockerConfig::default(), Clock::system())));
+        runtimes.push(Box::new(DockerRuntime::new(cluster.docker_config.clone(), Clock::system())));
     }
     Some(Leftovers {
         owner: Owner { cluster: status.cluster, node: status.node },

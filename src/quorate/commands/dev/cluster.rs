@@ -47,6 +47,7 @@ pub(super) struct DevCluster {
     pub(super) agent: Option<Agent>,
     /// The engine's version at startup, or why it was unavailable.
     pub(super) docker: Result<String, String>,
+    pub(super) docker_config: DockerConfig,
     pub(super) shim: ShimCommand,
     name: Name,
     agent_tasks: TaskGroup,
@@ -57,6 +58,7 @@ impl DevCluster {
     pub(super) async fn start(
         dir: &Path,
         listen: Option<SocketAddr>,
+        docker_config: DockerConfig,
         log: LogHandle,
     ) -> Result<Self, Failure> {
         let name = Name::parse("name", "dev").map_err(cannot_start)?;
@@ -77,12 +79,13 @@ impl DevCluster {
             }
             _ => cannot_start(error),
         })?;
-        let docker = probe_docker().await;
+        let docker = probe_docker(docker_config.clone()).await;
         Ok(Self {
             dir: dir.to_owned(),
             manager,
             agent: None,
             docker,
+            docker_config,
             shim,
             name,
             agent_tasks: group("agent"),
@@ -196,7 +199,7 @@ impl DevCluster {
             max_tasks: DEFAULT_MAX_TASKS,
             runtimes: RuntimeConfig {
                 // Always configured, so that the agent picks up an engine that starts later.
-                docker: Some(DockerConfig::default()),
+                docker: Some(self.docker_config.clone()),
                 process: Some(ProcessConfig { shim: self.shim.clone(), logs: LogLimits::default() }),
                 fake: None,
                 devices: quorate_agent::devices::nvidia::discover(),
@@ -221,8 +224,8 @@ async fn bind(config: &mut ManagerConfig, fall_back: bool) -> Result<Listeners, 
     }
 }
 
-async fn probe_docker() -> Result<String, String> {
-    let runtime = DockerRuntime::new(DockerConfig::default(), Clock::system());
+async fn probe_docker(config: DockerConfig) -> Result<String, String> {
+    let runtime = DockerRuntime::new(config, Clock::system());
     match tokio::time::timeout(DOCKER_TIMEOUT, runtime.probe()).await {
         Ok(version) => version.map_err(|error| error.to_string()),
         Err(_) => Err(format!("the engine did not respond within {}", format_duration(DOCKER_TIMEOUT))),

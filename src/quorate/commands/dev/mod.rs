@@ -3,11 +3,13 @@
 mod banner;
 mod cleanup;
 mod cluster;
+mod docker_context;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
+use quorate_agent::config::DockerConfig;
 use quorate_pki::Security;
 use quorate_telemetry::logging::{Format, Identity, LogConfig, LogHandle};
 
@@ -62,19 +64,19 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
     let log =
         LogConfig { filter: args.log_level.clone(), format: Format::Text, identity: Identity::Anonymous };
     let log = init_logging(log, &Security::PlaintextLoopback)?;
+    let docker = docker_config();
     let runtime = runtime()?;
     // Installed before anything is created, so that an early Ctrl-C cleans up too.
     let signals = runtime.block_on(async { Signals::new()?.with_hangup() })?;
     if let Some(dir) = &args.data_dir {
-        return runtime.block_on(Box::pin(serve(args, &prepare(dir)?, log, signals)));
+        return runtime.block_on(Box::pin(serve(args, &prepare(dir)?, docker, log, signals)));
     }
     let dir = tempfile::Builder::new().prefix("quorate-dev-").tempdir().map_err(|error| {
         Failure::new(1, format!("cannot create a temporary directory: {error}"))
             .hint("set TMPDIR to a writable directory, or use --data-dir")
     })?;
-    let served = runtime.block_on(Box::pin(serve(args, dir.path(), log, signals)));
-    let (volumes, docker) =
-        (dir.path().join("agent/volumes"), quorate_agent::config::DockerConfig::default());
+    let served = runtime.block_on(Box::pin(serve(args, dir.path(), docker.clone(), log, signals)));
+    let volumes = dir.path().join("agent/volumes");
     runtime.block_on(Box::pin(quorate_agent::volumes::release(&volumes, docker)));
     // Wait for pending file writes before deleting the directory.
     drop(runtime);
@@ -82,6 +84,15 @@ pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
     dir.close().map_err(|error| Failure::new(1, format!("cannot delete the temporary state: {error}")))?;
     say("Stopped. All tasks and the temporary state were removed.");
     Ok(())
+}
+
+/// The engine that the user's `docker` command talks to, if it is on this machine.
+fn docker_config() -> DockerConfig {
+    let socket = docker_context::socket().unwrap_or_else(|why| {
+        say(&format!("warning: {why}, so containers use the standard socket"));
+        None
+    });
+    DockerConfig { socket, ..DockerConfig::default() }
 }
 
 /// Creates the data directory, checks that it is writable and returns its absolute path.
@@ -99,8 +110,14 @@ fn prepare(dir: &Path) -> Result<PathBuf, Failure> {
     })
 }
 
-async fn serve(args: &DevArgs, dir: &Path, log: LogHandle, mut signals: Signals) -> Result<(), Failure> {
-    let mut cluster = DevCluster::start(dir, args.listen, log).await?;
+async fn serve(
+    args: &DevArgs,
+    dir: &Path,
+    docker: DockerConfig,
+    log: LogHandle,
+    mut signals: Signals,
+) -> Result<(), Failure> {
+    let mut cluster = DevCluster::start(dir, args.listen, docker, log).await?;
     let work = async {
         cluster.start_node(args).await?;
         // A closed standard output is no reason to stop the cluster.

@@ -9,26 +9,14 @@ use std::{
 
 use quorate_model::{
     files::{self, FileListing, packed_bytes},
-    image::MAX_BYTES,
+    image::{MAX_BYTES, layers_named_in},
 };
 use quorate_pki::Checksum;
 use quorate_wire::common::ImageBlob;
-use serde::Deserialize;
 
 /// A shorter tag could be matched by trying.
 const MIN_TAG_DIGITS: usize = 16;
 const MAX_CONFIGURATION_BYTES: u64 = 2 << 20;
-
-#[derive(Deserialize)]
-struct Configuration {
-    rootfs: RootFs,
-}
-
-#[derive(Deserialize)]
-struct RootFs {
-    /// The digests of the uncompressed layers.
-    diff_ids: Option<Vec<String>>,
-}
 
 fn sha256(mut content: impl Read) -> io::Result<String> {
     let mut checksum = Checksum::default();
@@ -47,30 +35,29 @@ pub(super) fn image(directory: &Path, tag: &str, blobs: &[ImageBlob]) -> Result<
     let (configuration, layers) = blobs.split_first().ok_or("the image has no configuration")?;
     if tag.len() < MIN_TAG_DIGITS || !configuration.digest.starts_with(tag) {
         let expected = &configuration.digest;
-        return Err(format!("the tag must be the start of the image's ID: use {expected:.MIN_TAG_DIGITS$}"));
+        return Err(format!(
+            "the tag must be the start of the configuration's digest: use {expected:.MIN_TAG_DIGITS$}"
+        ));
     }
     let open = |blob: &ImageBlob| File::open(directory.join(&blob.digest));
-    let parsed = open(configuration).and_then(|file| {
-        Ok(serde_json::from_reader::<_, Configuration>(io::BufReader::new(
-            file.take(MAX_CONFIGURATION_BYTES),
-        ))?)
-    });
-    let named = parsed.map_err(|error| format!("the first blob is no image configuration: {error}"))?;
-    let named = named.rootfs.diff_ids.unwrap_or_default();
+    let mut content = Vec::new();
+    let read =
+        open(configuration).and_then(|file| file.take(MAX_CONFIGURATION_BYTES).read_to_end(&mut content));
+    read.map_err(|error| format!("cannot read the first blob: {error}"))?;
+    let named = layers_named_in(&content).ok_or("the first blob is no image configuration")?;
     if named.len() != layers.len() {
         return Err(format!("the configuration names {} layers, not {}", named.len(), layers.len()));
     }
     // The unpacked layers share one limit, which bounds the work.
     let mut left = MAX_BYTES;
     for (layer, expected) in layers.iter().zip(&named) {
-        let expected = expected.strip_prefix("sha256:").unwrap_or_default();
         let mut unpacked = || {
             let mut content = flate2::read::MultiGzDecoder::new(open(layer)?).take(left);
             let digest = sha256(&mut content);
             left = content.limit();
             digest
         };
-        if layer.digest != expected && !unpacked().is_ok_and(|digest| digest == expected) {
+        if layer.digest != *expected && !unpacked().is_ok_and(|digest| digest == *expected) {
             return Err(format!(
                 "blob {:.12} is not the layer that the configuration names, plain or gzipped",
                 layer.digest

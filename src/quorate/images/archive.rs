@@ -6,10 +6,12 @@ use std::io::{self, Seek as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
 
-use quorate_model::image::CHUNK_BYTES;
+use quorate_model::image::{CHUNK_BYTES, is_digest};
 use quorate_pki::Checksum;
 use quorate_wire::common::ImageBlob;
 use serde::Deserialize;
+
+const MANIFEST: &str = "manifest.json";
 
 /// A saved image.
 pub(super) struct Archive {
@@ -25,6 +27,23 @@ struct Manifest {
     layers: Option<Vec<PathBuf>>,
 }
 
+fn no_manifest() -> io::Error {
+    io::Error::other("the archive has no manifest")
+}
+
+/// The digest of the image's configuration, after which both layouts name its file.
+pub(super) fn configuration_digest(export: impl io::Read) -> io::Result<String> {
+    for entry in tar::Archive::new(export).entries()? {
+        let entry = entry?;
+        if entry.path()? == Path::new(MANIFEST) {
+            let manifests: Vec<Manifest> = serde_json::from_reader(io::BufReader::new(entry))?;
+            let name = manifests.first().and_then(|manifest| manifest.config.file_stem()?.to_str());
+            return name.filter(|name| is_digest(name)).map(str::to_owned).ok_or_else(no_manifest);
+        }
+    }
+    Err(no_manifest())
+}
+
 impl Archive {
     /// Indexes and hashes the file.
     pub(super) fn open(mut file: File) -> io::Result<Self> {
@@ -34,7 +53,7 @@ impl Archive {
         for entry in tar::Archive::new(&file).entries_with_seek()? {
             let entry = entry?;
             let path = entry.path()?.into_owned();
-            if path == Path::new("manifest.json") {
+            if path == Path::new(MANIFEST) {
                 manifests = serde_json::from_reader(io::BufReader::new(entry))?;
             } else if let Some(target) = entry.link_name()? {
                 // A repeated layer is a link such as `../OTHER/layer.tar`.
@@ -46,8 +65,7 @@ impl Archive {
                 files.insert(path, (entry.raw_file_position(), entry.size()));
             }
         }
-        let manifest =
-            manifests.into_iter().next().ok_or_else(|| io::Error::other("the archive has no manifest"))?;
+        let manifest = manifests.into_iter().next().ok_or_else(no_manifest)?;
         let mut archive = Self { file, blobs: Vec::new() };
         for path in std::iter::once(manifest.config).chain(manifest.layers.unwrap_or_default()) {
             let missing = || io::Error::other(format!("the archive lacks {}", path.display()));
@@ -72,6 +90,20 @@ impl Archive {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_layouts_name_the_configuration_by_its_digest() {
+        let digest = "0a".repeat(32);
+        for path in [format!("{digest}.json"), format!("blobs/sha256/{digest}")] {
+            let manifest = format!(r#"[{{"Config": "{path}"}}]"#);
+            let mut tar = tar::Builder::new(Vec::new());
+            let mut header = tar::Header::new_gnu();
+            header.set_size(manifest.len() as u64);
+            tar.append_data(&mut header, MANIFEST, manifest.as_bytes()).unwrap();
+            assert_eq!(configuration_digest(tar.into_inner().unwrap().as_slice()).unwrap(), digest);
+        }
+        assert!(configuration_digest(io::empty()).is_err());
+    }
 
     #[test]
     fn blobs_follow_the_manifest_through_links() {

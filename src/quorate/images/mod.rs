@@ -1,9 +1,9 @@
 //! Uploads an image from the user's engine to the managers, from where nodes fetch it.
 
 mod archive;
+pub(crate) mod engine;
 
 use std::io;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use quorate_client::Client;
@@ -19,9 +19,29 @@ const POLL: Duration = Duration::from_millis(100);
 /// How long the managers may take to copy an image among themselves.
 const COPY_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The cluster's name for the image with the engine's ID `image_id`.
-pub(crate) fn reference(namespace: &str, name: &str, image_id: &str) -> String {
-    format!("{PREFIX}{namespace}/{name}:{:.16}", image_id.trim_start_matches("sha256:"))
+/// The cluster's name for the image whose configuration has this digest.
+pub(crate) fn reference(namespace: &str, name: &str, digest: &str) -> String {
+    format!("{PREFIX}{namespace}/{name}:{:.16}", digest.trim_start_matches("sha256:"))
+}
+
+/// An image of the user's engine that the cluster needs.
+pub(crate) struct Upload {
+    /// The job that runs it.
+    pub(crate) name: String,
+    /// The engine's ID for it.
+    pub(crate) id: String,
+    /// The cluster's name for it.
+    pub(crate) reference: String,
+}
+
+/// Whether the cluster has an image of this name. Waits while the managers copy it.
+pub(crate) async fn exists(client: &Client, namespace: &str, reference: &str) -> Result<bool, Failure> {
+    let image = CheckImageRequest {
+        namespace: namespace.to_owned(),
+        reference: reference.to_owned(),
+        listings: Vec::new(),
+    };
+    Box::pin(is_stored(client, &image)).await
 }
 
 /// Sends the layers that the cluster lacks, and returns when a majority of the managers have the image. `progress` gets
@@ -29,33 +49,37 @@ pub(crate) fn reference(namespace: &str, name: &str, image_id: &str) -> String {
 pub(crate) async fn push(
     client: &Client,
     namespace: &str,
-    name: &str,
-    image_id: &str,
+    image: &Upload,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<(), Failure> {
-    let image = CheckImageRequest {
-        namespace: namespace.to_owned(),
-        reference: reference(namespace, name, image_id),
-        listings: Vec::new(),
-    };
-    if Box::pin(is_stored(client, &image)).await? {
+    if exists(client, namespace, &image.reference).await? {
         return Ok(());
     }
-    let id = image_id.to_owned();
-    let saved =
-        tokio::task::spawn_blocking(move || save(&id)).await.unwrap_or_else(|error| Err(error.into()));
+    let name = &image.name;
+    let id = image.id.clone();
+    let saved = tokio::task::spawn_blocking(move || engine::save(&id))
+        .await
+        .unwrap_or_else(|error| Err(error.into()));
     let archive = saved.map_err(|error| unreadable(&error))?;
     let blobs: Vec<_> = archive.blobs.iter().map(|(_, blob)| blob.clone()).collect();
     check_blobs(name, &blobs).map_err(|invalid| Failure::new(5, invalid.to_string()))?;
-    let (namespace, reference) = (image.namespace.clone(), image.reference.clone());
-    let create = CreateImageRequest { namespace, reference, blobs, request_id: String::new(), files: false };
+    if blobs.first().is_none_or(|first| reference(namespace, name, &first.digest) != image.reference) {
+        return Err(Failure::new(1, format!("another build replaced the image of {name}: try again")));
+    }
+    let create = CreateImageRequest {
+        namespace: namespace.to_owned(),
+        reference: image.reference.clone(),
+        blobs,
+        request_id: String::new(),
+        files: false,
+    };
     let mut failure =
         Failure::new(9, format!("the leader kept changing during the upload of {name}: try again"));
     for _ in 0..ATTEMPTS {
-        Box::pin(upload(client, &image.namespace, &archive, progress)).await?;
+        Box::pin(upload(client, namespace, &archive, progress)).await?;
         if let Err(error) = client.create_image(create.clone()).await {
             failure = error.into();
-        } else if Box::pin(is_stored(client, &image)).await? {
+        } else if exists(client, namespace, &image.reference).await? {
             return Ok(());
         }
     }
@@ -103,20 +127,11 @@ async fn upload(
     Ok(())
 }
 
-fn save(image_id: &str) -> io::Result<Archive> {
-    // `/tmp` is often in memory.
-    let dir = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
-    let file = tempfile::tempfile_in(dir).or_else(|_| tempfile::tempfile())?;
-    let mut docker = Command::new("docker");
-    let output =
-        docker.args(["save", "--", image_id]).stdin(Stdio::null()).stdout(file.try_clone()?).output()?;
-    if !output.status.success() {
-        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
-    }
-    Archive::open(file)
-}
-
 fn unreadable(error: &io::Error) -> Failure {
-    Failure::new(1, format!("cannot export the image with docker save: {error}"))
-        .hint("the export needs room in TMPDIR, which defaults to /var/tmp")
+    let failure = Failure::new(1, format!("cannot export the image with docker save: {error}"));
+    if error.to_string().to_lowercase().contains("no space left") {
+        failure.hint("the export needs room in TMPDIR, which defaults to /var/tmp")
+    } else {
+        failure
+    }
 }

@@ -3,33 +3,43 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::process::{Output, Stdio};
 
 use quorate_compose::{Build, Project};
-use quorate_model::ImagePull;
+use quorate_model::{ImagePull, Placement};
+use quorate_wire::api::{ListNodesRequest, Node};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 
+use super::deployed::Deployed;
+use super::plan::service_of;
+use super::platform::{Architectures, Fit};
 use crate::cli::context::Context;
+use crate::cli::pages;
 use crate::cli::wait::display::Display;
 use crate::commands::job::warn;
 use crate::failure::Failure;
-use crate::images;
+use crate::images::engine::{self, LocalImage};
+use crate::images::{self, Upload};
 use crate::render::words::printable;
 
 /// How many of the last lines of a failed build are shown.
 const TAIL_LINES: usize = 30;
+/// The exit code of a request that the caller may not make.
+const PERMISSION_DENIED: u8 = 8;
 
-/// An image on the user's engine.
+/// The result of a build.
 struct Built {
-    job: String,
-    id: String,
+    /// The digest of the image's configuration.
+    digest: String,
+    /// `None` if the engine cannot look it up, because a trial gave it no tag.
+    local: Option<LocalImage>,
 }
 
 /// The built images of a project.
+#[derive(Default)]
 pub(super) struct Images {
-    built: Vec<Built>,
+    uploads: Vec<Upload>,
     /// The cluster's name for each tag.
     references: BTreeMap<String, String>,
 }
@@ -63,8 +73,23 @@ pub(super) enum Source {
 ///
 /// Builds run one at a time: two that share steps would otherwise miss each other's cache, and a later run would get
 /// different image IDs.
-pub(super) async fn all(context: &Context, project: &Project, source: Source) -> Result<Images, Failure> {
-    let (mut built, mut references) = (Vec::new(), BTreeMap::new());
+pub(super) async fn all(
+    context: &Context,
+    project: &Project,
+    deployed: &Deployed,
+    source: Source,
+) -> Result<Images, Failure> {
+    let mut images = Images::default();
+    if project.builds.is_empty() {
+        return Ok(images);
+    }
+    let nodes = nodes(context).await?;
+    let builder = Builder {
+        context,
+        source,
+        default_platform: engine::default_platform().await,
+        has_load_flag: engine::build_has_load_flag().await,
+    };
     for build in &project.builds {
         // The tag that a service gets without `image` has neither a repository nor a version.
         let may_be_published = build.image.contains(['/', ':']);
@@ -73,30 +98,59 @@ pub(super) async fn all(context: &Context, project: &Project, source: Source) ->
             warn(&context.global, &format!("this machine has no image {image}, so the nodes pull it"));
             continue;
         }
-        let id = match source {
-            Source::Existing => existing(build).await,
-            Source::Build | Source::Trial => run(context, build, source).await,
-        };
-        let id = id.unwrap_or_else(|error| {
-            Err(failed(build, &format!("cannot run docker: {error}; install it, or use a registry image")))
-        })?;
-        let reference = images::reference(project.namespace.as_str(), build.job.as_str(), &id);
+        let placement = service_of(project, build.job.as_str()).map(|service| &service.spec.placement);
+        let architectures = Architectures::of(&nodes, placement.unwrap_or(&Placement::default()));
+        let built = Box::pin(builder.provide(build, &architectures)).await?;
+        let reference = name(context, project, deployed, build, &built).await?;
         // Another service may name the image without building it.
-        references
-            .extend(build.tags.iter().chain([&build.image]).map(|tag| (tagged(tag), reference.clone())));
-        built.push(Built { job: build.job.to_string(), id });
+        let tags = build.tags.iter().chain([&build.image]);
+        images.references.extend(tags.map(|tag| (tagged(tag), reference.clone())));
+        let id = built.local.map_or(built.digest, |local| local.id);
+        images.uploads.push(Upload { name: build.job.to_string(), id, reference });
     }
-    Ok(Images { built, references })
+    Ok(images)
+}
+
+/// The cluster's nodes, or none if the caller may not read them.
+async fn nodes(context: &Context) -> Result<Vec<Node>, Failure> {
+    match pages::nodes(context, ListNodesRequest { read: context.read(), ..Default::default() }).await {
+        Ok(listed) => Ok(listed.nodes),
+        Err(failure) if failure.exit == PERMISSION_DENIED => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// The cluster's name for an image.
+async fn name(
+    context: &Context,
+    project: &Project,
+    deployed: &Deployed,
+    build: &Build,
+    built: &Built,
+) -> Result<String, Failure> {
+    let namespace = project.namespace.as_str();
+    let named_after = |digest: &str| images::reference(namespace, build.job.as_str(), digest);
+    // Release 0.2.0 used the engine's ID, which differs in the containerd store. Renaming would replace the tasks.
+    if let Some(local) = built.local.as_ref().filter(|local| local.id != built.digest) {
+        let released = named_after(&local.id);
+        let mut containers = deployed.0.iter().flat_map(|spec| spec.containers.values());
+        let is_deployed = containers.any(|container| container.image.as_ref() == Some(&released));
+        if is_deployed && images::exists(&context.client, namespace, &released).await? {
+            return Ok(released);
+        }
+    }
+    Ok(named_after(&built.digest))
 }
 
 /// Sends the images that the cluster lacks.
 pub(super) async fn push(context: &Context, namespace: &str, all: &Images) -> Result<(), Failure> {
-    for Built { job, id } in &all.built {
+    for upload in &all.uploads {
+        let job = &upload.name;
         let mut display = Display::new(context);
         let mut progress = |sent: u64, total: u64| {
             display.line(context, format!("sending the image of {job}: {}%", sent * 10 / total.max(1) * 10));
         };
-        images::push(&context.client, namespace, job, id, &mut progress).await?;
+        images::push(&context.client, namespace, upload, &mut progress).await?;
         display.frame(context, Vec::new());
     }
     Ok(())
@@ -112,62 +166,125 @@ fn failed(build: &Build, why: &str) -> Failure {
         .with_problems(vec![build.origin.problem(why)])
 }
 
+fn cannot_run(build: &Build, error: &io::Error) -> Failure {
+    let remedy =
+        if error.kind() == io::ErrorKind::NotFound { "; install it, or use a registry image" } else { "" };
+    failed(build, &format!("cannot run docker: {}{remedy}", printable(&error.to_string())))
+}
+
 /// Whether this machine certainly lacks the image. An engine that does not answer may have it.
 async fn is_absent(build: &Build) -> bool {
-    match inspect(build).await {
-        Ok(output) => String::from_utf8_lossy(&output.stderr).contains("No such image"),
+    match LocalImage::inspect(&build.image).await {
+        Ok(found) => found.is_err_and(|why| why.contains("No such image")),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
 }
 
-async fn inspect(build: &Build) -> io::Result<Output> {
-    let arguments = ["image", "inspect", "--format={{.Id}}", "--", &build.image];
-    Command::new("docker").args(arguments).stdin(Stdio::null()).output().await
+/// The user's `docker build`.
+struct Builder<'a> {
+    context: &'a Context,
+    source: Source,
+    default_platform: Option<String>,
+    has_load_flag: bool,
 }
 
-async fn existing(build: &Build) -> io::Result<Result<String, Failure>> {
-    let output = inspect(build).await?;
-    if output.status.success() {
-        return Ok(Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()));
+impl Builder<'_> {
+    /// Builds or looks up an image, and checks that the nodes can run it.
+    async fn provide(&self, build: &Build, nodes: &Architectures) -> Result<Built, Failure> {
+        let built = if self.source == Source::Existing {
+            let found = LocalImage::inspect(&build.image).await.map_err(|error| cannot_run(build, &error))?;
+            let missing =
+                |why: String| failed(build, &printable(&why)).hint("omit --no-build to build the image");
+            described(build, found.map_err(missing)?).await?
+        } else {
+            let default = self.default_platform.as_deref().filter(|_| build.platform.is_none());
+            let platform = default.and_then(|default| nodes.platform_instead_of(default));
+            let reported = self.run(build, platform.as_deref()).await;
+            self.locate(build, reported.map_err(|error| cannot_run(build, &error))??).await?
+        };
+        let architecture = built.local.as_ref().map_or("", |local| &local.architecture);
+        match nodes.fit(architecture, build.platform.is_some()) {
+            Fit::AllNodes => {}
+            Fit::Doubtful(why) => {
+                warn(&self.context.global, &printable(&format!("service {}: {why}", build.service)))
+            }
+            Fit::NoNode(why) => return Err(failed(build, &printable(&why))),
+        }
+        Ok(built)
     }
-    let why = printable(String::from_utf8_lossy(&output.stderr).trim());
-    Ok(Err(failed(build, &why).hint("omit --no-build to build the image")))
+
+    /// Finds the image for the ID that the builder has `reported`.
+    async fn locate(&self, build: &Build, reported: String) -> Result<Built, Failure> {
+        let inspect =
+            async |name: &str| LocalImage::inspect(name).await.map_err(|error| cannot_run(build, &error));
+        if let Ok(local) = inspect(&reported).await? {
+            return described(build, local).await;
+        }
+        // buildx has reported the digest of the configuration, by which the containerd store finds no image.
+        if self.source == Source::Trial {
+            return Ok(Built { digest: reported, local: None });
+        }
+        let local = inspect(&build.image).await?.map_err(|why| failed(build, &printable(&why)))?;
+        Ok(Built { digest: reported, local: Some(local) })
+    }
+
+    /// Returns the ID that the builder reports. `platform` is the nodes', if the build would get another.
+    async fn run(&self, build: &Build, platform: Option<&str>) -> io::Result<Result<String, Failure>> {
+        let scratch = tempfile::tempdir()?;
+        let id_file = scratch.path().join("id");
+        let inline = scratch.path().join("Dockerfile");
+        std::fs::write(&inline, build.dockerfile_inline.as_deref().unwrap_or_default())?;
+        let (reader, writer) = io::pipe()?;
+        let mut child = Command::new("docker")
+            .args(["build", "--force-rm", "--iidfile"])
+            .arg(&id_file)
+            .args(self.has_load_flag.then_some("--load"))
+            .args(platform.map(|platform| format!("--platform={platform}")))
+            .args(arguments(build, self.source))
+            // An attestation has a timestamp, which would give every build a new ID.
+            .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
+            .stdin(std::fs::File::open(&inline)?)
+            .stdout(writer.try_clone()?)
+            .stderr(writer)
+            .kill_on_drop(true)
+            .spawn()?;
+        let target = platform.map(|platform| format!(" for {}", printable(platform))).unwrap_or_default();
+        let tail = follow(self.context, &format!("building {}{target}", build.service), reader).await?;
+        let status = child.wait().await?;
+        if status.success() {
+            return Ok(Ok(std::fs::read_to_string(id_file)?.trim().to_owned()));
+        }
+        let failure =
+            failed(build, &format!("docker build{target} ended with {status}")).detail(tail.join("\n"));
+        Ok(Err(match platform {
+            Some(_) => failure
+                .hint("the nodes have another architecture, so the build needs buildx and a QEMU emulator"),
+            None => failure,
+        }))
+    }
 }
 
-/// Returns the ID of the image.
-async fn run(context: &Context, build: &Build, source: Source) -> io::Result<Result<String, Failure>> {
-    let scratch = tempfile::tempdir()?;
-    let (id_file, inline) = (scratch.path().join("id"), scratch.path().join("Dockerfile"));
-    std::fs::write(&inline, build.dockerfile_inline.as_deref().unwrap_or_default())?;
-    let (reader, writer) = io::pipe()?;
-    let mut child = Command::new("docker")
-        .args(["build", "--force-rm", "--iidfile"])
-        .arg(&id_file)
-        .args(arguments(build, source))
-        // An attestation has a timestamp, which would give every build a new ID.
-        .env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
-        .stdin(std::fs::File::open(&inline)?)
-        .stdout(writer.try_clone()?)
-        .stderr(writer)
-        .kill_on_drop(true)
-        .spawn()?;
-    let mut lines = BufReader::new(pipe::Receiver::from_owned_fd(reader.into())?).split(b'\n');
-    let (mut display, mut tail) = (Display::new(context), Vec::new());
-    display.line(context, format!("building {}", build.service));
+async fn described(build: &Build, local: LocalImage) -> Result<Built, Failure> {
+    let digest = local.configuration_digest().await.map_err(|error| cannot_run(build, &error))?;
+    Ok(Built { digest, local: Some(local) })
+}
+
+/// Shows a build's output as progress, and returns its last lines.
+async fn follow(context: &Context, activity: &str, output: io::PipeReader) -> io::Result<Vec<String>> {
+    let mut lines = BufReader::new(pipe::Receiver::from_owned_fd(output.into())?).split(b'\n');
+    let mut display = Display::new(context);
+    let mut tail = Vec::new();
+    display.line(context, activity.to_owned());
     while let Some(line) = lines.next_segment().await? {
         let line = printable(String::from_utf8_lossy(&line).trim_end());
         if !line.is_empty() {
-            display.frame(context, vec![format!("building {}: {line}", build.service)]);
+            display.frame(context, vec![format!("{activity}: {line}")]);
             tail.push(format!("| {line}"));
             tail.drain(..tail.len().saturating_sub(TAIL_LINES));
         }
     }
     display.frame(context, Vec::new());
-    let status = child.wait().await?;
-    if !status.success() {
-        return Ok(Err(failed(build, &format!("docker build ended with {status}")).detail(tail.join("\n"))));
-    }
-    Ok(Ok(std::fs::read_to_string(id_file)?.trim().to_owned()))
+    Ok(tail)
 }
 
 /// The arguments of `docker build`. Each value is joined to its flag, so that none can be read as another flag.

@@ -8,6 +8,7 @@ mod files;
 mod list;
 mod logs;
 pub(super) mod plan;
+mod platform;
 mod prepare;
 pub(super) mod project;
 mod released;

@@ -33,7 +33,7 @@ pub(super) async fn prepare(context: &Context, loaded: &Project, args: &UpArgs) 
     report(&context.global, &project);
     args.adjust(&mut project)?;
     plan::check(context, &project).await?;
-    let images = build::all(context, &project, args.image_source()).await?;
+    let images = Box::pin(build::all(context, &project, &deployed, args.image_source())).await?;
     images.apply(&mut project);
     let recreate = project.services.iter().filter(|service| args.force_recreate && args.names(service));
     let mut recreate: Vec<String> = recreate.map(|service| service.spec.name.to_string()).collect();

@@ -111,3 +111,31 @@ fn validate_recognizes_a_compose_file_but_not_among_job_files() {
     home.write("job.yaml", "apiVersion: quorate/v1\nname: j\nimage: j");
     home.fails(5, "quorate job validate .", "cannot be combined");
 }
+
+mod docker {
+    use super::*;
+
+    #[test]
+    fn a_built_image_is_named_after_its_configuration_and_keeps_its_name() {
+        let home = Home::new();
+        let dev = Dev::start(&home, home.command(&format!("env -u DOCKER_HOST {DEV}")));
+        let with_engine = |line: &str| home.ok(&format!("env -u DOCKER_HOST {line}"));
+        home.write("app/Dockerfile", "FROM quorate-test/busybox:1\nRUN echo built >/marker");
+        let service = "build: app, command: [sleep, '600'], stop_grace_period: 1s";
+        home.write("compose.yaml", &format!("name: naming\nservices: {{app: {{{service}}}}}"));
+        let deploy = |flags: &str| {
+            with_engine(&dev.line(&format!("compose up {flags}")));
+            home.ok(&dev.line("ps --columns instance --no-headers"))
+        };
+        let container = deploy("");
+        assert_eq!([deploy(""), deploy("--no-build")], [container.as_str(); 2]);
+        assert_eq!(home.ok(&dev.line("exec 'naming-app[0]' -- cat /marker")), "built\n");
+        let image = with_engine(&format!("docker inspect --format '{{{{.Config.Image}}}}' {container}"));
+        let (_, tag) = image.trim().split_once(':').unwrap();
+        let manifest = with_engine("docker save naming-app | tar -xO manifest.json");
+        let manifest: serde_json::Value = serde_json::from_str(&manifest).unwrap();
+        assert!(manifest[0]["Config"].as_str().unwrap().contains(tag), "{tag} {manifest}");
+        dev.stop("INT");
+        with_engine(&format!("docker rmi naming-app {image}"));
+    }
+}

@@ -60,7 +60,7 @@ impl<'a> Dev<'a> {
     }
 
     /// Sends a signal, expects a clean exit and returns standard error.
-    fn stop(mut self, signal: &str) -> String {
+    pub(crate) fn stop(mut self, signal: &str) -> String {
         self.signal(signal);
         let status = self.process.wait().unwrap();
         let log = self.home.read("dev.log");

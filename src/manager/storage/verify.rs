@@ -3,7 +3,7 @@
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io::{self, BufRead as _, Read},
     path::Path,
 };
 
@@ -17,6 +17,7 @@ use quorate_wire::common::ImageBlob;
 /// A shorter tag could be matched by trying.
 const MIN_TAG_DIGITS: usize = 16;
 const MAX_CONFIGURATION_BYTES: u64 = 2 << 20;
+const GZIP: [u8; 2] = [0x1f, 0x8b];
 
 fn sha256(mut content: impl Read) -> io::Result<String> {
     let mut checksum = Checksum::default();
@@ -27,6 +28,15 @@ fn sha256(mut content: impl Read) -> io::Result<String> {
             length => checksum.update(&buffer[..length]),
         }
     }
+}
+
+/// The containerd image store exports layers as their registry sent them.
+fn decompress(layer: File) -> io::Result<Box<dyn Read>> {
+    let mut layer = io::BufReader::new(layer);
+    if layer.fill_buf()?.starts_with(&GZIP) {
+        return Ok(Box::new(flate2::bufread::MultiGzDecoder::new(layer)));
+    }
+    Ok(Box::new(zstd::Decoder::with_buffer(layer)?))
 }
 
 /// Checks an image whose verified blobs are in `directory`: the tag begins the digest of its configuration, which names
@@ -52,14 +62,14 @@ pub(super) fn image(directory: &Path, tag: &str, blobs: &[ImageBlob]) -> Result<
     let mut left = MAX_BYTES;
     for (layer, expected) in layers.iter().zip(&named) {
         let mut unpacked = || {
-            let mut content = flate2::read::MultiGzDecoder::new(open(layer)?).take(left);
+            let mut content = decompress(open(layer)?)?.take(left);
             let digest = sha256(&mut content);
             left = content.limit();
             digest
         };
         if layer.digest != *expected && !unpacked().is_ok_and(|digest| digest == *expected) {
             return Err(format!(
-                "blob {:.12} is not the layer that the configuration names, plain or gzipped",
+                "blob {:.12} is not the layer that the configuration names, plain or compressed",
                 layer.digest
             ));
         }
@@ -123,6 +133,8 @@ mod tests {
         };
         let tag = &configuration.digest[..16];
         assert_eq!([check(tag, &[&layer]), check(tag, &[&gzipped])], [Ok(()), Ok(())]);
+        let zstd = store(root.path(), &zstd::encode_all(&b"layer"[..], 1).unwrap());
+        assert_eq!(check(tag, &[&zstd]), Ok(()));
         assert!(check(tag, &[&junk]).unwrap_err().contains("not the layer"));
         assert!(check(tag, &[&layer, &junk]).unwrap_err().contains("names 1 layers"));
         for other in [&tag[..2], &junk.digest[..16]] {

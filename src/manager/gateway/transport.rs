@@ -47,7 +47,7 @@ pub(super) fn retry_after(error: &Error) -> Option<Duration> {
 /// A client that trusts the roots of `settings`, or else the system's.
 pub(super) fn client(settings: &AcmeSettings, clock: &Clock) -> Result<Box<dyn HttpClient>, Error> {
     let tls = if settings.ca_pem.is_empty() {
-        HttpsConnectorBuilder::new().with_provider_and_platform_verifier(quorate_pki::site::provider())??
+        HttpsConnectorBuilder::new().with_provider_and_platform_verifier(quorate_pki::site::provider())?
     } else {
         HttpsConnectorBuilder::new().with_tls_config(quorate_pki::site::client_config(&settings.ca_pem)?)
     };

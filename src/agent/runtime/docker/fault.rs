@@ -136,8 +136,13 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
     let lower = message.to_lowercase();
     let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
     let text = short(message);
-    if has(&["manifest verification failed", "digest mismatch", "unexpected digest", "does not match digest"])
-    {
+    if has(&[
+        "manifest verification failed",
+        "digest mismatch",
+        "unexpected digest",
+        "unexpected commit digest",
+        "does not match digest",
+    ]) {
         return Fault::transient(format!(
             "image {image}: the registry's content does not match the digest: {text}"
         ));
@@ -147,7 +152,7 @@ fn pull(image: &str, status: u16, message: &str) -> Fault {
             "image {image}: its registry's rate limit is reached; a login or a mirror may raise it: {text}"
         ));
     }
-    if has(&["403 forbidden", "http 403", "unknown: forbidden"]) {
+    if status == 403 || has(&["403 forbidden", "http 403", "unknown: forbidden"]) {
         return Fault::permanent(format!(
             "image {image}: {FORBIDDEN}; check the login's rights and any proxy or address filter: {text}"
         ));

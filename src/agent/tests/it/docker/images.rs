@@ -129,8 +129,9 @@ async fn a_registry_that_refuses_is_named_as_such_and_does_not_block_a_digest_on
     let mut work = pulled(&cluster, &registry.image);
     let digest = runtime.resolve(&registry.image, true).await.unwrap();
     runtime.pull(&work).await.unwrap();
+    // The classic store words a 403 like a missing login.
     for (status, class, text) in
-        [(403, FaultClass::Permanent, "forbids access"), (429, FaultClass::Throttled, "rate limit")]
+        [(403, FaultClass::Permanent, "login"), (429, FaultClass::Throttled, "rate limit")]
     {
         registry.refuse_with(status);
         let fault = runtime.pull(&work).await.unwrap_err();

@@ -155,7 +155,6 @@ impl Registry {
         tasks.spawn::<std::io::Error>(TaskKind::critical("registry"), async move {
             loop {
                 let (stream, _) = listener.accept().await?;
-                // One fails for certain: the engine tries TLS first.
                 connections
                     .spawn(TaskKind::best_effort("connection"), connection(stream, Arc::clone(&served)));
             }
@@ -186,7 +185,7 @@ struct Contents {
 }
 
 impl Contents {
-    /// From what `docker save` wrote. Its files are named by their digests, or say them, so nothing is hashed here.
+    /// From what `docker save` wrote.
     fn read(saved: &Path) -> Self {
         let json =
             |path: &Path| serde_json::from_slice::<serde_json::Value>(&std::fs::read(path).unwrap()).unwrap();
@@ -195,8 +194,10 @@ impl Contents {
         let config = std::fs::read(saved.join(config_file)).unwrap();
         let digest = format!("sha256:{}", config_file.trim_end_matches(".json").rsplit('/').next().unwrap());
         let layer = std::fs::read(saved.join(manifest[0]["Layers"][0].as_str().unwrap())).unwrap();
-        let parsed: serde_json::Value = serde_json::from_slice(&config).unwrap();
-        let layer_digest = parsed["rootfs"]["diff_ids"][0].as_str().unwrap().to_owned();
+        // The containerd store exports a compressed layer, whose digest the configuration does not name.
+        let mut checksum = quorate_pki::Checksum::default();
+        checksum.update(&layer);
+        let layer_digest = format!("sha256:{}", checksum.hex());
         let manifest = serde_json::json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST,
@@ -260,11 +261,17 @@ impl Contents {
     }
 }
 
+const TLS_HANDSHAKE: u8 = 0x16;
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 
 /// One request of HTTP/1.1 after the other.
 async fn connection(stream: TcpStream, contents: Arc<Contents>) -> std::io::Result<()> {
     let mut stream = BufReader::new(stream);
+    // The engine tries TLS first. With the containerd store it falls back only if it gets an HTTP response.
+    if stream.fill_buf().await?.first() == Some(&TLS_HANDSHAKE) {
+        stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await?;
+        return stream.read_to_end(&mut Vec::new()).await.map(drop);
+    }
     let mut request = String::new();
     stream.read_line(&mut request).await?;
     let (mut header, mut authorization, mut length) = (String::new(), String::new(), 0);

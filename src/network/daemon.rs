@@ -93,15 +93,20 @@ async fn take_over(dir: &Path) -> io::Result<File> {
 /// Also stops the daemon when its directory is deleted.
 async fn keep_saved(dir: PathBuf, mut desired: watch::Receiver<Desired>, control: TaskGroup) {
     let mut unsaved = true;
+    let mut has_failed = false;
     while dir.join(files::LOCK).exists() {
         let changed = desired.has_changed().unwrap_or(false);
         let current = desired.borrow_and_update().clone();
         let node = current.node.clone();
-        if unsaved || changed {
+        if unsaved || changed || has_failed {
             let dir = dir.clone();
-            if let Ok(Err(error)) = quorate_base::tasks::compute(move || files::save(&dir, current)).await {
-                tracing::warn!(error, "the network map was not saved");
+            let saved = quorate_base::tasks::compute(move || files::save(&dir, current)).await;
+            if let Ok(Err(error)) = &saved
+                && !has_failed
+            {
+                tracing::warn!(error, "the network map was not saved; retrying");
             }
+            has_failed = !matches!(saved, Ok(Ok(())));
         }
         files::rotate_log(&dir);
         // Managers can resend a map, but not the node's own part, so that is saved without delay.

@@ -2,6 +2,7 @@
 
 pub(crate) mod answer;
 mod limits;
+mod silence;
 pub(crate) mod zone;
 
 use std::collections::BTreeMap;
@@ -21,6 +22,7 @@ use tokio::time::timeout;
 
 use self::answer::Answer;
 use self::limits::{Limits, Pending, Permit};
+use self::silence::{Silence, Upstream};
 use self::zone::Zone;
 use crate::plan;
 use crate::socket::{self, spawn};
@@ -37,6 +39,7 @@ pub(crate) struct Resolver {
     zone: Mutex<Arc<(Arc<NetworkMap>, OnceLock<Zone>)>>,
     upstreams: Mutex<Vec<SocketAddr>>,
     task_upstreams: Mutex<BTreeMap<Ipv4Addr, Vec<IpAddr>>>,
+    silence: Mutex<Silence>,
     limits: Limits,
 }
 
@@ -46,6 +49,9 @@ impl Resolver {
         if upstreams.is_empty() {
             upstreams = name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
         }
+        lock(&self.silence).retain(|server| {
+            upstreams.contains(&server) || node.task_dns.values().flatten().any(|own| *own == server.ip())
+        });
         lock(&self.task_upstreams).clone_from(&node.task_dns);
         *lock(&self.upstreams) = upstreams;
         self.limits.forget_idle_sources();
@@ -85,8 +91,9 @@ impl Resolver {
                     let Some(permit) = self.permit(client.ip(), Pending::ForwardedQuery) else { continue };
                     let (resolver, socket, query) =
                         (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
+                    let probes = tasks.clone();
                     spawn(&tasks, "dns-forward", async move {
-                        let response = match resolver.forward(client.ip(), &query, false).await {
+                        let response = match resolver.forward(client.ip(), &query, false, &probes).await {
                             Some(response) if response.len() <= MAX_MESSAGE => response,
                             Some(_) => answer::truncated(&failure).unwrap_or(failure),
                             None => failure,
@@ -104,21 +111,27 @@ impl Resolver {
             let (stream, client) = socket::accept(&listener).await;
             let Some(permit) = self.permit(client.ip(), Pending::Connection) else { continue };
             let resolver = Arc::clone(&self);
-            spawn(
-                &tasks,
-                "dns-connection",
-                async move { (resolver.converse(stream, client.ip()).await, permit) },
-            );
+            let probes = tasks.clone();
+            spawn(&tasks, "dns-connection", async move {
+                (resolver.converse(stream, client.ip(), &probes).await, permit)
+            });
         }
     }
 
-    async fn converse(&self, mut stream: TcpStream, client: IpAddr) -> io::Result<()> {
+    async fn converse(
+        self: &Arc<Self>,
+        mut stream: TcpStream,
+        client: IpAddr,
+        probes: &TaskGroup,
+    ) -> io::Result<()> {
         stream.set_nodelay(true)?;
         loop {
             let query = timeout(TCP_IDLE, read_message(&mut stream, MAX_MESSAGE)).await??;
             let response = match self.answer(client, &query, true) {
                 Some(Answer::Respond(response)) => response,
-                Some(Answer::Forward(failure)) => self.forward(client, &query, true).await.unwrap_or(failure),
+                Some(Answer::Forward(failure)) => {
+                    self.forward(client, &query, true, probes).await.unwrap_or(failure)
+                }
                 None => return Ok(()),
             };
             timeout(TCP_IDLE, write_message(&mut stream, &response)).await??;
@@ -141,18 +154,43 @@ impl Resolver {
             .filter(|all| !all.is_empty())
     }
 
-    /// Relays the query unchanged to each upstream server in turn.
-    async fn forward(&self, client: IpAddr, query: &[u8], tcp: bool) -> Option<Vec<u8>> {
-        let upstreams = self.own_upstreams(client).unwrap_or_else(|| lock(&self.upstreams).clone());
+    /// Relays the query unchanged to each upstream server in turn. A silent one comes last, and gets a copy that nobody waits for.
+    async fn forward(
+        self: &Arc<Self>,
+        client: IpAddr,
+        query: &[u8],
+        tcp: bool,
+        probes: &TaskGroup,
+    ) -> Option<Vec<u8>> {
+        let servers = self.own_upstreams(client).unwrap_or_else(|| lock(&self.upstreams).clone());
+        let mut upstreams: Vec<_> = servers.into_iter().map(|address| Upstream { address, tcp }).collect();
+        let unprobed = lock(&self.silence).reorder(&mut upstreams);
+        for upstream in unprobed {
+            let resolver = Arc::clone(self);
+            let query = query.to_vec();
+            let permit = self.permit(client, Pending::ForwardedQuery);
+            if permit.is_none() {
+                // A later query brings the probe.
+                lock(&self.silence).record(upstream, true);
+                continue;
+            }
+            spawn(probes, "dns-probe", async move { (resolver.ask(upstream, &query).await, permit) });
+        }
         let failures = [ResponseCode::ServFail.low(), ResponseCode::Refused.low()];
         for upstream in upstreams {
-            if let Ok(Ok(response)) = timeout(UPSTREAM_TIMEOUT, exchange(upstream, query, tcp)).await
+            if let Some(response) = self.ask(upstream, query).await
                 && response.get(3).is_some_and(|flags| !failures.contains(&(flags & 0x0f)))
             {
                 return Some(response);
             }
         }
         None
+    }
+
+    async fn ask(&self, upstream: Upstream, query: &[u8]) -> Option<Vec<u8>> {
+        let result = timeout(UPSTREAM_TIMEOUT, exchange(upstream.address, query, upstream.tcp)).await;
+        lock(&self.silence).record(upstream, !matches!(result, Ok(Ok(_))));
+        result.ok()?.ok()
     }
 }
 

@@ -20,6 +20,7 @@ use crate::plan;
 /// What is missing or conflicts, with a remedy.
 pub async fn preflight(settings: &NetworkSettings) -> Result<(), String> {
     prerequisites(settings)?;
+    nft::check_version().await?;
     check_ranges(settings).await?;
     Box::pin(crate::doctor::kernel(settings)).await.map(drop)
 }
@@ -47,11 +48,15 @@ pub(crate) async fn on_new_thread(
     result.await.map_err(|error| error.to_string())?
 }
 
+fn has_sysctl(name: &str, value: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/sys/net/{name}")).is_ok_and(|current| current.trim() == value)
+}
+
 /// Sets a kernel parameter below `net`, in the calling thread's namespace.
 pub(crate) fn sysctl(name: &str, value: &str) -> Result<(), String> {
-    let path = format!("/proc/sys/net/{name}");
-    if std::fs::read_to_string(&path).is_ok_and(|current| current.trim() == value) {
+    if has_sysctl(name, value) {
         return Ok(());
     }
+    let path = format!("/proc/sys/net/{name}");
     std::fs::write(&path, value).map_err(|error| format!("cannot set {path}: {error}"))
 }

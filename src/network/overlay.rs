@@ -142,6 +142,7 @@ impl Overlay {
         self.uplink = Some((desired.node.clone(), uplink.clone()));
         let ranges = plan::ranges(&settings)?;
         if self.ranges != Some(ranges) {
+            nft::check_version().await?;
             host::check_ranges(&settings).await?;
             self.ranges = Some(ranges);
         }
@@ -156,6 +157,7 @@ impl Overlay {
 
     async fn link(&mut self, topology: &Topology) -> Result<(), String> {
         let was_linked = self.linked.take().as_ref() == Some(topology);
+        firewall::enable_forwarding().await?;
         let key = self.key.as_ref().filter(|_| topology.wireguard);
         let changed = match links::reconcile(topology, key).await {
             Ok(changed) => changed,

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use super::command::{locate, run};
 use crate::plan::firewall;
 
+const FORWARDING: &str = "ipv4/ip_forward";
+
 /// Adds the rules that are missing or misplaced. Returns the bridges of Docker's networks.
 pub(crate) async fn open() -> Result<BTreeSet<String>, String> {
     let Some(listing) = list().await? else { return Ok(BTreeSet::new()) };
@@ -12,12 +14,25 @@ pub(crate) async fn open() -> Result<BTreeSet<String>, String> {
     Ok(firewall::docker_bridges(&listing))
 }
 
+/// Turns IP forwarding on. Docker sets a drop policy only if it is the one to do that, so whoever comes first must set it.
+/// Otherwise the host would route for its neighbours. A host that already forwards keeps its policy.
+pub(crate) async fn enable_forwarding() -> Result<(), String> {
+    if super::has_sysctl(FORWARDING, "1") {
+        return Ok(());
+    }
+    if let Err(error) = run("iptables -w 5 -P FORWARD DROP", "").await {
+        tracing::warn!(error, "turning IP forwarding on without a drop policy");
+    }
+    super::sysctl(FORWARDING, "1")
+}
+
 /// Removes the rules.
 pub(crate) async fn close() -> Result<(), String> {
     commit(&firewall::removals(&list().await?.unwrap_or_default())).await
 }
 
-async fn list() -> Result<Option<String>, String> {
+/// The filter table, unless iptables is not installed.
+pub(crate) async fn list() -> Result<Option<String>, String> {
     match locate("iptables") {
         Ok(_) => run("iptables -w 5 -S", "").await.map(Some),
         Err(_) => Ok(None),

@@ -15,7 +15,6 @@ pub(crate) async fn routes() -> Result<Vec<Route>, String> {
 
 /// Makes the changes that are needed, and returns whether there were any. `key` is set if the tunnel is WireGuard.
 pub(crate) async fn reconcile(topology: &Topology, key: Option<&Key>) -> Result<bool, String> {
-    super::sysctl("ipv4/ip_forward", "1")?;
     let mut devices = list().await?;
     if batch("ip", &links::obsolete(topology, &devices)).await? {
         devices = list().await?;

@@ -8,6 +8,27 @@ use socket2::{Socket, Type};
 use super::command::run;
 use crate::plan::ruleset::Ruleset;
 
+/// The oldest `nft` that the rules are known to load with. The package and the manual name it too.
+const MIN_VERSION: [u32; 3] = [0, 9, 8];
+
+/// Refuses an `nft` that is too old.
+pub(crate) async fn check_version() -> Result<(), String> {
+    check_banner(&run("nft --version", "").await?)
+}
+
+/// A banner of an unknown form passes: loading the rules is the final test.
+fn check_banner(banner: &str) -> Result<(), String> {
+    let found = banner.split_whitespace().find_map(|word| word.strip_prefix('v')).unwrap_or_default();
+    let numbers: Result<Vec<u32>, _> = found.split('.').map(str::parse).collect();
+    if numbers.is_ok_and(|numbers| numbers.as_slice() < MIN_VERSION.as_slice()) {
+        let minimum = MIN_VERSION.map(|number| number.to_string()).join(".");
+        return Err(format!(
+            "nftables {found} is too old: install {minimum} or later, as in Debian 11 and Ubuntu 22.04"
+        ));
+    }
+    Ok(())
+}
+
 /// The kernel's table.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
@@ -63,4 +84,20 @@ fn generation() -> Option<u32> {
     let length = socket.read(&mut response).ok()?;
     let generation = u32::from_be_bytes(response[24..28].try_into().ok()?);
     (length >= 28 && response[4..6] == NEW_GENERATION.to_ne_bytes()).then_some(generation)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_older_version_is_refused() {
+        let refusal = check_banner("nftables v0.9.3 (Topsy)\n").unwrap_err();
+        assert!(refusal.contains("0.9.3 is too old: install 0.9.8 or later"), "{refusal}");
+        for banner in
+            ["nftables v0.9.8 (E.D.S.)", "nftables v1.0.6.1 (Lester Gooch #5)", "nftables v0.10", "nft"]
+        {
+            assert_eq!(check_banner(banner), Ok(()), "{banner}");
+        }
+    }
 }

@@ -37,7 +37,7 @@ pub(crate) fn select(node: &Node, links: &[Link]) -> Result<Uplink, String> {
 }
 
 /// Connecting a UDP socket only consults the routing table.
-fn source_towards(address: IpAddr) -> Option<IpAddr> {
+pub(crate) fn source_towards(address: IpAddr) -> Option<IpAddr> {
     let socket = UdpSocket::bind(crate::socket::any_like(address)).ok()?;
     socket.connect((address, 9)).ok()?;
     Some(socket.local_addr().ok()?.ip())

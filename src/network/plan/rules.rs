@@ -14,10 +14,9 @@ use crate::Desired;
 pub(crate) fn plan(topology: &Topology, desired: &Desired, ports: &Ports, host: &Host) -> Ruleset {
     let map = &*desired.map;
     let mut table = Ruleset::default();
-    let vips = super::vips(map).into_iter();
-    let vips =
-        vips.map(|(vip, backends)| (vip.to_string(), backends.iter().map(ToString::to_string).collect()));
-    balancer(&mut table, "vip", ("ip daddr", "ipv4_addr"), "ip daddr", vips.collect());
+    let to_addresses = |backends: Vec<Ipv4Addr>| backends.into_iter().map(|ip| (ip, None)).collect();
+    let vips = super::vips(map).into_iter().map(|(vip, backends)| (vip.to_string(), to_addresses(backends)));
+    balancer(&mut table, "vip", ("ip daddr", "ipv4_addr"), vips.collect());
     replicas(&mut table, topology, map);
     published(&mut table, topology, ports);
     membership(&mut table, topology, map);
@@ -28,16 +27,22 @@ pub(crate) fn plan(topology: &Topology, desired: &Desired, ports: &Ports, host: 
     table
 }
 
-/// The map `NAMEs` leads to a chain per backend count, which draws an index into a map that its services share. A map
+/// A backend's address, and its port if that is translated too.
+type Backend = (Ipv4Addr, Option<u16>);
+
+/// The map `NAMEs` leads to a chain per backend count, which draws an index into maps that its services share. A map
 /// per service would take time quadratic in their number to load.
+///
+/// Older versions of nft concatenate neither `numgen` nor both sides of a map. So the index passes through the priority of
+/// the connection's first packet, which unlike its mark no policy routing reads, and ports have a map of their own.
 fn balancer(
     table: &mut Ruleset,
     name: &str,
     (key, key_type): (&str, &str),
-    value: &str,
-    frontends: Vec<(String, Vec<String>)>,
+    frontends: Vec<(String, Vec<Backend>)>,
 ) {
-    let (mut verdicts, mut by_count) = (BTreeMap::new(), BTreeMap::<usize, BTreeMap<_, _>>::new());
+    let mut verdicts = BTreeMap::new();
+    let mut by_count = BTreeMap::<usize, Vec<(String, Backend)>>::new();
     for (frontend, backends) in frontends {
         verdicts.insert(frontend.clone(), format!("goto {name}{}", backends.len()));
         let targets = by_count.entry(backends.len()).or_default();
@@ -46,12 +51,19 @@ fn balancer(
         );
     }
     table.map(&format!("{name}s"), &format!("type {key_type} : verdict"), verdicts);
-    let guard = if value.contains("dport") { "meta l4proto { tcp, udp }" } else { "" };
-    // nft 1.0.6 cannot add such a rule to an existing map, so each is created together with its own.
     for (count, targets) in by_count {
-        let (name, key) = (format!("{name}{count}"), format!("{key} . numgen random mod {count}"));
-        table.map(&name, &format!("typeof {key} : {value}"), targets);
-        table.chain(&name, "", format!("{guard} dnat ip to {key} map @{name}"));
+        let name = format!("{name}{count}");
+        let addresses = targets.iter().map(|(from, (ip, _))| (from.clone(), ip.to_string()));
+        table.map(&name, &format!("type {key_type} . classid : ipv4_addr"), addresses.collect());
+        let lookup = format!("{key} . meta priority map");
+        let mut rule = format!("meta priority set numgen random mod {count} dnat ip to {lookup} @{name}");
+        let ports: BTreeMap<_, _> =
+            targets.into_iter().filter_map(|(from, (_, port))| Some((from, port?.to_string()))).collect();
+        if !ports.is_empty() {
+            table.map(&format!("{name}_ports"), &format!("type {key_type} . classid : inet_service"), ports);
+            rule = format!("meta l4proto {{ tcp, udp }} {rule} : {lookup} @{name}_ports");
+        }
+        table.chain(&name, "", rule);
     }
 }
 
@@ -86,7 +98,7 @@ fn replicas(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
 fn published(table: &mut Ruleset, topology: &Topology, ports: &Ports) {
     let (mut any, mut bound, mut closed) = (Vec::new(), Vec::new(), Vec::new());
     let element = |backend: &SocketAddr| match backend.ip() {
-        IpAddr::V4(ip) if topology.task_range.contains(&ip) => Some(format!("{ip} . {}", backend.port())),
+        IpAddr::V4(ip) if topology.task_range.contains(&ip) => Some((ip, Some(backend.port()))),
         _ => None,
     };
     for (port, target) in ports {
@@ -101,16 +113,10 @@ fn published(table: &mut Ruleset, topology: &Topology, ports: &Ports) {
             (Some(_), _) => {}
         }
     }
-    let (key, key_type, value) =
-        ("meta l4proto . th dport", "inet_proto . inet_service", "ip daddr . th dport");
-    balancer(table, "port", (key, key_type), value, any);
-    balancer(
-        table,
-        "bound_port",
-        (&format!("ip daddr . {key}"), &format!("ipv4_addr . {key_type}")),
-        value,
-        bound,
-    );
+    let key = "meta l4proto . th dport";
+    let key_type = "inet_proto . inet_service";
+    balancer(table, "port", (key, key_type), any);
+    balancer(table, "bound_port", (&format!("ip daddr . {key}"), &format!("ipv4_addr . {key_type}")), bound);
     table.set("closed_ports", key_type, closed.iter());
 }
 

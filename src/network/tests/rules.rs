@@ -11,7 +11,8 @@ fn an_unready_task_leaves_the_balancers_but_not_its_network() {
     let table = table(&sample(|map| map.endpoints.get_mut(&2).unwrap().ready = false));
     assert_eq!(table.sets["vips"].elements["10.211.0.1"], "goto vip1");
     assert_eq!(table.sets["vip1"].elements["10.211.0.1 . 0"], "10.210.2.3");
-    assert_eq!(table.sets["port1"].elements["udp . 8001 . 0"], "10.210.2.3 . 81");
+    assert_eq!(table.sets["port1"].elements["udp . 8001 . 0"], "10.210.2.3");
+    assert_eq!(table.sets["port1_ports"].elements["udp . 8001 . 0"], "81");
     assert_eq!(Vec::from_iter(table.sets["network1"].elements.keys()), ["10.210.1.2", "10.210.2.3"]);
     assert!(!table.sets.contains_key("network2"), "no local task is in it");
 }

@@ -7,7 +7,7 @@ use hyper::{
     body::Body as _,
     header::{
         CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, HeaderValue, TE,
-        TRANSFER_ENCODING, UPGRADE,
+        TRANSFER_ENCODING, UPGRADE, VIA,
     },
     http,
 };
@@ -123,11 +123,15 @@ pub(crate) fn request(
     if http2 || !prefix.is_empty() || request.uri().authority().is_some() {
         *request.uri_mut() = target(request.uri(), prefix, http2.then_some(authority))?;
     }
+    let via = via(request.version());
     *request.version_mut() = if http2 { Version::HTTP_2 } else { Version::HTTP_11 };
     let headers = request.headers_mut();
     let trailers = http2 && has_token(headers, &TE, "trailers");
     remove_hop_headers(headers, |name| name == "expect" || (!client.trusted && describes_client(name)));
     describe_client(headers, client, authority)?;
+    if headers.append(VIA, via) {
+        join(headers, &VIA, b", ")?;
+    }
     if !prefix.is_empty() {
         headers.insert(&FORWARDED_PREFIX, prefix.try_into()?);
     }
@@ -150,6 +154,15 @@ pub(crate) fn request(
         headers.insert(UPGRADE, protocol);
     }
     Ok(())
+}
+
+/// The gateway's entry in `Via`, which names the protocol that the request arrived with (RFC 9110, section 7.6.3).
+fn via(received: Version) -> HeaderValue {
+    HeaderValue::from_static(match received {
+        Version::HTTP_10 => "1.0 quorate",
+        Version::HTTP_2 => "2.0 quorate",
+        _ => "1.1 quorate",
+    })
 }
 
 /// The path without `prefix`, and the query. HTTP/2 also needs the authority.

@@ -36,6 +36,7 @@ async fn requests_are_rewritten_and_share_a_backend_connection() {
             "GET /?q=1 HTTP/1.1",
             "accept: */*",
             "host: A.test:80",
+            "via: 1.1 quorate",
             "x-forwarded-for: 127.0.0.1",
             "x-forwarded-host: A.test:80",
             "x-forwarded-prefix: /api",
@@ -55,12 +56,13 @@ async fn a_trusted_proxy_names_the_client_and_the_scheme() {
     let task = Task::on(1).await;
     let config = Config { trusted_proxies: vec!["127.0.0.0/8".parse().unwrap()], ..Config::default() };
     let gateway = start(config, vec![Route { tls: true, ..route(&[&task]) }]);
-    let request =
-        "GET / HTTP/1.1\nhost: a.test\nx-forwarded-for: 192.0.2.1, 192.0.2.2\nx-forwarded-proto: https\n\n";
+    let request = "GET / HTTP/1.1\nhost: a.test\nx-forwarded-for: 192.0.2.1, 192.0.2.2\nx-forwarded-proto: https\n\
+         via: 1.0 cdn\n\n";
     let _client = send(&gateway, request).await;
     assert_eq!(
         lines(&task.accept().await.1)[2..],
         [
+            "via: 1.0 cdn, 1.1 quorate",
             "x-forwarded-for: 192.0.2.1, 192.0.2.2, 127.0.0.1",
             "x-forwarded-host: a.test",
             "x-forwarded-proto: https",

@@ -187,6 +187,8 @@ impl Store {
             directory.join(format!("{}.{:08x}", pack.digest, crc32fast::hash(request.reference.as_bytes())));
         let mut file = tokio::fs::File::create(&partial).await.map_err(failed)?;
         self.read(request, listing, pack, &mut file).await?;
+        // A pack that exists is never fetched again, so a power cut must not leave an incomplete one under its name.
+        file.sync_data().await.map_err(failed)?;
         tokio::fs::rename(partial, directory.join(&pack.digest)).await.map_err(failed)
     }
 

@@ -3,6 +3,7 @@
 import json
 import socket
 import ssl
+import time
 from typing import Any
 
 from testbed import BED, MANAGERS, address, document, expect, kill, leader, passed, quorate, run, spawn, start, until
@@ -105,6 +106,18 @@ def by_acme() -> None:
     passed(f"A certificate was issued, and a failed order is explained\n{quorate('gateway', 'certificates')}")
 
 
+def metrics() -> None:
+    text = run("on", leader(), "curl", "-fsS", "--noproxy", "*", "http://127.0.0.1:7480/metrics")
+    lines = [line.split() for line in text.splitlines() if line.startswith("quorate_gateway_certificate_")]
+    series = {name.removeprefix("quorate_gateway_certificate_"): float(value) for name, value in lines}
+    for host, source in [("own.test", "secret"), ("shop.test", "acme")]:
+        labels = f'{{namespace="default",host="{host}",source="{source}"}}'
+        left = series.get(f"expiry_timestamp_seconds{labels}", 0) - time.time()
+        expect(0 < left <= series.get(f"lifetime_seconds{labels}", 0) + 1, f"{host} has {left} s left: {series}")
+    expect(series.get('failed_orders{namespace="default",host="late.test"}'), f"no failed order: {series}")
+    passed("The leader exports each host's expiry and failed orders")
+
+
 def renewal() -> None:
     point_at_gateway("late.test")
     first, old = served("shop.test", "root"), leader()
@@ -131,5 +144,6 @@ def without_control_plane() -> None:
 if __name__ == "__main__":
     from_secret()
     by_acme()
+    metrics()
     renewal()
     without_control_plane()

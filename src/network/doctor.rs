@@ -1,5 +1,10 @@
 //! Diagnoses a host's prerequisites and its paths to other nodes, without changing its network.
 
+pub(crate) mod filter;
+mod firewall;
+pub(crate) mod needs;
+pub(crate) mod remedy;
+
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -9,8 +14,11 @@ use quorate_proto::agent::{MapPeer, NetworkMap};
 use quorate_proto::common::NetworkSettings;
 use serde::Serialize;
 
+pub use self::firewall::check_firewall;
+pub use self::needs::ControlPort;
+pub use self::remedy::open_elsewhere;
 use crate::host::command::{locate, run};
-use crate::host::{self, links, uplink};
+use crate::host::{self, links, nft, uplink};
 use crate::plan::{self, ECHO_PORT, Topology, Uplink};
 use crate::{Desired, daemon, probe};
 
@@ -56,7 +64,8 @@ impl Check {
 
 /// Checks what an overlay with these settings needs from the host.
 pub async fn prerequisites(settings: &NetworkSettings) -> Vec<Check> {
-    let programs = host::prerequisites(settings).map(|()| "installed".to_owned());
+    let programs =
+        host::prerequisites(settings).and(nft::check_version().await).map(|()| "installed".to_owned());
     let mut checks = vec![Check::new("network tools", programs.clone())];
     if programs.is_err() {
         return checks;
@@ -67,14 +76,6 @@ pub async fn prerequisites(settings: &NetworkSettings) -> Vec<Check> {
     checks.push(Check::new("kernel", Box::pin(kernel(settings)).await));
     let free = format!("{} and {} overlap no route", settings.task_range, settings.service_range);
     checks.push(Check::new("address ranges", host::check_ranges(settings).await.map(|()| free)));
-    if Path::new("/run/firewalld").exists() && run("firewall-cmd --state", "").await.is_ok() {
-        let zone =
-            run(&format!("firewall-cmd --zone=trusted --query-source={}", settings.task_range), "").await;
-        let remedy = |_| format!("add the source {} to its trusted zone", settings.task_range);
-        checks.push(
-            Check::new("firewalld", zone.map(|_| "trusts tasks".to_owned()).map_err(remedy)).optional(),
-        );
-    }
     checks
 }
 
@@ -127,7 +128,7 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
     let desired = Desired { map: map.into(), ..Desired::default() };
     let rules = plan::rules::plan(&topology, &desired, &ports, &plan::reach::Host::default()).replacement();
     try_isolated("nft -f -".to_owned(), rules).await.map_err(|error| {
-        format!("cannot load the rules ({error}): use nftables 1.0 or later, and a kernel with its nat, fib, numgen and reject modules")
+        format!("cannot load the rules ({error}): use a kernel with the nftables nat, fib, numgen and reject modules")
     })?;
     Ok(format!("veth, nftables and {tunnel} work"))
 }
@@ -141,13 +142,17 @@ fn with_every_restriction(settings: &NetworkSettings) -> NetworkSettings {
     }
 }
 
-/// Checks the daemon of `dir`, and the tunnel to each other node. `desired` is from [`daemon::load`].
-pub async fn running(dir: &Path, desired: &Desired) -> Vec<Check> {
+/// Checks the daemon of `dir`, and the tunnel to each other node. `desired` is from [`daemon::load`], and `restart` is advice
+/// on how to restart the agent, which restarts the daemon.
+pub async fn running(dir: &Path, desired: &Desired, restart: &str) -> Vec<Check> {
     let uplink = links::list().await.and_then(|links| uplink::select(&desired.node, &links));
     let uplink = uplink.map(|uplink| format!("{}, {}, MTU {}", uplink.name, uplink.announced, uplink.mtu));
     let mut checks = vec![Check::new("data interface", uplink)];
     let status = daemon::status(dir).await.unwrap_or_else(|error| crate::Status {
-        problem: Some(format!("not responding ({}): start the node", error.kind())),
+        problem: Some(format!(
+            "not responding ({}), so DNS and the gateway are down: {restart}",
+            error.kind()
+        )),
         ..crate::Status::default()
     });
     let summary = match (status.problem, status.gateway) {
@@ -186,7 +191,10 @@ async fn tunnel(peer: &MapPeer, port: u32, mtu: u32) -> Check {
         }
         None if peer.down => return Check::new(&name, Err("the node is down".to_owned())).optional(),
         None => {
-            Err(format!("no response from {address}: check that node, and open UDP port {port} both ways"))
+            let commands = open_elsewhere("udp", u16::try_from(port).ok().as_slice());
+            Err(format!(
+                "no response from {address}: run quorate doctor there, and open UDP port {port} on both nodes and between them ({commands})"
+            ))
         }
     };
     Check::new(&name, found)

@@ -1,5 +1,7 @@
 //! `doctor`
 
+use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -8,16 +10,17 @@ use quorate_agent::config::DockerConfig;
 use quorate_agent::runtime::Runtime as _;
 use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_base::Clock;
-use quorate_network::daemon;
-use quorate_network::doctor::{self, Check, Outcome};
+use quorate_network::doctor::{self, Check, ControlPort, Outcome};
+use quorate_network::{Desired, daemon};
 use quorate_pki::{Membership, Role};
+use quorate_wire::agent::NetworkMap;
 
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::Printer;
 use crate::config::flags::LogArgs;
 use crate::failure::Failure;
-use crate::node::dir::{DirArgs, NodeDir};
+use crate::node::dir::{DirArgs, NodeConfig, NodeDir, Record};
 use crate::render::style::Tint;
 use crate::render::table::{self, Align, Cell, Column, Keep, Layout, column};
 
@@ -61,15 +64,16 @@ pub(super) fn run(global: &Global, args: &DoctorArgs) -> Result<(), Failure> {
 }
 
 async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
-    let config = dir.record()?.map(|_| dir.config(&LogArgs::default())).transpose()?;
+    let record = dir.record()?;
+    let config = record.as_ref().map(|_| dir.config(&LogArgs::default())).transpose()?;
     let network_dir =
         if config.is_some() { dir.agent() } else { dir.path().to_owned() }.join(daemon::DIRECTORY);
     let overlay = daemon::load(&network_dir);
+    let restart = restart_advice(dir, record.as_ref());
     let mut checks = Vec::new();
     if let Some(config) = &config {
         let name = &config.manager.config.name;
-        let stopped =
-            || format!("{name} is not running: start its service, or run {}", dir.command("node run"));
+        let stopped = || format!("{name} is not running: {restart}");
         checks
             .push(Check::new("node", dir.owner().map(|_| format!("{name} is running")).ok_or_else(stopped)));
     } else if overlay.is_none() {
@@ -78,9 +82,17 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
             Ok(format!("none in {}; checking prerequisites only", dir.path().display())),
         ));
     }
-    if let Some(membership) = dir.membership() {
-        checks.extend(managers(&membership).await);
+    let membership = dir.membership();
+    if let Some(membership) = &membership {
+        checks.extend(managers(membership).await);
     }
+    let firewall = if config.is_none() && overlay.is_none() {
+        doctor::check_firewall(&network_dir, &ControlPort::defaults(), Some(&default_overlay())).await
+    } else {
+        let control = control_ports(config.as_ref(), membership.as_ref()).await;
+        doctor::check_firewall(&network_dir, &control, overlay.as_ref()).await
+    };
+    checks.extend(firewall);
     let docker = match &config {
         Some(config) if config.manager.dedicated => return Ok(checks),
         Some(config) => config.agent.config.runtimes.docker.clone(),
@@ -91,14 +103,47 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
     }
     if let Some(desired) = overlay {
         checks.extend(doctor::prerequisites(&desired.settings()).await);
-        checks.extend(doctor::running(&network_dir, &desired).await);
+        checks.extend(doctor::running(&network_dir, &desired, &restart).await);
     } else {
         // A node of a cluster without an overlay can do without these.
-        let defaults = quorate_wire::api::merge_settings(None, &Default::default()).unwrap_or_default();
-        let found = doctor::prerequisites(&defaults).await.into_iter();
+        let found = doctor::prerequisites(&default_overlay().settings()).await.into_iter();
         checks.extend(found.map(|check| if config.is_some() { check.optional() } else { check }));
     }
     Ok(checks)
+}
+
+fn restart_advice(dir: &NodeDir, record: Option<&Record>) -> String {
+    let Some(record) = record else { return "restart the agent".to_owned() };
+    match record.unit.as_ref().and_then(|unit| unit.file_name()) {
+        Some(unit) => format!("run sudo systemctl restart {}", unit.display()),
+        None => format!("start its service, or run {}", dir.command("node run")),
+    }
+}
+
+/// What a machine that has not joined is checked against.
+fn default_overlay() -> Desired {
+    let settings = quorate_wire::api::merge_settings(None, &Default::default()).ok();
+    Desired { map: NetworkMap { settings, ..NetworkMap::default() }.into(), ..Desired::default() }
+}
+
+/// The ports on which others connect to this node, if it is a manager.
+async fn control_ports(config: Option<&NodeConfig>, membership: Option<&Membership>) -> Vec<ControlPort> {
+    let Some((config, membership)) = config.zip(membership.filter(|one| one.role == Role::Manager)) else {
+        return Vec::new();
+    };
+    let own = &config.manager.config;
+    let others = membership.managers.iter().filter(|manager| manager.name != own.name.as_str());
+    let resolved = join_all(others.map(|manager| resolve(&manager.raft))).await;
+    let managers: Vec<_> = resolved.into_iter().flatten().collect();
+    let ports = [(own.api.listen, true), (own.agents.listen, true), (own.raft.listen, false)];
+    ports
+        .map(|(listen, serves_agents)| ControlPort { listen, managers: managers.clone(), serves_agents })
+        .into()
+}
+
+async fn resolve(address: &str) -> Option<IpAddr> {
+    let mut found = tokio::time::timeout(TIMEOUT, tokio::net::lookup_host(address)).await.ok()?.ok()?;
+    found.next().map(|address| address.ip())
 }
 
 async fn engine(config: DockerConfig) -> Result<String, String> {
@@ -115,16 +160,32 @@ async fn managers(membership: &Membership) -> Vec<Check> {
         let mut addresses: Vec<_> = [manager.api.as_str(), &manager.agents].into_iter().chain(raft).collect();
         addresses.retain(|address| !address.is_empty());
         let attempts = addresses.iter().map(async |address| {
-            let open = matches!(tokio::time::timeout(TIMEOUT, quorate_pki::knock(address)).await, Ok(Ok(_)));
-            (!open).then_some(*address)
+            let knocked = tokio::time::timeout(TIMEOUT, quorate_pki::knock(address)).await;
+            knocked.unwrap_or_else(|late| Err(late.into())).err().map(|error| (*address, error))
         });
         let closed: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
         let found = if closed.is_empty() {
             Ok(addresses.join(", "))
         } else {
-            Err(format!("cannot connect to {}: check the manager and the firewall", closed.join(", ")))
+            Err(unreachable(&manager.name, &closed))
         };
         Check::new(&format!("manager {}", manager.name), found)
     });
     join_all(checks).await
+}
+
+/// Why a manager's ports cannot be reached, and what to do.
+fn unreachable(manager: &str, closed: &[(&str, io::Error)]) -> String {
+    let addresses = Vec::from_iter(closed.iter().map(|(address, _)| *address)).join(", ");
+    if closed.iter().all(|(_, error)| error.kind() == io::ErrorKind::ConnectionRefused) {
+        return format!(
+            "cannot connect to {addresses}: refused, so {manager} is probably stopped. Run quorate doctor there"
+        );
+    }
+    let ports: Vec<_> =
+        closed.iter().filter_map(|(address, _)| address.rsplit(':').next()?.parse().ok()).collect();
+    format!(
+        "cannot connect to {addresses}: {manager} is down or behind a firewall. If it is up, open the ports there ({})",
+        doctor::open_elsewhere("tcp", &ports)
+    )
 }

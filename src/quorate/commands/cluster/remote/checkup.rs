@@ -40,11 +40,17 @@ impl Check {
 pub(super) struct Needs {
     engine: bool,
     overlay: bool,
+    manager_ports: bool,
 }
 
 impl Needs {
     /// `network` is the cluster's settings, if they are known.
-    pub(super) fn of(setup: &SetupArgs, ssh: &SshArgs, network: Option<&NetworkSettings>) -> Self {
+    pub(super) fn of(
+        setup: &SetupArgs,
+        ssh: &SshArgs,
+        network: Option<&NetworkSettings>,
+        is_manager: bool,
+    ) -> Self {
         let options = &setup.options;
         let runs_containers =
             options.runtimes.is_empty() || options.runtimes.iter().any(|name| name == "docker");
@@ -55,11 +61,18 @@ impl Needs {
         Self {
             engine: !options.dedicated && runs_containers && !has_own_engine,
             overlay: !options.dedicated && !has_own_network && network.is_some_and(is_default_overlay),
+            manager_ports: is_manager && !ssh.forwards("port") && !sets("manager."),
         }
     }
 
-    fn includes(&self, check: &Check) -> bool {
-        if check.name.starts_with("docker") { self.engine } else { self.overlay }
+    /// `doctor` only warns of closed ports, because it does not know what the machine will become.
+    fn is_unmet(&self, check: &Check) -> bool {
+        match check.name.as_str() {
+            "firewall (manager)" => self.manager_ports,
+            "firewall (tunnel)" => self.overlay,
+            name if name.starts_with("docker") => self.engine && check.has_failed(),
+            _ => self.overlay && check.has_failed(),
+        }
     }
 }
 
@@ -94,7 +107,7 @@ pub(super) async fn before(machine: &Machine<'_>, setup: &SetupArgs, needs: &Nee
         return Ok(());
     }
     let mut missing = doctor(machine, setup).await?;
-    missing.retain(|check| check.has_failed() && needs.includes(check));
+    missing.retain(|check| needs.is_unmet(check));
     if missing.is_empty() {
         return Ok(());
     }
@@ -156,7 +169,7 @@ mod tests {
         let Command::Cluster(ClusterCommand::Join(args)) = parse::from_words(&words).unwrap().command else {
             panic!("not a join");
         };
-        let needs = Needs::of(&args.setup, &args.ssh, Some(&merge_settings(None, &network).unwrap()));
+        let needs = Needs::of(&args.setup, &args.ssh, Some(&merge_settings(None, &network).unwrap()), false);
         (needs.engine, needs.overlay)
     }
 

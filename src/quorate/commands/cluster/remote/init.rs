@@ -23,7 +23,8 @@ pub(crate) async fn run(global: &Global, destination: &str, args: &InitArgs) -> 
 
     let mut machine = Machine::examine(global, destination, &args.ssh, &args.setup).await?;
     machine.install().await?;
-    checkup::before(&machine, &args.setup, &Needs::of(&args.setup, &args.ssh, network.as_ref())).await?;
+    let needs = Needs::of(&args.setup, &args.ssh, network.as_ref(), true);
+    checkup::before(&machine, &args.setup, &needs).await?;
     machine.announce("starting the node");
     let mut report = match machine.set_up(&["cluster", "init"], &args.ssh, "").await {
         Ok(report) => report,

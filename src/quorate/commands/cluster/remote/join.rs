@@ -28,6 +28,7 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
 /// What a machine needs in order to join.
 struct Invitation {
     token: String,
+    role: Role,
     /// Where managers listen for agents.
     addresses: Vec<String>,
     /// For each manager, the addresses that the node will connect to.
@@ -55,14 +56,15 @@ async fn with_token(
     args: &JoinArgs,
     token: String,
 ) -> Result<Value, Failure> {
-    args.check_role(parse_token(&token)?.role())?;
+    let role = parse_token(&token)?.role();
+    args.check_role(role)?;
     if args.addresses.is_empty() {
         return Err(Failure::new(2, "a join token needs the address of a manager").hint(
             "add the address, or remove the token and unset QUORATE_JOIN_TOKEN to use the current context",
         ));
     }
     let ports = args.addresses.iter().map(|address| vec![address.clone()]).collect();
-    let invitation = Invitation { token, addresses: args.addresses.clone(), ports, network: None };
+    let invitation = Invitation { token, role, addresses: args.addresses.clone(), ports, network: None };
     let mut machine = Machine::examine(global, destination, &args.ssh, &args.setup).await?;
     admit(&mut machine, args, &invitation).await
 }
@@ -95,7 +97,8 @@ async fn with_context(global: &Global, destination: &str, args: &JoinArgs) -> Re
     addresses.retain(|address| !address.is_empty());
     let ports = managers.iter().map(|manager| ports_of(manager, role)).collect();
     let joined =
-        admit(&mut machine, args, &Invitation { token: created.token, addresses, ports, network }).await;
+        admit(&mut machine, args, &Invitation { token: created.token, role, addresses, ports, network })
+            .await;
     if client
         .revoke_join_token(RevokeJoinTokenRequest { id: id.clone(), ..Default::default() })
         .await
@@ -136,7 +139,8 @@ async fn admit(
             .hint("allow these TCP ports in the firewalls of both machines, then repeat this command"));
     }
     machine.install().await?;
-    let needs = Needs::of(&args.setup, &args.ssh, invitation.network.as_ref());
+    let needs =
+        Needs::of(&args.setup, &args.ssh, invitation.network.as_ref(), invitation.role == Role::Manager);
     checkup::before(machine, &args.setup, &needs).await?;
     machine.announce("joining the cluster");
     let addresses = invitation.addresses.join(",");

@@ -64,6 +64,7 @@ pub(super) fn run(global: &Global, args: &DoctorArgs) -> Result<(), Failure> {
 }
 
 async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
+    dir.require_mounted()?;
     let record = dir.record()?;
     let config = record.as_ref().map(|_| dir.config(&LogArgs::default())).transpose()?;
     let network_dir =
@@ -83,6 +84,10 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
         ));
     }
     let membership = dir.membership();
+    if let Some(config) = &config {
+        let is_manager = membership.as_ref().is_some_and(|one| one.role == Role::Manager);
+        checks.extend(crate::node::checks::of_node(dir, config, is_manager).await);
+    }
     if let Some(membership) = &membership {
         checks.extend(managers(membership).await);
     }
@@ -185,7 +190,8 @@ fn unreachable(manager: &str, closed: &[(&str, io::Error)]) -> String {
     let ports: Vec<_> =
         closed.iter().filter_map(|(address, _)| address.rsplit(':').next()?.parse().ok()).collect();
     format!(
-        "cannot connect to {addresses}: {manager} is down or behind a firewall. If it is up, open the ports there ({})",
+        "cannot connect to {addresses}: {manager} is down or behind a firewall. If it is up, open the ports there ({}). \
+         If its address has changed, see quorate node set-address --help",
         doctor::open_elsewhere("tcp", &ports)
     )
 }

@@ -120,7 +120,7 @@ impl NodeDir {
     }
 
     /// Fails if the directory only seems empty, because its file system is not mounted.
-    pub(super) fn require_mounted(&self) -> Result<(), Failure> {
+    pub(crate) fn require_mounted(&self) -> Result<(), Failure> {
         quorate_agent::volumes::require_mounted(&self.0).map_err(|why| Failure::new(1, why))
     }
 

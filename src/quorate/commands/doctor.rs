@@ -14,10 +14,11 @@ use quorate_network::doctor::{self, Check, ControlPort, Outcome};
 use quorate_network::{Desired, daemon};
 use quorate_pki::{Membership, Role};
 use quorate_wire::agent::NetworkMap;
+use quorate_wire::common::NetworkSettings;
 
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
-use crate::cli::print::Printer;
+use crate::cli::print::{Printer, say};
 use crate::config::flags::LogArgs;
 use crate::failure::Failure;
 use crate::node::dir::{DirArgs, NodeConfig, NodeDir, Record};
@@ -92,7 +93,12 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
         checks.extend(managers(membership).await);
     }
     let firewall = if config.is_none() && overlay.is_none() {
-        doctor::check_firewall(&network_dir, &ControlPort::defaults(), Some(&default_overlay())).await
+        doctor::check_firewall(
+            &network_dir,
+            &ControlPort::defaults(),
+            Some(&planned(&NetworkSettings::default())),
+        )
+        .await
     } else {
         let control = control_ports(config.as_ref(), membership.as_ref()).await;
         doctor::check_firewall(&network_dir, &control, overlay.as_ref()).await
@@ -111,10 +117,36 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
         checks.extend(doctor::running(&network_dir, &desired, &restart).await);
     } else {
         // A node of a cluster without an overlay can do without these.
-        let found = doctor::prerequisites(&default_overlay().settings()).await.into_iter();
+        let found = doctor::prerequisites(&planned(&NetworkSettings::default()).settings()).await.into_iter();
         checks.extend(found.map(|check| if config.is_some() { check.optional() } else { check }));
     }
     Ok(checks)
+}
+
+/// Warns of what keeps traffic from a node that was just set up. `network` is a new cluster's settings, which its node may
+/// not have received yet.
+pub(super) async fn warn_after_setup(dir: &NodeDir, network: Option<&NetworkSettings>) {
+    // Only root can read the firewall.
+    let Some(config) = dir.config(&LogArgs::default()).ok().filter(|_| nix::unistd::geteuid().is_root())
+    else {
+        return;
+    };
+    let network_dir = dir.agent().join(daemon::DIRECTORY);
+    let new = network.filter(|settings| settings.is_overlay() && !config.manager.dedicated);
+    let saved = daemon::load(&network_dir);
+    let mut checks = Vec::new();
+    if let Some(desired) = &saved {
+        checks = doctor::prerequisites(&desired.settings()).await;
+    }
+    let control = control_ports(Some(&config), dir.membership().as_ref()).await;
+    let overlay = saved.or_else(|| new.map(planned));
+    let is_exposed = overlay.is_some() || control.iter().any(|port| !port.listen.ip().is_loopback());
+    if is_exposed {
+        checks.extend(doctor::check_firewall(&network_dir, &control, overlay.as_ref()).await);
+    }
+    for check in checks.iter().filter(|check| check.result != Outcome::Ok) {
+        say(&format!("warning: {}: {}", check.name, check.detail));
+    }
 }
 
 fn restart_advice(dir: &NodeDir, record: Option<&Record>) -> String {
@@ -125,9 +157,9 @@ fn restart_advice(dir: &NodeDir, record: Option<&Record>) -> String {
     }
 }
 
-/// What a machine that has not joined is checked against.
-fn default_overlay() -> Desired {
-    let settings = quorate_wire::api::merge_settings(None, &Default::default()).ok();
+/// What a machine that has no network map yet is checked against.
+fn planned(settings: &NetworkSettings) -> Desired {
+    let settings = quorate_wire::api::merge_settings(None, settings).ok();
     Desired { map: NetworkMap { settings, ..NetworkMap::default() }.into(), ..Desired::default() }
 }
 

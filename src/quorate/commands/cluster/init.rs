@@ -60,7 +60,10 @@ async fn finish(
     let client = setup.dir.client(Options { deadline: setup.timeout, ..Options::default() })?;
     if network.is_some() {
         client
-            .update_network_settings(UpdateNetworkSettingsRequest { settings: network, ..Default::default() })
+            .update_network_settings(UpdateNetworkSettingsRequest {
+                settings: network.clone(),
+                ..Default::default()
+            })
             .await?;
     }
     let token = async |role: CertificateRole| {
@@ -94,7 +97,9 @@ async fn finish(
     let fields = serde_json::json!({
         "context": context, "agentToken": agent.token, "managerToken": manager.token, "unlockKey": unlock_key,
     });
-    super::join::report(global, setup, founded_as(is_new), fields, &text)
+    super::join::report(global, setup, founded_as(is_new), fields, &text)?;
+    Box::pin(crate::commands::doctor::warn_after_setup(&setup.dir, network.as_ref())).await;
+    Ok(())
 }
 
 /// Makes an admin context current and returns its name. Never replaces a context, which may be the only way into

@@ -48,9 +48,11 @@ pub fn own_service() -> Option<String> {
     is_privileged.then(|| name.to_owned())
 }
 
+/// In a container, the line of the hierarchy that systemd does not use can be the host's.
 fn service_in(cgroups: &str) -> Option<&str> {
-    let path = cgroups.lines().find(|line| line.contains(":name=systemd:") || line.starts_with("0::"))?;
-    path.rsplit('/').next().filter(|name| name.ends_with(".service") && !path.contains("/user@"))
+    let lines = cgroups.lines().filter(|line| line.contains(":name=systemd:") || line.starts_with("0::"));
+    let names = lines.filter(|line| !line.contains("/user@")).filter_map(|line| line.rsplit('/').next());
+    names.rev().find(|name| name.ends_with(".service"))
 }
 
 /// Sets up the tasks' slice and the shutdown order, if this process is a system service. Call it before the agent starts.
@@ -155,6 +157,7 @@ mod tests {
             ("2:cpu:/\n1:name=systemd:/system.slice/a.service\n0::/\n", Some("a.service")),
             ("0::/user.slice/user-0.slice/session-1.scope\n", None),
             ("0::/user.slice/user-0.slice/user@0.service/app.slice/quorate.service\n", None),
+            ("9:name=systemd:/\n0::/system.slice/a.service\n", Some("a.service")),
             ("0::/\n", None),
         ] {
             assert_eq!(service_in(cgroups), expected, "{cgroups}");

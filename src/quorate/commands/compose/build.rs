@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use quorate_compose::{Build, Project};
+use quorate_model::platform::Platform;
 use quorate_model::{ImagePull, Placement};
 use quorate_wire::api::{ListNodesRequest, Node};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -191,18 +192,20 @@ struct Builder<'a> {
 impl Builder<'_> {
     /// Builds or looks up an image, and checks that the nodes can run it.
     async fn provide(&self, build: &Build, nodes: &Architectures) -> Result<Built, Failure> {
+        let default = self.default_platform.as_deref().filter(|_| build.platform.is_none());
+        let platform = default.and_then(|default| nodes.platform_instead_of(default));
         let built = if self.source == Source::Existing {
             let found = LocalImage::inspect(&build.image).await.map_err(|error| cannot_run(build, &error))?;
             let missing =
                 |why: String| failed(build, &printable(&why)).hint("omit --no-build to build the image");
             described(build, found.map_err(missing)?).await?
         } else {
-            let default = self.default_platform.as_deref().filter(|_| build.platform.is_none());
-            let platform = default.and_then(|default| nodes.platform_instead_of(default));
             let reported = self.run(build, platform.as_deref()).await;
             self.locate(build, reported.map_err(|error| cannot_run(build, &error))??).await?
         };
-        let architecture = built.local.as_ref().map_or("", |local| &local.architecture);
+        let requested = build.platform.as_deref().or(platform.as_deref()).or(default).unwrap_or_default();
+        let requested = Platform::parse(requested).architecture;
+        let architecture = built.local.as_ref().map_or(&requested, |local| &local.architecture);
         match nodes.fit(architecture, build.platform.is_some()) {
             Fit::AllNodes => {}
             Fit::Doubtful(why) => {

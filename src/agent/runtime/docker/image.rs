@@ -28,6 +28,8 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const EXTRACT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Timeout for resolving an image reference at its registry.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A local image needs no registry, so an unreachable one must not use up the leader's time limit for resolving.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Downloaded and total bytes per layer.
 pub(super) type Layers = Mutex<BTreeMap<String, (u64, u64)>>;
@@ -254,8 +256,10 @@ impl DockerRuntime {
         if digest.is_empty() || is_certain {
             return digest;
         }
-        let confirmed = self.ask_registry(engine, &format!("{image}@{digest}"), secret).await;
-        confirmed.ok().filter(|confirmed| *confirmed == digest).unwrap_or_default()
+        let pinned = format!("{image}@{digest}");
+        let confirmed =
+            within(&self.clock, CONFIRM_TIMEOUT, self.ask_registry(engine, &pinned, secret)).await;
+        confirmed.and_then(Result::ok).filter(|confirmed| *confirmed == digest).unwrap_or_default()
     }
 
     /// The registry's digest for a reference, asked with a job's credentials or else the node's.

@@ -6,6 +6,7 @@ use super::command::{locate, run};
 use crate::plan::firewall;
 
 const FORWARDING: &str = "ipv4/ip_forward";
+const DOCKER_CONFIG: &str = "/etc/docker/daemon.json";
 
 /// Adds the rules that are missing or misplaced. Returns the bridges of Docker's networks.
 pub(crate) async fn open() -> Result<BTreeSet<String>, String> {
@@ -14,13 +15,15 @@ pub(crate) async fn open() -> Result<BTreeSet<String>, String> {
     Ok(firewall::docker_bridges(&listing))
 }
 
-/// Turns IP forwarding on. Docker sets a drop policy only if it is the one to do that, so whoever comes first must set it.
-/// Otherwise the host would route for its neighbours. A host that already forwards keeps its policy.
+/// Turns IP forwarding on. Docker sets its drop policy only if it is the one to do that, so it is set here in Docker's place.
+/// Otherwise the host would route for its neighbours. Without Docker, the policy could cut off Podman's or libvirt's guests.
 pub(crate) async fn enable_forwarding() -> Result<(), String> {
     if super::has_sysctl(FORWARDING, "1") {
         return Ok(());
     }
-    if let Err(error) = run("iptables -w 5 -P FORWARD DROP", "").await {
+    let config = std::fs::read(DOCKER_CONFIG).unwrap_or_default();
+    let needs_policy = locate("dockerd").is_ok() && firewall::docker_drops_forwarded(&config);
+    if needs_policy && let Err(error) = run("iptables -w 5 -P FORWARD DROP", "").await {
         tracing::warn!(error, "turning IP forwarding on without a drop policy");
     }
     super::sysctl(FORWARDING, "1")

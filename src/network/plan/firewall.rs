@@ -62,3 +62,10 @@ pub(crate) fn docker_bridges(listing: &str) -> BTreeSet<String> {
     let rules = ["FORWARD", "DOCKER-BRIDGE"].into_iter().flat_map(|chain| rules_of(listing, chain));
     rules.filter_map(|rule| Some(rule.strip_prefix("-o ")?.strip_suffix(" -j DOCKER")?.to_owned())).collect()
 }
+
+/// Whether an engine with this `daemon.json` sets the policy of `FORWARD` to `DROP` when it turns forwarding on.
+pub(crate) fn docker_drops_forwarded(config: &[u8]) -> bool {
+    let config: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
+    let uses_iptables = config["iptables"] != false && config["firewall-backend"] != "nftables";
+    uses_iptables && config["ip-forward-no-drop"] != true
+}

@@ -1,4 +1,4 @@
-use crate::plan::firewall::{docker_bridges, removals, repairs};
+use crate::plan::firewall::{docker_bridges, docker_drops_forwarded, removals, repairs};
 
 const INPUT: &str = "\
 -A INPUT -i qr-+ -p tcp -m tcp --dport 7453 -j ACCEPT
@@ -41,4 +41,17 @@ fn only_misplaced_rules_are_moved() {
 fn bridges_are_found_in_the_rules_of_old_and_new_engines() {
     let listing = [DOCKER, OURS, "-A DOCKER-BRIDGE -o legacy0 -j DOCKER\n"].concat();
     assert_eq!(Vec::from_iter(docker_bridges(&listing)), ["docker0", "legacy0"]);
+}
+
+#[test]
+fn the_drop_policy_follows_the_engines_configuration() {
+    for (config, drops) in [
+        ("", true),
+        (r#"{"iptables": true, "live-restore": true}"#, true),
+        (r#"{"ip-forward-no-drop": true}"#, false),
+        (r#"{"iptables": false}"#, false),
+        (r#"{"firewall-backend": "nftables"}"#, false),
+    ] {
+        assert_eq!(docker_drops_forwarded(config.as_bytes()), drops, "{config}");
+    }
 }

@@ -183,13 +183,11 @@ impl Storage {
     /// forget votes.
     pub fn open(path: &Path, node: &str, options: LogOptions, rng: &mut Rng) -> Result<Opened, OpenError> {
         let reserve = Reserve::new(path, options.reserve_bytes, options.on_reserve_used);
-        loop {
-            // An attempt that fails leaves what a crash at that point would.
-            match Storage::try_open(path, node, &options, &reserve, rng) {
-                Err(error) if error.is_disk_full() && reserve.release() => {}
-                opened => return opened.inspect(|_| reserve.refill()),
-            }
-        }
+        // An attempt that fails leaves what a crash at that point would.
+        let attempt = || Storage::try_open(path, node, &options, &reserve, rng);
+        let opened = reserve.lend(attempt, OpenError::is_disk_full)?;
+        reserve.refill();
+        Ok(opened)
     }
 
     fn try_open(
@@ -338,8 +336,11 @@ pub(crate) fn lock_directory(path: &Path) -> Result<File, OpenError> {
     claim(path, &mut file)?;
     let written =
         file.set_len(0).and_then(|()| file.rewind()).and_then(|()| writeln!(file, "{}", std::process::id()));
-    written.map_err(failed)?;
-    Ok(file)
+    match written {
+        // The id only serves a message.
+        Err(error) if !crate::reserve::is_full(&error) => Err(failed(error).into()),
+        _ => Ok(file),
+    }
 }
 
 /// Locks the directory by its open lock file, and writes nothing.

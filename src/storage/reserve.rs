@@ -34,6 +34,19 @@ impl Slices {
         (0..self.count).map(|number| self.dir.join(number.to_string()))
     }
 
+    /// Creates up to `count` missing slices, as long as more than `spare_bytes` stay free.
+    fn create(&self, count: u64, spare_bytes: u64) {
+        let has_room = || self.available_bytes().is_some_and(|free| free > spare_bytes + SLICE_BYTES);
+        for path in self.paths().filter(|path| !path.exists()).take(count as usize).take_while(|_| has_room())
+        {
+            let created = fs::create_dir_all(&self.dir).and_then(|()| File::create(&path));
+            if created.and_then(|file| allocate(&file, SLICE_BYTES)).is_err() {
+                let _ = fs::remove_file(path);
+                return;
+            }
+        }
+    }
+
     fn available_bytes(&self) -> Option<u64> {
         let space = rustix::fs::statvfs(self.dir.parent()?).ok()?;
         Some(space.f_bavail.saturating_mul(space.f_frsize))
@@ -49,27 +62,43 @@ impl Reserve {
 
     /// Creates the missing slices, as long as the size of the whole reserve stays free.
     pub(crate) fn refill(&self) {
-        let Some(slices) = &self.0 else { return };
-        let has_room =
-            || slices.available_bytes().is_some_and(|free| free > (slices.count + 1) * SLICE_BYTES);
-        for path in slices.paths().filter(|path| !path.exists()).take_while(|_| has_room()) {
-            let created = fs::create_dir_all(&slices.dir).and_then(|()| File::create(&path));
-            if created.and_then(|file| allocate(&file, SLICE_BYTES)).is_err() {
-                let _ = fs::remove_file(path);
-                return;
-            }
+        if let Some(slices) = &self.0 {
+            slices.create(slices.count, slices.count * SLICE_BYTES);
         }
     }
 
-    /// Frees one slice. Returns false if none is left.
-    pub(crate) fn release(&self) -> bool {
-        let Some(slices) = &self.0 else { return false };
-        let is_released = slices.paths().rev().any(|path| fs::remove_file(path).is_ok());
-        if is_released {
+    /// Frees up to `count` slices, and returns how many that were.
+    fn release(&self, count: u64) -> u64 {
+        let Some(slices) = &self.0 else { return 0 };
+        let removed = slices.paths().rev().filter(|path| fs::remove_file(path).is_ok());
+        let released = removed.take(count as usize).count() as u64;
+        if released > 0 {
             let left = slices.paths().filter(|path| path.exists()).count() as u64;
             (slices.on_release)(left * SLICE_BYTES);
         }
-        is_released
+        released
+    }
+
+    /// Repeats an `operation` that needs space only some time after it starts, and so competes for it with any program
+    /// that is still writing. Each attempt gets twice as many slices, and what remains of them is taken back.
+    pub(crate) fn lend<T, E>(
+        &self,
+        mut operation: impl FnMut() -> Result<T, E>,
+        is_full: impl Fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let mut lent = 0;
+        let result = loop {
+            let result = operation();
+            let released = if result.as_ref().is_err_and(&is_full) { self.release(lent + 1) } else { 0 };
+            if released == 0 {
+                break result;
+            }
+            lent += released;
+        };
+        if let Some(slices) = &self.0 {
+            slices.create(lent, 0);
+        }
+        result
     }
 
     /// Allocates the first `bytes` of `file` from free space, if there is enough.
@@ -92,7 +121,7 @@ impl Reserve {
     pub(crate) fn retry<T>(&self, mut operation: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             match operation() {
-                Err(error) if is_full(&error) && self.release() => {}
+                Err(error) if is_full(&error) && self.release(1) > 0 => {}
                 result => return result,
             }
         }
@@ -158,6 +187,21 @@ mod tests {
 
         reserve.refill();
         assert_eq!(allocated(dir.path()), 4);
+    }
+
+    #[test]
+    fn a_slow_operation_gets_ever_more_space_and_returns_the_rest() {
+        let dir = tempfile::tempdir().unwrap();
+        let reserve = Reserve::new(dir.path(), 8 * SLICE_BYTES, |_| {});
+        reserve.refill();
+        let mut left = Vec::new();
+        let operation = || {
+            left.push(allocated(dir.path()));
+            Err::<(), _>(io::Error::from(io::ErrorKind::StorageFull))
+        };
+        reserve.lend(operation, is_full).unwrap_err();
+        assert_eq!(left, [8, 7, 5, 1, 0]);
+        assert_eq!(allocated(dir.path()), 8);
     }
 
     #[test]

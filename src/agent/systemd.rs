@@ -29,6 +29,10 @@ DefaultDependencies=no
 TasksMax=80%
 ";
 
+/// What must outlast the agent at a shutdown: the engines, a separate manager, and the storage and network of tasks.
+const NEEDED_TO_STOP: &str = "docker.service docker.socket containerd.service podman.service podman.socket \
+    quorate-manager.service local-fs.target remote-fs.target remote-fs-pre.target nss-lookup.target tailscaled.service";
+
 static SERVICE: OnceLock<String> = OnceLock::new();
 
 /// The agent's service, once [`prepare`] has set up the slice.
@@ -77,7 +81,7 @@ async fn order_shutdown(service: &str) -> io::Result<()> {
         "# Written by Quorate.\n\
          [Unit]\n\
          Description=Services that stop after {service}\n\
-         After=docker.service docker.socket containerd.service podman.service podman.socket quorate-manager.service\n\
+         After={NEEDED_TO_STOP}\n\
          Before={service}\n"
     );
     write_unit(&target, &text).await?;

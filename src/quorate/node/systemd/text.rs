@@ -10,7 +10,7 @@ const REVISION: &str = "X-QuorateRevision";
 /// The sections and keys of the settings that the unit of 0.2.0 lacks.
 const ADDED: [(&str, &str); 5] = [
     ("[Unit]", REVISION),
-    ("[Unit]", "RequiresMountsFor"),
+    ("[Unit]", "WantsMountsFor"),
     ("[Service]", "OOMScoreAdjust"),
     ("[Service]", "MemoryMin"),
     ("[Service]", "CPUWeight"),
@@ -87,7 +87,7 @@ mod tests {
     fn an_update_keeps_the_operators_edits_and_happens_once() {
         let old = "[Unit]\nAfter=network-online.target docker.service nfs.service\n\n[Service]\nCPUWeight = 7\nNice=1\n";
         let new = update(old, Path::new("/a $b")).unwrap();
-        let expected = "[Unit]\nX-QuorateRevision=2\nRequiresMountsFor=\"/a $b\"\n\
+        let expected = "[Unit]\nX-QuorateRevision=2\nWantsMountsFor=\"/a $b\"\n\
                         After=network-online.target nfs.service\n\n\
                         [Service]\nOOMScoreAdjust=-900\nMemoryMin=256M\nCPUWeight = 7\nNice=1\n";
         assert_eq!(new, expected);

@@ -24,7 +24,22 @@ pub async fn join(
     token: &JoinToken,
     addresses: &[String],
 ) -> Result<Membership, PkiError> {
-    let enrollment = at_any(addresses, |address| join_at(address, dir, name, token)).await?;
+    rejoin(dir, name, token, addresses, None).await
+}
+
+/// Like [`join`]. `former` are the PEM certificate and key with which this machine left the cluster. They prove that the
+/// name is its own.
+///
+/// # Errors
+/// As [`join`].
+pub async fn rejoin(
+    dir: &Path,
+    name: &str,
+    token: &JoinToken,
+    addresses: &[String],
+    former: Option<(&str, &str)>,
+) -> Result<Membership, PkiError> {
+    let enrollment = at_any(addresses, |address| join_at(address, dir, name, token, former)).await?;
     directory::remove_bootstrap(dir)?;
     directory::write_managers(dir, &enrollment.managers)?;
     directory::write(dir, directory::ROOTS, &enrollment.roots)?;
@@ -37,8 +52,12 @@ async fn join_at(
     dir: &Path,
     name: &str,
     token: &JoinToken,
+    former: Option<(&str, &str)>,
 ) -> Result<pb::Enrollment, PkiError> {
-    let tls = pinned(&address, token).await?;
+    let anonymous = pinned(&address, token).await?;
+    // Damaged credentials only lose the claim to the name.
+    let identified = former.and_then(|former| Tls::client(Some(&anonymous.roots()), Some(former)).ok());
+    let tls = identified.unwrap_or(anonymous);
     let request = pb::JoinRequest {
         token: token.to_string(),
         name: name.to_owned(),

@@ -44,7 +44,7 @@ pub use connection::{Connection, Connections};
 pub use credentials::{CredentialFiles, Credentials};
 pub use dialer::{Dialer, Io, tls_failure};
 pub use directory::{Bootstrap, enroll_offline, init, is_enrolled, write_managers};
-pub use enroll::join;
+pub use enroll::{join, rejoin};
 pub use error::PkiError;
 pub use join_token::JoinToken;
 pub use listen::{ListenError, Listener};

@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status};
 use super::{
     Gate, OPERATION_BYTES,
     authenticate::{not_ready, refused},
-    bad_request,
+    bad_request, departure,
     gate::client_certificate,
     node_role,
     signer::signer,
@@ -67,6 +67,7 @@ impl EnrollmentService for Gate {
         let redirect = self.leader_address(&view)?;
         if redirect.is_none() {
             self.write_audited(audit(&request, "Leave", &who.name, &who.id), Op::Revoke(who.id)).await?;
+            departure::record(&self.core, &who.name, Some(PublicKey::of(certificate).id())).await;
         }
         Ok(Response::new(pb::LeaveResponse { redirect: redirect.unwrap_or_default() }))
     }
@@ -86,11 +87,15 @@ impl Gate {
         }
         // A locked manager must fail before the name is taken.
         signer(&self.core, &view)?;
-        let migrating = !self.core.security.requires_authentication();
+        let is_returning =
+            departure::is_returning(&view, node, client_certificate(request.extensions()).ok());
+        // The flag lets a key take the name of a node that has none.
+        let migrating = is_returning || !self.core.security.requires_authentication();
         let join = CaJoin { token_id: token.id().to_owned(), name: node.clone(), id: key.id(), migrating };
         let audit =
             AuditContext { detail: token.role().to_string(), ..audit(request, "Join", node, token.id()) };
         self.write_audited(audit, Op::Join(join)).await?;
+        departure::record(&self.core, node, None).await;
         let view = self.core.view(None).await?;
         let certificate = self.issue(&view, node, &key, &[])?;
         Ok(pb::JoinResponse {

@@ -1,6 +1,7 @@
 //! The certificate authority: enrollment of nodes, its API, and authentication of certificates.
 
 mod authenticate;
+mod departure;
 pub(crate) mod duty;
 mod enrollment;
 mod gate;

@@ -4,7 +4,8 @@ use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use quorate_manager::ManagerConfig;
+use quorate_manager::{Manager, ManagerConfig};
+use quorate_pki::keyring::KEY_FILE;
 
 use super::dir::NodeDir;
 
@@ -31,13 +32,25 @@ pub(crate) fn advice(dir: &NodeDir, ip: IpAddr) -> String {
     )
 }
 
-/// Completes when the machine has lost an address of the manager.
-pub(super) async fn lost(config: &ManagerConfig) {
+/// Completes when `manager` leads without the address at which managers or agents reach it. It can still dial the other
+/// managers, and would mark every node down. A manager that does not lead does no harm, and resumes with its address.
+pub(super) async fn lost_while_leading(manager: &Manager, config: &ManagerConfig) {
     let mut misses = 0;
-    while misses < MISSES {
+    loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        misses = if missing(config).is_some() { misses + 1 } else { 0 };
+        let is_reachable = is_local(config.raft.listen.ip()) && is_local(config.agents.listen.ip());
+        misses = if is_reachable { 0 } else { misses + 1 };
+        let is_leading = manager.node().leadership().borrow().me;
+        if misses >= MISSES && is_leading && restarts_unlocked(manager, config) {
+            return;
+        }
     }
+}
+
+/// Whether the manager would have the data key after a restart. With autolock, only another manager can supply it.
+fn restarts_unlocked(manager: &Manager, config: &ManagerConfig) -> bool {
+    let voters = manager.node().status().members.iter().filter(|member| member.voter).count();
+    voters > 1 || config.data_dir.join(KEY_FILE).exists()
 }
 
 /// Completes when the machine has the address.

@@ -118,8 +118,9 @@ impl Node<'_> {
         let ended = loop {
             let is_manager = self.services.manager.is_some();
             let report = |health: &Health| {
-                if notifier.report(health) {
-                    self.dir.save_health(health);
+                let health = self.with_address_advice(health);
+                if notifier.report(&health) {
+                    self.dir.save_health(&health);
                 }
             };
             let event = tokio::select! {
@@ -148,6 +149,12 @@ impl Node<'_> {
     }
 
     async fn next_event(&self, role_delay: Duration) -> Event {
+        let address_lost = async {
+            match &self.services.manager {
+                Some(manager) => address::lost_while_leading(manager, &self.manager).await,
+                None => pending().await,
+            }
+        };
         let admin_address = async {
             match &self.late_admin {
                 Some((admin, _)) => address::appeared(admin.ip()).await,
@@ -157,7 +164,7 @@ impl Node<'_> {
         tokio::select! {
             () = self.role_changed(role_delay) => Event::RoleChanged,
             () = self.manager_removed() => Event::ManagerRemoved,
-            () = address::lost(&self.manager), if self.services.manager.is_some() => Event::AddressLost,
+            () = address_lost => Event::AddressLost,
             () = tokio::time::sleep(WAITING_RETRY), if self.services.manager_waits.is_some() => Event::RetryDue,
             () = admin_address => Event::AdminAddressAppeared,
         }
@@ -170,7 +177,6 @@ impl Node<'_> {
                 self.suspended = true;
                 return self.change_role().await;
             }
-            // It can still dial the other managers, and so could lead while no agent or client can reach it.
             Event::AddressLost => {
                 if let Some(manager) = self.services.manager.take() {
                     manager.shutdown().await;
@@ -191,6 +197,17 @@ impl Node<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Adds that a running manager has lost an address. A waiting one says so itself.
+    fn with_address_advice(&self, health: &Health) -> Health {
+        match self.services.manager.as_ref().and_then(|_| address::missing(&self.manager)) {
+            Some(ip) => Health {
+                ready: health.ready,
+                status: format!("{}; {}", address::advice(self.dir, ip), health.status),
+            },
+            None => health.clone(),
+        }
     }
 
     /// What the machine lacks for the manager to start.

@@ -105,6 +105,12 @@ impl NodeDir {
         fs::read_to_string(self.tls().join("ca.pem")).unwrap_or_default()
     }
 
+    /// The node's certificate and private key in PEM.
+    pub(super) fn identity(&self) -> Option<(String, String)> {
+        let read = |name: &str| fs::read_to_string(self.tls().join(name)).ok();
+        read("node.pem").zip(read("node-key.pem"))
+    }
+
     /// The node's role and managers as last stored.
     pub(crate) fn membership(&self) -> Option<Membership> {
         let membership = Mode::Mtls.load(&self.tls()).ok()?.tls()?.membership();

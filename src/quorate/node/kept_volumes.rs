@@ -4,7 +4,7 @@ use std::path::Path;
 
 use quorate_agent::config::DockerConfig;
 use quorate_agent::volumes::{self, Kept};
-use quorate_pki::{Certificate, JoinToken};
+use quorate_pki::{Certificate, JoinToken, Role};
 use serde::{Deserialize, Serialize};
 
 use super::dir::{AGENT_FILE, ENTRIES, NodeConfig, NodeDir, VOLUMES};
@@ -19,11 +19,23 @@ const OLD_SETTINGS: &str = "agent.toml.old";
 const MAX_NAMED: usize = 5;
 
 /// The node that the volumes belonged to.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Origin {
     node: String,
     /// The root certificates of its cluster, in PEM.
     roots: String,
+    /// Its certificate and key, which leaving revokes. An agent shows them to take its name again.
+    identity: Option<(String, String)>,
+}
+
+impl Origin {
+    fn read(records: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(records.join(ORIGIN)).ok()?).ok()
+    }
+
+    fn is_cluster_of(&self, token: &JoinToken) -> bool {
+        Certificate::from_pem(&self.roots).is_ok_and(|root| token.pins(&root))
+    }
 }
 
 /// The settings of the Docker runtime, and the directory with its volume records.
@@ -65,7 +77,10 @@ pub(crate) async fn keep(dir: &NodeDir, config: &NodeConfig, cluster_lives_on: b
         let path = records.join(name);
         files::write_private(&path, text).map_err(files::cannot("write", &path))
     };
-    let origin = Origin { node: config.manager.config.name.to_string(), roots: dir.roots() };
+    // Leaving does not revoke the key of a manager, so that must not stay behind.
+    let is_agent = dir.membership().is_some_and(|membership| membership.role == Role::Agent);
+    let identity = dir.identity().filter(|_| is_agent);
+    let origin = Origin { node: config.manager.config.name.to_string(), roots: dir.roots(), identity };
     // An interrupted leave may already have deleted the certificates.
     if !origin.roots.is_empty() {
         write(ORIGIN, &serde_json::json!(origin).to_string())?;
@@ -89,10 +104,8 @@ pub(crate) async fn keep(dir: &NodeDir, config: &NodeConfig, cluster_lives_on: b
 /// Asks before a node takes its volumes into another cluster, or leaves them behind under another name.
 pub(crate) fn confirm_join(global: &Global, config: &NodeConfig, token: &JoinToken) -> Result<(), Failure> {
     let Some((_, records)) = storage(config) else { return Ok(()) };
-    let origin = std::fs::read(records.join(ORIGIN)).ok();
-    let origin = origin.and_then(|bytes| serde_json::from_slice::<Origin>(&bytes).ok());
-    let (Some(origin), Some(names)) = (origin, reported_names(records)) else { return Ok(()) };
-    if !Certificate::from_pem(&origin.roots).is_ok_and(|root| token.pins(&root)) {
+    let (Some(origin), Some(names)) = (Origin::read(records), reported_names(records)) else { return Ok(()) };
+    if !origin.is_cluster_of(token) {
         let question = format!(
             "This machine has volumes of a cluster with another CA ({names}). The jobs of the new cluster will be able \
              to use and delete them. Join?"
@@ -110,6 +123,11 @@ pub(crate) fn confirm_join(global: &Global, config: &NodeConfig, token: &JoinTok
             .map_err(|failure| failure.first_hint(format!("add --name {}", origin.node)));
     }
     Ok(())
+}
+
+/// The certificate and key with which this machine left the token's cluster.
+pub(crate) fn former_identity(config: &NodeConfig, token: &JoinToken) -> Option<(String, String)> {
+    Origin::read(storage(config)?.1).filter(|origin| origin.is_cluster_of(token))?.identity
 }
 
 /// Says which volumes a new cluster takes over from this machine.

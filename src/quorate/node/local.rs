@@ -28,13 +28,13 @@ pub(crate) fn manager_context() -> Option<Saved> {
             managers.push(manager.api);
         }
     }
-    let read = |name: &str| std::fs::read_to_string(dir.tls().join(name)).ok();
+    let (cert, key) = dir.identity()?;
     Some(Saved {
         managers,
         security: Some(Mode::Mtls.to_string()),
         ca: Some(dir.roots()),
-        cert: Some(read("node.pem")?),
-        key: Some(read("node-key.pem")?),
+        cert: Some(cert),
+        key: Some(key),
         ..Saved::default()
     })
 }

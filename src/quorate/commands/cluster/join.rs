@@ -74,8 +74,10 @@ async fn enroll(
     addresses: &[String],
 ) -> Result<(), Failure> {
     let (mut signals, dir) = (Signals::new()?, setup.dir.tls());
+    let former = kept_volumes::former_identity(&setup.config()?, token);
+    let former = former.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
     tokio::select! {
-        joined = Box::pin(quorate_pki::join(&dir, name, token, addresses)) => joined.map(drop).map_err(Failure::from),
+        joined = Box::pin(quorate_pki::rejoin(&dir, name, token, addresses, former)) => joined.map(drop).map_err(Failure::from),
         _ = signals.next() => Err(interrupted()),
         () = tokio::time::sleep(setup.timeout) => {
             let limit = format_duration(setup.timeout);

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use clap::Args;
 use quorate_pki::ManagerAddresses;
+use quorate_pki::keyring::KEY_FILE;
 
 use crate::addresses;
 use crate::cli::contexts_file::Contexts;
@@ -69,7 +70,9 @@ pub(super) fn run(global: &Global, args: &SetAddressArgs) -> Result<(), Failure>
     let config = dir.config(&LogArgs::default())?;
     let known = dir.membership().map(|membership| membership.managers).unwrap_or_default();
     let plan = plan(&dir, &config, &known, args)?;
-    let has_changes = !plan.files.is_empty() || plan.managers != known;
+    // A node that has reached its cluster learns the managers from it.
+    let is_ready = health(&dir).is_some_and(|health| health.ready);
+    let has_changes = !plan.files.is_empty() || (plan.managers != known && !is_ready);
     if has_changes {
         unit.as_ref().map_or(Ok(()), Unit::stop)?;
     }
@@ -171,8 +174,13 @@ fn update_contexts(dir: &NodeDir, old: &[ManagerAddresses], new: &[ManagerAddres
     })
 }
 
+/// The health of the node, if it is running.
+fn health(dir: &NodeDir) -> Option<Health> {
+    dir.owner().and_then(|_| dir.health())
+}
+
 fn report(global: &Global, dir: &NodeDir, name: &str, Move { from, to }: &Move) -> Result<(), Failure> {
-    let health = dir.owner().and_then(|_| dir.health());
+    let health = health(dir);
     if !matches!(global.output(), Output::Table | Output::Wide) {
         let is_ready = health.is_some_and(|health| health.ready);
         let fields =
@@ -193,5 +201,11 @@ fn report(global: &Global, dir: &NodeDir, name: &str, Move { from, to }: &Move) 
         ),
         None => format!("It is not running. To start it: {}", dir.command("node run")),
     };
-    print(&format!("{address}\n{state}"))
+    let is_autolocked = dir.manager().exists() && !dir.manager().join(KEY_FILE).exists();
+    let unlock = if is_autolocked {
+        "\nWith autolock, once every manager has restarted: quorate cluster unlock"
+    } else {
+        ""
+    };
+    print(&format!("{address}\n{state}{unlock}"))
 }

@@ -128,10 +128,12 @@ impl SecureCluster {
 
     /// Joins through the last manager, which is usually a follower.
     pub(crate) async fn join(&self, name: &str, token: &JoinToken) -> Result<Security, PkiError> {
-        let addresses: Vec<_> =
-            self.managers.keys().rev().map(|at| self.members[*at].addresses.agents.to_string()).collect();
-        quorate_pki::join(&self.tls_dir(name), name, token, &addresses).await?;
+        quorate_pki::join(&self.tls_dir(name), name, token, &self.agent_addresses()).await?;
         Mode::Mtls.load(&self.tls_dir(name))
+    }
+
+    pub(crate) fn agent_addresses(&self) -> Vec<String> {
+        self.managers.keys().rev().map(|at| self.members[*at].addresses.agents.to_string()).collect()
     }
 
     /// A new agent's credentials.

@@ -84,3 +84,26 @@ async fn a_name_is_taken_over_only_with_a_token_for_it() {
     // Its tasks and volumes are still recorded under the name.
     refused(&cluster, "n1", &token, "already has a node named n1").await;
 }
+
+#[tokio::test]
+async fn only_the_machine_that_left_takes_its_name_again() {
+    let cluster = SecureCluster::start(1).await;
+    let token = cluster.token(Agent, "").await;
+    let addresses = cluster.agent_addresses();
+    let mut former = Vec::new();
+    for name in ["n1", "n2"] {
+        let agent = cluster.agent(name).await;
+        session(&cluster, 0, &agent, name).await.unwrap();
+        agent.tls().unwrap().leave(&[]).await.unwrap();
+        let dir = cluster.tls_dir(name);
+        former
+            .push(["node.pem", "node-key.pem"].map(|file| std::fs::read_to_string(dir.join(file)).unwrap()));
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+    let dir = cluster.tls_dir("n1");
+    let rejoin = async |[certificate, key]: &[String; 2]| {
+        quorate_pki::rejoin(&dir, "n1", &token, &addresses, Some((certificate, key))).await
+    };
+    assert!(rejoin(&former[1]).await.unwrap_err().to_string().contains("already has a node named n1"));
+    assert_eq!(rejoin(&former[0]).await.unwrap().role, Role::Agent);
+}

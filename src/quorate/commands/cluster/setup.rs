@@ -31,7 +31,7 @@ Examples:
 
 const JOIN_EXAMPLES: &str = "\
 The token decides whether the machine becomes an agent or a manager. With --ssh, the current context creates the token,
-and --manager without an address is short for --role manager. Repeating the command starts the same node.
+and --manager is short for --role manager. Repeating the command starts the same node.
 
 Examples:
   # Use the line that cluster init or cluster token create printed
@@ -143,17 +143,18 @@ pub(super) fn unlock_key_note(key: &str) -> String {
     format!("\n\nKeep this unlock key off the cluster. Restoring a backup needs it:\n  {key}")
 }
 
-/// Replaces `--manager` without an address by `--role=manager` in `cluster join`. The global option has the same
-/// name and always takes an address, so the parser cannot know both.
+/// Replaces `--manager` by `--role=manager` in `cluster join`. The global option has the same name and always takes an
+/// address, so the parser cannot know both. Without `--ssh`, a following address keeps that older meaning.
 pub(crate) fn expand_role(mut words: Vec<OsString>) -> Vec<OsString> {
     let Some(start) = words.windows(2).position(|pair| pair == ["cluster", "join"]) else { return words };
     let is_other_program = words[..start].iter().any(|word| word == "--");
     if is_other_program {
         return words;
     }
+    let uses_ssh = words.iter().any(|word| word == "--ssh" || word.to_string_lossy().starts_with("--ssh="));
     for index in start..words.len() {
         let has_address = words.get(index + 1).is_some_and(|next| !next.to_string_lossy().starts_with('-'));
-        if words[index] == "--manager" && !has_address {
+        if words[index] == "--manager" && (uses_ssh || !has_address) {
             words[index] = "--role=manager".into();
         }
     }
@@ -220,13 +221,11 @@ mod tests {
     }
 
     #[test]
-    fn the_manager_flag_is_a_role_only_without_an_address() {
+    fn the_manager_flag_is_a_role_only_where_it_had_no_other_meaning() {
         for (given, expanded) in [
             ("cluster join --ssh m2 --manager", "cluster join --ssh m2 --role=manager"),
-            (
-                "cluster join --manager --ssh m2 --manager a:1",
-                "cluster join --role=manager --ssh m2 --manager a:1",
-            ),
+            ("cluster join --ssh m2 --manager a:1 -m b:1", "cluster join --ssh m2 --role=manager a:1 -m b:1"),
+            ("cluster join --manager a:1 b", "cluster join --manager a:1 b"),
             ("cluster status --manager", "cluster status --manager"),
             ("exec web -- quorate cluster join --manager", "exec web -- quorate cluster join --manager"),
         ] {

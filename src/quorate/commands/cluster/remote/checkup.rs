@@ -29,6 +29,12 @@ impl Check {
         self.result == "failed"
     }
 
+    /// A node that is ready has reached its cluster. One manager that it cannot reach may be down, and is perhaps the
+    /// one that it replaces.
+    fn is_fault_of_node(&self) -> bool {
+        self.has_failed() && !self.name.starts_with("manager ")
+    }
+
     fn line(&self) -> String {
         format!("{}: {}", self.name, self.detail)
     }
@@ -129,9 +135,10 @@ pub(super) async fn after(machine: &Machine<'_>, setup: &SetupArgs) -> Result<()
     let started = clock.monotonic();
     loop {
         let checks = doctor(machine, setup).await?;
-        let failed: Vec<String> = checks.iter().filter(|check| check.has_failed()).map(Check::line).collect();
+        let failed: Vec<String> =
+            checks.iter().filter(|check| check.is_fault_of_node()).map(Check::line).collect();
         if failed.is_empty() {
-            let warnings = checks.iter().filter(|check| check.result == "warning");
+            let warnings = checks.iter().filter(|check| check.result != "ok");
             warnings.for_each(|check| machine.announce(&format!("warning: {}", check.line())));
             return Ok(());
         }

@@ -10,7 +10,7 @@ use crate::cli::contexts_file::{self, Contexts, Saved, numbered};
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, quoted};
-use crate::commands::cluster::setup::{InitArgs, context_name, founded_as, unlock_key_note};
+use crate::commands::cluster::setup::{InitArgs, context_name, founded_as, parse_token, unlock_key_note};
 use crate::failure::Failure;
 
 pub(crate) async fn run(global: &Global, destination: &str, args: &InitArgs) -> Result<(), Failure> {
@@ -51,7 +51,12 @@ pub(crate) async fn run(global: &Global, destination: &str, args: &InitArgs) -> 
     let saved = reached.or_else(|| known.clone().map(|(_, saved)| saved)).unwrap_or_else(|| exported.clone());
     let context = save(known.map(|(name, _)| name), wanted, saved)?;
     report["context"] = json!(context);
-    show(global, args, &report, is_new)?;
+    if matches!(global.output(), Output::Table | Output::Wide) {
+        show(args, &report, is_new)?;
+        revoke_unseen_tokens(&machine, &context_there, &report).await?;
+    } else {
+        Printer::new(global).object(&report, report["name"].as_str().unwrap_or_default())?;
+    }
     checkup::after(&machine, &args.setup).await?;
     if is_reached { Ok(()) } else { Err(out_of_reach(destination, &context, &exported)) }
 }
@@ -79,11 +84,15 @@ fn save(known: Option<String>, wanted: &str, saved: Saved) -> Result<String, Fai
     })
 }
 
-fn show(global: &Global, args: &InitArgs, report: &Value, is_new: bool) -> Result<(), Failure> {
+/// The text output proposes `join --ssh`, which creates its own tokens.
+async fn revoke_unseen_tokens(machine: &Machine<'_>, context: &str, report: &Value) -> Result<(), Failure> {
+    let agents = parse_token(report["agentToken"].as_str().unwrap_or_default())?;
+    let managers = parse_token(report["managerToken"].as_str().unwrap_or_default())?;
+    machine.quorate(&[context, "cluster", "token", "revoke", agents.id(), managers.id()], "").await.map(drop)
+}
+
+fn show(args: &InitArgs, report: &Value, is_new: bool) -> Result<(), Failure> {
     let field = |name: &str| report[name].as_str().unwrap_or_default();
-    if !matches!(global.output(), Output::Table | Output::Wide) {
-        return Printer::new(global).object(report, field("name"));
-    }
     let package =
         args.ssh.package.iter().map(|path| format!(" --package {}", quoted(&path.to_string_lossy())));
     let options = args.ssh.ssh_options.iter().map(|option| format!(" --ssh-option {}", quoted(option)));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_client::Client;
 use quorate_pki::Role;
 use quorate_wire::api::{
     CertificateRole, CreateJoinTokenRequest, GetNetworkSettingsRequest, ListManagersRequest, Manager,
@@ -96,23 +97,27 @@ async fn with_context(global: &Global, destination: &str, args: &JoinArgs) -> Re
     // After a restore, a manager has no address until it is back.
     addresses.retain(|address| !address.is_empty());
     let ports = managers.iter().map(|manager| ports_of(manager, role)).collect();
-    let joined =
-        admit(&mut machine, args, &Invitation { token: created.token, role, addresses, ports, network })
-            .await;
-    if client
-        .revoke_join_token(RevokeJoinTokenRequest { id: id.clone(), ..Default::default() })
-        .await
-        .is_err()
-    {
-        say(&format!(
-            "warning: the join token stays valid for an hour; revoke it with quorate cluster token revoke {id}"
-        ));
-    }
+    let invitation = Invitation { token: created.token, role, addresses, ports, network };
+    let joined = tokio::select! {
+        joined = Box::pin(admit(&mut machine, args, &invitation)) => joined,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(130, "interrupted; repeat this command to continue")),
+    };
+    revoke(client, &id).await;
     let report = joined?;
     if role == Role::Manager {
         remember_manager(&context, &machine, report["name"].as_str().unwrap_or_default()).await?;
     }
     Ok(report)
+}
+
+/// A token that stays valid is no reason to fail a join that worked.
+async fn revoke(client: &Client, id: &str) {
+    let request = RevokeJoinTokenRequest { id: id.to_owned(), ..Default::default() };
+    if client.revoke_join_token(request).await.is_err() {
+        say(&format!(
+            "warning: a join token is still valid; revoke it with quorate cluster token revoke {id}"
+        ));
+    }
 }
 
 fn ports_of(manager: &Manager, role: Role) -> Vec<String> {
@@ -147,6 +152,9 @@ async fn admit(
     let words = ["cluster", "join", "--token-file=-", &addresses];
     match machine.set_up(&words, &args.ssh, &invitation.token).await {
         Ok(report) => checkup::after(machine, &args.setup).await.map(|()| report),
+        Err(failure) if failure.message().contains("already has a node named") => {
+            Err(failure.hint("add --name NAME to give this node another name"))
+        }
         Err(failure) => Err(checkup::explain(machine, &args.setup, failure).await),
     }
 }

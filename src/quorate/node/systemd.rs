@@ -76,8 +76,9 @@ impl Unit {
         tracing::info!(unit = %self.0.display(), "updated the unit of an earlier release");
         // systemd applies this setting only at a start. It may come from the operator's drop-in.
         let score = systemctl_output(&["show", "--value", "--property=OOMScoreAdjust", &self.name()])?;
-        let own = Path::new("/proc/self/oom_score_adj");
-        fs::write(own, score.trim()).map_err(files::cannot("write", own))
+        // systemd also goes on without it where it is not permitted, as in a container.
+        let _not_permitted = fs::write("/proc/self/oom_score_adj", score.trim());
+        Ok(())
     }
 
     /// Stops the service. Its tasks keep running.

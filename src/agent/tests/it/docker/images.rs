@@ -10,7 +10,7 @@ use quorate_agent::step::{FaultClass, Observed};
 use quorate_base::Clock;
 use quorate_model::ImagePull;
 
-use crate::support::engine::{Cluster, IMAGE, Registry, docker, engine};
+use crate::support::engine::{Cluster, FALSE_DIGEST, IMAGE, Registry, docker, engine};
 use crate::support::{name, soon};
 
 pub(super) fn pulled(cluster: &Cluster, image: &str) -> Work {
@@ -115,8 +115,7 @@ async fn an_image_with_a_digest_is_run_by_it_and_never_another() {
     assert_eq!(image, named.replace('@', ":2@"));
     runtime.remove(&work.unit).await.unwrap();
     docker(&["rmi", &named]);
-    // The registry returns the same image for every digest, which must be detected.
-    work.spec.digest = Some(format!("sha256:{}", "0".repeat(64)));
+    work.spec.digest = Some(FALSE_DIGEST.to_owned());
     let fault = soon("the pull", runtime.pull(&work)).await.unwrap_err();
     assert!(fault.message.contains("does not match the digest"), "{fault}");
 }

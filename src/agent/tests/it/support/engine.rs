@@ -163,6 +163,16 @@ impl Registry {
     }
 }
 
+/// A registry answers this digest with its image, which has another.
+pub(crate) const FALSE_DIGEST: &str =
+    "sha256:0000000000000000000000000000000000000000000000000000000000000000";
+
+fn digest_of(content: &[u8]) -> String {
+    let mut checksum = quorate_pki::Checksum::default();
+    checksum.update(content);
+    format!("sha256:{}", checksum.hex())
+}
+
 /// A registry's authentication mode.
 enum Auth {
     Open,
@@ -195,9 +205,7 @@ impl Contents {
         let digest = format!("sha256:{}", config_file.trim_end_matches(".json").rsplit('/').next().unwrap());
         let layer = std::fs::read(saved.join(manifest[0]["Layers"][0].as_str().unwrap())).unwrap();
         // The containerd store exports a compressed layer, whose digest the configuration does not name.
-        let mut checksum = quorate_pki::Checksum::default();
-        checksum.update(&layer);
-        let layer_digest = format!("sha256:{}", checksum.hex());
+        let layer_digest = digest_of(&layer);
         let manifest = serde_json::json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST,
@@ -241,16 +249,17 @@ impl Contents {
         known.then(|| format!(r#"{{"token":"{TOKEN}","access_token":"{TOKEN}"}}"#).into_bytes())
     }
 
+    fn has_manifest(&self, reference: &str) -> bool {
+        ["1", &digest_of(self.manifest.as_bytes()), FALSE_DIGEST].contains(&reference)
+    }
+
     fn response(&self, path: &str) -> (u16, &'static str, Vec<u8>) {
         let missing = br#"{"errors":[{"code":"MANIFEST_UNKNOWN","message":"manifest unknown"}]}"#.to_vec();
         let refusal = self.refusal.load(Ordering::SeqCst);
         match path.rsplit('/').next().unwrap_or_default() {
             "" => (200, "application/json", b"{}".to_vec()),
             _ if refusal != 0 => (refusal, "text/html", b"<h1>Not now</h1>".to_vec()),
-            // By its tag, and then by its digest, which the engine computes.
-            reference
-                if path.contains("/manifests/") && (reference == "1" || reference.starts_with("sha256:")) =>
-            {
+            reference if path.contains("/manifests/") && self.has_manifest(reference) => {
                 (200, MANIFEST, self.manifest.clone().into_bytes())
             }
             digest => match self.blobs.get(digest) {

@@ -89,7 +89,9 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
         let is_manager = membership.as_ref().is_some_and(|one| one.role == Role::Manager);
         checks.extend(crate::node::checks::of_node(dir, config, is_manager).await);
     }
-    if let Some(membership) = &membership {
+    // After an address change, advice about the managers' firewalls would mislead.
+    let has_address = !checks.iter().any(|check| check.name == "address" && check.result == Outcome::Failed);
+    if let Some(membership) = membership.as_ref().filter(|_| has_address) {
         checks.extend(managers(membership).await);
     }
     let firewall = if config.is_none() && overlay.is_none() {

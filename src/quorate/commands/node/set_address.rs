@@ -1,6 +1,7 @@
 //! `node set-address`
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use clap::Args;
 use quorate_pki::ManagerAddresses;
@@ -30,6 +31,9 @@ Examples:
   quorate node set-address
   # On every node, after all managers have moved
   quorate node set-address m1=10.1.0.1 m2=10.1.0.2 m3=10.1.0.3";
+
+const HEALTH_POLLS: u32 = 40;
+const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -176,7 +180,15 @@ fn update_contexts(dir: &NodeDir, old: &[ManagerAddresses], new: &[ManagerAddres
 
 /// The health of the node, if it is running.
 fn health(dir: &NodeDir) -> Option<Health> {
-    dir.owner().and_then(|_| dir.health())
+    // systemd hears that the node has started a moment before the first report is in its file.
+    for _ in 0..HEALTH_POLLS {
+        dir.owner()?;
+        if let Some(health) = dir.health() {
+            return Some(health);
+        }
+        std::thread::sleep(HEALTH_POLL_INTERVAL);
+    }
+    Some(Health { ready: false, status: "starting".to_owned() })
 }
 
 fn report(global: &Global, dir: &NodeDir, name: &str, Move { from, to }: &Move) -> Result<(), Failure> {

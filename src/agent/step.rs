@@ -463,6 +463,14 @@ impl Transition<'_> {
         if self.goal.desired < TaskState::Running || view.halt.is_some() {
             return Action::Rest;
         }
+        // A job that never restarts may not be safe to run twice.
+        if self.record.is_interrupted() && !self.goal.restart.covers(true) {
+            self.end(
+                TaskState::Failed,
+                "interrupted by a shutdown of the machine, and restart.condition is never",
+            );
+            return Action::Rest;
+        }
         // Work that runs to completion may have been done on another node meanwhile.
         if view.unconfirmed && !self.goal.restart.covers(false) {
             self.reason("waiting for the leader, because the machine was shut down");

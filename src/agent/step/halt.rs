@@ -1,7 +1,7 @@
 //! What a container does while its machine shuts down.
 //!
 //! The stop is no result of the task. It is recorded as a retry that is due but not counted, so the container starts
-//! again after the boot, unless the leader has replaced the task by then.
+//! again after the boot, unless the leader has replaced the task by then or the job forbids restarts.
 
 use quorate_model::{TaskEventKind, TaskState};
 
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_run_has_no_result_and_costs_no_restart() {
-        for condition in [RestartCondition::Never, RestartCondition::OnFailure, RestartCondition::Any] {
+        for condition in [RestartCondition::OnFailure, RestartCondition::Any] {
             for code in [0, 143] {
                 let mut task = Task::interrupted(condition, code);
                 assert_eq!(task.step(&view(exited(code), None)), Action::Start);
@@ -160,8 +160,15 @@ mod tests {
     }
 
     #[test]
+    fn a_task_that_never_restarts_neither_runs_twice_nor_succeeds() {
+        let mut task = Task::interrupted(RestartCondition::Never, 0);
+        assert_eq!(task.step(&view(exited(0), None)), Action::Rest);
+        assert_eq!(task.record.status.state, TaskState::Failed);
+    }
+
+    #[test]
     fn the_run_after_the_boot_has_its_own_result() {
-        let mut task = Task::interrupted(RestartCondition::Never, 143);
+        let mut task = Task::interrupted(RestartCondition::OnFailure, 143);
         task.step(&View { started: true, ..view(exited(0), None) });
         assert_eq!(task.record.status.state, TaskState::Complete);
     }
@@ -184,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_hung_runtime_does_not_hold_up_the_shutdown() {
-        let mut task = Task::running(RestartCondition::Never);
+        let mut task = Task::running(RestartCondition::OnFailure);
         let hung =
             View { fault: Some(Fault::unavailable("hung")), halt: Some(Halt::Stop), ..View::default() };
         assert_eq!(task.step(&hung), Action::Suspend);

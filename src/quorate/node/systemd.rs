@@ -86,10 +86,18 @@ impl Unit {
         systemctl(&["stop", &self.name()])
     }
 
+    /// Enables and starts the service.
     pub(crate) fn start(&self) -> Result<(), Failure> {
-        systemctl(&["enable", "--now", &self.name()]).map_err(|failure| {
-            failure.first_hint(format!("journalctl -u {}    show the node's log", self.name()))
-        })
+        systemctl(&["enable", "--now", &self.name()]).map_err(|failure| self.with_log_hint(failure))
+    }
+
+    /// Starts the service after [`Unit::stop`]. Enabling it would reload systemd while the node's lease runs out.
+    pub(crate) fn resume(&self) -> Result<(), Failure> {
+        systemctl(&["start", &self.name()]).map_err(|failure| self.with_log_hint(failure))
+    }
+
+    fn with_log_hint(&self, failure: Failure) -> Failure {
+        failure.first_hint(format!("journalctl -u {}    show the node's log", self.name()))
     }
 
     /// Stops the service, and deletes the unit and the files that were installed with it.

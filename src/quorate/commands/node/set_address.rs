@@ -82,7 +82,7 @@ pub(super) fn run(global: &Global, args: &SetAddressArgs) -> Result<(), Failure>
     }
     let written = if has_changes { write(&dir, &plan) } else { Ok(()) };
     // Whatever was written, the node's tasks need their agent.
-    let started = unit.as_ref().map_or(Ok(()), Unit::start);
+    let started = unit.as_ref().map_or(Ok(()), Unit::resume);
     written.and(started)?;
     update_contexts(&dir, &known, &plan.managers)?;
     report(global, &dir, config.manager.config.name.as_str(), &plan.change)

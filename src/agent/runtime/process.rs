@@ -112,6 +112,10 @@ impl ProcessRuntime {
         if let seen @ (Observed::Running { .. } | Observed::Absent) = observe(&dir)? {
             return Ok(seen);
         }
+        // The command is not synced to disk, so a power cut may have torn it.
+        if dir.run()?.is_none() {
+            self.prepare(work)?;
+        }
         let command = match systemd::service() {
             Some(service) => self.shim_in_scope(service, work, &dir),
             None => {

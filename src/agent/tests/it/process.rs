@@ -74,6 +74,18 @@ async fn a_process_runs_to_its_exit_code_and_its_output_is_kept() {
 }
 
 #[tokio::test]
+async fn a_command_that_a_power_cut_tore_is_written_again() {
+    let root = tempfile::tempdir().unwrap();
+    let runtime = processes(root.path());
+    let work = shell(1, "echo ran");
+    runtime.create(&work).await.unwrap();
+    fs::write(root.path().join("t1/main/run.json"), "").unwrap();
+    runtime.start(&work).await.unwrap();
+    runtime.wait(&work.unit).await.unwrap();
+    assert_eq!(output(root.path(), &work, "stdout"), "ran\n");
+}
+
+#[tokio::test]
 async fn the_environment_holds_what_the_job_says_the_user_and_a_path() {
     let root = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());

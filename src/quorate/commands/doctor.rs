@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -36,6 +37,7 @@ Examples:
   quorate doctor --data-dir /var/lib/quorate/agent";
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(100);
 
 const COLUMNS: [Column<Check>; 3] = [
     column("name", "CHECK", Align::Left, Keep::Always, |check, _| Cell::from(check.name.as_str())),
@@ -95,12 +97,7 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
         checks.extend(managers(membership).await);
     }
     let firewall = if config.is_none() && overlay.is_none() {
-        doctor::check_firewall(
-            &network_dir,
-            &ControlPort::defaults(),
-            Some(&planned(&NetworkSettings::default())),
-        )
-        .await
+        doctor::check_firewall(&network_dir, &ControlPort::defaults(), Some(&default_overlay())).await
     } else {
         let control = control_ports(config.as_ref(), membership.as_ref()).await;
         doctor::check_firewall(&network_dir, &control, overlay.as_ref()).await
@@ -119,35 +116,48 @@ async fn examine(dir: &NodeDir) -> Result<Vec<Check>, Failure> {
         checks.extend(doctor::running(&network_dir, &desired, &restart).await);
     } else {
         // A node of a cluster without an overlay can do without these.
-        let found = doctor::prerequisites(&planned(&NetworkSettings::default()).settings()).await.into_iter();
+        let found = doctor::prerequisites(&default_overlay().settings()).await.into_iter();
         checks.extend(found.map(|check| if config.is_some() { check.optional() } else { check }));
     }
     Ok(checks)
 }
 
-/// Warns of what keeps traffic from a node that was just set up. `network` is a new cluster's settings, which its node may
-/// not have received yet.
-pub(super) async fn warn_after_setup(dir: &NodeDir, network: Option<&NetworkSettings>) {
-    // Only root can read the firewall.
-    let Some(config) = dir.config(&LogArgs::default()).ok().filter(|_| nix::unistd::geteuid().is_root())
-    else {
+/// Warns of what keeps traffic from a node that was just set up.
+pub(super) async fn warn_after_setup(dir: &NodeDir) {
+    let Ok(config) = dir.config(&LogArgs::default()) else { return };
+    let can_read_firewall = nix::unistd::geteuid().is_root();
+    if !can_read_firewall || config.manager.config.agents.listen.ip().is_loopback() {
         return;
-    };
+    }
     let network_dir = dir.agent().join(daemon::DIRECTORY);
-    let new = network.filter(|settings| settings.is_overlay() && !config.manager.dedicated);
-    let saved = daemon::load(&network_dir);
-    let mut checks = Vec::new();
-    if let Some(desired) = &saved {
-        checks = doctor::prerequisites(&desired.settings()).await;
-    }
     let control = control_ports(Some(&config), dir.membership().as_ref()).await;
-    let overlay = saved.or_else(|| new.map(planned));
-    let is_exposed = overlay.is_some() || control.iter().any(|port| !port.listen.ip().is_loopback());
-    if is_exposed {
-        checks.extend(doctor::check_firewall(&network_dir, &control, overlay.as_ref()).await);
+    let assumed = (!config.manager.dedicated).then(default_overlay);
+    // The cluster's settings arrive only after the node is ready. A host without obstacles is spared that wait.
+    if obstacles(&network_dir, &control, assumed.as_ref()).await.is_empty() {
+        return;
     }
-    for check in checks.iter().filter(|check| check.result != Outcome::Ok) {
+    let overlay = tokio::time::timeout(TIMEOUT, first_map(&network_dir)).await.ok();
+    for check in obstacles(&network_dir, &control, overlay.as_ref()).await {
         say(&format!("warning: {}: {}", check.name, check.detail));
+    }
+}
+
+async fn obstacles(network_dir: &Path, control: &[ControlPort], overlay: Option<&Desired>) -> Vec<Check> {
+    let mut checks = doctor::check_firewall(network_dir, control, overlay).await;
+    if let Some(desired) = overlay {
+        checks.extend(doctor::prerequisites(&desired.settings()).await);
+    }
+    checks.retain(|check| check.result != Outcome::Ok);
+    checks
+}
+
+/// Never returns on a node without an overlay.
+async fn first_map(network_dir: &Path) -> Desired {
+    loop {
+        if let Some(desired) = daemon::load(network_dir) {
+            return desired;
+        }
+        tokio::time::sleep(POLL).await;
     }
 }
 
@@ -160,8 +170,8 @@ fn restart_advice(dir: &NodeDir, record: Option<&Record>) -> String {
 }
 
 /// What a machine that has no network map yet is checked against.
-fn planned(settings: &NetworkSettings) -> Desired {
-    let settings = quorate_wire::api::merge_settings(None, settings).ok();
+fn default_overlay() -> Desired {
+    let settings = quorate_wire::api::merge_settings(None, &NetworkSettings::default()).ok();
     Desired { map: NetworkMap { settings, ..NetworkMap::default() }.into(), ..Desired::default() }
 }
 

@@ -60,10 +60,7 @@ async fn finish(
     let client = setup.dir.client(Options { deadline: setup.timeout, ..Options::default() })?;
     if network.is_some() {
         client
-            .update_network_settings(UpdateNetworkSettingsRequest {
-                settings: network.clone(),
-                ..Default::default()
-            })
+            .update_network_settings(UpdateNetworkSettingsRequest { settings: network, ..Default::default() })
             .await?;
     }
     let token = async |role: CertificateRole| {
@@ -98,7 +95,7 @@ async fn finish(
         "context": context, "agentToken": agent.token, "managerToken": manager.token, "unlockKey": unlock_key,
     });
     super::join::report(global, setup, founded_as(is_new), fields, &text)?;
-    Box::pin(crate::commands::doctor::warn_after_setup(&setup.dir, network.as_ref())).await;
+    Box::pin(crate::commands::doctor::warn_after_setup(&setup.dir)).await;
     Ok(())
 }
 

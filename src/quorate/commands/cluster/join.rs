@@ -38,7 +38,7 @@ pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
     let finish = async {
         let is_manager = setup.dir.membership().is_some_and(|membership| membership.role == Role::Manager);
         report(global, &setup, if is_manager { "a manager" } else { "an agent" }, json!({}), "")?;
-        Box::pin(crate::commands::doctor::warn_after_setup(&setup.dir, None)).await;
+        Box::pin(crate::commands::doctor::warn_after_setup(&setup.dir)).await;
         Ok(())
     };
     setup.start(Box::pin(finish)).map_err(|failure| {

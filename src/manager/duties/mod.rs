@@ -39,6 +39,9 @@ const LEADERLESS: Duration = Duration::from_secs(5);
 /// Pause after a failed start of duties.
 const RETRY: Duration = Duration::from_millis(50);
 
+/// How long a leader that has moved tries another manager's old address.
+const KNOCK: Duration = Duration::from_secs(1);
+
 /// Follows the leadership and runs the duties while this manager leads.
 pub struct Duties {
     core: Core,
@@ -126,7 +129,7 @@ impl Duties {
             liveness.inherit(unheard);
         }
         // Before the duty `members` records the new address.
-        if self.has_moved(&view) {
+        if self.has_moved(&view) && !self.is_any_manager_in_place(&view).await {
             let limit = quorate_base::format_duration(liveness::AFTER_MOVE);
             info!(limit, "the leader's address has changed; waiting for the nodes to find it");
             liveness.await_nodes(&view);
@@ -157,6 +160,16 @@ impl Duties {
         let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
         let identity = self.core.node.identity();
         view.manager(identity.id).is_some_and(|recorded| host(&recorded.raft_addr) != host(&identity.addr))
+    }
+
+    /// Whether another manager still listens where the state has it. Live nodes then find the leader through that one.
+    async fn is_any_manager_in_place(&self, view: &State) -> bool {
+        let own = self.core.node.identity().id;
+        let others = view.managers().filter(|manager| manager.id != own);
+        let addresses: Vec<String> = others.map(|manager| manager.agent_addr.clone()).collect();
+        let knocks = addresses.iter().map(|address| tokio::time::timeout(KNOCK, quorate_pki::knock(address)));
+        let answers = futures::future::join_all(knocks.collect::<Vec<_>>()).await;
+        answers.iter().any(|answer| matches!(answer, Ok(Ok(()))))
     }
 
     /// Writes the ID and initial settings of a new cluster.

@@ -54,6 +54,9 @@ const COLUMNS: &[Column<Row>] = &[
 /// State shown for an unreachable manager.
 const SILENT: &str = "silent";
 
+/// A manager that was not asked counts as reachable if another one has heard from it within this time.
+const RECENT_ANSWER: Duration = Duration::from_secs(3);
+
 /// The combined status responses of all managers.
 pub(crate) struct View<'a> {
     responses: &'a [ManagerAnswer],
@@ -62,6 +65,8 @@ pub(crate) struct View<'a> {
     leads: bool,
     voters: usize,
     answering_voters: usize,
+    /// Voters of which nothing is known, because the client does not discover managers.
+    unasked_voters: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +75,8 @@ pub(crate) enum Health {
     Good,
     /// One more failure would lose quorum.
     Fragile,
+    /// There is a leader, but too few managers were asked to tell whether a failure can be tolerated.
+    PartlyKnown,
     /// Manager states differ.
     Diverged,
     /// No manager is reachable.
@@ -112,8 +119,28 @@ impl<'a> View<'a> {
         let answers_as = |manager: &&&Manager| {
             given().any(|response| meta(response).manager == manager.name && takes_part(response))
         };
-        let answering_voters = voters.iter().filter(answers_as).count();
-        Self { responses, best, leads: leader.is_some(), voters: voters.len(), answering_voters }
+        let was_asked = |manager: &Manager| {
+            responses.iter().any(|one| one.endpoint == manager.api_address)
+                || given().any(|response| meta(response).manager == manager.name)
+        };
+        let mut answering_voters = voters.iter().filter(answers_as).count();
+        let mut unasked_voters = 0;
+        for voter in voters.iter().filter(|voter| !was_asked(voter)) {
+            match (leader, &voter.last_answer) {
+                (None, _) => unasked_voters += 1,
+                (Some(_), Some(silence)) if span(silence) < RECENT_ANSWER => answering_voters += 1,
+                (Some(_), _) => {}
+            }
+        }
+        let leads = leader.is_some();
+        Self { responses, best, leads, voters: voters.len(), answering_voters, unasked_voters }
+    }
+
+    /// Whether the managers that responded follow a leader that was not asked.
+    fn follows_unasked_leader(&self) -> bool {
+        let Some(top) = self.best.map(meta) else { return false };
+        let is_recent = top.last_contact.as_ref().is_some_and(|silence| span(silence) < RECENT_ANSWER);
+        self.unasked_voters > 0 && !top.leader.is_empty() && is_recent
     }
 
     /// Voters needed for a decision.
@@ -130,7 +157,9 @@ impl<'a> View<'a> {
         match () {
             () if self.best.is_none() => Health::Silent,
             () if self.forming() => Health::NotFormed,
-            () if self.answering_voters < self.quorum() => Health::NoQuorum,
+            () if self.follows_unasked_leader() && self.divergences().is_empty() => Health::PartlyKnown,
+            () if self.follows_unasked_leader() => Health::Diverged,
+            () if self.answering_voters + self.unasked_voters < self.quorum() => Health::NoQuorum,
             () if !self.leads => Health::NoLeader,
             () if !self.divergences().is_empty() => Health::Diverged,
             () if self.voters > 1 && self.tolerates() == 0 => Health::Fragile,
@@ -194,6 +223,8 @@ impl<'a> View<'a> {
                 _ => format!("tolerates {count} {failures}"),
             });
             parts.push(format!("leader {} (term {})", meta.manager, meta.term));
+        } else if self.follows_unasked_leader() {
+            parts.push(format!("leader {} (term {})", meta.leader, meta.term));
         } else {
             parts.push(format!("no leader (term {})", meta.term));
         }
@@ -344,9 +375,14 @@ impl<'a> View<'a> {
 
     pub(crate) fn to_json(&self) -> Value {
         let top = self.best.map(meta).unwrap_or_default();
+        let leader = match () {
+            () if self.leads => top.manager.as_str(),
+            () if self.follows_unasked_leader() => top.leader.as_str(),
+            () => "",
+        };
         json!({
             "clusterId": top.cluster_id,
-            "leader": if self.leads { top.manager } else { String::new() },
+            "leader": leader,
             "term": top.term.to_string(),
             "appliedRevision": top.applied_revision.to_string(),
             "voters": self.voters,

@@ -75,6 +75,25 @@ cluster 01JD0 · quorum 2 of 3 · tolerates 1 failure · leader m1 (term 7) · r
 }
 
 #[test]
+fn managers_that_were_not_asked_are_no_outage() {
+    let follower = [response(2, "m1", 7, 100)];
+    let view = View::new(&follower);
+    assert_eq!(view.health(), Health::PartlyKnown);
+    assert!(view.headline(&Layout::plain()).contains("leader m1") && view.notes().is_empty());
+    assert_eq!(View::new(&[response(2, "", 7, 100)]).health(), Health::NoLeader);
+
+    let health_through_leader = |silences: [u64; 3]| {
+        let mut leader = [response(1, "m1", 7, 100)];
+        for (manager, seconds) in leader[0].answer.as_mut().unwrap().managers.iter_mut().zip(silences) {
+            manager.last_answer = Some(duration(Duration::from_secs(seconds)));
+        }
+        View::new(&leader).health()
+    };
+    assert_eq!(health_through_leader([0, 0, 0]), Health::Good);
+    assert_eq!(health_through_leader([0, 0, 60]), Health::Fragile);
+}
+
+#[test]
 fn no_line_is_wider_than_the_terminal() {
     let mut responses = [response(1, "m1", 7, 48_213), silent(2), response(3, "m2", 6, 48_120)];
     for one in &mut responses {

@@ -34,6 +34,12 @@ pub(super) async fn run(context: &Context) -> Result<(), Failure> {
         }
         Health::Fragile => Err(Failure::new(FRAGILE, "one more manager failure will stop all writes")
             .hint("start the unreachable managers")),
+        Health::PartlyKnown => Err(Failure::new(
+            FRAGILE,
+            "the cluster has a leader, but the health of the other managers is unknown",
+        )
+        .detail("with a balanced connection, only the given addresses are asked")
+        .hint("give the addresses of all managers with -m, or with quorate context set NAME -m")),
         Health::Diverged => Err(Failure::new(DIFFERENT, "manager states have diverged")
             .hint("quorate raft verify    find the manager that differs")),
         Health::NotFormed => Err(Failure::new(NO_LEADER, "the cluster is not formed yet")

@@ -22,7 +22,7 @@ use crate::worker::Worker;
 use jobs::Jobs;
 pub(crate) use jobs::TaskInfo;
 use pressure::{Disk, Sample, evaluate, is_filling_up};
-pub(crate) use proc::groups as group_usage;
+pub(crate) use proc::{groups as group_usage, memory};
 
 /// The sampling interval.
 const PERIOD: Duration = Duration::from_secs(10);

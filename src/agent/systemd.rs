@@ -29,6 +29,26 @@ DefaultDependencies=no
 TasksMax=80%
 ";
 
+/// The most memory that all tasks together may use on a machine with `total` bytes.
+///
+/// Without this limit the kernel first evicts the code of every program, and the machine can thrash for minutes
+/// before it kills a task.
+fn task_memory(total: u64) -> u64 {
+    const LEAST_RESERVE: u64 = 640 << 20;
+    const MOST_RESERVE: u64 = 2 << 30;
+    let reserve = (total / 20).clamp(LEAST_RESERVE, MOST_RESERVE);
+    let affordable = total / 5 * 2;
+    total - reserve.min(affordable)
+}
+
+fn slice_unit() -> String {
+    let Some(memory) = crate::machine::memory() else { return SLICE_UNIT.to_owned() };
+    format!(
+        "{SLICE_UNIT}# The remaining memory is for the daemons and the system.\nMemoryMax={}\n",
+        task_memory(memory.total)
+    )
+}
+
 /// What must outlast the agent at a shutdown: the engines, a separate manager, and the storage and network of tasks.
 const NEEDED_TO_STOP: &str = "docker.service docker.socket containerd.service podman.service podman.socket \
     quorate-manager.service local-fs.target remote-fs.target remote-fs-pre.target nss-lookup.target tailscaled.service";
@@ -65,10 +85,10 @@ pub async fn prepare() {
     if let Err(error) = order_shutdown(&service).await {
         tracing::warn!(%error, "a shutdown may stop the container engine before the tasks");
     }
-    match write_unit(TASK_SLICE, SLICE_UNIT).await {
+    match write_unit(TASK_SLICE, &slice_unit()).await {
         Ok(()) => _ = SERVICE.set(service),
         Err(error) => {
-            tracing::warn!(%error, "cannot set up {TASK_SLICE}, so tasks can use up all process IDs")
+            tracing::warn!(%error, "cannot set up {TASK_SLICE}, so tasks can use up all memory and process IDs")
         }
     }
 }
@@ -165,6 +185,13 @@ mod tests {
             ("0::/\n", None),
         ] {
             assert_eq!(service_in(cgroups), expected, "{cgroups}");
+        }
+    }
+
+    #[test]
+    fn tasks_leave_memory_for_the_system() {
+        for (total, left) in [(1000, 400), (2048, 640), (20_480, 1024), (262_144, 2048)] {
+            assert_eq!(task_memory(total << 20), (total - left) << 20, "{total} MiB");
         }
     }
 

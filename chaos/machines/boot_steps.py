@@ -38,8 +38,7 @@ def rolling_reboot(fleet: Fleet) -> None:
         for node in fleet.nodes:
             fleet.await_healthy()
             # The hardest case: the machine leads and has a replica.
-            if fleet.leader() != node.name:
-                fleet.quorate(f"cluster transfer-leader {node.name}")
+            fleet.lead_from(node.name)
             expect(any(task["node"] == node.name for task in fleet.running("hello-web")), "it has no replica")
             node.run(f"rm -f {STOP_RECORD}")
             load.remove(node)
@@ -75,10 +74,7 @@ def hung_docker(fleet: Fleet) -> None:
     try:
         node.reboot()
         until("the unit is active", lambda: node.succeeds("systemctl is-active quorate"))
-        until(
-            f"{node.name} can lead", lambda: fleet.client.run(f"quorate cluster transfer-leader {node.name}; echo ok")
-        )
-        expect(fleet.leader() == node.name, f"{node.name} does not lead")
+        fleet.lead_from(node.name)
         state = node.run("systemctl show --property ActiveState --value docker")
         expect(state == "activating", f"Docker is {state}")
     finally:

@@ -1,4 +1,4 @@
-"""Containers without limits use up one resource of the leader's machine."""
+"""Containers without limits use up one resource of a manager's machine."""
 
 import re
 import time
@@ -21,6 +21,7 @@ def standing(cluster: VmCluster) -> dict[str, str]:
     node = cluster.node("vm")
     return {
         "leader": cluster.leader(),
+        "voters": " ".join(cluster.voters()),
         "term": str(cluster.document("node ls")["meta"]["term"]),
         "status": node["status"],
         "since": node["statusTime"],
@@ -30,7 +31,7 @@ def standing(cluster: VmCluster) -> dict[str, str]:
 
 def withstand(cluster: VmCluster, name: str, script: str, is_exhausted: Callable[[], bool], more: str = "") -> str:
     """Runs the script until the resource has been exhausted for two leases, under writes. Returns a summary."""
-    cluster.set_voters(3)
+    cluster.share_quorum()
     until("the VM accepts tasks", lambda: not cluster.node("vm").get("conditions"), PATIENCE, interval=3)
     before = standing(cluster)
     cluster.submit(name, script, more)
@@ -46,9 +47,7 @@ def withstand(cluster: VmCluster, name: str, script: str, is_exhausted: Callable
         cluster.delete(name)
     after = standing(cluster)
     expect(after == before, f"the VM's standing changed from {before} to {after}")
-    return (
-        f"the VM kept its leadership and its lease; the slowest of {len(durations)} writes took {max(durations):.1f} s"
-    )
+    return f"the VM kept its vote and its lease; the slowest of {len(durations)} writes took {max(durations):.1f} s"
 
 
 def load_average(cluster: VmCluster) -> tuple[int, int]:
@@ -73,7 +72,7 @@ def memory(cluster: VmCluster) -> None:
     # Each dd holds its buffer, because nothing reads the pipe. All are smaller than the daemon.
     script = "while :; do dd if=/dev/zero bs=30M count=1 | sleep 86400 & sleep 1; done"
     summary = withstand(cluster, "memory-hog", script, lambda: kills() >= earlier + OOM_KILLS)
-    victims = re.findall(r"Out of memory: Killed process \d+ \((.*?)\)", cluster.vm.run("dmesg"))
+    victims = re.findall(r"[Oo]ut of memory: Killed process \d+ \((.*?)\)", cluster.vm.run("dmesg"))
     expect(victims and set(victims) <= {"dd", "sleep", "sh"}, f"the kernel killed {set(victims)}")
     passed(f"the kernel killed {len(victims)} processes, all of the task; {summary}")
 

@@ -33,13 +33,21 @@ class Client:
         return self.client.run(f"quorate {command}", seconds, stdin.encode())
 
     def document(self, command: str) -> Any:
-        return json.loads(self.quorate(f"{command} -o json"))
+        return json.loads(self.quorate(f"{command} --timeout 30s -o json"))
 
     def node(self, name: str) -> Any:
         return next((node for node in self.document("node ls")["nodes"] if node["name"] == name), None)
 
     def leader(self) -> str:
         return str(self.document("node ls")["meta"]["leader"])
+
+    def lead_from(self, name: str) -> None:
+        def leads() -> bool:
+            if self.leader() != name:
+                self.quorate(f"cluster transfer-leader --timeout 2m {name}")
+            return self.leader() == name
+
+        until(f"{name} leads", leads, seconds=600, interval=1)
 
     def running(self, job: str) -> list[Any]:
         """The job's tasks that run and are meant to."""

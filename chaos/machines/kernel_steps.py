@@ -58,8 +58,9 @@ def limits(cluster: VmCluster) -> None:
 def memory_limit(cluster: VmCluster) -> None:
     jobs = {"greedy": "", "greedy-process": "runtime: process"}
     for name, runtime in jobs.items():
-        cluster.submit(name, "exec dd if=/dev/zero of=/dev/null bs=100M count=1", f"{runtime}\n{LIMITS}")
-    for name in jobs:
+        # A crash loop would take all of the emulated core.
+        more = f"{runtime}\n{LIMITS}\nrestart: {{condition: never}}\nreschedule: {{attempts: 0}}"
+        cluster.submit(name, "exec dd if=/dev/zero of=/dev/null bs=100M count=1", more)
         until(f"{name} is reported", partial(was_out_of_memory, cluster, name), PATIENCE, interval=3)
         cluster.delete(name)
     passed("a container and a process task that exceed their memory limit are killed, and reported as out of memory")
@@ -72,19 +73,21 @@ def was_out_of_memory(cluster: VmCluster, job: str) -> bool:
 def write_until(client: Machine, prefix: str, acknowledged: list[str], stopping: threading.Event) -> None:
     for number in itertools.count():
         name = f"{prefix}-{number}"
-        if client.succeeds(f"echo {name} | quorate config create {name} -"):
+        if client.succeeds(f"echo {name} | quorate config create --timeout 30s {name} -"):
             acknowledged.append(name)
         if stopping.is_set():
             return
 
 
 def power_cut(cluster: VmCluster) -> None:
-    # With other voters, their copies would hide a write that the VM's disk had lost.
-    cluster.set_voters(1)
     vm = cluster.vm
     volume = 'volumes: {data: {size: 32MiB}}\nmounts: ["data:/data"]'
     cluster.submit("store", "date >>/data/starts; sync /data/starts /data; cat /data/starts; exec sleep 86400", volume)
-    first_start = until("the task has written", lambda: cluster.quorate("logs store"), PATIENCE, interval=3)
+    first_start = until(
+        "the task has written", lambda: cluster.quorate("logs --timeout 1m store"), PATIENCE, interval=3
+    )
+    # Another voter's copy would hide a write that the VM's disk had lost.
+    cluster.leave_vm_alone()
     boot = vm.boot_id()
     acknowledged: list[str] = []
     stopping = threading.Event()
@@ -98,10 +101,14 @@ def power_cut(cluster: VmCluster) -> None:
             stopping.set()
     vm.start()
     vm.await_boot(boot)
-    stored = until("the manager serves", lambda: cluster.quorate("config ls -q"), PATIENCE, interval=3).split()
+    stored = until(
+        "the manager serves", lambda: cluster.quorate("config ls --timeout 1m -q"), PATIENCE, interval=3
+    ).split()
     lost = set(acknowledged) - {name.rpartition("/")[2] for name in stored}
     expect(not lost, f"acknowledged writes were lost: {sorted(lost)}")
-    passed(f"all {len(acknowledged)} writes that the only manager had acknowledged survived a power cut")
+    passed(f"all {len(acknowledged)} writes that the only voter had acknowledged survived a power cut")
+
+    cluster.share_quorum()
 
     def starts() -> list[str] | None:
         lines = cluster.execute("store", "cat /data/starts").splitlines()

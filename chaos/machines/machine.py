@@ -13,13 +13,13 @@ from typing import TypeVar
 T = TypeVar("T")
 HERE = Path(__file__).resolve().parent
 SUBNET = "192.168.77"
-SYSCTL_UNIT = """[Unit]
+ADAPT_UNIT = """[Unit]
 DefaultDependencies=no
 Before=sysinit.target
 ConditionVirtualization=container
 [Service]
 Type=oneshot
-ExecStart=/usr/local/sbin/writable-sysctl
+ExecStart=/usr/local/sbin/adapt-mounts
 """
 
 
@@ -79,11 +79,11 @@ class Machine:
         (self.directory / "address").write_text(f"{SUBNET}.{number}")
         self.write("/etc/ssh/authorized_keys", (self.directory.parent / "key.pub").read_text())
         self.write("/etc/ssh/sshd_config.d/lab.conf", "AuthorizedKeysFile /etc/ssh/authorized_keys\n")
-        self.write("/usr/local/sbin/writable-sysctl", (HERE / "sysctl.sh").read_text(), 0o755)
-        self.write("/etc/systemd/system/writable-sysctl.service", SYSCTL_UNIT)
+        self.write("/usr/local/sbin/adapt-mounts", (HERE / "adapt.sh").read_text(), 0o755)
+        self.write("/etc/systemd/system/adapt-mounts.service", ADAPT_UNIT)
         wanted = self.root / "etc/systemd/system/sysinit.target.wants"
         wanted.mkdir(exist_ok=True)
-        (wanted / "writable-sysctl.service").symlink_to("../writable-sysctl.service")
+        (wanted / "adapt-mounts.service").symlink_to("../adapt-mounts.service")
 
     def configure_network(self, address: str) -> None:
         """Configures the address that the machine has from its next boot."""
@@ -196,8 +196,14 @@ class Machine:
 
     def destroy(self) -> None:
         self.kill()
-        for cgroup in self.cgroups():
-            host("find", cgroup, "-depth", "-type", "d", "-delete")
+
+        def are_cgroups_deleted() -> bool:
+            for cgroup in self.cgroups():
+                host("find", cgroup, "-depth", "-type", "d", "-delete")
+            return True
+
+        # A cgroup stays busy for a moment after its last process has left its list.
+        until(f"the cgroups of {self.name} are deleted", are_cgroups_deleted)
         if self.root.is_mount():
             host("umount", "--lazy", self.root)
         shutil.rmtree(self.directory)

@@ -26,7 +26,9 @@ def follow_advice(machine: Machine) -> None:
     """Runs the commands that `doctor` prints for the firewall."""
     report = json.loads(machine.run("quorate doctor -o json || true"))
     findings = [
-        check["detail"] for check in report["checks"] if check["name"] == "firewall" and check["result"] != "ok"
+        check["detail"]
+        for check in report["checks"]
+        if check["name"].startswith("firewall") and check["result"] != "ok"
     ]
     expect(findings, f"`doctor` has no advice for the firewall: {report}")
     for finding in findings:

@@ -24,7 +24,7 @@ case $2 in
     *) fail "name current or released" ;;
 esac
 
-inputs=$(cd "$sources" && cksum "$QUORATE" config/package/* config/systemd/*.* | cksum)
+inputs=$(cd "$sources" && find config/package config/systemd -type f | sort | xargs cat "$QUORATE" | cksum)
 [[ $(cat "$out/inputs" 2>/dev/null) != "$inputs" ]] || exit 0
 say "packaging $QUORATE …"
 rm -rf "$out"

@@ -11,7 +11,7 @@ from pathlib import Path
 from fleet import PROCESS_JOB, Fleet, main_pid
 from lab import FIRST_MACHINE_NUMBER, Lab
 from machine import HERE, Machine, until
-from steps import expect, packages, passed, test_image
+from steps import INSTALL_PAGE, expect, packages, passed, test_image
 from watcher import CommandLines
 
 GOAL_SECONDS = 180
@@ -25,17 +25,19 @@ def fleet_of(lab: Lab) -> Fleet:
 
 
 def the_four_commands(fleet: Fleet) -> list[str]:
-    m1, m2, m3 = fleet.nodes
-    return [
-        f"quorate cluster init --ssh root@{m1.address} --package quorate.deb",
-        f"quorate cluster join --ssh admin@{m2.address} --manager --package quorate.deb",
-        f"quorate cluster join --ssh root@{m3.address} --manager --package quorate.deb",
-        "cd app && quorate compose up",
-    ]
+    """Those of the install page, except that m2 is reached as a user with sudo."""
+    page = INSTALL_PAGE.read_text().replace("root@10.0.0.2", "admin@10.0.0.2")
+    for number, node in enumerate(fleet.nodes, start=1):
+        page = page.replace(f"@10.0.0.{number}", f"@{node.address}")
+    commands = re.findall(r"(?m)^laptop\$ (.*)", page)
+    expect(len(commands) == 4, f"the install page should have four commands for the laptop: {commands}")
+    return [f"COMPOSE_FILE=app/compose.yaml {command}" if " compose " in command else command for command in commands]
 
 
 def equip(laptop: Machine, dist: Path) -> None:
-    laptop.copy(next(dist.glob("*.deb")), "/root/quorate.deb")
+    package = next(dist.glob("*.deb"))
+    laptop.copy(package, f"/root/{package.name}")
+    laptop.run(f"ln {package.name} quorate.deb")
     laptop.copy(next(dist.glob("quorate-[0-9]*.tar.gz")), "/root/quorate.tar.gz")
     for file in (HERE / "app").iterdir():
         laptop.copy(file, f"/root/app/{file.name}")
@@ -148,10 +150,10 @@ def bad_input(fleet: Fleet) -> None:
         passed("a user without sudo and a package for another architecture are refused, and nothing is changed")
 
         drop_connection_during_installation(fleet, machine, join)
-        machine.run("nft add table inet drill; nft add chain inet drill out '{ type filter hook output priority 0; }'")
-        machine.run("nft add rule inet drill out tcp dport 7421 drop")
+        block = "OUTPUT --protocol tcp --dport 7421 --jump DROP"
+        machine.run(f"iptables --append {block}")
         expect_refused(fleet, join, "7421")
-        machine.run("nft delete table inet drill")
+        machine.run(f"iptables --delete {block}")
         fleet.client.run(join)
         retire(fleet, machine)
         passed("a dropped connection and a blocked port are reported, and the same command then succeeds")

@@ -6,11 +6,10 @@ from pathlib import Path
 from boot_steps import expect_graceful_stop
 from fleet import PROCESS_JOB, Fleet, main_pid
 from lab import Lab
-from machine import HERE, Failure, Machine, until
-from steps import expect, packages, passed, save_journals, test_image
+from machine import Failure, Machine, until
+from steps import INSTALL_PAGE, expect, packages, passed, save_journals, test_image
 from traffic import GATEWAY, Load
 
-PAGE = HERE.parents[1] / "docs/install.md"
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install -y ./quorate_*.deb"
 
 
@@ -31,7 +30,7 @@ def form_released_cluster(fleet: Fleet) -> None:
     token = fleet.quorate("cluster token create --role manager -q")
     for node in others:
         node.run(f"quorate cluster join --token-file - {first.address}:7421", stdin=token.encode())
-    application = re.findall(r"(?s)```yaml\n(.*?)```", PAGE.read_text())[0]
+    application = re.findall(r"(?s)```yaml\n(.*?)```", INSTALL_PAGE.read_text())[0]
     first.write("/root/compose.yaml", application)
     fleet.quorate("compose up")
     fleet.quorate("run -", stdin=PROCESS_JOB)

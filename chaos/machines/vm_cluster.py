@@ -1,4 +1,4 @@
-"""The cluster of the VM drill: the VM, and two nspawn machines that observe it and can be its fellow managers."""
+"""The cluster of the VM drill: the VM and the nspawn machine m1, both managers. The CLI runs on m1."""
 
 import json
 from dataclasses import dataclass
@@ -11,7 +11,10 @@ from steps import expect, packages, passed, test_image
 
 # Emulation makes the VM tens of times slower than a real machine, so the timers are longer than their defaults.
 LEASE_SECONDS = 30
-SETTINGS = f"--set manager.raft.profile=wan --set manager.nodes.lease={LEASE_SECONDS}s"
+SETTINGS = (
+    f"--set manager.nodes.lease={LEASE_SECONDS}s --set manager.raft.heartbeat=2s"
+    """ --set 'manager.raft.election_timeout=["10s", "15s"]'"""
+)
 PATIENCE = 900
 
 
@@ -32,20 +35,27 @@ class VmCluster(Client):
     def delete(self, name: str) -> None:
         self.quorate(f"stop --purge --yes --timeout {PATIENCE}s {name}", seconds=PATIENCE + 60)
 
-    def voters(self) -> int:
-        status = self.quorate("cluster status")
-        return 1 + status.count(" follower ")
+    def voters(self) -> list[str]:
+        managers = self.document("cluster members")["managers"]
+        return sorted(manager["name"] for manager in managers if manager["role"].endswith("_VOTER"))
 
-    def set_voters(self, count: int) -> None:
-        """Leaves the VM as the leader of one or three voters."""
-        if count == 3 and self.voters() == 1:
-            self.quorate("node promote --timeout 5m m1 m2")
-            until("there are three voters", lambda: self.voters() == 3, PATIENCE, interval=2)
-        if self.leader() != "vm":
-            self.quorate("cluster transfer-leader --timeout 2m vm")
-        if count == 1 and self.voters() == 3:
-            self.quorate("node demote --yes --timeout 5m m1 m2")
-        expect(self.voters() == count and self.leader() == "vm", self.quorate("cluster status"))
+    def share_quorum(self) -> None:
+        """With two voters, m1 judges the VM's lease from outside, and leads and commits only while the VM answers."""
+
+        def both_vote() -> bool:
+            if learners := {"m1", "vm"} - set(self.voters()):
+                self.quorate(f"cluster promote --allow-even --timeout 2m {learners.pop()}")
+            return len(self.voters()) == 2
+
+        until("both managers vote", both_vote, PATIENCE, interval=3)
+        self.lead_from("m1")
+
+    def leave_vm_alone(self) -> None:
+        """Makes the VM the only voter."""
+        self.lead_from("vm")
+        if self.voters() != ["vm"]:
+            self.quorate("cluster demote --timeout 2m m1")
+        expect(self.voters() == ["vm"], "m1 still votes")
 
 
 def set_up(lab: Lab) -> VmCluster:
@@ -55,20 +65,16 @@ def set_up(lab: Lab) -> VmCluster:
     package = next(packages("current").glob("*.deb"))
     lab.create()
     vm = lab.add_vm(package)
-    helpers = [lab.add(f"m{index + 1}", "docker26", FIRST_MACHINE_NUMBER + index) for index in range(2)]
-    for helper in helpers:
-        helper.await_boot()
-        helper.copy(package, "/root/quorate.deb")
-        helper.run("NEEDRESTART_SUSPEND=1 dpkg --install quorate.deb")
+    m1 = lab.add("m1", "docker26", FIRST_MACHINE_NUMBER)
+    m1.await_boot()
+    m1.copy(package, "/root/quorate.deb")
+    m1.run("NEEDRESTART_SUSPEND=1 dpkg --install quorate.deb")
+    m1.run(f"quorate cluster init --timeout 5m {SETTINGS}")
+    token = cluster.quorate("cluster token create --role manager -q").encode()
     vm.await_boot()
     vm.run("docker load", PATIENCE, stdin=test_image())
-    vm.run(f"quorate cluster init --timeout {PATIENCE}s {SETTINGS}", PATIENCE)
-    cluster.quorate("context import vm -", stdin=vm.run("quorate context export"))
-    token = cluster.quorate("cluster token create -q").encode()
-    for helper in helpers:
-        helper.run(f"quorate cluster join --timeout 5m --token-file - {SETTINGS} {vm.address}", stdin=token)
-    facts = (
-        "{{.KernelVersion}}, Docker {{.ServerVersion}}, cgroup v{{.CgroupVersion}} with the {{.CgroupDriver}} driver"
-    )
+    vm.run(f"quorate cluster join --timeout {PATIENCE}s --token-file - {SETTINGS} {m1.address}", PATIENCE, token)
+    cluster.share_quorum()
+    facts = "{{.KernelVersion}}, Docker {{.ServerVersion}}, cgroup v{{.CgroupVersion}}, {{.CgroupDriver}} driver"
     passed("the VM runs a manager on Linux " + vm.run(f"docker info --format '{facts}'"))
     return cluster

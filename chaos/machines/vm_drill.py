@@ -6,13 +6,13 @@ import vm_cluster
 from steps import run_steps
 
 STEPS = {
-    "limits": kernel_steps.limits,
-    "memory-limit": kernel_steps.memory_limit,
     "cpu": exhaustion_steps.cpu,
     "memory": exhaustion_steps.memory,
     "process-ids": exhaustion_steps.process_ids,
     "disk": exhaustion_steps.disk,
     "power-cut": kernel_steps.power_cut,
+    "limits": kernel_steps.limits,
+    "memory-limit": kernel_steps.memory_limit,
 }
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ from typing import Self
 
 from machine import Machine
 
-INTERVAL = 0.1
+INTERVAL = 0.25
 
 
 class CommandLines(threading.Thread):

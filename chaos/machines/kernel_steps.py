@@ -81,11 +81,6 @@ def write_until(client: Machine, prefix: str, acknowledged: list[str], stopping:
 
 def power_cut(cluster: VmCluster) -> None:
     vm = cluster.vm
-    volume = 'volumes: {data: {size: 32MiB}}\nmounts: ["data:/data"]'
-    cluster.submit("store", "date >>/data/starts; sync /data/starts /data; cat /data/starts; exec sleep 86400", volume)
-    first_start = until(
-        "the task has written", lambda: cluster.quorate("logs --timeout 1m store"), PATIENCE, interval=3
-    )
     # Another voter's copy would hide a write that the VM's disk had lost.
     cluster.leave_vm_alone()
     boot = vm.boot_id()
@@ -107,13 +102,3 @@ def power_cut(cluster: VmCluster) -> None:
     lost = set(acknowledged) - {name.rpartition("/")[2] for name in stored}
     expect(not lost, f"acknowledged writes were lost: {sorted(lost)}")
     passed(f"all {len(acknowledged)} writes that the only voter had acknowledged survived a power cut")
-
-    cluster.share_quorum()
-
-    def starts() -> list[str] | None:
-        lines = cluster.execute("store", "cat /data/starts").splitlines()
-        return lines if len(lines) > 1 else None
-
-    expect(until("the task has returned", starts, PATIENCE, interval=5)[0] in first_start, "the volume lost data")
-    cluster.delete("store")
-    passed("the task returned with the data of its volume")

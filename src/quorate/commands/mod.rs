@@ -27,14 +27,16 @@ pub(crate) mod parse;
 mod quota;
 mod raft;
 mod rebalance;
-#[cfg(all(test, feature = "server"))]
+#[cfg(test)]
+#[cfg(feature = "server")]
 mod reference;
 mod secret;
 mod service;
 mod snapshot;
 mod status;
 mod task;
-#[cfg(all(test, feature = "server"))]
+#[cfg(test)]
+#[cfg(feature = "server")]
 pub(crate) mod tests;
 mod top;
 mod ui;

@@ -86,15 +86,7 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         say(&format!("warning: the cluster was not notified: {}", failure.message()));
     }
     if linked {
-        Contexts::update(|contexts| {
-            for saved in
-                contexts.contexts.values_mut().filter(|saved| saved.node_dir.as_deref() == Some(dir.path()))
-            {
-                saved.add_managers_of_node();
-                saved.node_dir = None;
-            }
-            Ok(())
-        })?;
+        unlink_contexts(&dir)?;
     }
     dir.clear()?;
     // The directory stays if the operator keeps other files there.
@@ -111,6 +103,19 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
         }
         _ => Printer::new(global).object(&serde_json::json!({ "name": name.as_str() }), name.as_str()),
     }
+}
+
+/// Lets the contexts that relied on the node keep the managers that it knew.
+fn unlink_contexts(dir: &NodeDir) -> Result<(), Failure> {
+    Contexts::update(|contexts| {
+        for saved in
+            contexts.contexts.values_mut().filter(|saved| saved.node_dir.as_deref() == Some(dir.path()))
+        {
+            saved.add_managers_of_node();
+            saved.node_dir = None;
+        }
+        Ok(())
+    })
 }
 
 async fn remove_network(dir: &NodeDir) -> Result<(), Failure> {

@@ -45,10 +45,14 @@ impl LocalImage {
         let images: Value = serde_json::from_slice(&output.stdout)?;
         let text = |field: &str| images[0][field].as_str().unwrap_or_default().to_owned();
         let directories = images[0]["GraphDriver"]["Data"].as_object();
+        let has_directories = directories.is_some_and(|directories| !directories.is_empty());
+        // The classic store has no directories for an image without layers, and cannot export it.
+        let has_no_layers = images[0]["RootFS"]["Layers"].as_array().is_none_or(Vec::is_empty);
+        let has_manifest = images[0]["Descriptor"].is_object();
         Ok(Ok(Self {
             id: text("Id"),
             architecture: text("Architecture"),
-            is_in_classic_store: directories.is_some_and(|directories| !directories.is_empty()),
+            is_in_classic_store: has_directories || (has_no_layers && !has_manifest),
         }))
     }
 

@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+#[cfg(feature = "server")]
 use crate::failure::Failure;
 
 /// Quorate's directory under an XDG base directory, or `None` if the user has no home directory.
@@ -29,6 +30,7 @@ pub(crate) fn write_private(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Deletes a file or a directory tree, if it exists.
+#[cfg(feature = "server")]
 pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
     match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -38,10 +40,12 @@ pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
     }
 }
 
+#[cfg(feature = "server")]
 fn is_empty_dir(path: &Path) -> bool {
     fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none())
 }
 
+#[cfg(feature = "server")]
 pub(crate) fn cannot(action: &str, path: &Path) -> impl Fn(io::Error) -> Failure + use<> {
     let what = format!("cannot {action} {}", path.display());
     move |error| Failure::new(1, format!("{what}: {error}"))

@@ -7,6 +7,7 @@ use quorate_client::{Client, ClientError};
 use quorate_pki::access_token::AccessToken;
 use quorate_wire::api::{CreateTokenRequest, CreateTokenResponse, ListTokensRequest, RevokeTokenRequest};
 use quorate_wire::common::duration;
+#[cfg(feature = "server")]
 use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;

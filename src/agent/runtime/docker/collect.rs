@@ -29,8 +29,15 @@ struct Pulled {
 
 /// The IDs of the engine's images.
 pub(super) async fn image_ids(engine: &Docker) -> Option<BTreeSet<String>> {
-    let images = engine.list_images(None::<ListImagesOptions>).await.ok()?;
-    Some(images.into_iter().map(|image| image.id).collect())
+    // With the containerd store, a listing can fail while other images are being changed.
+    const ATTEMPTS: usize = 3;
+    for _ in 0..ATTEMPTS {
+        match engine.list_images(None::<ListImagesOptions>).await {
+            Ok(images) => return Some(images.into_iter().map(|image| image.id).collect()),
+            Err(error) => tracing::debug!(%error, "cannot list images"),
+        }
+    }
+    None
 }
 
 impl PulledImages {

@@ -79,6 +79,11 @@ impl DockerRuntime {
         let marker = format!("{MARKER}={}", RequestId::generate(self.clock.now(), &mut Rng::from_entropy()));
         let (user, has_input) = (order.user.clone(), order.stdin);
         let created = engine.create_exec(&unit.to_string(), options(order, &marker)).await;
+        if let Some(why) = created.as_ref().err().and_then(unknown_account) {
+            return NotStarted::Command(format!("cannot run {program}: {why}"), NOT_EXECUTABLE)
+                .report(&output)
+                .await;
+        }
         let id = created.map_err(|error| refused(unit, &program, &error))?.id;
         let command = Command { engine: &engine, clock: &self.clock, unit, id: &id, marker, user, init };
         let started = engine.start_exec(&id, None).await.map_err(|error| refused(unit, &program, &error))?;
@@ -149,6 +154,14 @@ fn options(order: ExecOrder, marker: &str) -> CreateExecOptions<String> {
         working_dir: some(order.workdir),
         ..CreateExecOptions::default()
     }
+}
+
+/// The message for an unknown user or group. Docker 28 sends it when the exec is created, and older engines as its output.
+fn unknown_account(error: &bollard::errors::Error) -> Option<&str> {
+    let bollard::errors::Error::DockerResponseServerError { message, .. } = error else { return None };
+    let is_unknown =
+        message.starts_with("unable to find user") || message.starts_with("unable to find group");
+    is_unknown.then_some(message)
 }
 
 fn refused(unit: &Unit, program: &str, error: &bollard::errors::Error) -> ApiError {

@@ -129,8 +129,11 @@ async fn terminal_logs_resume_across_long_lines_and_restarts() {
     let output: String =
         all.iter().map(|line| text(line) + if line.unfinished { "" } else { "\n" }).collect();
     assert_eq!(output.replace(&"0".repeat(20_000), "long"), "/dev/pts/0\nerr\nlong\nend".repeat(2));
+    // A line's cursor also depends on the second in which the read began.
+    let contents = |lines: &[_]| lines.iter().map(text).collect::<Vec<_>>();
     for (index, line) in all.iter().enumerate() {
-        assert_eq!(lines(&runtime, &work, LogRead { follow: true, ..after(line) }).await, all[index + 1..]);
+        let rest = lines(&runtime, &work, LogRead { follow: true, ..after(line) }).await;
+        assert_eq!(contents(&rest), contents(&all[index + 1..]));
     }
 }
 

@@ -37,7 +37,9 @@ impl Package {
             [b'!', b'<', b'a', b'r', b'c', b'h', b'>', b'\n'] => Kind::Deb,
             [0x1f, 0x8b, ..] => Kind::Tarball,
             _ => {
-                return Err(Failure::new(5, format!("{name} is not a Debian package or a tarball")).hint(HINT));
+                return Err(
+                    Failure::new(5, format!("{name} is not a Debian package or a tarball")).hint(HINT)
+                );
             }
         };
         Ok(Self { name, kind, bytes, file })

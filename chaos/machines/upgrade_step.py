@@ -44,7 +44,8 @@ def upgrade_each_node(fleet: Fleet) -> None:
         install(node, dist)
         expect(main_pid(node) == daemon, "installing the package restarted the node")
     upgraded = []
-    while name := until("a step is safe", lambda: fleet.document("cluster upgrade-plan")).get("member"):
+    while member := until("a step is safe", lambda: fleet.document("cluster upgrade-plan")).get("member"):
+        name = member["name"]
         expect(name not in upgraded, f"the plan names {name} again")
         upgraded.append(name)
         fleet.lab.machine(name).run("systemctl restart quorate")

@@ -34,9 +34,9 @@ TasksMax=80%
 /// Without this limit the kernel first evicts the code of every program, and the machine can thrash for minutes
 /// before it kills a task.
 fn task_memory(total: u64) -> u64 {
-    const LEAST_RESERVE: u64 = 640 << 20;
-    const MOST_RESERVE: u64 = 2 << 30;
-    let reserve = (total / 20).clamp(LEAST_RESERVE, MOST_RESERVE);
+    const MIN_RESERVE: u64 = 640 << 20;
+    const MAX_RESERVE: u64 = 2 << 30;
+    let reserve = (total / 20).clamp(MIN_RESERVE, MAX_RESERVE);
     let affordable = total / 5 * 2;
     total - reserve.min(affordable)
 }

@@ -47,12 +47,11 @@ pub(super) fn evaluate(
 
 fn disk(sample: &Sample, limits: &Pressure, lasts: bool) -> Option<String> {
     let ease = if lasts { HYSTERESIS } else { 0 };
-    let most_used = u64::from(limits.disk_used_percent).saturating_sub(ease);
-    let least_free =
-        limits.disk_free_bytes.saturating_add(if lasts { limits.disk_free_bytes / 4 } else { 0 });
+    let max_used = u64::from(limits.disk_used_percent).saturating_sub(ease);
+    let min_free = limits.disk_free_bytes.saturating_add(if lasts { limits.disk_free_bytes / 4 } else { 0 });
     let short = |disk: &&Disk| {
         let Space { used, available, .. } = disk.space;
-        percent(used, used.saturating_add(available)) >= most_used || available < least_free
+        percent(used, used.saturating_add(available)) >= max_used || available < min_free
     };
     let Disk { path, space } = sample.disks.iter().find(short)?;
     Some(format!(
@@ -70,8 +69,8 @@ pub(super) fn is_filling_up(space: Space, limits: &Pressure) -> bool {
     let Space { used, available, .. } = space;
     // A threshold of 100 turns the rule off.
     let margin = if limits.disk_used_percent < 100 { COLLECTION_MARGIN } else { 0 };
-    let most_used = u64::from(limits.disk_used_percent).saturating_sub(margin);
-    percent(used, used.saturating_add(available)) >= most_used
+    let max_used = u64::from(limits.disk_used_percent).saturating_sub(margin);
+    percent(used, used.saturating_add(available)) >= max_used
         || available < limits.disk_free_bytes.saturating_mul(2)
 }
 

@@ -5,6 +5,7 @@ mod devices;
 mod ledger;
 mod network;
 mod payload;
+mod status;
 pub mod volume_pages;
 mod volumes;
 mod workload;
@@ -15,4 +16,5 @@ pub use assignment::{
 };
 pub use network::{PartJoiner, endpoint, needs_complete_map, network_map, network_update, split_response};
 pub use quorate_state::Report;
+pub use status::shows_failure;
 pub use workload::{SharedSpec, Workload};

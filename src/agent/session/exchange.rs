@@ -137,7 +137,7 @@ impl Session {
                     };
                     exchange.silence.reset(clock.monotonic());
                     match self.take(address, message)? {
-                        Effect::Differs => session_request::Body::SetWanted(SetWanted {}),
+                        Effect::Differs => session_request::Body::SetWanted(SetWanted::default()),
                         Effect::Fits(applied) => {
                             self.applied(&mut exchange, applied, true, (address, &welcome.leader));
                             continue;

@@ -213,9 +213,7 @@ impl Session {
             Some(session_request::Body::Heartbeat(beat)) => {
                 Box::pin(self.take_heartbeat(state, beat)).await?
             }
-            Some(session_request::Body::SetWanted(pb::SetWanted {})) => {
-                Box::pin(self.complete(state, "asked")).await?
-            }
+            Some(session_request::Body::SetWanted(_)) => Box::pin(self.complete(state, "asked")).await?,
             Some(session_request::Body::Facts(facts)) => Box::pin(self.update_facts(state, facts)).await?,
             // Ignore a repeated hello and message kinds from newer agents.
             Some(session_request::Body::Hello(_)) | None => {}
@@ -397,6 +395,7 @@ impl Session {
             lease_granted,
             replaced_orphans,
             cluster_version: view.settings().version.0,
+            stretch: 0,
         });
         // Do not block: the next response carries the same information.
         if self.outbox.try_send(Box::new(pb::SessionResponse { body: Some(heard) })).is_ok() {

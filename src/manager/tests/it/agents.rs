@@ -188,7 +188,7 @@ async fn what_an_agent_holds_is_checked_and_sent_only_when_it_asks() {
     assert!(matches!(second.next().await, Body::Welcome(_)));
     let Body::Check(check) = second.next().await else { panic!("no check") };
     assert!(check.results_in < sequence, "each session counts anew");
-    let asks = session_request::Body::SetWanted(pb::SetWanted {});
+    let asks = session_request::Body::SetWanted(pb::SetWanted::default());
     second.say.send(pb::SessionRequest { body: Some(asks) }).await.unwrap();
     let Body::Complete(set) = second.next().await else { panic!("no complete set") };
     assert_eq!((set.results_in, set.set_hash), (check.results_in + 1, check.set_hash));

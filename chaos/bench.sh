@@ -5,7 +5,7 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 BESIDE_ETCD=(writes syncs reads watches failover elections restart)
-HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery slow-disk rollout tls authorized agent compose)
+HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery repair slow-disk rollout tls authorized agent compose)
 IN_PROCESS=(state scheduler orchestrator)
 SCRIPTS=(peers network gateway ui)
 

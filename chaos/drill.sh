@@ -16,6 +16,7 @@ case $1 in
     scheduling | soak) exec "$ROOT/chaos/scheduling/run.sh" "$@" ;;
     ui) exec "$ROOT/chaos/ui.sh" drill "${@:2}" ;;
     network | network-bench) exec "$ROOT/chaos/application/network.sh" "$@" ;;
+    overload) ;;
     balance) need_balancers ;;
     bed | deploy | engine) need_bed ;;
     compose)

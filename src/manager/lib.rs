@@ -30,6 +30,7 @@ mod observer;
 pub mod proposer;
 pub mod routing;
 mod rpc;
+mod scans;
 pub mod secrets;
 #[cfg(quorate_sim)]
 pub mod sim;

@@ -349,6 +349,9 @@ pub(crate) struct BenchArgs {
     /// Fake agents in the fleet benchmark; each needs a file descriptor in two processes (ulimit -n).
     #[arg(long, default_value_t = 5_000)]
     pub(crate) fleet: u32,
+    /// The part of the network map that each of them receives.
+    #[arg(long, value_name = "PART", default_value = "own")]
+    pub(crate) fleet_map: quorate_chaos::bench::fleet::FleetMap,
     /// Tasks that run on the fleet and are listed.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tasks: u32,

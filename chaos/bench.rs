@@ -67,6 +67,8 @@ pub struct Plan {
     pub objects: u32,
     /// Fake agents of the fleet.
     pub fleet: u32,
+    /// The part of the network map that they receive.
+    pub fleet_map: fleet::FleetMap,
     /// Tasks that run on it.
     pub tasks: u32,
     /// An earlier release, for the scale and recovery benchmarks.

@@ -129,6 +129,7 @@ async fn run_bench(quorate: PathBuf, args: BenchArgs, term: &Term) -> Result<Ver
         kills: args.kills,
         objects: args.objects,
         fleet: args.fleet,
+        fleet_map: args.fleet_map,
         baseline: args.baseline,
         growth: args.growth,
         tasks: args.tasks,

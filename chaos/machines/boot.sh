@@ -43,7 +43,8 @@ while ((status == REBOOT)); do
         exec systemd-nspawn "$@"' "$namespace" \
         --boot --directory="$directory/root" --machine="$name" --register=no --keep-unit --console=read-only \
         --resolv-conf=off --link-journal=no --timezone=off --network-namespace-path="/run/netns/$namespace" \
-        --capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON --system-call-filter='add_key keyctl bpf' --bind=/dev/net/tun \
+        --capability=CAP_NET_ADMIN,CAP_BPF,CAP_PERFMON --system-call-filter='add_key keyctl bpf pidfd_getfd' \
+        --bind=/dev/net/tun \
         --bind="$directory/docker:/var/lib/docker" --bind="$directory/containerd:/var/lib/containerd" "$@" {bridge}<&- || status=$?
     in_lab ip link delete "$name" || true
     ip netns delete "$namespace"

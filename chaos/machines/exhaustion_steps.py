@@ -102,3 +102,6 @@ def disk(cluster: VmCluster) -> None:
         return int(cluster.vm.run("stat --file-system --format %f /")) * 4096 < 32 << 20
 
     passed(f"with a container that keeps the disk full, {withstand(cluster, 'disk-hog', script, is_full)}")
+    # The agent removes the container after the job has gone. Docker would not start again on a full disk.
+    until("the disk has room again", lambda: not cluster.node("vm").get("conditions"), PATIENCE, interval=3)
+    passed("removing the job gave the space back")

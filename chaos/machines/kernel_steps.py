@@ -23,10 +23,11 @@ class Sleeper:
         self.name = name
         self.seconds = seconds
         cluster.submit(name, f"exec sleep {seconds}", more)
+        # The emulated engine runs into its timeouts if it starts several containers at once.
+        cluster.await_running(name)
 
     def read(self, *files: str) -> list[str]:
         """Files of its process and its cgroup, written as `$process/NAME` and `$cgroup/NAME`."""
-        self.cluster.await_running(self.name)
         locate = (
             f"process=/proc/$(pgrep -xf 'sleep {self.seconds}'); cgroup=/sys/fs/cgroup$(cut -d: -f3 $process/cgroup)"
         )
@@ -34,6 +35,7 @@ class Sleeper:
 
 
 def limits(cluster: VmCluster) -> None:
+    cluster.share_quorum()
     plain = Sleeper(cluster, "plain", 100001)
     container = Sleeper(cluster, "limited", 100002, LIMITS)
     process = Sleeper(cluster, "limited-process", 100003, f"runtime: process\n{LIMITS}")

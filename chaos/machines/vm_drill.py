@@ -10,9 +10,10 @@ STEPS = {
     "memory": exhaustion_steps.memory,
     "process-ids": exhaustion_steps.process_ids,
     "disk": exhaustion_steps.disk,
-    "power-cut": kernel_steps.power_cut,
     "limits": kernel_steps.limits,
     "memory-limit": kernel_steps.memory_limit,
+    # Last, because it leaves the VM as the leader, which takes most of the emulated core.
+    "power-cut": kernel_steps.power_cut,
 }
 
 if __name__ == "__main__":

@@ -121,8 +121,9 @@ impl Worker {
         is_needed
     }
 
-    /// Reports health again when the cluster version rises, because version 1 discards it.
+    /// Tells the runtimes the cluster version. Reports health again when it rises, because version 1 discards that.
     pub(crate) fn follow_version(&self, version: u32) {
+        self.core.runtimes.follow_version(version);
         if self.version.fetch_max(version, Relaxed) >= version {
             return;
         }

@@ -351,7 +351,7 @@ pub(crate) struct BenchArgs {
     pub(crate) fleet: u32,
     /// The part of the network map that each of them receives.
     #[arg(long, value_name = "PART", default_value = "own")]
-    pub(crate) fleet_map: quorate_chaos::bench::fleet::FleetMap,
+    pub(crate) fleet_map: bench::fleet::FleetMap,
     /// Tasks that run on the fleet and are listed.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tasks: u32,

@@ -42,11 +42,6 @@ pub(crate) struct Feed {
 }
 
 impl Feed {
-    #[cfg(test)]
-    pub(crate) fn new(_: quorate_state::State) -> Self {
-        Self::default()
-    }
-
     /// Follows the state until the term's group ends.
     pub(crate) fn start(node: &quorate_raft::Node, group: &TaskGroup) -> Arc<Self> {
         let feed = Arc::new(Self::default());

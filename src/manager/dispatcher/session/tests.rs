@@ -71,7 +71,7 @@ fn hello() -> Box<pb::Hello> {
 fn leader(core: &Core, term: Term, group: &TaskGroup) -> (Dispatcher, Leading) {
     let fence = Fence { epoch: Epoch(1), term };
     let liveness = Arc::new(Liveness::new(core.clock.clone(), None));
-    let network = crate::network::Feed::new(quorate_state::State::new()).into();
+    let network = Arc::default();
     let tls = crate::gateway::TlsFeed::start(core, group);
     let leading = Leading { fence, tls, network, group: group.child("term"), liveness };
     let (_, duties_on) = watch::channel(Some(leading.clone()));

@@ -30,7 +30,6 @@ mod observer;
 pub mod proposer;
 pub mod routing;
 mod rpc;
-mod scans;
 pub mod secrets;
 #[cfg(quorate_sim)]
 pub mod sim;

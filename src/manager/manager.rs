@@ -51,7 +51,7 @@ use crate::{
 };
 
 /// A second consensus thread makes writes about 10% more expensive, because entries hop between threads. One is
-/// enough for timely heartbeats: entries are applied on another thread.
+/// enough for timely heartbeats: an entry touches about a thousand tasks at most.
 const CONSENSUS_THREADS: usize = 1;
 /// Time limit for a graceful shutdown.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);

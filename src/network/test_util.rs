@@ -1,6 +1,7 @@
 //! The name server without its sockets, for the fuzz target.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use quorate_proto::agent::NetworkMap;
 
@@ -15,7 +16,7 @@ impl NameServer {
     /// Indexes the map.
     #[must_use]
     pub fn new(map: NetworkMap) -> Self {
-        Self(Zone::new(&map.into()))
+        Self(Zone::new(&Arc::new(map)))
     }
 
     /// The response that `client` gets if no upstream server responds.

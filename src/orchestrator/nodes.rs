@@ -21,15 +21,9 @@ impl Reconciler for Nodes {
 
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
         let mut outcome = Outcome::default();
-        let now = tick.moment(view);
-        let mut orphans = BTreeSet::new();
-        let mut any_down = false;
+        let (mut orphans, mut any_down, now) = (BTreeSet::new(), false, tick.moment(view));
         let overdue: BTreeSet<NodeId> = tick.overdue.iter().copied().collect();
         for node in view.nodes() {
-            if !tick.track.owns_nodes() {
-                any_down |= node.status == NodeStatus::Down;
-                continue;
-            }
             match node.status {
                 NodeStatus::Ready if overdue.contains(&node.id) => {
                     let lease = format_duration(view.settings().node_lease);

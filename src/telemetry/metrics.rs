@@ -195,21 +195,6 @@ metrics! {
         raft_proposals_failed(reason,; count: u64);
     /// Commands waiting to be proposed or committed.
     RAFT_PROPOSALS_PENDING = "quorate_raft_proposals_pending" gauge in Count: raft_proposals_pending(; count: usize);
-    /// The cost of the writes that wait in a lane: about one per task or KiB.
-    WRITE_QUEUE_COST = "quorate_write_queue_cost" gauge in Count:
-        write_queue_cost(lane,; cost: usize);
-    /// The longest time that a command of a log entry waited in its lane.
-    WRITE_QUEUE_WAIT = "quorate_write_queue_wait_seconds" histogram in Seconds:
-        write_queue_wait(lane,; waited: Duration);
-    /// The cost of the writes that a lane has proposed.
-    WRITE_COST = "quorate_write_cost_total" counter in Count:
-        write_cost(lane,; cost: u64);
-    /// How long the oldest job has waited for the controller, or the oldest status report for the log.
-    WRITE_BACKLOG = "quorate_write_backlog_seconds" gauge in Seconds:
-        write_backlog(; age: Duration);
-    /// Writes that were refused because of overload, by reason.
-    WRITES_REFUSED = "quorate_writes_refused_total" counter in Count:
-        writes_refused(reason,; count: u64);
     /// Time from proposing an entry to its result.
     RAFT_COMMIT_DURATION = "quorate_raft_commit_duration_seconds" histogram in Seconds:
         raft_commit_duration(; took: Duration);

@@ -13,7 +13,6 @@ mod details;
 mod events;
 mod exec;
 mod fault;
-mod gate;
 mod holder;
 mod host;
 mod image;
@@ -37,7 +36,7 @@ mod uploaded;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::RwLock;
 use std::time::Duration;
 
@@ -51,12 +50,12 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::{Clock, Timestamp};
-use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
+use quorate_model::{ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
 
 use super::streams::{Exec, LogItem, LogRead, failed};
-use super::{Counters, Details, HolderState, Owner, PullProgress, Runtime, Unit, Work};
+use super::{Counters, Details, Holder, Owner, PullProgress, Runtime, Unit, Work};
 use crate::config::{DockerConfig, OUTAGE_GRACE};
 use crate::secrets::RegistrySecret;
 use crate::step::{Fault, Observed};
@@ -77,7 +76,6 @@ pub struct DockerRuntime {
     clock: Clock,
     /// The client, once connected.
     engine: RwLock<Option<Docker>>,
-    attempt: tokio::sync::Mutex<connect::Attempt>,
     /// Cached from the last connection.
     host: RwLock<Host>,
     images: image::Images,
@@ -87,10 +85,9 @@ pub struct DockerRuntime {
     pulled: collect::PulledImages,
     copies: seed_record::Records,
     watchers: events::Watchers,
-    gates: gate::Gates,
     /// The source of uploaded images.
     storage: Option<std::sync::Arc<crate::storage_client::StorageClient>>,
-    /// Held while a network, the holder's image or the gate's file is created, so that concurrent tasks create it once.
+    /// Held while a network or the holder's image is created, so that concurrent tasks create it once.
     setup: tokio::sync::Mutex<()>,
     /// Read-locked until a new network or tmpfs volume has a container, and write-locked to remove unused ones.
     shared: tokio::sync::RwLock<()>,
@@ -105,7 +102,6 @@ impl DockerRuntime {
             config,
             clock,
             engine: RwLock::new(None),
-            attempt: tokio::sync::Mutex::default(),
             host: RwLock::default(),
             images: image::Images::default(),
             access: access::Access::default(),
@@ -113,7 +109,6 @@ impl DockerRuntime {
             pulled: collect::PulledImages::default(),
             copies: seed_record::Records::default(),
             watchers: events::Watchers::default(),
-            gates: gate::Gates::default(),
             storage: None,
             setup: tokio::sync::Mutex::default(),
             shared: tokio::sync::RwLock::default(),
@@ -151,34 +146,24 @@ impl DockerRuntime {
         Self { copies: seed_record::Records::new(directory), ..self }
     }
 
-    /// Keeps the gate's executable in `directory`, which the engine must be able to mount from. Without it, every overlay
-    /// task gets a holder.
-    #[must_use]
-    pub fn with_gate(self, directory: &Path) -> Self {
-        Self { gates: gate::Gates::new(directory), ..self }
-    }
-
-    /// Connects anew, and returns the client and the engine's version.
-    async fn connect(&self, attempt: &mut connect::Attempt) -> Result<(Docker, String), Fault> {
-        let connect::Connected { client, host, version } =
-            attempt.finish(self.config.socket.as_deref()).await?;
+    async fn connect(&self) -> Result<String, Fault> {
+        let (client, version) = Box::pin(connect::connect(self.config.socket.as_deref())).await?;
+        let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
+        let host = Host::new(info, version.arch.unwrap_or_default());
         *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) = host;
-        *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client.clone());
-        Ok((client, version))
+        *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client);
+        Ok(version.version.unwrap_or_default())
     }
 
     /// Returns the client, connecting first if needed.
     async fn engine(&self) -> Result<Docker, Fault> {
-        let known = || self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        if let Some(client) = known() {
+        let known = self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        if let Some(client) = known {
             return Ok(client);
         }
-        let mut attempt = self.attempt.lock().await;
-        match known() {
-            // Another caller has connected meanwhile.
-            Some(client) => Ok(client),
-            None => Ok(self.connect(&mut attempt).await?.0),
-        }
+        self.connect().await?;
+        let known = self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        known.ok_or_else(|| Fault::unavailable("the Docker engine is unreachable"))
     }
 
     fn host(&self) -> Host {
@@ -205,7 +190,7 @@ impl DockerRuntime {
     async fn observe(&self, unit: &Unit) -> Result<Observed, Fault> {
         let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
         let was_oom_killed = self.ooms.has(container.id.as_deref().unwrap_or_default());
-        self.seen(&container, was_oom_killed).await
+        inspect::seen(&container, was_oom_killed)
     }
 
     /// Inspects a container that has just exited, checking for an OOM kill.
@@ -214,7 +199,7 @@ impl DockerRuntime {
         let id = container.id.as_deref().unwrap_or_default();
         let was_oom_killed =
             inspect::may_be_oom_kill(&container) && self.was_oom_killed(&container, id).await;
-        self.seen(&container, was_oom_killed).await
+        inspect::seen(&container, was_oom_killed)
     }
 
     /// Looks for an OOM event of the container's last run. The query includes past events, because
@@ -256,9 +241,8 @@ impl DockerRuntime {
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
         let options = options.platform(tuning::platform(&work.spec)).build();
         let mut body = create::body(work, self.config.logs)?;
-        let (image_name, image) = Box::pin(self.image_for(&engine, work)).await?;
-        let image_id = access::id_of(&image).to_owned();
-        body.image = Some(image_name);
+        let (image, image_id) = Box::pin(self.image_for(&engine, work)).await?;
+        body.image = Some(image);
         let limits = body.host_config.get_or_insert_default();
         create::fit_cpu_limit(limits, self.host().cpus);
         let reserved = create::cpu_shares(work.spec.reserve.cpu_millis, self.host().has_cgroup_v2);
@@ -266,15 +250,9 @@ impl DockerRuntime {
         if limits.cgroup_parent.is_none() && self.is_local() {
             limits.cgroup_parent = self.host().cgroup_parent.map(str::to_owned);
         }
-        let gate = self.gate_for(work).await;
         let _in_use = match work.sandbox.holder(&work.unit) {
             Some(main) => {
-                match gate {
-                    Some(file) => {
-                        gate::request::apply(&mut body, work, image.config.unwrap_or_default(), file)?
-                    }
-                    None => drop(holder::join(&mut body, &main)),
-                }
+                holder::join(&mut body, &main);
                 None
             }
             None if work.sandbox.bridges().is_empty() => None,
@@ -288,11 +266,6 @@ impl DockerRuntime {
         match engine.create_container(Some(options), body).await {
             Ok(_) => self.confirm_image(&work.unit, &image_id).await,
             Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
-            Err(error) if gate.is_some() && gate::request::is_about_gate(&error) => {
-                self.gates.record_failure(&work.unit, &error.to_string());
-                self.create_holder(work).await?;
-                self.create(work).await
-            }
             Err(error) => Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error)),
         }
     }
@@ -310,9 +283,7 @@ impl DockerRuntime {
     async fn launch(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
         let Some(container) = self.inspect_container(&work.unit).await? else { return Ok(Observed::Absent) };
-        if gate::request::has_gate(&container) {
-            return self.open_gate(&container).await;
-        }
+        self.ooms.forget(container.id.as_deref().unwrap_or_default());
         // A container whose holder or network was removed can never start again.
         let discard = async { self.delete(&work.unit).await.map(|()| Observed::Absent) };
         if let Some(main) = work.sandbox.holder(&work.unit) {
@@ -322,24 +293,13 @@ impl DockerRuntime {
         } else if !work.sandbox.bridges().is_empty() {
             self.connect_networks(&engine, work, &container).await?;
         }
-        self.prepare_run(&engine, work, &container).await?;
+        Box::pin(seed_owner::adopt_volumes(&engine, work)).await?;
+        Box::pin(seed::copy(&engine, &self.copies, work)).await?;
         match engine.start_container(&work.unit.to_string(), None).await {
             Ok(()) => self.observe(&work.unit).await,
             Err(error) if is_status(&error, 404) => discard.await,
             Err(error) => Err(Operation::Start.fault(&error)),
         }
-    }
-
-    /// What precedes every start of a container in the engine.
-    async fn prepare_run(
-        &self,
-        engine: &Docker,
-        work: &Work,
-        container: &ContainerInspectResponse,
-    ) -> Result<(), Fault> {
-        self.ooms.forget(container.id.as_deref().unwrap_or_default());
-        Box::pin(seed_owner::adopt_volumes(engine, work)).await?;
-        Box::pin(seed::copy(engine, &self.copies, work)).await
     }
 
     /// Waits for the container to exit. The OOM check is skipped if the agent `killed` it.
@@ -445,15 +405,11 @@ impl Runtime for DockerRuntime {
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<String, Fault>> {
-        Box::pin(async { Ok(self.connect(&mut *self.attempt.lock().await).await?.1) })
+        Box::pin(self.connect())
     }
 
     fn changed(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.follow())
-    }
-
-    fn follow_version(&self, version: ClusterVersion) {
-        self.gates.follow_version(version);
     }
 
     fn list<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<Vec<Unit>, Fault>> {
@@ -482,7 +438,7 @@ impl Runtime for DockerRuntime {
             {
                 return self.observe_exit(unit).await;
             }
-            self.seen(&container, self.ooms.has(container.id.as_deref().unwrap_or_default())).await
+            inspect::seen(&container, self.ooms.has(container.id.as_deref().unwrap_or_default()))
         })
     }
 
@@ -503,20 +459,15 @@ impl Runtime for DockerRuntime {
     }
 
     fn create_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
-        Box::pin(async move {
-            if self.gate_for(main).await.is_some() { Ok(()) } else { self.make_holder(main).await }
-        })
+        Box::pin(self.make_holder(main))
     }
 
-    fn start_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<HolderState, Fault>> {
-        Box::pin(self.start_owner(main))
+    fn start_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<Option<Holder>, Fault>> {
+        Box::pin(self.run_holder(main))
     }
 
     fn remove_holder<'a>(&'a self, main: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
-        Box::pin(async move {
-            Box::pin(self.release_gate(main)).await?;
-            self.delete_holder(main).await
-        })
+        Box::pin(self.delete_holder(main))
     }
 
     fn remove_unused<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<(), Fault>> {

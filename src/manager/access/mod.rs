@@ -18,7 +18,7 @@ mod caller;
 mod check;
 mod front;
 mod guard;
-pub(crate) mod limits;
+mod limits;
 mod recorder;
 mod rules;
 

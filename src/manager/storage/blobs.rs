@@ -19,7 +19,6 @@ use quorate_model::{
 };
 use quorate_state::{ErrorKind, Rejection, pb::ImageRecord};
 use quorate_wire::{common::ImageBlob, footprint, status::ApiError};
-use tokio::runtime::Handle;
 
 use super::uploads::{Allowance, Chunk, Exceeded, Uploads};
 
@@ -30,8 +29,6 @@ const MAX_LISTING_MEMORY: usize = 160 << 20;
 pub(super) struct Blobs {
     root: PathBuf,
     uploads: Mutex<Uploads>,
-    /// Where files are read and written. Peers call on the consensus runtime, whose threads all have a raised priority.
-    runtime: Handle,
 }
 
 pub(super) fn digests(blobs: &[ImageBlob]) -> Vec<String> {
@@ -48,7 +45,7 @@ fn is_older(path: &Path, time: Timestamp) -> bool {
 
 impl Blobs {
     pub(super) fn new(root: PathBuf) -> Self {
-        Self { root, uploads: Mutex::default(), runtime: Handle::current() }
+        Self { root, uploads: Mutex::default() }
     }
 
     /// Runs `work` on a blocking thread, with the blob's path.
@@ -62,7 +59,7 @@ impl Blobs {
         }
         let path = self.root.join(namespace.as_str()).join(digest);
         let done =
-            self.runtime.spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
+            tokio::task::spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
         done.map_err(|error| {
             let (kind, why) = match error.kind() {
                 io::ErrorKind::InvalidData => (ErrorKind::Invalid, error.to_string()),
@@ -100,7 +97,7 @@ impl Blobs {
         };
         let all = digests.to_vec();
         let search = move || all.into_iter().filter(|digest| !is_present(digest)).collect();
-        self.runtime.spawn_blocking(search).await.unwrap_or_else(|_| digests.to_vec())
+        tokio::task::spawn_blocking(search).await.unwrap_or_else(|_| digests.to_vec())
     }
 
     /// The listings of project files, as one.

@@ -26,18 +26,6 @@ pub struct SharedSpec {
     pub single_instance: bool,
 }
 
-impl SharedSpec {
-    /// See [`quorate_model::JobSpec::shares_node_network`].
-    #[must_use]
-    pub fn shares_node_network(&self) -> bool {
-        self.options.network.as_ref().is_some_and(|network| network.mode == "host")
-            || self
-                .containers
-                .values()
-                .any(|container| container.runtime == quorate_model::RuntimeKind::Process)
-    }
-}
-
 /// What one task runs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Workload {

@@ -1,7 +1,6 @@
 //! The Docker runtime with the real engine.
 
 mod copies;
-mod gate;
 mod health;
 mod images;
 mod operator;

@@ -323,12 +323,6 @@ impl Conn {
         self.send(session_response::Body::Increment(set)).await;
     }
 
-    /// Sends the differences from the set that the agent holds, after which it has that of the last check.
-    pub(crate) async fn resume(&mut self, assignments: Vec<Assignment>, removals: Vec<u64>) {
-        let set = AssignmentSet { resumes: true, ..self.set(self.number, assignments, removals) };
-        self.send(session_response::Body::Increment(set)).await;
-    }
-
     /// An increment that does not fit what was sent before.
     pub(crate) async fn increment_after_a_lost_one(&mut self) {
         self.number += 1;

@@ -104,7 +104,8 @@ class Fleet(Client):
             "docker ps -q | xargs -r docker inspect -f '{{.Id}} {{.State.StartedAt}}';"
             "ps -o pid=,lstart= -p $(pgrep --oldest --full '^(/bin/)?sh -c .* graceful-tas[k]$')"
         )
-        return sorted(f"{machine.name} {line}" for machine in self.nodes for line in machine.run(script).splitlines())
+        lines = ((machine.name, line) for machine in self.nodes for line in machine.run(script).splitlines())
+        return sorted(f"{name} {line.strip()}" for name, line in lines)
 
     def expect_instances(self, before: list[str]) -> None:
         after = self.instances()

@@ -76,6 +76,7 @@ pub struct DockerRuntime {
     clock: Clock,
     /// The client, once connected.
     engine: RwLock<Option<Docker>>,
+    attempt: tokio::sync::Mutex<connect::Attempt>,
     /// Cached from the last connection.
     host: RwLock<Host>,
     images: image::Images,
@@ -102,6 +103,7 @@ impl DockerRuntime {
             config,
             clock,
             engine: RwLock::new(None),
+            attempt: tokio::sync::Mutex::default(),
             host: RwLock::default(),
             images: image::Images::default(),
             access: access::Access::default(),
@@ -146,24 +148,27 @@ impl DockerRuntime {
         Self { copies: seed_record::Records::new(directory), ..self }
     }
 
-    async fn connect(&self) -> Result<String, Fault> {
-        let (client, version) = Box::pin(connect::connect(self.config.socket.as_deref())).await?;
-        let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
-        let host = Host::new(info, version.arch.unwrap_or_default());
+    /// Connects anew, and returns the client and the engine's version.
+    async fn connect(&self, attempt: &mut connect::Attempt) -> Result<(Docker, String), Fault> {
+        let connect::Connected { client, host, version } =
+            attempt.finish(self.config.socket.as_deref()).await?;
         *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) = host;
-        *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client);
-        Ok(version.version.unwrap_or_default())
+        *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client.clone());
+        Ok((client, version))
     }
 
     /// Returns the client, connecting first if needed.
     async fn engine(&self) -> Result<Docker, Fault> {
-        let known = self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        if let Some(client) = known {
+        let known = || self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
+        if let Some(client) = known() {
             return Ok(client);
         }
-        self.connect().await?;
-        let known = self.engine.read().unwrap_or_else(std::sync::PoisonError::into_inner).clone();
-        known.ok_or_else(|| Fault::unavailable("the Docker engine is unreachable"))
+        let mut attempt = self.attempt.lock().await;
+        match known() {
+            // Another caller has connected meanwhile.
+            Some(client) => Ok(client),
+            None => Ok(self.connect(&mut attempt).await?.0),
+        }
     }
 
     fn host(&self) -> Host {
@@ -405,7 +410,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn probe(&self) -> BoxFuture<'_, Result<String, Fault>> {
-        Box::pin(self.connect())
+        Box::pin(async { Ok(self.connect(&mut *self.attempt.lock().await).await?.1) })
     }
 
     fn changed(&self) -> BoxFuture<'_, ()> {

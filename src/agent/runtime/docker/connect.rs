@@ -1,19 +1,59 @@
 //! Connects to the engine and agrees on an API version.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bollard::models::SystemVersion;
 use bollard::{API_DEFAULT_VERSION, ClientVersion, Docker};
+use futures::future::BoxFuture;
 
 use super::auth;
 use super::fault::Operation;
+use super::host::Host;
 use crate::step::Fault;
 
 /// Timeout of an engine call, in seconds.
 const CALL_SECONDS: u64 = 60;
 /// The API of Docker Engine 20.10. Older engines ignore settings that they do not know.
 const MIN_API: ClientVersion = ClientVersion { major_version: 1, minor_version: 41 };
+
+/// A client, and what its engine has reported.
+pub(super) struct Connected {
+    pub(super) client: Docker,
+    pub(super) host: Host,
+    pub(super) version: String,
+}
+
+/// The attempt to connect that is in progress, if any.
+///
+/// The engine forks several programs to respond, and goes on when its caller gives up. A caller that is cancelled therefore
+/// leaves the attempt to the next one. Starting over would never finish on a slow engine, and would slow it further.
+#[derive(Default)]
+pub(super) struct Attempt(Option<BoxFuture<'static, Result<Connected, Fault>>>);
+
+impl std::fmt::Debug for Attempt {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Attempt").field("in_progress", &self.0.is_some()).finish()
+    }
+}
+
+impl Attempt {
+    /// Resumes the attempt, or begins one. Cancel safe.
+    pub(super) async fn finish(&mut self, socket: Option<&Path>) -> Result<Connected, Fault> {
+        let pending =
+            self.0.get_or_insert_with(|| Box::pin(connect_and_describe(socket.map(Path::to_owned))));
+        let result = pending.await;
+        self.0 = None;
+        result
+    }
+}
+
+async fn connect_and_describe(socket: Option<PathBuf>) -> Result<Connected, Fault> {
+    let (client, version) = Box::pin(connect(socket.as_deref())).await?;
+    let info = client.info().await.map_err(|error| Operation::Connect.fault(&error))?;
+    let host = Host::new(info, version.arch.unwrap_or_default());
+    Ok(Connected { client, host, version: version.version.unwrap_or_default() })
+}
 
 /// The value of `DOCKER_HOST`. As for the Docker client, an empty one is unset.
 pub(super) fn host_variable() -> Option<String> {

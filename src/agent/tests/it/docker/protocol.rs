@@ -8,6 +8,7 @@ use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::step::{Cause, Observed};
 use quorate_base::Clock;
 use serde_json::json;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::support::{soon, unit};
 
@@ -40,4 +41,38 @@ async fn requests_name_the_api_version_and_a_late_oom_event_is_found() {
         ended = axum::serve(listener, axum::Router::new().fallback(respond)) => panic!("{ended:?}"),
     };
     assert!(matches!(&seen, Ok(Observed::Exited(exit)) if exit.cause == Cause::OutOfMemory), "{seen:?}");
+}
+
+#[tokio::test]
+async fn a_slow_engine_is_reached_with_one_set_of_calls_although_every_probe_gives_up() {
+    let dir = tempfile::tempdir().unwrap();
+    let socket = dir.path().join("docker.sock");
+    let listener = tokio::net::UnixListener::bind(&socket).unwrap();
+    let config = DockerConfig { socket: Some(socket), ..DockerConfig::default() };
+    let runtime = DockerRuntime::new(config, Clock::system());
+    let (arrivals, mut arrived) = mpsc::channel(1);
+    let respond_when_released = move |request: Request| async move {
+        let (release, released) = oneshot::channel::<()>();
+        arrivals.send((request.uri().path().to_owned(), release)).await.unwrap();
+        released.await.unwrap();
+        respond(request).await
+    };
+    let mut paths = Vec::new();
+    let probing = async {
+        loop {
+            // The probe is cancelled before each call gets its response.
+            let (path, release) = tokio::select! {
+                version = runtime.probe() => return version,
+                call = arrived.recv() => call.unwrap(),
+            };
+            paths.push(path);
+            release.send(()).unwrap();
+        }
+    };
+    let version = tokio::select! {
+        version = soon("a connection", probing) => version,
+        ended = axum::serve(listener, axum::Router::new().fallback(respond_when_released)) => panic!("{ended:?}"),
+    };
+    assert_eq!(version.as_deref(), Ok("24.0.0"));
+    assert_eq!(paths, ["/version", "/version", "/v1.43/info"]);
 }

@@ -130,17 +130,11 @@ pub(crate) fn put_head(meta: &SnapshotMeta, origin: Option<pb::Origin>) -> Bytes
     head.encode_to_vec().into()
 }
 
-fn head(bytes: &[u8]) -> Result<pb::ImageHead, Malformed> {
-    pb::ImageHead::decode(bytes).map_err(|e| malformed("snapshot head", e.to_string()))
-}
-
-/// The origin of a backup; `None` for an ordinary snapshot.
-pub(crate) fn get_origin(bytes: &[u8]) -> Result<Option<pb::Origin>, Malformed> {
-    Ok(head(bytes)?.origin)
-}
-
 pub(crate) fn get_meta(bytes: &[u8]) -> Result<SnapshotMeta, Malformed> {
-    let head = head(bytes)?;
+    get_head(pb::ImageHead::decode(bytes).map_err(|e| malformed("snapshot head", e.to_string()))?)
+}
+
+pub(crate) fn get_head(head: pb::ImageHead) -> Result<SnapshotMeta, Malformed> {
     Ok(SnapshotMeta {
         last_log_id: head.last.map(get_log_id),
         last_membership: get_stored(required("membership", head.membership)?)?,

@@ -1,7 +1,10 @@
 //! Admin HTTP routes shared by all daemons: `/metrics`, `/config`, `/log-level`, `/logs` and probe responses.
 
 mod access;
+#[cfg(feature = "prometheus")]
 mod logs;
+#[cfg(feature = "prometheus")]
+mod scrape;
 mod server;
 
 use axum::Router;
@@ -9,33 +12,11 @@ use axum::handler::Handler;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
-use quorate_base::TaskGroup;
 
 pub use self::access::{Exposure, call, expose, foreign_host};
+#[cfg(feature = "prometheus")]
+pub use self::scrape::routes;
 pub use self::server::serve;
-use crate::logging::LogHandle;
-use crate::metrics::Metric;
-use crate::process::Process;
-use crate::recorder;
-
-/// Builds the metrics route, and the log routes if `log` is given. Before each scrape, `measure` updates on-demand
-/// gauges and returns the metrics to hide.
-pub fn routes(
-    metrics: recorder::Handle,
-    process: Process,
-    log: Option<LogHandle>,
-    group: &TaskGroup,
-    measure: impl Fn() -> &'static [Metric] + Clone + Send + Sync + 'static,
-) -> Router {
-    let export = move || async move {
-        process.measure();
-        let hidden = measure();
-        let text = if hidden.is_empty() { metrics.render() } else { metrics.render_without(hidden) };
-        ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
-    };
-    let logs = log.map_or_else(Router::new, |log| logs::routes(log, group));
-    Router::new().route("/metrics", get(export)).merge(logs)
-}
 
 /// Routes `GET`, `HEAD` and `OPTIONS` to a probe, since load balancers use all three.
 pub fn probe_route<H, T, S>(probe: H) -> MethodRouter<S>

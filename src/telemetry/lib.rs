@@ -4,10 +4,13 @@
 //! and [`process`] samples this process. [`admin`] serves them over HTTP. [`trace`] creates and exports spans.
 
 pub mod admin;
+#[cfg(feature = "prometheus")]
 pub mod certificate_metrics;
+#[cfg(feature = "prometheus")]
 pub mod job_metrics;
 pub mod logging;
 pub mod metrics;
 pub mod process;
+#[cfg(feature = "prometheus")]
 pub mod recorder;
 pub mod trace;

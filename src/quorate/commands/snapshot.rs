@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueHint};
 use quorate_base::{ClusterId, Timestamp};
-use quorate_raft::Backup;
+use quorate_snapshot::BackupFile;
+use quorate_storage::StorageError;
 use quorate_wire::api::SaveSnapshotRequest;
 
-use super::cluster::recover;
+use super::cluster::CONFLICT;
 use crate::cli::context::Context;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
@@ -87,7 +88,7 @@ pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(),
     if let Some(other) = other_cluster(&path, &backup) {
         let text =
             format!("{} is a backup of another cluster, {other}: refusing to overwrite it", path.display());
-        return Err(Failure::new(recover::CONFLICT, text)
+        return Err(Failure::new(CONFLICT, text)
             .hint("check that --manager or the context points to the right cluster: quorate cluster status")
             .hint("or choose another file: quorate snapshot save FILE"));
     }
@@ -97,9 +98,9 @@ pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(),
 
 /// The cluster ID of the backup at `path`, if it differs from that of `new`. Guards against overwriting a backup
 /// after connecting to the wrong cluster.
-fn other_cluster(path: &Path, new: &Backup) -> Option<ClusterId> {
-    let old = Backup::read(path).ok()?.state().cluster();
-    old.filter(|_| old != new.state().cluster())
+fn other_cluster(path: &Path, new: &BackupFile) -> Option<ClusterId> {
+    let old = BackupFile::read(path).ok()?.state.cluster();
+    old.filter(|_| old != new.state.cluster())
 }
 
 /// A timestamped name in the current directory.
@@ -112,15 +113,24 @@ fn dir(path: &Path) -> &Path {
     path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
-fn read(path: &Path) -> Result<Backup, Failure> {
-    Backup::read(path).map_err(|error| recover::refused(error.into()))
+fn read(path: &Path) -> Result<BackupFile, Failure> {
+    BackupFile::read(path).map_err(|error| unreadable(&error))
+}
+
+/// Converts the error of reading a backup, adding a hint.
+pub(super) fn unreadable(error: &StorageError) -> Failure {
+    if error.is_damage() {
+        return Failure::new(5, error.to_string())
+            .hint("use a different backup; verify it with quorate snapshot inspect FILE");
+    }
+    Failure::new(1, error.to_string())
 }
 
 pub(super) fn inspect(global: &Global, path: &Path) -> Result<(), Failure> {
     show(&Printer::new(global), global, &read(path)?, path)
 }
 
-fn show(printer: &Printer, global: &Global, backup: &Backup, path: &Path) -> Result<(), Failure> {
+fn show(printer: &Printer, global: &Global, backup: &BackupFile, path: &Path) -> Result<(), Failure> {
     let bytes = fs::metadata(path).map_or(0, |meta| meta.len());
     let contents = Contents::of(backup, path, bytes);
     match global.output() {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate_model::quantity;
-use quorate_raft::Backup;
+use quorate_snapshot::BackupFile;
 use quorate_wire::store::digest;
 use serde::Serialize;
 
@@ -44,8 +44,9 @@ struct Manager {
 
 impl Contents {
     /// Summarizes a backup read from `file`.
-    pub(crate) fn of(backup: &Backup, file: &Path, bytes: u64) -> Self {
-        let state = backup.state();
+    pub(crate) fn of(backup: &BackupFile, file: &Path, bytes: u64) -> Self {
+        let state = &backup.state;
+        let origin = backup.head.origin.clone().unwrap_or_default();
         let manager =
             |(name, addr): (&str, &str)| Manager { name: name.to_owned(), raft_address: addr.to_owned() };
         let mut managers: Vec<Manager> = backup.managers().map(manager).collect();
@@ -58,9 +59,9 @@ impl Contents {
             term: state.applied().term.to_string(),
             revision: state.applied().index.to_string(),
             digest: format!("{:016x}", digest(state)),
-            saved_at: backup.taken_at.map(|at| at.to_string()).unwrap_or_default(),
-            saved_by: backup.manager.clone(),
-            version: backup.version.clone(),
+            saved_at: backup.taken_at().map(|at| at.to_string()).unwrap_or_default(),
+            saved_by: origin.manager,
+            version: origin.version,
             jobs: state.jobs().count(),
             tasks: state.task_count(),
             nodes: state.nodes().count(),

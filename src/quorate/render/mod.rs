@@ -17,6 +17,7 @@ pub(crate) mod plan;
 pub(crate) mod progress;
 pub(crate) mod quota;
 pub(crate) mod raft;
+#[cfg(feature = "server")]
 pub(crate) mod recovery;
 pub(crate) mod run;
 pub(crate) mod scheduling;

@@ -6,14 +6,15 @@ use std::path::Path;
 use futures::future::join_all;
 use quorate_base::time::Timestamp;
 use quorate_pki::{EndpointError, Security};
+use quorate_snapshot::{BackupFile, write_state};
 use quorate_state::State;
-use quorate_storage::{SnapshotFile, StorageError, write_snapshot};
+use quorate_storage::{StorageError, write_snapshot};
 use quorate_wire::raft as pb;
 use quorate_wire::store::digest;
 
-use crate::codec::{get_origin, put_head};
+use crate::codec::{get_head, put_head};
 use crate::recovery::offline::member_at;
-use crate::store::state_machine::{Inner, load, write_state};
+use crate::store::state_machine::Inner;
 
 /// The state and membership at one revision.
 #[derive(Debug, Clone)]
@@ -77,25 +78,16 @@ impl Backup {
         write_snapshot(out, self.inner.snapshot_id(), &head, |out| write_state(state, out))
     }
 
-    /// Reads the file at `path` and verifies its checksums and state digest. Also accepts a snapshot from a
-    /// data directory. Blocks.
+    /// Reads and verifies the file at `path`, as [`BackupFile::read`] does. Blocks.
     ///
     /// # Errors
     /// The file cannot be read, or is damaged.
     pub fn read(path: &Path) -> Result<Backup, StorageError> {
-        let snapshot = SnapshotFile::load(path)?;
+        let file = BackupFile::read(path)?;
+        let taken_at = file.taken_at();
+        let pb::Origin { manager, version, .. } = file.head.origin.clone().unwrap_or_default();
         let damaged = |why: String| StorageError::damaged(format!("the backup {}", path.display()), why);
-        let origin = get_origin(snapshot.meta()).map_err(|e| damaged(e.to_string()))?;
-        let inner = load(&snapshot)?;
-        let Some(pb::Origin { digest: saved, taken_ms, manager, version }) = origin else {
-            return Ok(Backup { inner, taken_at: None, manager: String::new(), version: String::new() });
-        };
-        let rebuilt = digest(&inner.state);
-        if rebuilt != saved {
-            return Err(damaged(format!(
-                "state digest {rebuilt:016x} does not match the recorded digest {saved:016x}"
-            )));
-        }
-        Ok(Backup { inner, taken_at: Some(Timestamp::from_millis(taken_ms)), manager, version })
+        let meta = get_head(file.head).map_err(|e| damaged(e.to_string()))?;
+        Ok(Backup { inner: Inner::restored(file.state, meta), taken_at, manager, version })
     }
 }

@@ -12,6 +12,7 @@ use prost::Message;
 use quorate_base::time::Timestamp;
 use quorate_base::{ClusterId, Rng};
 use quorate_model::{ClusterVersion, Epoch, RaftId, Revision, Term};
+use quorate_snapshot::write_state;
 use quorate_state::State;
 use quorate_storage::{OpenError, StagedStore, StorageError};
 
@@ -19,7 +20,7 @@ use crate::codec::{put_meta, put_vote};
 use crate::node::Advertised;
 use crate::recovery::backup::Backup;
 use crate::recovery::offline::OfflineStore;
-use crate::store::state_machine::{Inner, write_state};
+use crate::store::state_machine::Inner;
 use crate::types::{Membership, Peer, StoredMembership, Vote, log_id};
 
 /// Why a recovery or restore failed. The data directories are unchanged.

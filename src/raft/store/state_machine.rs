@@ -1,7 +1,7 @@
 //! The state machine adapter: applies entries, publishes changes, and builds and installs snapshots off the
 //! async workers.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use futures::{Stream, StreamExt};
@@ -11,9 +11,10 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use quorate_base::sync::lock;
 use quorate_base::tasks::spawn_thread;
 use quorate_model::{Revision, Term};
-use quorate_state::{Builder, Command, Event, Halt, Position, State, apply};
+use quorate_snapshot::{read_state, write_state};
+use quorate_state::{Command, Event, Halt, Position, State, apply};
 use quorate_storage::{SnapshotFile, SnapshotId, SnapshotStore, StorageError};
-use quorate_wire::store::{ReadError, RecordReader, decode_batch, write_record};
+use quorate_wire::store::decode_batch;
 use tokio::sync::{broadcast, watch};
 
 use crate::codec::{get_meta, put_meta};
@@ -80,6 +81,11 @@ pub(crate) struct Inner {
 }
 
 impl Inner {
+    /// The contents of a snapshot.
+    pub(crate) fn restored(state: State, meta: SnapshotMeta) -> Self {
+        Self { state, applied: meta.last_log_id, membership: meta.last_membership, unsaved: 0 }
+    }
+
     /// The snapshot metadata.
     pub(crate) fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
@@ -297,35 +303,11 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Writes the body of a snapshot.
-pub(crate) fn write_state(state: &State, mut out: &mut dyn Write) -> io::Result<()> {
-    state.records().try_for_each(|record| write_record(&record, &mut out))
-}
-
-/// Rebuilds the state from a snapshot, and checks that its head and content agree.
+/// Rebuilds the state and the membership from a snapshot.
 pub(crate) fn load(snapshot: &SnapshotFile) -> Result<Inner, StorageError> {
     let damaged = |reason: String| StorageError::damaged(format!("snapshot {:?}", snapshot.id()), reason);
     let meta = get_meta(snapshot.meta()).map_err(|e| damaged(e.to_string()))?;
-    let state = snapshot.read(|body| match rebuild(body) {
-        // Nothing is wrong with the snapshot.
-        Err(ReadError::Halt(halt @ Halt::NewerState { .. })) => Ok(Err(halt)),
-        rebuilt => rebuilt.map(Ok).map_err(io::Error::other),
-    })?;
-    let state =
-        state.map_err(|halt| StorageError::io("reading the newest snapshot", io::Error::other(halt)))?;
-    let (head, content) = (meta.last_log_id, state.applied());
-    if head.map_or((0, 0), |id| (term_of(&id), id.index)) != (content.term.0, content.index.0) {
-        return Err(damaged(format!("its head says {head:?}, its content {content:?}")));
-    }
-    Ok(Inner { state, applied: head, membership: meta.last_membership, unsaved: 0 })
-}
-
-fn rebuild(body: &mut dyn Read) -> Result<State, ReadError> {
-    let mut builder = Builder::default();
-    for record in RecordReader::new(io::BufReader::new(body)) {
-        builder.push(record?)?;
-    }
-    Ok(builder.finish()?)
+    Ok(Inner::restored(read_state(snapshot)?, meta))
 }
 
 #[cfg(test)]

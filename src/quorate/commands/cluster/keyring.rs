@@ -1,17 +1,13 @@
 //! `cluster autolock`, `cluster unlock` and `cluster unlock-key`
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum, ValueHint};
-use quorate_pki::keyring::{DataKey, KEY_FILE};
-use quorate_raft::OfflineStore;
 use quorate_wire::api::{GetKeyringRequest, GetUnlockKeyRequest, UnlockKeyringRequest, UpdateKeyringRequest};
-use serde_json::json;
 
-use super::recover::{manager_dir, refused};
 use crate::cli::context::Context;
 use crate::cli::global::Global;
-use crate::cli::print::{Printer, print, say};
+use crate::cli::print::say;
 use crate::cli::with_client;
 use crate::commands::secret::input;
 use crate::failure::Failure;
@@ -50,6 +46,7 @@ pub(crate) enum KeyringCommand {
         #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
         unlock_key_file: Option<PathBuf>,
         /// Unlock this stopped manager for its next start, without the API
+        #[cfg(feature = "server")]
         #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
         data_dir: Option<PathBuf>,
     },
@@ -71,12 +68,11 @@ pub(crate) enum Switch {
 pub(crate) fn dispatch(global: Global, command: KeyringCommand) -> Result<(), Failure> {
     match command {
         KeyringCommand::Autolock { setting } => with_client(global, setting, autolock),
-        KeyringCommand::Unlock { unlock_key_file, data_dir: None } => {
-            with_client(global, unlock_key_file, unlock)
-        }
+        #[cfg(feature = "server")]
         KeyringCommand::Unlock { unlock_key_file, data_dir: Some(dir) } => {
-            unlock_offline(&global, unlock_key_file.as_deref(), &manager_dir(&dir))
+            super::offline_key::unlock(&global, unlock_key_file.as_deref(), &dir)
         }
+        KeyringCommand::Unlock { unlock_key_file, .. } => with_client(global, unlock_key_file, unlock),
         KeyringCommand::UnlockKey { rotate } => with_client(global, rotate, unlock_key),
     }
 }
@@ -114,29 +110,6 @@ async fn unlock(context: &Context, file: Option<PathBuf>) -> Result<(), Failure>
         true => format!("manager {manager} is unlocked, and unlocks the others"),
         false => format!("the key is correct; manager {manager} was not locked"),
     })
-}
-
-fn unlock_offline(global: &Global, file: Option<&Path>, dir: &Path) -> Result<(), Failure> {
-    let store = OfflineStore::open(dir).map_err(refused)?;
-    let state = store.state().map_err(refused)?;
-    let keyring =
-        state.keyring().ok_or_else(|| Failure::new(5, "the cluster has no data key: nothing is locked"))?;
-    store_key(&open_key(global, file, &keyring.wrapped)?, dir)?;
-    if global.output().is_document() {
-        return Printer::new(global).document(&json!({ "manager": store.manager }));
-    }
-    print(&format!("manager {} is unlocked for its next start", store.manager))
-}
-
-/// Reads the unlock key and decrypts the data key with it.
-pub(crate) fn open_key(global: &Global, file: Option<&Path>, wrapped: &[u8]) -> Result<DataKey, Failure> {
-    input::unlock_key(global, file)?.open(wrapped).map_err(|error| Failure::new(5, error.to_string()))
-}
-
-/// Writes a stopped manager's key file. With autolock, the manager erases it after starting.
-pub(crate) fn store_key(key: &DataKey, dir: &Path) -> Result<(), Failure> {
-    key.store(dir)
-        .map_err(|error| Failure::new(1, format!("cannot write {}: {error}", dir.join(KEY_FILE).display())))
 }
 
 async fn unlock_key(context: &Context, rotate: bool) -> Result<(), Failure> {

@@ -4,11 +4,14 @@
 mod init;
 #[cfg(feature = "server")]
 mod join;
-pub(super) mod keyring;
+mod keyring;
 #[cfg(feature = "server")]
 mod leave;
 mod members;
+#[cfg(feature = "server")]
+pub(super) mod offline_key;
 mod preemption;
+#[cfg(feature = "server")]
 pub(super) mod recover;
 mod remote;
 pub(super) mod setup;
@@ -23,7 +26,6 @@ use quorate_client::ClientError;
 use quorate_wire::api::{GetClusterStatusRequest, ManagerRole};
 
 use self::members::{AddArgs, MembersArgs, ReplaceArgs, TransferArgs};
-use self::recover::RecoverArgs;
 use crate::cli::context::Context;
 use crate::cli::global::Global;
 use crate::cli::with_client;
@@ -31,6 +33,9 @@ use crate::failure::Failure;
 
 /// Exit code: manager states have diverged.
 pub(super) const DIFFERENT: u8 = 1;
+
+/// Exit code: the request conflicts with existing state.
+pub(super) const CONFLICT: u8 = 7;
 
 /// Exit code: no leader is available.
 pub(super) const NO_LEADER: u8 = 9;
@@ -74,7 +79,8 @@ pub(crate) enum ClusterCommand {
     /// Name the next safe step of a rolling upgrade; changes nothing
     UpgradePlan(upgrade::UpgradeArgs),
     /// Recover from a permanent loss of quorum (offline)
-    Recover(RecoverArgs),
+    #[cfg(feature = "server")]
+    Recover(recover::RecoverArgs),
     #[command(flatten)]
     Keyring(keyring::KeyringCommand),
 }
@@ -101,6 +107,7 @@ pub(super) fn dispatch(global: Global, command: ClusterCommand) -> Result<(), Fa
         ClusterCommand::TransferLeader(args) => with_client(global, args, members::transfer),
         ClusterCommand::Preemption(args) => with_client(global, args, preemption::run),
         ClusterCommand::UpgradePlan(args) => with_client(global, args, upgrade::run),
+        #[cfg(feature = "server")]
         ClusterCommand::Recover(args) => crate::cli::runtime()?.block_on(recover::run(&global, &args)),
     }
 }

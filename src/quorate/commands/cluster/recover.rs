@@ -10,6 +10,7 @@ use quorate_raft::{OfflineStore, RecoveryError, Voter};
 use quorate_storage::{OpenError, StorageError};
 use serde_json::Value;
 
+use super::CONFLICT;
 use crate::cli::connection::plaintext;
 use crate::cli::contexts_file::Contexts;
 use crate::cli::global::Global;
@@ -28,9 +29,6 @@ Examples:
   quorate cluster recover --data-dir /var/lib/quorate
   # Compare two directories without changing them
   quorate cluster recover --data-dir /var/lib/quorate --data-dir /mnt/m2 --dry-run";
-
-/// Exit code: the request conflicts with existing state.
-pub(crate) const CONFLICT: u8 = 7;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -231,10 +229,8 @@ pub(crate) fn refused(error: RecoveryError) -> Failure {
     let (exit, hint) = match &error {
         RecoveryError::Open(OpenError::NotEmpty { .. }) => (CONFLICT, ""),
         RecoveryError::Open(OpenError::Locked { .. }) => (CONFLICT, "nothing was changed"),
-        RecoveryError::Storage(error) if error.is_damage() => {
-            (5, "use a different backup; verify it with quorate snapshot inspect FILE")
-        }
-        RecoveryError::Storage(_) | RecoveryError::Open(_) => (1, ""),
+        RecoveryError::Storage(error) => return crate::commands::snapshot::unreadable(error),
+        RecoveryError::Open(_) => (1, ""),
         RecoveryError::NothingThere { .. } | RecoveryError::Unreadable { .. } | RecoveryError::NotFormed => {
             (5, "")
         }

@@ -14,7 +14,7 @@ use quorate_raft::{Backup, RestoreTarget};
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
-use crate::commands::cluster::{keyring, recover};
+use crate::commands::cluster::{CONFLICT, offline_key, recover};
 use crate::config::flags::ManagerRunArgs;
 use crate::config::manager::Loaded;
 use crate::failure::Failure;
@@ -53,7 +53,7 @@ pub(crate) struct RestoreArgs {
 }
 
 pub(super) async fn run(global: &Global, args: &RestoreArgs) -> Result<(), Failure> {
-    let backup = super::read(&args.file)?;
+    let backup = Backup::read(&args.file).map_err(|error| super::unreadable(&error))?;
     let state = backup.state().clone();
     let (Loaded { mut config, tls, .. }, node) = target(global, &args.manager, state.authority().is_some())?;
     let authority = state.authority().filter(|_| config::tls::plaintext(tls.mode).is_none());
@@ -78,7 +78,7 @@ pub(super) async fn run(global: &Global, args: &RestoreArgs) -> Result<(), Failu
     let new = quorate_raft::restore(backup, founder, Clock::system().now(), &mut Rng::from_entropy()).await;
     let new = new.map_err(recover::refused)?;
     match &key {
-        Some(key) => keyring::store_key(key, &config.data_dir)?,
+        Some(key) => offline_key::store_key(key, &config.data_dir)?,
         None if state.keyring_in_use() => say("secrets stay locked until you run quorate cluster unlock"),
         None => {}
     }
@@ -115,7 +115,7 @@ fn target(
     let node = NodeDir::locate(args.data_dir.as_deref().map(Path::new))?;
     if node.owner().is_some() {
         return Err(Failure::new(
-            recover::CONFLICT,
+            CONFLICT,
             format!("the node in {} is running: stop it first", node.path().display()),
         ));
     }
@@ -139,7 +139,7 @@ fn data_key(
     required: bool,
 ) -> Result<Option<DataKey>, Failure> {
     match (backup.state().keyring(), &args.unlock_key_file) {
-        (Some(stored), Some(file)) => keyring::open_key(global, Some(file), &stored.wrapped).map(Some),
+        (Some(stored), Some(file)) => offline_key::open_key(global, Some(file), &stored.wrapped).map(Some),
         _ if required => Err(Failure::new(2, "the CA key and the secrets in this backup are encrypted")
             .hint("add --unlock-key-file FILE, with the key from cluster init or cluster unlock-key")),
         _ => Ok(None),
@@ -161,7 +161,7 @@ async fn require_stopped(backup: &Backup, config: &ManagerConfig) -> Result<(), 
 /// Restoring starts a new epoch, which excludes the managers that are running.
 fn still_there(running: &[&str]) -> Failure {
     let (names, verb) = (running.join(", "), if running.len() == 1 { "is running" } else { "are running" });
-    Failure::new(recover::CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
+    Failure::new(CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
         .hint("to replace a manager, start it with an empty data directory: it joins the others")
         .hint(
             "to roll back to the backup, stop the other managers first; --force shuts them down and discards their state",

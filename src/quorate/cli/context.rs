@@ -171,11 +171,6 @@ impl Context {
     }
 }
 
-/// Selects the security mode from the flag or environment, then the saved context.
-pub(crate) fn security(global: &Global, saved: &Saved) -> Result<Security, Failure> {
-    connection::security(&connection::overridden(global, saved.clone())?)
-}
-
 /// Builds a client for completion, where the command line is only partly parsed.
 pub(crate) fn quick_client(
     context: Option<&str>,

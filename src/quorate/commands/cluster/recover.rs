@@ -11,7 +11,7 @@ use quorate_storage::{OpenError, StorageError};
 use serde_json::Value;
 
 use super::CONFLICT;
-use crate::cli::connection::plaintext;
+use crate::cli::connection::{self, plaintext};
 use crate::cli::contexts_file::Contexts;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
@@ -120,8 +120,10 @@ fn peer_security(global: &Global, store: &OfflineStore) -> Result<Security, Fail
         return Ok(given);
     }
     let Some(root) = store.state().ok().and_then(|state| Some(state.authority()?.root.clone())) else {
-        let saved =
-            crate::cli::context::security(global, &Contexts::load()?.choose(global.context.as_deref())?)?;
+        let saved = connection::security(&connection::overridden(
+            global,
+            Contexts::load()?.choose(global.context.as_deref())?,
+        )?)?;
         return Ok(plaintext(saved.mode()).unwrap_or_default());
     };
     let mut identities =

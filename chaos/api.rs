@@ -11,7 +11,7 @@ use quorate_base::RequestId;
 use quorate_pki::{Profile, Security};
 use quorate_wire::api::{
     ApplyJobRequest, DeleteJobRequest, GetClusterStatusRequest, GetClusterStatusResponse, GetJobRequest, Job,
-    JobSpec, ListJobsRequest, ListNodesRequest, ListTasksRequest, ManagerState, Node, NoticeTopic,
+    JobSpec, JobStatus, ListJobsRequest, ListNodesRequest, ListTasksRequest, ManagerState, Node, NoticeTopic,
     SaveSnapshotRequest, Task, WatchRequest, WatchResponse, cluster_service_client::ClusterServiceClient,
     job_service_client::JobServiceClient, node_service_client::NodeServiceClient,
     snapshot_service_client::SnapshotServiceClient, task_service_client::TaskServiceClient,
@@ -156,18 +156,23 @@ impl Api {
     /// # Errors
     /// When no acknowledgement came within `deadline`.
     pub async fn create(&self, spec: JobSpec, id: &RequestId, deadline: Duration) -> Result<Ack, Refused> {
+        bounded(deadline, Box::pin(self.try_create(spec, id, deadline))).await
+    }
+
+    /// Like [`Self::create`], with the details of a failure.
+    ///
+    /// # Errors
+    /// The call's status.
+    pub async fn try_create(&self, spec: JobSpec, id: &RequestId, deadline: Duration) -> Result<Ack, Status> {
         let request = ApplyJobRequest {
             spec: Some(spec),
             etag: "0".to_owned(),
             request_id: id.to_string(),
             ..ApplyJobRequest::default()
         };
-        let call = async {
-            let mut client = JobServiceClient::new(self.channel.clone());
-            let response = client.apply_job(with_deadline(request, deadline)).await?.into_inner();
-            Ok(self.ack(response.meta, response.revision))
-        };
-        bounded(deadline, Box::pin(call)).await
+        let mut client = JobServiceClient::new(self.channel.clone());
+        let response = client.apply_job(with_deadline(request, deadline)).await?.into_inner();
+        Ok(self.ack(response.meta, response.revision))
     }
 
     /// Stops and purges a job.
@@ -271,6 +276,40 @@ impl Api {
                 return Ok(all);
             }
         }
+    }
+
+    /// The first page of a namespace's jobs that have one of `statuses`, or any if that is empty.
+    ///
+    /// # Errors
+    /// The manager does not respond.
+    pub async fn first_jobs(&self, namespace: &str, statuses: &[JobStatus]) -> Result<Vec<Job>> {
+        let request = ListJobsRequest {
+            namespace: namespace.to_owned(),
+            statuses: statuses.iter().copied().map(i32::from).collect(),
+            page_size: PAGE,
+            read: fresh(),
+            ..ListJobsRequest::default()
+        };
+        let mut client = JobServiceClient::new(self.channel.clone());
+        Ok(self.message_of("its jobs", client.list_jobs(with_deadline(request, REQUEST_TIMEOUT)).await)?.jobs)
+    }
+
+    /// The tasks of a job that fit on one page, without those that ended.
+    ///
+    /// # Errors
+    /// The manager does not respond, or there is no such job.
+    pub async fn tasks_of(&self, namespace: &str, job: &str) -> Result<Vec<Task>> {
+        let request = ListTasksRequest {
+            namespace: namespace.to_owned(),
+            job: job.to_owned(),
+            page_size: PAGE,
+            read: fresh(),
+            ..ListTasksRequest::default()
+        };
+        let mut client = TaskServiceClient::new(self.channel.clone()).max_decoding_message_size(PAGE_BYTES);
+        Ok(self
+            .message_of("its tasks", client.list_tasks(with_deadline(request, REQUEST_TIMEOUT)).await)?
+            .tasks)
     }
 
     /// The tasks of a namespace (of all, when it is empty), without those that ended.

@@ -33,6 +33,8 @@ pub(crate) enum Command {
     KillAgents(KillAgentsArgs),
     /// Check that watches miss, repeat and reorder nothing across leader kills.
     Watch(WatchArgs),
+    /// Submit jobs at ten times the sustainable rate, while a node dies.
+    Overload(OverloadArgs),
     /// Destroy managers and their disks, then execute the recovery runbooks.
     Recover(RecoverArgs),
     /// Upgrade a cluster of release 0.1.0, one process at a time, under writes (needs Docker).
@@ -190,6 +192,19 @@ pub(crate) struct WatchArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct OverloadArgs {
+    /// Tasks of each submitted job.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) tasks_per_job: u32,
+    /// Seconds for which the excessive rate is offered.
+    #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(30..))]
+    pub(crate) seconds: u64,
+    /// Keep logs, configuration and data afterwards.
+    #[arg(long)]
+    pub(crate) keep: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct RecoverArgs {
     /// Runtime of the long-running tasks that must survive the drill.
     #[arg(long, value_enum, default_value_t)]
@@ -322,7 +337,7 @@ pub(crate) struct BenchArgs {
     /// Number of leader failures of each kind.
     #[arg(long, default_value_t = 50)]
     pub(crate) kills: u32,
-    /// Number of tasks (keys, for etcd) in the restart benchmark.
+    /// Number of tasks (keys, for etcd) in the restart benchmark, and of replicas in the repair benchmark.
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) objects: u32,
     /// An optimized executable of an earlier release, which the scale, recovery and authorized benchmarks measure in alternating rounds.
@@ -334,6 +349,9 @@ pub(crate) struct BenchArgs {
     /// Fake agents in the fleet benchmark; each needs a file descriptor in two processes (ulimit -n).
     #[arg(long, default_value_t = 5_000)]
     pub(crate) fleet: u32,
+    /// The part of the network map that each of them receives.
+    #[arg(long, value_name = "PART", default_value = "own")]
+    pub(crate) fleet_map: bench::fleet::FleetMap,
     /// Tasks that run on the fleet and are listed.
     #[arg(long, default_value_t = 100_000)]
     pub(crate) tasks: u32,

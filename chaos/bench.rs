@@ -14,6 +14,7 @@ pub mod pair;
 pub mod placement;
 pub mod reads;
 pub mod recovery;
+pub mod repair;
 pub mod restart;
 pub mod rollout;
 pub mod scale;
@@ -62,10 +63,12 @@ pub struct Plan {
     pub watchers: usize,
     /// Number of leader failures of each kind.
     pub kills: u32,
-    /// Number of tasks or keys in the restart benchmark.
+    /// Number of tasks or keys in the restart benchmark, and of replicas in the repair benchmark.
     pub objects: u32,
     /// Fake agents of the fleet.
     pub fleet: u32,
+    /// The part of the network map that they receive.
+    pub fleet_map: fleet::FleetMap,
     /// Tasks that run on it.
     pub tasks: u32,
     /// An earlier release, for the scale and recovery benchmarks.
@@ -119,6 +122,8 @@ pub enum Part {
     Scale,
     /// Failover and the replacement of a dead node's task, beside the last release.
     Recovery,
+    /// The repair of a service of high priority beside a huge job, against the idle cluster.
+    Repair,
     /// Failover with slow flushes, against its bound.
     SlowDisk,
     /// The latency and cost of a rollout step, and the log entries of passing probes.
@@ -165,6 +170,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     }
     if asked(Part::Recovery) {
         Box::pin(recovery::print(plan, term)).await?;
+    }
+    if asked(Part::Repair) {
+        Box::pin(repair::print(plan, term)).await?;
     }
     if asked(Part::SlowDisk) {
         Box::pin(slow_disk::print(plan, term)).await?;

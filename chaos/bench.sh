@@ -5,9 +5,9 @@ set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 BESIDE_ETCD=(writes syncs reads watches failover elections restart)
-HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery slow-disk rollout tls authorized agent compose)
+HARNESS=(placement "${BESIDE_ETCD[@]}" fleet scale recovery repair slow-disk rollout tls authorized agent compose)
 IN_PROCESS=(state scheduler orchestrator)
-SCRIPTS=(peers network gateway ui)
+SCRIPTS=(peers network network-map gateway ui)
 
 usage() {
     cat <<END
@@ -17,7 +17,7 @@ Usage: make bench BENCH_ARGS="[--parts PART,…] [OPTION…]"
   In process:  ${IN_PROCESS[*]}
   Scripts:     ${SCRIPTS[*]}
 
-The default is everything but network, gateway and ui; "all" adds them. peers, network and gateway need root.
+The default is everything but network, network-map, gateway and ui; "all" adds them. All scripts but ui need root.
 Options go to the harness, or to a script that is the only part. "--parts PART --help" lists them.
 QUORATE and CHAOS name prebuilt executables, and QUORATE_RELEASED one of the last release.
 END
@@ -62,7 +62,7 @@ run_part() {
         scheduler) run_example quorate-scheduler placements ;;
         orchestrator) run_example quorate-orchestrator passes ;;
         peers) "$ROOT/chaos/peers/run.sh" "${@:2}" ;;
-        network | gateway) "$ROOT/chaos/drill.sh" "$1-bench" "${@:2}" ;;
+        network | network-map | gateway) "$ROOT/chaos/drill.sh" "$1-bench" "${@:2}" ;;
         ui) "$ROOT/chaos/ui.sh" bench "${@:2}" ;;
     esac
 }

@@ -5,6 +5,7 @@
 pub mod availability;
 pub mod leaks;
 pub mod orphans;
+pub mod overload;
 pub mod requests;
 pub mod tasks;
 pub mod watches;
@@ -62,6 +63,16 @@ pub enum Rule {
     BudgetIsKept,
     /// No file that Quorate writes to disk contains a secret.
     NoSecretOnDisk,
+    /// Excess work gets `OVERLOADED` with a retry delay, and no call fails otherwise.
+    ExcessIsRefused,
+    /// Every job that was admitted completes.
+    AdmittedWorkCompletes,
+    /// A manager's memory stops growing under overload.
+    MemoryIsLevel,
+    /// Load alone causes no election.
+    LoadCausesNoElection,
+    /// A service of high priority is repaired about as fast as on an idle cluster.
+    RepairsAreOnTime,
 }
 
 impl fmt::Display for Rule {
@@ -86,6 +97,13 @@ impl fmt::Display for Rule {
             Self::ThirdPartyClientsWork => "third-party clients see the documented behaviour",
             Self::BudgetIsKept => "responding replicas stay within the budget",
             Self::NoSecretOnDisk => "no secret is readable on disk",
+            Self::ExcessIsRefused => {
+                "excess work gets OVERLOADED with a retry delay, and no call fails otherwise"
+            }
+            Self::AdmittedWorkCompletes => "admitted work completes",
+            Self::MemoryIsLevel => "memory stays level",
+            Self::LoadCausesNoElection => "load causes no election",
+            Self::RepairsAreOnTime => "repairs are on time",
         })
     }
 }

@@ -15,7 +15,8 @@ case $1 in
     application | upgrade-stack | gateway | tenants | gateway-bench) exec "$ROOT/chaos/application/run.sh" "$@" ;;
     scheduling | soak) exec "$ROOT/chaos/scheduling/run.sh" "$@" ;;
     ui) exec "$ROOT/chaos/ui.sh" drill "${@:2}" ;;
-    network | network-bench) exec "$ROOT/chaos/application/network.sh" "$@" ;;
+    network | network-bench | network-map-bench) exec "$ROOT/chaos/application/network.sh" "$@" ;;
+    overload) ;;
     balance) need_balancers ;;
     bed | deploy | engine) need_bed ;;
     compose)

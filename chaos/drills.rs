@@ -10,6 +10,7 @@ pub mod faults;
 pub mod foreign;
 pub mod kill_agents;
 pub mod kill_leader;
+pub mod overload;
 pub mod recover;
 pub mod secure;
 pub mod upgrade;

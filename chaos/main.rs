@@ -15,7 +15,8 @@ use quorate_chaos::cluster::{Cluster, Plan as ClusterPlan, scratch};
 use quorate_chaos::demo::runtime::{Choice, choose};
 use quorate_chaos::drills::faults::{self, Kind};
 use quorate_chaos::drills::{
-    balance, control, deploy, engine, foreign, kill_agents, kill_leader, recover, secure, upgrade, watch,
+    balance, control, deploy, engine, foreign, kill_agents, kill_leader, overload, recover, secure, upgrade,
+    watch,
 };
 use quorate_chaos::queue;
 use quorate_chaos::term::Term;
@@ -25,7 +26,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::{
     BalanceArgs, BedArgs, BenchArgs, Cli, Command, DemoArgs, DeployArgs, FaultArgs, ForeignArgs,
-    KillAgentsArgs, KillLeaderArgs, RecoverArgs, SecureArgs, UpgradeArgs, WatchArgs,
+    KillAgentsArgs, KillLeaderArgs, OverloadArgs, RecoverArgs, SecureArgs, UpgradeArgs, WatchArgs,
 };
 
 /// How a command ended.
@@ -99,6 +100,7 @@ async fn run(cli: Cli) -> Result<Verdict> {
         Command::KillLeader(args) => Box::pin(run_kill_leader(quorate, args, &term)).await,
         Command::KillAgents(args) => Box::pin(run_kill_agents(quorate, args, &term)).await,
         Command::Watch(args) => Box::pin(run_watch(quorate, args, &term)).await,
+        Command::Overload(args) => Box::pin(run_overload(quorate, args, &term)).await,
         Command::Recover(args) => Box::pin(run_recover(quorate, root, args, &term)).await,
         Command::Upgrade(args) => Box::pin(run_upgrade(quorate, args, &term)).await,
         Command::Deploy(args) => Box::pin(run_deploy(quorate, args, &term)).await,
@@ -127,6 +129,7 @@ async fn run_bench(quorate: PathBuf, args: BenchArgs, term: &Term) -> Result<Ver
         kills: args.kills,
         objects: args.objects,
         fleet: args.fleet,
+        fleet_map: args.fleet_map,
         baseline: args.baseline,
         growth: args.growth,
         tasks: args.tasks,
@@ -205,6 +208,18 @@ async fn run_watch(quorate: PathBuf, args: WatchArgs, term: &Term) -> Result<Ver
     term.say(&format!("seed {seed} · Logs, history and data: {}", cluster.directory().display()));
     let drilled =
         guarded(Box::pin(async { Ok(verdict(&watch::drill(&mut cluster, &plan, term).await?, term)) })).await;
+    finish(cluster, drilled, args.keep, term).await
+}
+
+async fn run_overload(quorate: PathBuf, args: OverloadArgs, term: &Term) -> Result<Verdict> {
+    let plan = overload::Plan { tasks_per_job: args.tasks_per_job, span: Duration::from_secs(args.seconds) };
+    let runtimes = overload::RUNTIMES.to_vec();
+    let mut cluster =
+        Cluster::configure(ClusterPlan { runtimes, ..three_by_three(quorate, TaskRuntime::Process, false) })?;
+    term.say(&format!("Logs and data: {}", cluster.directory().display()));
+    let drilled =
+        guarded(Box::pin(async { Ok(verdict(&overload::drill(&mut cluster, plan, term).await?, term)) }))
+            .await;
     finish(cluster, drilled, args.keep, term).await
 }
 

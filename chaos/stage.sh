@@ -120,6 +120,7 @@ case ${1:-} in
     kill-leader) drill kill-leader --rounds "${ROUNDS:-5}" --runtime docker ;;
     kill-agents) drill kill-agents --rounds 2 --faults 4 --runtime docker ;;
     watch) drill watch --rounds 4 --watchers 4 ;;
+    overload) drill overload ;;
     pause) drill pause --rounds 4 ;;
     recover) drill recover --runtime docker ;;
     upgrade)

@@ -8,7 +8,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 lints=(format shell python javascript proto alerts clippy client)
 fast=("${lints[@]}" build tests smoke compose-quick)
 full=("${fast[@]}" fresh-seeds rustdoc simulation fuzz-parsers client-macos
-    release demo walkthrough ui kill-leader foreign kill-agents watch pause recover balance
+    release demo walkthrough ui kill-leader foreign kill-agents watch overload pause recover balance
     upgrade upgrade-stack scheduling deploy engine network compose compose-samples compose-compare compose-stacks application gateway tenants volumes
     secure-kill-leader secure-recover secure-clients install machines docker-versions partition weather disk clock control)
 

@@ -211,6 +211,36 @@ class Drill:
         until("the port", lambda: ask((), "tcp", address("n1"), 8100)[1:] == [UPSTREAM])
         passed("a port that another program holds is reported, and published once it is free")
 
+    def starts(self) -> None:
+        # Neither the query nor the request is repeated, so each must succeed in the program's first moment.
+        script = "dig +short +tries=1 +time=2 outside.test && nc -w 2 echo 7000 </dev/null >/dev/null; echo ran $?"
+        quorate("run", job("eager", "n1", ["sh", "-c", f"{script}; exec sleep 3600"], env={"PATH": "/bin:/usr/bin"}))
+        container = shell("n1", "docker ps -qf label=quorate.job=eager").strip()
+        # This includes the tasks that started right after the node joined.
+        same(shell("n1", "docker ps -af name=holder --format '{{.Names}}'").split(), [])
+
+        def results() -> list[str]:
+            return re.findall(r"ran (\d+)", shell("n1", f"docker logs {container}"))
+
+        def until_run(number: int) -> None:
+            until(f"run {number} of the program", lambda: len(results()) >= number)
+            same(results(), ["0"] * number)
+
+        until_run(1)
+        shell("n1", f"docker kill {container}")
+        until_run(2)
+        kill("n1")
+        shell("n1", f"docker restart {container}")
+        same(len(results()), 2)
+        start("n1")
+        until_run(3)
+        quorate("run", "--detach", job("typo", "n1", ["no-such-program"]))
+        until("the engine's error", lambda: "executable file not found" in quorate("ps", "--all", "typo", "-o", "json"))
+        quorate("stop", "typo", "eager")
+        running = f"docker ps -qf id={container}; docker ps -qf label=quorate.holder.job=typo"
+        until("the containers to stop", lambda: not shell("n1", running))
+        passed("one container has its network from its first instruction, also when it restarts without its agent")
+
     def repair(self) -> None:
         damage = {
             "flushed rules": "nft flush ruleset; iptables -F; iptables -P FORWARD DROP",
@@ -289,6 +319,7 @@ def main() -> None:
     drill.diagnosis()
     drill.taken_port()
     drill.flows()
+    drill.starts()
     drill.repair()
     drill.outage()
     drill.wireguard()

@@ -1,12 +1,16 @@
 #!/usr/bin/env bash
-# Runs the data plane's drill or benchmark in the test bed: network.sh network|network-bench [OPTION…]
+# Runs the data plane's drill or a benchmark in the test bed: network.sh network|network-bench|network-map-bench [OPTION…]
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"
 
 if [[ ${1-} == network-bench ]]; then
     tools=(iperf3) hosts=(--init-arg=--node-prefix=22) script=network_benchmark.py
-    export QUORATE_AGENT_RUNTIMES=docker,fake
+    # Every node applies every change, whichever tasks it runs.
+    export QUORATE_AGENT_RUNTIMES=docker,fake QUORATE_AGENT_NETWORK__FULL_MAP=true
+elif [[ ${1-} == network-map-bench ]]; then
+    tools=() hosts=(--init-arg=--node-prefix=20) script=network_map_benchmark.py
+    export QUORATE_AGENT_RUNTIMES=docker,fake QUORATE_AGENT_NODE__MAX_TASKS=4000 QUORATE_MANAGER_NODES__LEASE=60s
 else
     tools=(dig:bind9-dnsutils dnsmasq:dnsmasq-base musl-gcc:musl-tools wg:wireguard-tools wireguard-go)
     hosts=(--empty) script=network.py

@@ -48,8 +48,8 @@ def throughput(rounds: int, seconds: int) -> None:
 
 
 class Api:
-    def __init__(self) -> None:
-        token = quorate("auth", "token", "create", "bench", "--policy", "operator", "--rate-limit", "100000", "-q")
+    def __init__(self, name: str = "bench") -> None:
+        token = quorate("auth", "token", "create", name, "--policy", "operator", "--rate-limit", "100000", "-q")
         self.headers = {"Authorization": f"Bearer {token.strip()}", "Content-Type": "application/json"}
         context = ssl.create_default_context(cafile=BED / "hosts/m1/var/lib/quorate/node/tls/ca.pem")
         self.connection = http.client.HTTPSConnection(address("m1"), 7420, context=context, timeout=60)

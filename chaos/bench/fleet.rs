@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use clap::ValueEnum;
 use quorate_base::Clock;
 
 use crate::api::Api;
 use crate::bench::{Plan, catch_up, rate};
 use crate::check::tasks::{TaskFact, untouched};
+use crate::cli::Cli;
 use crate::cluster::process::{Process, Program};
 use crate::cluster::usage::Usage;
 use crate::cluster::{Cluster, Plan as ClusterPlan};
@@ -33,6 +35,41 @@ const STANDBYS: &str = "quorate_agent_standbys";
 const SCRAPES: Duration = Duration::from_millis(100);
 /// How long sessions may settle before what they cost is measured.
 pub(super) const SETTLE: Duration = Duration::from_secs(3);
+
+/// Gives 65,536 nodes 253 task addresses each.
+const OVERLAY: [&str; 9] = [
+    "network",
+    "configure",
+    "--yes",
+    "--mode",
+    "overlay",
+    "--task-range",
+    "10.0.0.0/8",
+    "--service-range",
+    "100.64.0.0/16",
+];
+
+/// The part of the network map that each fake agent receives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FleetMap {
+    /// Networking is off.
+    None,
+    /// Its own tasks.
+    Own,
+    /// All nodes and tasks, like a real node in their network.
+    Used,
+}
+
+impl FleetMap {
+    /// Its name on the command line.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Own => "own",
+            Self::Used => "used",
+        }
+    }
+}
 
 /// A cluster of managers, and one process that simulates all agents.
 pub(super) struct Bench {
@@ -61,8 +98,9 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     bench.rows.extend(rows.into_iter().map(Vec::from));
     bench.fail_over(term).await?;
     term.heading(&format!(
-        "{} fake agents in one process with heartbeats each {}, 3 managers, all on this machine",
+        "{} fake agents in one process with network map `{}` and heartbeats each {}, 3 managers, all on this machine",
         plan.fleet,
+        plan.fleet_map.name(),
         millis(LEASE / 5)
     ));
     columns(&bench.rows).iter().for_each(|line| term.quote(line));
@@ -96,7 +134,12 @@ impl Bench {
                 Ok((cluster.ready(LIMIT, &note).await?, String::new()))
             })
             .await?;
-        let fleet = Process::new(program(plan.fleet, &cluster));
+        let mut program = program(plan.fleet, &cluster);
+        if plan.fleet_map != FleetMap::None {
+            Cli::new(&plan.quorate, &cluster).await?.run(&OVERLAY).await?;
+            program.args.extend(["--network-map", plan.fleet_map.name()].map(Into::into));
+        }
+        let fleet = Process::new(program);
         Ok(Self { cluster, leader: leader.index, fleet, agents: plan.fleet, rows: Vec::new() })
     }
 

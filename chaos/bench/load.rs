@@ -15,6 +15,24 @@ pub const PER_CONNECTION: usize = 64;
 /// Timeout of one call.
 pub const TRY: Duration = Duration::from_secs(10);
 
+/// The result of a call that did not fail.
+pub trait Served {
+    /// False if it was refused until the time was up. It is then not measured, and its client stops.
+    fn is_served(&self) -> bool;
+}
+
+impl Served for () {
+    fn is_served(&self) -> bool {
+        true
+    }
+}
+
+impl Served for bool {
+    fn is_served(&self) -> bool {
+        *self
+    }
+}
+
 /// Opens the fewest connections that the clients can share, spread evenly over the members.
 ///
 /// # Errors
@@ -29,7 +47,7 @@ pub fn connections<M: Member>(members: &[M], clients: usize) -> Result<Vec<M>> {
 ///
 /// # Errors
 /// When a call fails.
-pub async fn run<M: Member, F: Future<Output = Result<(), String>> + Send>(
+pub async fn run<M: Member, R: Served + Send, F: Future<Output = Result<R, String>> + Send>(
     members: &[M],
     clients: usize,
     span: Duration,
@@ -50,7 +68,10 @@ pub async fn run<M: Member, F: Future<Output = Result<(), String>> + Send>(
                 if now >= end {
                     break;
                 }
-                call(Arc::clone(member), number, own.len()).await?;
+                let is_served = call(Arc::clone(member), number, own.len()).await?.is_served();
+                if !is_served {
+                    break;
+                }
                 let then = clock.monotonic();
                 own.push(then.since(now));
                 now = then;

@@ -4,20 +4,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
-use nix::sys::signal::Signal;
-use quorate_base::Clock;
-use quorate_wire::api::TaskState;
 
-use crate::api::Api;
 use crate::bench::failover::{self, Fault};
 use crate::bench::machine::{cores, load_average, version};
+use crate::bench::repair::time_repair;
 use crate::bench::target::Ours;
 use crate::bench::{LIMIT, Plan};
 use crate::cluster::{Cluster, Plan as ClusterPlan};
 use crate::drills::Run;
 use crate::report::{Spans, columns, millis};
 use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
 use crate::workload::{TaskRuntime, idle_service};
 
 /// The highest acceptable ratio of this build's median to the release's.
@@ -128,34 +124,9 @@ async fn lose_node(side: &mut Ours, job: &str, note: &Note) -> Result<Duration> 
     let api = side.cluster.apis().into_iter().nth(leader.index).context("the leader is unknown")?;
     let spec = idle_service(NAMESPACE, job, TaskRuntime::Fake, 1);
     api.create(spec, &side.ids.generate(), LIMIT).await.map_err(|refused| anyhow!(refused.error))?;
-    let victim = running_node(&api, job, None).await?;
-
-    // A dead machine closes no connection, so the agent is frozen rather than killed.
-    let agent = side.cluster.process(&victim)?;
-    let clock = Clock::system();
-    let died = clock.monotonic();
-    agent.signal(Signal::SIGSTOP)?;
-    running_node(&api, job, Some(&victim)).await?;
-    let elapsed = clock.monotonic().since(died);
-
-    agent.signal(Signal::SIGCONT)?;
+    let elapsed = time_repair(&mut side.cluster, &api, NAMESPACE, job).await?;
     api.delete(NAMESPACE, job, &side.ids.generate(), LIMIT)
         .await
         .map_err(|refused| anyhow!(refused.error))?;
     Ok(elapsed)
-}
-
-/// Waits until a task of `job` runs on a node other than `except`, and returns that node.
-async fn running_node(api: &Api, job: &str, except: Option<&str>) -> Result<String> {
-    until(&format!("a running task of {job}"), LIMIT, async || {
-        let tasks = match api.tasks(NAMESPACE).await {
-            Ok(tasks) => tasks,
-            Err(error) => return Ok(Poll::NotYet(format!("{error:#}"))),
-        };
-        let mut running =
-            tasks.into_iter().filter(|task| task.job == job && task.state() == TaskState::Running);
-        let found = running.find(|task| except != Some(task.node.as_str()));
-        Ok(found.map_or_else(|| Poll::NotYet("there is none".to_owned()), |task| Poll::Done(task.node)))
-    })
-    .await
 }

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use quorate_base::Clock;
 
 use crate::bench::comparison::Median;
-use crate::bench::fleet::{Bench, SETTLE};
+use crate::bench::fleet::{Bench, FleetMap, SETTLE};
 use crate::bench::machine::{cores, load_average, version};
 use crate::bench::{LIMIT, Plan, rate};
 use crate::cluster::usage::Usage;
@@ -24,7 +24,9 @@ const HEAD: [&str; 9] =
 /// A cluster fails or times out.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     term.say(&format!("{} cores, load average {}", cores(), load_average()));
-    let baseline = plan.baseline.clone().map(|quorate| Plan { quorate, ..plan.clone() });
+    // The fake agents of the last release cannot receive the network map.
+    let baseline =
+        plan.baseline.clone().map(|quorate| Plan { quorate, fleet_map: FleetMap::None, ..plan.clone() });
     let (mut rows, mut ratios) = (vec![HEAD.map(ToOwned::to_owned).to_vec()], Vec::new());
     for _ in 0..plan.rounds {
         let ours = Box::pin(round(plan, &mut rows, term)).await?;
@@ -50,6 +52,7 @@ fn print_rows(plan: &Plan, rows: &[Vec<String>], ratios: Vec<f64>, term: &Term) 
         "CPU and resident memory: first leader / follower / follower / all agents. Steady is {} s after the last start.",
         plan.window.as_secs()
     ));
+    term.quote(&format!("Network map of each agent: {}; in a baseline, none.", plan.fleet_map.name()));
     if ratios.is_empty() {
         term.quote("No baseline was measured; pass --baseline.");
     } else {

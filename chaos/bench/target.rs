@@ -6,11 +6,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use prost::Message as _;
 use prost::bytes::Bytes;
-use quorate_base::{RequestIds, TaskGroup};
+use quorate_base::time::Mono;
+use quorate_base::{Clock, RequestIds, TaskGroup};
 use quorate_wire::api::{JobSpec, ObjectKind, WatchRequest};
+use quorate_wire::status::{ApiError, Reason};
 use tonic::Streaming;
 
 use crate::api::{Ack, Api};
+use crate::bench::load::TRY;
 use crate::bench::machine;
 use crate::cluster::Cluster;
 use crate::cluster::disk::Disk;
@@ -54,6 +57,10 @@ pub trait Member: Writes {
 
     /// The member's current term.
     fn term(&self) -> impl Future<Output = Result<u64, String>> + Send;
+
+    /// Writes a new key, and retries after the delay that an overloaded member asks for. False if it is still refused at
+    /// `end`.
+    fn write_patiently(&self, key: &str, end: Mono) -> impl Future<Output = Result<bool, String>> + Send;
 
     /// Reads a key that exists.
     fn read(&self, key: &str, freshness: Freshness) -> impl Future<Output = Result<(), String>> + Send;
@@ -179,6 +186,25 @@ impl Writes for Manager {
 
 impl Member for Manager {
     type Events = Streaming<Bytes>;
+
+    async fn write_patiently(&self, key: &str, end: Mono) -> Result<bool, String> {
+        let clock = Clock::system();
+        let id = self.ids.generate();
+        loop {
+            let attempt = tokio::time::timeout(TRY, Box::pin(self.api.try_create(job(key), &id, TRY))).await;
+            let response = attempt.map_err(|_| format!("no response within {} ms", TRY.as_millis()))?;
+            let Err(status) = response else { return Ok(true) };
+            let error = ApiError::from_status(&status);
+            let Some(delay) = error.retry_after.filter(|_| error.reason == Reason::Overloaded) else {
+                return Err(format!("{}: {}", error.reason, error.message));
+            };
+            let retry_at = clock.monotonic().saturating_add(delay);
+            clock.sleep_until(retry_at.min(end)).await;
+            if retry_at >= end {
+                return Ok(false);
+            }
+        }
+    }
 
     fn again(&self) -> Result<Self> {
         Ok(Self { api: self.api.again()?, ids: Arc::clone(&self.ids) })
@@ -325,6 +351,10 @@ impl Writes for EtcdMember {
 
 impl Member for EtcdMember {
     type Events = Watching;
+
+    async fn write_patiently(&self, key: &str, _end: Mono) -> Result<bool, String> {
+        self.write(key, TRY).await.map(|_| true)
+    }
 
     fn again(&self) -> Result<Self> {
         Ok(Self { api: Etcd::new(&self.api.name, &self.api.address)?, bytes: self.bytes })

@@ -5,22 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use quorate_base::TaskGroup;
+use quorate_base::{Clock, TaskGroup};
 
 use crate::bench::comparison::{self, Comparison, Sample, compare};
-use crate::bench::load::{TRY, run};
+use crate::bench::load::run;
 use crate::bench::machine::{flushes, round_trips};
 use crate::bench::pair::Pair;
 use crate::bench::target::{Member, PAYLOAD, Target};
 use crate::bench::{Plan, WARM_UP};
-use crate::probe::Writes as _;
 use crate::report::{Spans, millis};
 use crate::term::Term;
 
 /// Measures and prints.
 ///
 /// # Errors
-/// When a write is refused.
+/// When a write fails otherwise than by overload.
 pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     let group = pair.ours.group.clone();
     let (etcd, ours) = term
@@ -87,9 +86,10 @@ where
     T::Member: Member,
 {
     let prefix: Arc<str> = format!("writes/{label}-{clients}").into();
+    let end = Clock::system().monotonic().saturating_add(span);
     let work = run(std::slice::from_ref(leader), clients, span, group, move |member, client, number| {
         let key = format!("{prefix}-{client}-{number}");
-        async move { member.write(&key, TRY).await.map(drop) }
+        async move { member.write_patiently(&key, end).await }
     });
     Sample::of(target, work).await
 }

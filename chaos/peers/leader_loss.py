@@ -1,4 +1,4 @@
-"""The time from the leader's SIGKILL to the next acknowledged write."""
+"""The time from the loss of the leader to the next acknowledged write."""
 
 import itertools
 import os
@@ -6,17 +6,43 @@ import signal
 import threading
 import time
 from collections import deque
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 
 from endpoints import FAILURES, exchange
 from systems import Orchestrator
-from testbed import MANAGERS, TIMEOUT, expect
+from testbed import MANAGERS, TIMEOUT, expect, run, until
 
 # Opened to each survivor beforehand, to keep TLS handshakes out of a short failover.
 CONNECTIONS = 24
 
+Fault = Callable[[str, int], AbstractContextManager[None]]
 
-def kill_leader(system: Orchestrator, prefix: str) -> float:
+
+@contextmanager
+def killed(_host: str, pid: int) -> Iterator[None]:
+    """The kernel closes the daemon's connections, so its peers know at once."""
+    os.kill(pid, signal.SIGKILL)
+    yield
+
+
+@contextmanager
+def frozen(host: str, pid: int) -> Iterator[None]:
+    """As after a power loss, neither the daemon nor its kernel sends anything, and the daemon never resumes."""
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        run("ip", "link", "set", f"to-{host}", "down")
+        yield
+    finally:
+        os.kill(pid, signal.SIGKILL)
+        until(f"{host} to exit", lambda: not os.path.exists(f"/proc/{pid}/exe"))
+        run("ip", "link", "set", f"to-{host}", "up")
+
+
+FAULTS: dict[str, Fault] = {"failover": killed, "failover-frozen": frozen}
+
+
+def lose_leader(system: Orchestrator, fault: Fault, prefix: str) -> float:
     """Attempts do not wait for each other, so a request that a manager holds back cannot hide a new leader."""
     victim = system.leader
     survivors = {host: system.endpoints[host] for host in MANAGERS if host != victim}
@@ -34,13 +60,13 @@ def kill_leader(system: Orchestrator, prefix: str) -> float:
                 acknowledged.append((time.monotonic(), name))
 
     numbers, began = itertools.count(), time.monotonic()
-    os.kill(system.pids[victim], signal.SIGKILL)
-    while not acknowledged:
-        elapsed = time.monotonic() - began
-        expect(elapsed < TIMEOUT, "no write succeeded after the leader was killed")
-        for host in survivors:
-            threading.Thread(target=attempt, args=(host, f"{prefix}-{next(numbers)}"), daemon=True).start()
-        time.sleep(max(0.005, elapsed * 0.05))
+    with fault(victim, system.pids[victim]):
+        while not acknowledged:
+            elapsed = time.monotonic() - began
+            expect(elapsed < TIMEOUT, "no write succeeded after the leader was lost")
+            for host in survivors:
+                threading.Thread(target=attempt, args=(host, f"{prefix}-{next(numbers)}"), daemon=True).start()
+            time.sleep(max(0.005, elapsed * 0.05))
     ended, name = min(acknowledged)
     idle = {host: deque() for host in survivors}
     system.start(victim)

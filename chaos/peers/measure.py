@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from endpoints import engine
-from leader_loss import kill_leader
+from leader_loss import FAULTS, lose_leader
 from results import Plan
 from serving import Observer, fetch
 from system_engine import Engine
@@ -101,13 +101,13 @@ def unplug(system: Orchestrator, observer: Observer, name: str) -> float:
     return elapsed
 
 
-def failovers(system: Orchestrator, plan: Plan) -> Samples:
+def failovers(system: Orchestrator, row: str, plan: Plan) -> Samples:
     for number in range(plan.rounds):
         for host in MANAGERS:
-            system.endpoints[host].call("POST", system.submit_path, system.job(f"before-{number}-{host}", 0))
+            system.endpoints[host].call("POST", system.submit_path, system.job(f"pre-{row}-{number}-{host}", 0))
         time.sleep(random.uniform(1, 2))
         settle(system)
-        yield "failover", kill_leader(system, f"failover-{number}")
+        yield row, lose_leader(system, FAULTS[row], f"{row}-{number}")
 
 
 def submissions(system: Orchestrator, plan: Plan) -> Samples:
@@ -142,8 +142,9 @@ def measure(system: System, plan: Plan) -> Samples:
     if isinstance(system, Orchestrator):
         if "node-death" in plan.rows:
             yield from node_deaths(system, observer, plan)
-        if "failover" in plan.rows:
-            yield from failovers(system, plan)
+        for row in FAULTS:
+            if row in plan.rows:
+                yield from failovers(system, row, plan)
         if "submissions" in plan.rows:
             yield from submissions(system, plan)
 

@@ -7,6 +7,7 @@ from typing import Any
 
 ROWS = {
     "failover": "Leader SIGKILL to next write",
+    "failover-frozen": "Leader freeze or power loss to next write",
     "submissions": "Job submissions, {} clients",
     "start": "{} containers, submit to serving",
     "node-death": "Node death to replacement serving",

@@ -105,6 +105,7 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
     let mut network_settings = json!(network.node);
     network_settings["enabled"] = network.enabled.into();
     network_settings["proxy"] = network.proxy.into();
+    network_settings["full_map"] = (network.scope == quorate_wire::agent::MapScope::Unspecified).into();
     let docker = runtimes.docker.as_ref();
     json!({
         "node": {

@@ -150,7 +150,7 @@ impl Agent {
         );
         let state = session.state();
         core.secrets.follow(session.state());
-        core.network.start(&config, &identity.agent_id, session.state(), &tasks);
+        core.network.start(&config, &identity.agent_id, session.state(), session.channel(), &tasks);
         spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
         spawn_loops(&tasks, &core, Arc::clone(&worker), machine, session);
@@ -274,6 +274,7 @@ fn build_runtimes(
             Some(data_dir) => runtime
                 .with_image_list(data_dir.images())
                 .with_image_access(data_dir.image_access(), containers)
+                .with_gate(data_dir.path())
                 .with_copy_records(data_dir.copies()),
             None => runtime,
         }));

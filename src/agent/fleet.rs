@@ -1,16 +1,23 @@
 //! Many simulated agents in one process, for load tests.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use futures::future::join_all;
 use quorate_base::{Clock, TaskGroup};
 use quorate_model::{Invalid, Name, Resources, TaskState};
 use quorate_pki::Security;
+use quorate_wire::agent::MapScope;
 use thiserror::Error;
 
 use crate::agent::{Agent, AgentStatus, StartError};
-use crate::config::{AgentConfig, MAX_TASKS, ORPHAN_GRACE, RuntimeConfig, STANDBY_AFTER, Storage};
+use crate::config::{
+    AgentConfig, MAX_TASKS, NetworkConfig, ORPHAN_GRACE, RuntimeConfig, STANDBY_AFTER, Storage,
+};
 use crate::runtime::fake::FakeStore;
+
+/// Agents announce the addresses that follow this one, in the range that is reserved for benchmarks.
+const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
 
 /// The configuration of a fleet.
 #[derive(Debug, Clone)]
@@ -27,6 +34,8 @@ pub struct FleetConfig {
     pub capacity: Resources,
     /// Labels of each node.
     pub labels: BTreeMap<String, String>,
+    /// The part of the network map that each agent follows, if any.
+    pub network_map: Option<MapScope>,
 }
 
 /// An error starting a fleet.
@@ -62,7 +71,8 @@ impl FakeFleet {
             let node = Name::parse("prefix", &format!("{}{number}", config.prefix))?;
             let store = FakeStore::new();
             let group = tasks.child(node.as_str());
-            let agent = Agent::start(member(config, node.clone(), &store), clock.clone(), group).await;
+            let agent =
+                Agent::start(member(config, node.clone(), number, &store), clock.clone(), group).await;
             let agent = agent.map_err(|source| FleetError::Start { node, source })?;
             agents.push((agent, store));
         }
@@ -100,7 +110,8 @@ impl FakeFleet {
     }
 }
 
-fn member(config: &FleetConfig, node: Name, store: &FakeStore) -> AgentConfig {
+fn member(config: &FleetConfig, node: Name, number: u32, store: &FakeStore) -> AgentConfig {
+    let address = Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits().wrapping_add(number));
     AgentConfig {
         node,
         storage: Storage::Memory,
@@ -116,6 +127,9 @@ fn member(config: &FleetConfig, node: Name, store: &FakeStore) -> AgentConfig {
         standby_after: STANDBY_AFTER,
         pressure: None,
         secrets_dir: None,
-        network: Default::default(),
+        network: config
+            .network_map
+            .map(|scope| NetworkConfig::simulated(scope, address.into()))
+            .unwrap_or_default(),
     }
 }

@@ -17,8 +17,10 @@ use quorate_model::TaskId;
 use quorate_network::daemon::{self, Supervisor};
 use quorate_network::{Desired, Status, host};
 use quorate_telemetry::logging::{self, Format, Identity, LogConfig};
+use quorate_wire::agent::MapScope;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tonic::transport::Channel;
 
 use crate::config::{AgentConfig, ShimCommand, Storage};
 use crate::session::SessionState;
@@ -26,6 +28,8 @@ use crate::session::SessionState;
 /// The shim's flag that selects the network daemon.
 pub(crate) const FLAG: &str = "--network";
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a task in the node's own network waits for the map.
+const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a withdrawal waits without a leader. This outlasts an election.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(3);
 
@@ -38,6 +42,10 @@ pub struct NetworkConfig {
     pub daemon: Option<ShimCommand>,
     /// Whether this agent serves ingress ports and the gateway in bridge mode.
     pub proxy: bool,
+    /// The part of the map that the agent asks for.
+    pub scope: MapScope,
+    /// Whether the agent joins an overlay without a data plane, for load tests. It announces `node.address`.
+    pub simulated: bool,
     /// The data plane's settings.
     pub node: quorate_network::Config,
 }
@@ -46,7 +54,15 @@ impl NetworkConfig {
     /// The settings of an agent that supports bridge mode only.
     #[must_use]
     pub fn in_process(proxy: bool) -> Self {
-        Self { enabled: true, proxy, ..Self::default() }
+        let scope = if proxy { MapScope::Used } else { MapScope::Own };
+        Self { enabled: true, proxy, scope, ..Self::default() }
+    }
+
+    /// The settings of an agent that follows and acknowledges the map, and programs nothing.
+    #[must_use]
+    pub fn simulated(scope: MapScope, address: IpAddr) -> Self {
+        let node = quorate_network::Config { address: Some(address), ..Default::default() };
+        Self { enabled: true, scope, simulated: true, node, ..Self::default() }
     }
 }
 
@@ -68,9 +84,10 @@ impl Network {
         config: &AgentConfig,
         agent_id: &str,
         session: watch::Receiver<SessionState>,
+        channel: watch::Receiver<Option<Channel>>,
         tasks: &TaskGroup,
     ) {
-        let NetworkConfig { enabled, daemon, proxy, node } = config.network.clone();
+        let NetworkConfig { enabled, daemon, proxy, scope, simulated, node } = config.network.clone();
         let supervisor = match (daemon, &config.storage) {
             (Some(ShimCommand { program, mut args }), Storage::Directory(dir)) => {
                 args.push(FLAG.to_owned());
@@ -92,12 +109,8 @@ impl Network {
                 format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
         }
         self.desired.send_replace(desired);
-        let feed = feed::Feed {
-            network: self.clone(),
-            security: config.security.clone(),
-            agent_id: agent_id.to_owned(),
-        };
-        let modes = mode::Modes { network: self.clone(), supervisor, proxy, tasks: tasks.clone() };
+        let feed = feed::Feed { network: self.clone(), channel, agent_id: agent_id.to_owned(), scope };
+        let modes = mode::Modes { network: self.clone(), supervisor, proxy, simulated, tasks: tasks.clone() };
         let desired = self.desired.clone();
         tasks.spawn(TaskKind::critical("network"), async move {
             let hosts = Box::pin(manager_hosts::follow(&desired));
@@ -115,6 +128,47 @@ impl Network {
         pid: u32,
         dns: Vec<IpAddr>,
     ) -> Result<(), String> {
+        if host::is_attached(pid) {
+            self.set_dns(address, dns);
+            return Ok(());
+        }
+        let (gateway, mtu) = self.ready(address, dns).await?;
+        Box::pin(host::attach(pid, address, stable, gateway, mtu)).await
+    }
+
+    /// The part of [`Self::attach`] that needs no process. Returns the gateway and the MTU.
+    pub(crate) async fn ready(&self, address: Ipv4Addr, dns: Vec<IpAddr>) -> Result<(Ipv4Addr, u32), String> {
+        self.set_dns(address, dns);
+        let mut changes = self.status.subscribe();
+        let _in_time =
+            timeout(ATTACH_TIMEOUT, changes.wait_for(|now| now.tasks.contains_key(&address))).await.is_ok();
+        let status = changes.borrow();
+        match (status.tasks.get(&address), status.gateway) {
+            (Some(None), Some(gateway)) => Ok((gateway, status.mtu)),
+            (Some(Some(error)), _) => Err(error.clone()),
+            _ => Err(status
+                .problem
+                .clone()
+                .unwrap_or_else(|| format!("the node's network map does not list {address} yet"))),
+        }
+    }
+
+    /// Waits briefly until the node has applied a map with a task that shares its network. That map has every virtual address.
+    pub(crate) async fn ready_on_host(&self, task: TaskId) {
+        let has_overlay = self.status.borrow().gateway.is_some();
+        if !has_overlay || !*self.following.borrow() {
+            return;
+        }
+        let applied = async {
+            let mut desired = self.desired.subscribe();
+            let version =
+                desired.wait_for(|now| now.map.endpoints.contains_key(&task.0)).await.ok()?.map.version();
+            self.status.subscribe().wait_for(|now| now.applied >= Some(version)).await.ok().map(drop)
+        };
+        let _in_time = timeout(HOST_TIMEOUT, applied).await;
+    }
+
+    fn set_dns(&self, address: Ipv4Addr, dns: Vec<IpAddr>) {
         self.desired.send_if_modified(|desired| {
             let all = &mut desired.node.task_dns;
             if dns.is_empty() {
@@ -123,22 +177,6 @@ impl Network {
                 all.insert(address, dns.clone()) != Some(dns)
             }
         });
-        if host::is_attached(pid) {
-            return Ok(());
-        }
-        let mut changes = self.status.subscribe();
-        let _in_time =
-            timeout(ATTACH_TIMEOUT, changes.wait_for(|now| now.tasks.contains_key(&address))).await.is_ok();
-        let mut status = changes.borrow().clone();
-        match (status.tasks.remove(&address), status.gateway) {
-            (Some(None), Some(gateway)) => {
-                Box::pin(host::attach(pid, address, stable, gateway, status.mtu)).await
-            }
-            (Some(Some(error)), _) => Err(error),
-            _ => Err(status
-                .problem
-                .unwrap_or_else(|| format!("the node's network map does not list {address} yet"))),
-        }
     }
 
     /// Whether the task belongs to a service.

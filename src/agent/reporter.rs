@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_base::sync::lock;
 use quorate_base::{Clock, CoalescingQueue, Mono};
 use quorate_model::{TaskId, TaskState, TaskStatus};
+use quorate_wire::agent::shows_failure;
 use tokio::sync::watch;
 
 use crate::config::MAX_TASKS;
@@ -26,6 +27,10 @@ pub(crate) struct Reporter {
     starting: watch::Sender<BTreeSet<TaskId>>,
     /// When the next batch stops waiting for them.
     due: Mutex<Option<Mono>>,
+    /// The tasks whose readiness the leader waits for.
+    expedited: Mutex<BTreeSet<TaskId>>,
+    /// The tasks whose waiting status goes ahead of the others. Notifies when it stops being empty.
+    urgent: watch::Sender<BTreeSet<TaskId>>,
 }
 
 impl Default for Reporter {
@@ -36,6 +41,8 @@ impl Default for Reporter {
             sent: Mutex::default(),
             starting: watch::Sender::default(),
             due: Mutex::default(),
+            expedited: Mutex::default(),
+            urgent: watch::Sender::default(),
         }
     }
 }
@@ -44,11 +51,22 @@ impl Reporter {
     /// Queues a task's newest status.
     pub(crate) fn report(&self, task: TaskId, status: TaskStatus) {
         let starts = status.state < TaskState::Running;
+        let has_settled = status.is_ready() || status.state.is_terminal();
+        let is_awaited = has_settled && lock(&self.expedited).remove(&task);
+        let is_urgent = is_awaited || shows_failure(&status);
         self.starting.send_if_modified(|starting| {
             self.push(task, status);
             let changed = if starts { starting.insert(task) } else { starting.remove(&task) };
             changed && starting.is_empty()
         });
+        if is_urgent {
+            self.urgent.send_if_modified(|urgent| urgent.insert(task) && urgent.len() == 1);
+        }
+    }
+
+    /// Treats the status with which these tasks become ready as urgent.
+    pub(crate) fn expedite(&self, tasks: impl IntoIterator<Item = TaskId>) {
+        lock(&self.expedited).extend(tasks);
     }
 
     fn push(&self, task: TaskId, status: TaskStatus) {
@@ -66,10 +84,22 @@ impl Reporter {
         let _either = tokio::time::timeout_at(due.instant(), starting.wait_for(BTreeSet::is_empty)).await;
     }
 
-    /// Takes up to `max` statuses to send.
+    /// Waits until an urgent status is to be sent. Safe to cancel.
+    pub(crate) async fn urgent(&self) {
+        // Cannot fail: `self` owns the sender.
+        let _ = self.urgent.subscribe().wait_for(|urgent| !urgent.is_empty()).await;
+    }
+
+    /// Takes up to `max` statuses to send, urgent ones first.
     pub(crate) fn take(&self, max: usize) -> Vec<(TaskId, TaskStatus)> {
         self.starting.send_modify(BTreeSet::clear);
         *lock(&self.due) = None;
+        let urgent = self.urgent.send_replace(BTreeSet::new());
+        if !urgent.is_empty() {
+            let mut all = self.waiting.take_batch(usize::MAX);
+            all.sort_by_key(|(task, _)| !urgent.contains(task));
+            self.waiting.put_back(all);
+        }
         let batch = self.waiting.take_batch(max);
         lock(&self.sent).extend(batch.iter().cloned());
         batch
@@ -91,12 +121,20 @@ impl Reporter {
         self.waiting.put_back(sent.into_iter().collect());
     }
 
-    /// Records that statuses of `task` up to `seq` are committed.
+    /// Records that statuses of `task` up to `seq` are committed. With `u64::MAX`, the task has left the node.
     pub(crate) fn acknowledge(&self, task: TaskId, seq: u64) {
+        if seq == u64::MAX {
+            lock(&self.expedited).remove(&task);
+        }
         let mut sent = lock(&self.sent);
         if sent.get(&task).is_some_and(|status| status.seq <= seq) {
             sent.remove(&task);
         }
+    }
+
+    /// Whether this status was sent in this session and is not acknowledged.
+    pub(crate) fn has_sent(&self, task: TaskId, seq: u64) -> bool {
+        lock(&self.sent).get(&task).is_some_and(|status| status.seq == seq)
     }
 
     /// Statuses that were sent in this session and are not acknowledged.
@@ -165,6 +203,25 @@ mod tests {
         reporter.report(TaskId(2), accepted);
         reporter.ready().await;
         assert_eq!(seqs(&reporter.take(9)), [(2, 1)], "a slow start is reported");
+    }
+
+    #[test]
+    fn failures_and_awaited_readiness_go_first() {
+        use futures::FutureExt as _;
+
+        let reporter = Reporter::default();
+        let ready = TaskStatus { running_since: Some(Timestamp::EPOCH), ..status(2) };
+        reporter.expedite([TaskId(7)]);
+        for task in 0..5 {
+            reporter.report(TaskId(task), ready.clone());
+        }
+        reporter.report(TaskId(7), TaskStatus { state: TaskState::Accepted, ..status(1) });
+        assert!(reporter.urgent().now_or_never().is_none());
+        reporter.report(TaskId(7), ready);
+        reporter.report(TaskId(8), TaskStatus { state: TaskState::Failed, ..status(1) });
+        assert!(reporter.urgent().now_or_never().is_some());
+        assert_eq!(seqs(&reporter.take(3)), [(7, 2), (8, 1), (0, 2)]);
+        assert!(reporter.urgent().now_or_never().is_none());
     }
 
     #[test]

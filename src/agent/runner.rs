@@ -20,7 +20,7 @@ use crate::lease::Lease;
 use crate::ledger::{Change, Contents, Ledger};
 use crate::reporter::Reporter;
 use crate::runtime::set::Runtimes;
-use crate::runtime::{Runtime, Sandbox, Unit, Work, within};
+use crate::runtime::{Runtime, Unit, Work, within};
 use crate::secrets::Secrets;
 use crate::start::Start;
 use crate::step::group::{copy_events, restart_policy};
@@ -163,7 +163,7 @@ impl Runner {
         let pull = workload.spec.containers.get(&unit.container).is_some_and(|spec| spec.image.is_some());
         let role = workload.spec.containers.get(&unit.container).map_or(Role::Main, |spec| spec.role());
         let restart = restart_policy(role, workload.spec.restart);
-        let holds = workload.spec.containers.len() == 1 && Sandbox::of(&workload).address().is_some();
+        let holds = Self::owns_holder(&workload);
         let goal = Goal { desired: TaskState::Ready, removed: false, restart, pull, restarts_asked: 0 };
         let backoff = FAULT_BACKOFF.delays(core.fork("trouble"));
         let id = unit.task;

@@ -1,5 +1,6 @@
 //! The session with the leader: discovery by redirect, reconnection with backoff, and fencing of stale leaders.
 
+mod applier;
 mod exchange;
 mod link;
 mod redial;
@@ -21,9 +22,9 @@ use quorate_model::task::cut;
 use quorate_model::{NodeCondition, NodeFacts};
 use quorate_pki::Profile;
 use quorate_telemetry::metrics;
-use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::{Fence, Hello, Redirect, session_response};
 use tokio::sync::watch;
+use tonic::transport::Channel;
 
 use crate::config::AgentConfig;
 use crate::data_dir::Identity;
@@ -33,6 +34,7 @@ use crate::machine::Machine;
 use crate::relay::Relays;
 use crate::runner::Core;
 use crate::worker::Worker;
+use applier::Applier;
 use link::Link;
 use redial::Redial;
 use set::Set;
@@ -57,8 +59,6 @@ const MAX_PARALLEL_DIALS: usize = 3;
 const MAX_REDIRECTS: u32 = 3;
 /// Number of failure reasons remembered to deduplicate log messages.
 const MAX_REASONS: usize = 32;
-/// Maximum inbound message size. Managers split assignments to fit it.
-const MAX_BYTES: usize = 64 << 20;
 
 /// The state of the session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,9 +122,13 @@ pub(crate) struct Session {
     machine: Arc<Machine>,
     relays: Arc<Relays>,
     state: watch::Sender<SessionState>,
+    channel: watch::Sender<Option<Channel>>,
     targets: Mutex<Targets>,
     /// The assignment set, kept across sessions.
     set: Mutex<Set>,
+    applier: Applier,
+    /// The time over which the agents of a large cluster spread their dials when the session ends.
+    spread: Mutex<Duration>,
 }
 
 impl Session {
@@ -138,15 +142,37 @@ impl Session {
     ) -> Self {
         let targets = Mutex::new(Targets::new(core.fork("targets")));
         let state = watch::Sender::new(SessionState::Connecting);
-        Self { core, worker, config, identity, machine, relays, state, targets, set: Mutex::default() }
+        Self {
+            core,
+            worker,
+            config,
+            identity,
+            machine,
+            relays,
+            state,
+            channel: watch::Sender::default(),
+            targets,
+            set: Mutex::default(),
+            applier: Applier::default(),
+            spread: Mutex::default(),
+        }
     }
 
     pub(crate) fn state(&self) -> watch::Receiver<SessionState> {
         self.state.subscribe()
     }
 
-    /// Maintains a session until cancelled.
+    /// The connection to the leader, from just before the session is established until it ends.
+    pub(crate) fn channel(&self) -> watch::Receiver<Option<Channel>> {
+        self.channel.subscribe()
+    }
+
+    /// Maintains a session and applies its assignments until cancelled.
     pub(crate) async fn run(&self) {
+        tokio::join!(self.maintain(), self.applier.run(&self.core.ledger, &self.worker));
+    }
+
+    async fn maintain(&self) {
         let mut retry = Redial::new(self.core.fork("retry"));
         let mut refused = REFUSED.delays(self.core.fork("refused"));
         let (mut redirects, mut known) = (0, BTreeSet::new());
@@ -159,6 +185,7 @@ impl Session {
             };
             let (end, welcomed);
             (end, welcomed, handover) = self.run_once(&address, opened, &mut standbys).await;
+            self.channel.send_replace(None);
             self.core.reporter.rewind();
             if let Some(Welcomed { lease, .. }) = welcomed {
                 retry.set_lease(lease);
@@ -197,6 +224,7 @@ impl Session {
                 End::Broken(_) => retry.after_unreachable(self.known_managers()),
                 End::Redirected(None) => retry.next_delay(),
             };
+            wait = wait.max(retry.within(std::mem::take(&mut *lock(&self.spread))));
         }
     }
 
@@ -366,8 +394,7 @@ impl Session {
         let endpoint = endpoint.map_err(|error| broken("cannot dial", &error))?;
         let channel =
             endpoint.connect().await.map_err(|error| broken("cannot connect", &innermost(&error)))?;
-        let client = AgentServiceClient::new(channel).max_decoding_message_size(MAX_BYTES);
-        let link = Link::open(client, hello).await;
+        let link = Link::open(channel, hello).await;
         link.map_err(|status| End::Broken(status.message().to_owned()))
     }
 
@@ -400,7 +427,7 @@ impl Session {
             shares_specs: true,
             caches_specs: true,
             boot_id: crate::lease::boot_id().to_owned(),
-            holds_set: lock(&self.set).is_applied(),
+            holds_set: lock(&self.set).is_whole(),
         }
     }
 
@@ -412,6 +439,7 @@ impl Session {
             session_response::Body::Refusal(refusal) => {
                 if refusal.duplicate {
                     *lock(&self.set) = Set::default();
+                    self.applier.discard().await;
                     self.worker.disown(refusal.same_machine).await;
                 }
                 return Err(End::Refused(format!("{}: {}", refusal.reason, refusal.message)));
@@ -449,6 +477,7 @@ impl Session {
                 contents.managers = welcome.managers;
             }
         });
+        self.core.runtimes.follow_version(welcome.cluster_version);
         Ok(Welcome { leader: welcome.leader, heartbeat, lease, recorded: change })
     }
 

@@ -2,11 +2,12 @@
 
 mod halt;
 mod measure;
+mod merge;
 mod orphans;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use futures::FutureExt as _;
@@ -63,6 +64,8 @@ pub(crate) struct Worker {
     started: Timestamp,
     /// The highest cluster version seen since then.
     version: AtomicU32,
+    /// False if no task needs the single-instance lease. It changes only under the ledger's lock.
+    may_need_lease: AtomicBool,
     /// The epoch of the last complete set. Until there is one, no container counts as an orphan.
     synced_epoch: watch::Sender<Option<u64>>,
     /// See [`Changes::awaited`]. Their containers are no orphans.
@@ -77,6 +80,7 @@ impl Worker {
         Self {
             started: core.clock.now(),
             version: AtomicU32::new(1),
+            may_need_lease: AtomicBool::new(true),
             core,
             node,
             tasks,
@@ -109,13 +113,17 @@ impl Worker {
     pub(crate) fn needs_lease(&self) -> bool {
         let contents = self.core.ledger.read();
         let mut live = contents.tasks.values().filter(|entry| !entry.record.status.state.is_terminal());
-        live.any(|entry| {
-            entry.assigned.workload.as_ref().is_some_and(|workload| workload.spec.single_instance)
-        })
+        let is_needed = self.may_need_lease.load(Relaxed)
+            && live.any(|entry| {
+                entry.assigned.workload.as_ref().is_some_and(|workload| workload.spec.single_instance)
+            });
+        self.may_need_lease.store(is_needed, Relaxed);
+        is_needed
     }
 
-    /// Reports health again when the cluster version rises, because version 1 discards it.
+    /// Tells the runtimes the cluster version. Reports health again when it rises, because version 1 discards that.
     pub(crate) fn follow_version(&self, version: u32) {
+        self.core.runtimes.follow_version(version);
         if self.version.fetch_max(version, Relaxed) >= version {
             return;
         }
@@ -292,6 +300,7 @@ impl Worker {
         }
         if let Some(workload) = &entry.assigned.workload {
             entry.members = Members::new(&workload.spec.containers, &entry.record);
+            self.may_need_lease.fetch_or(workload.spec.single_instance, Relaxed);
         }
         contents.tasks.insert(entry.assigned.id, entry);
         true
@@ -310,7 +319,7 @@ impl Worker {
         } else if observed_seq == status.seq {
             self.core.reporter.acknowledge(id, observed_seq);
             return;
-        } else if !complete {
+        } else if !complete || self.core.reporter.has_sent(id, status.seq) {
             // An echo of an older report; the newer one is on its way.
             return;
         }

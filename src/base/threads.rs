@@ -3,7 +3,7 @@
 //! A CPU-bound task delays the others on its Tokio runtime, so work with deadlines, such as Raft heartbeats,
 //! runs in a [`Lane`].
 //!
-//! Those threads also raise their priority. That needs CAP_SYS_NICE or systemd's `LimitNICE=`; without it
+//! Such threads also raise their priority. That needs CAP_SYS_NICE or systemd's `LimitNICE=`; without it
 //! they keep the normal priority.
 
 use std::future::Future;
@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 
 use rustix::process::{getpriority_process, setpriority_process};
 
-use tokio::runtime::{Builder, Runtime, RuntimeMetrics};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// Workers take every second task from the global queue.
 const SHARED_QUEUE: u32 = 2;
@@ -52,6 +52,7 @@ pub fn runtime_builder() -> Builder {
 pub struct Lane {
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
+    handle: Handle,
 }
 
 impl Lane {
@@ -60,15 +61,33 @@ impl Lane {
     /// # Errors
     /// When the operating system refuses another thread.
     pub fn start(name: &str, threads: usize) -> io::Result<Self> {
+        Self::with_priority(name, threads, hurry)
+    }
+
+    /// The same with the normal priority, for work that must not hold up the rest of the process.
+    ///
+    /// # Errors
+    /// When the operating system refuses another thread.
+    pub fn start_ordinary(name: &str, threads: usize) -> io::Result<Self> {
+        Self::with_priority(name, threads, take_turns)
+    }
+
+    fn with_priority(name: &str, threads: usize, set_priority: fn()) -> io::Result<Self> {
         ordinary();
         let mut builder = runtime_builder();
-        let runtime = builder.worker_threads(threads).thread_name(name).on_thread_start(hurry).build()?;
-        Ok(Self { runtime: Some(runtime) })
+        let runtime =
+            builder.worker_threads(threads).thread_name(name).on_thread_start(set_priority).build()?;
+        Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
+    }
+
+    /// The handle of its runtime.
+    pub const fn handle(&self) -> &Handle {
+        &self.handle
     }
 
     /// Runs `body` so that everything that it spawns, every socket and every timer that it makes belongs to this lane.
     pub fn within<T>(&self, body: impl FnOnce() -> T) -> T {
-        let _here = self.runtime.as_ref().map(Runtime::enter);
+        let _here = self.handle.enter();
         body()
     }
 
@@ -80,13 +99,7 @@ impl Lane {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        let Some(runtime) = &self.runtime else { return Err(io::Error::other("the threads have ended")) };
-        runtime.spawn(future).await.map_err(io::Error::other)
-    }
-
-    /// How busy its threads are.
-    pub fn metrics(&self) -> Option<RuntimeMetrics> {
-        self.runtime.as_ref().map(|runtime| runtime.metrics())
+        self.handle.spawn(future).await.map_err(io::Error::other)
     }
 }
 

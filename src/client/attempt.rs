@@ -95,6 +95,13 @@ impl Attempts {
         self.not_before = if redirected { now } else { now.saturating_add(quick) };
     }
 
+    /// Delays the next attempt at every endpoint by `delay`, and by up to half as much again, so that the callers who
+    /// were refused together do not return together.
+    pub(crate) fn pause(&mut self, now: Mono, delay: Duration) {
+        let jitter = self.rng.duration_between(Duration::ZERO, delay / 2);
+        self.not_before = self.not_before.max(now.saturating_add(delay.saturating_add(jitter)));
+    }
+
     /// Whether every endpoint was tried at least `times` and none ever accepted a connection.
     pub(crate) fn all_unreachable(&self, times: u32) -> bool {
         !self.endpoints.is_empty()

@@ -282,6 +282,10 @@ impl Client {
                 return Err(error);
             }
             attempts.failed(&address, clock.monotonic(), &failure, redirected);
+            // Any other manager would forward the write to the same leader.
+            if let (Kind::Write, Some(delay)) = (kind, failure.overload_delay()) {
+                attempts.pause(clock.monotonic(), delay);
+            }
             if self.gives_up(&attempts, start) {
                 return Err(ClientError::Unreachable { tries: attempts.into_tries() });
             }

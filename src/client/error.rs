@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_base::{InvalidId, format_duration};
 use quorate_pki::EndpointError;
-use quorate_wire::status::ApiError;
+use quorate_wire::status::{ApiError, Reason};
 use thiserror::Error;
 use tonic::Status;
 
@@ -136,6 +136,14 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// The retry delay, if a manager refused the call because of overload.
+    pub(crate) fn overload_delay(&self) -> Option<Duration> {
+        match self {
+            Self::Api(error) if error.reason == Reason::Overloaded => error.retry_after,
+            _ => None,
+        }
+    }
+
     /// Classifies a tonic status.
     pub(crate) fn of(status: Status) -> Self {
         if ApiError::is_ours(&status) {

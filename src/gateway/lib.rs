@@ -111,11 +111,22 @@ impl Gateway {
     /// Replaces the routes, and opens or closes the listeners. Requests to withdrawn backends continue if their node is
     /// in `live_nodes`, and are otherwise retried or ended at once.
     pub fn set_routes(&self, routes: Vec<Route>, live_nodes: &BTreeSet<u64>) -> Drained {
+        let hosts = self.0.table().replacement(routes);
+        self.update_routes(hosts, |node| live_nodes.contains(&node))
+    }
+
+    /// Like [`Self::set_routes`], but replaces only the routes of `hosts`.
+    pub fn update_routes(
+        &self,
+        hosts: BTreeMap<String, Vec<Route>>,
+        is_live: impl Fn(u64) -> bool,
+    ) -> Drained {
         let shared = &self.0;
-        let http = shared.config.http.filter(|_| !routes.is_empty());
-        let https = shared.config.https.filter(|_| routes.iter().any(|route| route.tls));
-        let mut withdrawn =
-            shared.table.write().unwrap_or_else(PoisonError::into_inner).replace(routes, live_nodes);
+        let mut table = shared.table.write().unwrap_or_else(PoisonError::into_inner);
+        let mut withdrawn = table.update(hosts, is_live);
+        let http = shared.config.http.filter(|_| table.has_routes());
+        let https = shared.config.https.filter(|_| table.has_tls());
+        drop(table);
         for (listener, (address, tls)) in
             lock(&shared.listeners).iter_mut().zip([(http, false), (https, true)])
         {

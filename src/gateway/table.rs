@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, btree_map},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -51,9 +51,17 @@ impl Entry {
 pub(crate) struct Table {
     /// Longest path first.
     hosts: BTreeMap<String, Vec<Arc<Entry>>>,
-    pools: BTreeMap<Backend, Arc<Pool>>,
-    /// Cancelled when the node is down. It outlives the node's pools, whose requests may still be draining.
-    nodes: BTreeMap<u64, CancellationToken>,
+    /// Each with the number of times that routes list it.
+    pools: BTreeMap<Backend, (Arc<Pool>, usize)>,
+    nodes: BTreeMap<u64, Node>,
+    tls_routes: usize,
+}
+
+/// It outlives the node's pools, whose requests may still be draining.
+#[derive(Debug, Default)]
+struct Node {
+    down: CancellationToken,
+    pools: usize,
 }
 
 impl Table {
@@ -72,39 +80,80 @@ impl Table {
     }
 
     pub(crate) fn pools(&self) -> Vec<Arc<Pool>> {
-        self.pools.values().cloned().collect()
+        self.pools.values().map(|(pool, _)| pool.clone()).collect()
     }
 
-    /// Replaces the routes, breaks the connections to dead nodes and returns the pools of withdrawn backends.
-    pub(crate) fn replace(&mut self, routes: Vec<Route>, live_nodes: &BTreeSet<u64>) -> Vec<Arc<Pool>> {
-        let (old_hosts, mut old_pools) = (std::mem::take(&mut self.hosts), std::mem::take(&mut self.pools));
-        let turns: BTreeMap<_, _> = old_hosts
-            .values()
-            .flatten()
-            .map(|old| ((old.route.host.as_str(), old.route.path.as_str()), old.turn.load(Relaxed)))
-            .collect();
-        for mut route in routes {
-            route.path = path::normalize(&route.path).trim_end_matches('/').to_owned();
-            let pool = |&backend: &Backend| {
-                let new =
-                    || Arc::new(Pool::new(backend, self.nodes.entry(backend.node).or_default().clone()));
-                self.pools
-                    .entry(backend)
-                    .or_insert_with(|| old_pools.remove(&backend).unwrap_or_else(new))
-                    .clone()
-            };
-            let pools = route.backends.iter().map(pool).collect();
-            let turn = turns.get(&(route.host.as_str(), route.path.as_str())).copied().unwrap_or(0).into();
-            let lenient_path = path::lenient(&route.path).into_owned();
-            let entries = self.hosts.entry(route.host.clone()).or_default();
-            entries.push(Arc::new(Entry { route, lenient_path, pools, turn }));
+    pub(crate) fn has_routes(&self) -> bool {
+        !self.hosts.is_empty()
+    }
+
+    pub(crate) const fn has_tls(&self) -> bool {
+        self.tls_routes > 0
+    }
+
+    /// The argument of [`Self::update`] that leaves only `routes`.
+    pub(crate) fn replacement(&self, routes: Vec<Route>) -> BTreeMap<String, Vec<Route>> {
+        let mut hosts: BTreeMap<_, _> = self.hosts.keys().map(|host| (host.clone(), Vec::new())).collect();
+        for route in routes {
+            hosts.entry(route.host.clone()).or_default().push(route);
         }
-        for entries in self.hosts.values_mut() {
+        hosts
+    }
+
+    /// Replaces the routes of `hosts`, breaks the connections to dead nodes and returns the pools of withdrawn backends.
+    pub(crate) fn update(
+        &mut self,
+        hosts: BTreeMap<String, Vec<Route>>,
+        is_live: impl Fn(u64) -> bool,
+    ) -> Vec<Arc<Pool>> {
+        let mut replaced = Vec::new();
+        for (host, routes) in hosts {
+            let old = self.hosts.remove(&host).unwrap_or_default();
+            let turns = old.iter().map(|old| (old.route.path.as_str(), old.turn.load(Relaxed))).collect();
+            let mut entries: Vec<_> = routes.into_iter().map(|route| self.entry(route, &turns)).collect();
             entries.sort_by_key(|entry| Reverse(entry.route.path.len()));
+            if !entries.is_empty() {
+                self.hosts.insert(host, entries);
+            }
+            replaced.extend(old);
         }
-        let used: BTreeSet<u64> = self.pools.keys().map(|backend| backend.node).collect();
-        let dead = self.nodes.extract_if(.., |node, _| !live_nodes.contains(node) && !used.contains(node));
-        dead.for_each(|(_, down)| down.cancel());
-        old_pools.into_values().collect()
+        // Last, so that a backend keeps its pool when it moves to another route.
+        self.tls_routes -= replaced.iter().filter(|entry| entry.route.tls).count();
+        let backends = replaced.iter().flat_map(|entry| &entry.route.backends);
+        let withdrawn = backends.filter_map(|backend| self.release(*backend)).collect();
+        let dead = self.nodes.extract_if(.., |id, node| node.pools == 0 && !is_live(*id));
+        dead.for_each(|(_, node)| node.down.cancel());
+        withdrawn
+    }
+
+    fn entry(&mut self, mut route: Route, turns: &BTreeMap<&str, usize>) -> Arc<Entry> {
+        route.path = path::normalize(&route.path).trim_end_matches('/').to_owned();
+        self.tls_routes += usize::from(route.tls);
+        let pools = route.backends.iter().map(|backend| self.acquire(*backend)).collect();
+        let turn = turns.get(route.path.as_str()).copied().unwrap_or(0).into();
+        let lenient_path = path::lenient(&route.path).into_owned();
+        Arc::new(Entry { route, lenient_path, pools, turn })
+    }
+
+    fn acquire(&mut self, backend: Backend) -> Arc<Pool> {
+        let (pool, uses) = self.pools.entry(backend).or_insert_with(|| {
+            let node = self.nodes.entry(backend.node).or_default();
+            node.pools += 1;
+            (Arc::new(Pool::new(backend, node.down.clone())), 0)
+        });
+        *uses += 1;
+        pool.clone()
+    }
+
+    /// Returns the pool if no route lists it any more.
+    fn release(&mut self, backend: Backend) -> Option<Arc<Pool>> {
+        let btree_map::Entry::Occupied(mut entry) = self.pools.entry(backend) else { return None };
+        let (_, uses) = entry.get_mut();
+        *uses -= 1;
+        if *uses > 0 {
+            return None;
+        }
+        self.nodes.entry(backend.node).and_modify(|node| node.pools -= 1);
+        Some(entry.remove().0)
     }
 }

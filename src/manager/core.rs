@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     deadline,
-    proposer::{Proposer, WriteError},
+    proposer::{self, Proposer, WriteError},
 };
 
 /// How long a linearizable read waits for a quorum.
@@ -256,8 +256,8 @@ impl Core {
                 "the outcome is unknown: the write may or may not have been committed; retry with the same \
                  request ID to find out",
             ),
-            WriteError::Overloaded => {
-                ApiError::new(Reason::Overloaded, "this manager's write queue is full").after(RETRY_AFTER)
+            error @ WriteError::Overloaded => {
+                ApiError::new(Reason::Overloaded, error.to_string()).after(proposer::RETRY_AFTER)
             }
             error @ WriteError::TooLarge { .. } => ApiError::new(Reason::SpecTooLarge, error.to_string()),
             WriteError::Stopped => ApiError::new(Reason::ShuttingDown, "this manager is stopping"),

@@ -30,10 +30,12 @@ mod observer;
 pub mod proposer;
 pub mod routing;
 mod rpc;
+mod scans;
 pub mod secrets;
 #[cfg(quorate_sim)]
 pub mod sim;
 mod storage;
+mod threads;
 
 pub use config::{Address, COMPARE, DRAIN, ManagerConfig, RESYNC, WatchLimits};
 pub use manager::{Addresses, Listeners, Manager, StartError};

@@ -8,14 +8,14 @@ use std::{
 };
 
 use quorate_base::{
-    Lane, Rng,
+    Rng,
     tasks::{ShutdownReport, TaskGroup, TaskKind},
     time::{Clock, format_duration},
 };
 use quorate_pki::{Connections, ListenError, Listener, PkiError, Profile};
 use quorate_raft::{Advertised, FatalError, Node, Setup, StartError as ConsensusError};
 use quorate_storage::{LogOptions, OpenError, Opened, Storage};
-use quorate_telemetry::{metrics, process::Process, recorder};
+use quorate_telemetry::{metrics, recorder};
 use quorate_wire::{
     agent::agent_service_server::AgentServiceServer,
     api::{
@@ -25,7 +25,7 @@ use quorate_wire::{
         stack_service_server::StackServiceServer, task_service_server::TaskServiceServer,
     },
 };
-use tokio::{runtime::Handle, sync::watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::{codec::CompressionEncoding::Gzip, service::Routes};
 use tracing::{error, info, warn};
@@ -48,11 +48,9 @@ use crate::{
     proposer::Proposer,
     routing::Router,
     rpc, secrets,
+    threads::Threads,
 };
 
-/// A second consensus thread makes writes about 10% more expensive, because entries hop between threads. One is
-/// enough for timely heartbeats: an entry touches about a thousand tasks at most.
-const CONSENSUS_THREADS: usize = 1;
 /// Time limit for a graceful shutdown.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -111,7 +109,7 @@ pub struct Manager {
     /// In-flight API requests.
     calls: TaskGroup,
     consensus: TaskGroup,
-    lane: Lane,
+    threads: Threads,
     /// Connections outlive their servers, and the process outlives a demoted manager.
     connections: [Connections; 2],
     addresses: Addresses,
@@ -211,17 +209,17 @@ impl Manager {
         };
         // A separate group, because other tasks still need consensus while they shut down.
         let consensus = TaskGroup::new("consensus", quorate_telemetry::logging::log_task_failure);
-        let threads = |e: io::Error| ConsensusError::Core { reason: e.to_string() };
-        let lane = Lane::start("consensus", CONSENSUS_THREADS).map_err(threads)?;
+        let no_threads = |e: io::Error| ConsensusError::Core { reason: e.to_string() };
+        let threads = Threads::start().map_err(no_threads)?;
         let tasks = consensus.clone();
         // The hub also sees entries replayed at startup, so that watches from other managers can resume here.
-        let (main, watches, watching) = (Handle::current(), config.watches, group.clone());
+        let (api, watches, watching) = (threads.api.handle().clone(), config.watches, group.clone());
         let watch = move |baseline| {
-            let _main = main.enter();
+            let _api = api.enter();
             Hub::start(baseline, &watches, &watching)
         };
-        let starting = lane.run(async move { Node::start_watched(setup, &tasks, watch).await });
-        let (node, hub) = starting.await.map_err(threads)??;
+        let starting = threads.consensus.run(async move { Node::start_watched(setup, &tasks, watch).await });
+        let (node, hub) = starting.await.map_err(no_threads)??;
         let proposer = Proposer::start(node.clone(), clock.clone(), &group);
         let core = Core {
             name: config.name.clone(),
@@ -236,14 +234,12 @@ impl Manager {
         };
         let (leading, duties_on) = watch::channel::<Option<Leading>>(None);
         let dispatcher = Dispatcher::new(core.clone(), duties_on, config.resync);
-        let runtimes = [("main", Some(Handle::current().metrics())), ("consensus", lane.metrics())];
-        let runtimes = runtimes.into_iter().filter_map(|(name, metrics)| Some((name, metrics?)));
-        let process = Process::new(runtimes.collect());
+        let process = threads.process();
         let settings = admin::settings(&config);
         let sources = admin::Sources { metrics, process, snapshots, hub, log: config.log.clone(), settings };
         let calls = group.child("calls");
         let connections = [&listeners.api, &listeners.agents].map(Listener::connections);
-        serve(&config, &core, &dispatcher, listeners, sources, &lane, (&group, &calls)).await?;
+        serve(&config, &core, &dispatcher, listeners, sources, &threads, (&group, &calls)).await?;
         let duties = DutiesConfig {
             initial: config.settings.clone(),
             compare: config.compare,
@@ -253,7 +249,7 @@ impl Manager {
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,
               admin = %addresses.admin, "manager started");
         let (data_dir, drain) = (config.data_dir, config.drain);
-        Ok(Self { core, group, calls, consensus, lane, connections, addresses, data_dir, drain })
+        Ok(Self { core, group, calls, consensus, threads, connections, addresses, data_dir, drain })
     }
 
     /// Where it listens.
@@ -307,7 +303,7 @@ impl Manager {
         self.core.node.shutdown().await;
         self.consensus.shutdown(STOP_DEADLINE).await;
         self.connections.iter().flat_map(Connections::list).for_each(|connection| connection.close());
-        drop(self.lane);
+        drop(self.threads);
         report
     }
 }
@@ -379,7 +375,7 @@ async fn serve(
     dispatcher: &Dispatcher,
     listeners: Listeners,
     sources: admin::Sources,
-    lane: &Lane,
+    threads: &Threads,
     (group, calls): (&TaskGroup, &TaskGroup),
 ) -> Result<(), StartError> {
     let hub = sources.hub.clone();
@@ -436,10 +432,11 @@ async fn serve(
     let measured = |routes| rpc::measured(routes, core.name.clone(), core.clock.clone());
     observer::start(core.node.clone(), group);
     let api = http::routes_for(measured(api), &core.security, http::Origins::of(core), front);
-    spawn_api(config, api, listeners.api, calls);
+    threads
+        .api
+        .within(|| listeners.api.moved_here().map(|listener| spawn_api(config, api, listener, calls)))?;
     spawn_grpc(config, Profile::Agent, "agent server", measured(agents), listeners.agents, group);
-    // Serve peers on the consensus runtime, so that Raft traffic never queues behind clients and agents.
-    lane.within(|| {
+    threads.consensus.within(|| {
         let listener = listeners.raft.moved_here()?;
         spawn_grpc(config, Profile::Peer, "peer server", measured(peers), listener, group);
         Ok::<_, ListenError>(())

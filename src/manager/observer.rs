@@ -9,8 +9,12 @@ use quorate_state::{Change, Event, Object, State};
 use quorate_telemetry::{metrics, trace::Span};
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::scans;
+
 /// Interval between watchdog heartbeats from the main runtime.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// After an update with this many events, other tasks get a turn.
+const MANY_EVENTS: usize = 256;
 
 /// Spawns the observers in `group`.
 pub(crate) fn start(node: Node, group: &TaskGroup) {
@@ -65,7 +69,7 @@ async fn changes(node: Node) -> Result<(), Infallible> {
     let mut updates = node.updates();
     let mut applied = node.applied();
     let mut before = node.view();
-    let mut waiting = Waiting::of(&before);
+    let mut waiting = scans::SUMMARIES.run(scans::is_large(&before), || Waiting::of(&before)).await;
     let mut counted = before.applied().index;
     loop {
         tokio::select! {
@@ -79,10 +83,13 @@ async fn changes(node: Node) -> Result<(), Infallible> {
                         placements(&before, &events).for_each(|task| placed(&state, task));
                     }
                     before = state;
+                    if events.len() >= MANY_EVENTS {
+                        tokio::task::yield_now().await;
+                    }
                 }
                 Ok(Update::Replaced { .. }) | Err(RecvError::Lagged(_)) => {
-                    before = node.view();
-                    waiting = Waiting::of(&before);
+                    scans::release(std::mem::replace(&mut before, node.view()));
+                    waiting = scans::SUMMARIES.run(scans::is_large(&before), || Waiting::of(&before)).await;
                 }
                 Err(RecvError::Closed) => return Ok(()),
             },

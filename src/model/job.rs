@@ -43,6 +43,9 @@ pub enum JobKind {
 }
 
 impl JobKind {
+    /// A job of up to this many replicas has a task for each, whether or not it fits.
+    pub const MAX_EAGER_REPLICAS: u32 = 1_000;
+
     /// The cluster version that introduced it.
     #[must_use]
     pub fn since(self) -> crate::ClusterVersion {
@@ -89,6 +92,12 @@ impl JobKind {
             Self::Batch { completions, parallelism } => completions.min(parallelism),
             Self::Global | Self::GlobalBatch => 0,
         }
+    }
+
+    /// Whether its replicas get their tasks only as there is room for them.
+    #[must_use]
+    pub fn defers_replicas(self) -> bool {
+        self.width() > Self::MAX_EAGER_REPLICAS
     }
 }
 

@@ -3,15 +3,17 @@
 mod control;
 pub(crate) mod files;
 mod protocol;
+pub(crate) mod saved;
 
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub use control::{Supervisor, drain, free_control_ports, remove, status};
-pub use files::load;
 use quorate_base::TaskGroup;
+pub use saved::load;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -38,7 +40,7 @@ pub fn main(dir: &Path) -> io::Result<()> {
     crate::budget::raise_limit(u64::MAX);
     let mut input = Vec::new();
     io::stdin().read_to_end(&mut input)?;
-    let input = protocol::decode(&input)?;
+    let input = protocol::decode(&input, None)?;
     tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(Box::pin(run(dir, input)))
 }
 
@@ -55,7 +57,11 @@ async fn run(dir: &Path, input: Desired) -> io::Result<()> {
 
     let tasks = TaskGroup::new("network", |failure| tracing::error!("{failure}"));
     let control = tasks.child("control");
-    let status = watch::Sender::new(Status { build: initial.node.build.clone(), ..Status::default() });
+    let status = watch::Sender::new(Status {
+        build: initial.node.build.clone(),
+        accepts_changes: true,
+        ..Status::default()
+    });
     let desired = watch::Sender::new(initial);
     let mut plane = DataPlane::overlay(dir.to_owned(), sockets, status.clone(), &tasks);
     spawn(&control, "save", keep_saved(dir.to_owned(), desired.subscribe(), control.clone()));
@@ -92,15 +98,18 @@ async fn take_over(dir: &Path) -> io::Result<File> {
 
 /// Also stops the daemon when its directory is deleted.
 async fn keep_saved(dir: PathBuf, mut desired: watch::Receiver<Desired>, control: TaskGroup) {
-    let mut unsaved = true;
+    let saver = Arc::new(Mutex::new(saved::Saver::new(dir.clone())));
+    let mut unsaved = false;
     let mut has_failed = false;
     while dir.join(files::LOCK).exists() {
         let changed = desired.has_changed().unwrap_or(false);
         let current = desired.borrow_and_update().clone();
         let node = current.node.clone();
-        if unsaved || changed || has_failed {
-            let dir = dir.clone();
-            let saved = quorate_base::tasks::compute(move || files::save(&dir, current)).await;
+        let is_due = quorate_base::sync::lock(&saver).is_due();
+        if unsaved || changed || is_due {
+            let saver = Arc::clone(&saver);
+            let saved =
+                quorate_base::tasks::compute(move || quorate_base::sync::lock(&saver).save(current)).await;
             if let Ok(Err(error)) = &saved
                 && !has_failed
             {
@@ -139,14 +148,17 @@ async fn serve(
 ) -> io::Result<()> {
     let (mut reader, mut writer) = stream.into_split();
     let receive = async {
+        // Changes refer to the agent's input, which may be behind the daemon's.
+        let mut received = None;
         loop {
             let frame = protocol::read(&mut reader).await?;
             if frame.is_empty() {
                 control.cancel();
                 return Ok(());
             }
-            let next = protocol::decode(&frame)?;
-            desired.send_modify(|current| current.merge(next));
+            let next = protocol::decode(&frame, received.as_ref())?;
+            desired.send_modify(|current| current.merge(next.clone()));
+            received = Some(next);
         }
     };
     let report = async {

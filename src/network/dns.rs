@@ -8,14 +8,13 @@ pub(crate) mod zone;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use quorate_base::TaskGroup;
 use quorate_base::sync::lock;
 use quorate_proto::Restricted;
-use quorate_proto::agent::NetworkMap;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -35,8 +34,7 @@ const MAX_MESSAGE: usize = 4_096;
 
 #[derive(Default)]
 pub(crate) struct Resolver {
-    /// The index is built by the first query, since many maps get none.
-    zone: Mutex<Arc<(Arc<NetworkMap>, OnceLock<Zone>)>>,
+    zone: Mutex<Arc<Zone>>,
     upstreams: Mutex<Vec<SocketAddr>>,
     task_upstreams: Mutex<BTreeMap<Ipv4Addr, Vec<IpAddr>>>,
     silence: Mutex<Silence>,
@@ -55,10 +53,14 @@ impl Resolver {
         lock(&self.task_upstreams).clone_from(&node.task_dns);
         *lock(&self.upstreams) = upstreams;
         self.limits.forget_idle_sources();
-        let mut zone = lock(&self.zone);
-        if !Arc::ptr_eq(&zone.0, map) {
-            *zone = Arc::new((Arc::clone(map), OnceLock::new()));
-        }
+        // Queries use the old zone meanwhile.
+        let mut zone = Zone::clone(&self.zone());
+        zone.update(map);
+        *lock(&self.zone) = Arc::new(zone);
+    }
+
+    fn zone(&self) -> Arc<Zone> {
+        Arc::clone(&lock(&self.zone))
     }
 
     /// Serves until the group is cancelled.
@@ -68,16 +70,14 @@ impl Resolver {
     }
 
     fn answer(&self, client: IpAddr, query: &[u8], tcp: bool) -> Option<Answer> {
-        let current = Arc::clone(&lock(&self.zone));
-        answer::answer(current.1.get_or_init(|| Zone::new(&current.0)), client, query, tcp)
+        answer::answer(&self.zone(), client, query, tcp)
     }
 
     /// Sources that are not tasks count as one namespace.
     fn permit(&self, client: IpAddr, kind: Pending) -> Option<Permit> {
-        let current = Arc::clone(&lock(&self.zone));
-        let zone = current.1.get_or_init(|| Zone::new(&current.0));
+        let zone = self.zone();
         let task = if let IpAddr::V4(client) = client { zone.task(client) } else { None };
-        let namespace = task.map_or("", |task| plan::namespace_of(&current.0, task));
+        let namespace = task.map_or("", |task| plan::namespace_of(&zone.map, task));
         self.limits.permit(client, &namespace.into(), kind)
     }
 
@@ -142,11 +142,10 @@ impl Resolver {
     fn own_upstreams(&self, client: IpAddr) -> Option<Vec<SocketAddr>> {
         let IpAddr::V4(client) = client else { return None };
         let servers = lock(&self.task_upstreams).get(&client)?.clone();
-        let current = Arc::clone(&lock(&self.zone));
-        let zone = current.1.get_or_init(|| Zone::new(&current.0));
+        let zone = self.zone();
         let task = zone.task(client)?;
-        let namespace = plan::namespace_of(&current.0, task);
-        let allows_link_local = current.0.settings.as_ref()?.allows(Restricted::LinkLocal, namespace);
+        let namespace = plan::namespace_of(&zone.map, task);
+        let allows_link_local = zone.map.head.settings.as_ref()?.allows(Restricted::LinkLocal, namespace);
         let allowed = servers
             .into_iter()
             .filter(|server| zone.can_reach(task, *server) && (allows_link_local || !is_link_local(*server)));

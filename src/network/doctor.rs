@@ -123,7 +123,7 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
         peers,
     };
     let target = plan::ports::Target { backends: vec![SocketAddr::new(local, 1)], ..Default::default() };
-    let ports = [(plan::ports::Port { ip: None, number: 1, udp: false }, target)].into();
+    let ports = plan::ports::Ports::unit(plan::ports::Port { ip: None, number: 1, udp: false }, target);
     let map = NetworkMap { settings: Some(with_every_restriction(settings)), ..NetworkMap::default() };
     let desired = Desired { map: map.into(), ..Desired::default() };
     let rules = plan::rules::plan(&topology, &desired, &ports, &plan::reach::Host::default()).replacement();

@@ -9,6 +9,7 @@ mod dns;
 pub mod doctor;
 pub mod host;
 mod listeners;
+mod map;
 mod overlay;
 mod plan;
 mod plane;
@@ -22,5 +23,6 @@ pub mod test_util;
 #[cfg(test)]
 mod tests;
 
+pub use map::Map;
 pub use plane::DataPlane;
 pub use state::{Config, Desired, Node, Status, parse_range};

@@ -14,6 +14,7 @@ use crate::dns::Resolver;
 use crate::host::wireguard::Key;
 use crate::host::{self, command, conntrack, firewall, links, nft, uplink};
 use crate::listeners::Listeners;
+use crate::plan::incremental::{Inputs, RulePlanner};
 use crate::plan::ports::Ports;
 use crate::plan::reach::Host;
 use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink, control};
@@ -24,6 +25,7 @@ pub(crate) struct Overlay {
     dir: PathBuf,
     tasks: TaskGroup,
     pub(crate) table: nft::Table,
+    planner: RulePlanner,
     claim: Option<HostClaim>,
     key: Option<Key>,
     /// The data interface, and the configuration that selected it.
@@ -31,7 +33,9 @@ pub(crate) struct Overlay {
     /// The ranges that were found not to overlap the host's routes.
     ranges: Option<[Ipv4Net; 2]>,
     /// The topology that devices and routes were last reconciled with.
-    linked: Option<Topology>,
+    linked: Option<Arc<Topology>>,
+    /// The last topology, and the input that it was derived from.
+    topology: Option<(Desired, Arc<Topology>)>,
     host: Host,
     warnings: Vec<String>,
     resolver: Arc<Resolver>,
@@ -48,11 +52,13 @@ impl Overlay {
             dir,
             tasks: tasks.clone(),
             table: nft::Table::default(),
+            planner: RulePlanner::default(),
             claim: None,
             key: None,
             uplink: None,
             ranges: None,
             linked: None,
+            topology: None,
             host: Host::default(),
             warnings: Vec::new(),
             resolver: Arc::default(),
@@ -104,13 +110,22 @@ impl Overlay {
         let prepared = Box::pin(self.prepare(desired, audit)).await;
         status.address = self.uplink.as_ref().map(|(_, uplink)| uplink.announced);
         status.wireguard_key = self.key.as_ref().map(|key| key.public.clone()).unwrap_or_default();
-        let Some(topology) = Topology::new(desired, prepared?) else { return Ok(()) };
+        let Some(topology) = self.topology(desired, prepared?) else { return Ok(()) };
         status.control_addresses = self.control_addresses(desired, &topology);
 
         // The rules come first, so that the tunnel is never open without them.
-        if self.table.load(plan::rules::plan(&topology, desired, &ports, &self.host)).await? {
-            self.loaded.send_replace(Some(Arc::new((topology.clone(), Arc::clone(&desired.map), ports))));
-        }
+        let inputs = Inputs {
+            topology: Arc::clone(&topology),
+            desired: desired.clone(),
+            ports,
+            host: self.host.clone(),
+        };
+        let has_removals = self.table.load(self.planner.update(&inputs)).await?;
+        // Only a removal leaves flows behind, but a sweep must always compare them with the latest rules.
+        self.loaded.send_if_modified(|loaded| {
+            *loaded = Some(inputs);
+            has_removals
+        });
         if audit || self.linked.as_ref() != Some(&topology) {
             Box::pin(self.link(&topology)).await?;
         }
@@ -119,12 +134,28 @@ impl Overlay {
         listening.map_err(|error| {
             format!("cannot listen on {gateway}, ports {DNS_PORT} and {ECHO_PORT}: {error}")
         })?;
-        for (address, _) in plan::members(&desired.map).filter(|(_, task)| task.node == topology.node) {
+        for (address, _) in plan::members(desired.map.tasks_on(topology.node)) {
             status.tasks.entry(address).or_default();
         }
         (status.gateway, status.mtu) = (Some(gateway), topology.mtu);
         status.warnings.extend(self.warnings.iter().cloned());
         Ok(())
+    }
+
+    /// Parses the peers only if the topology can have changed.
+    fn topology(&mut self, desired: &Desired, uplink: Uplink) -> Option<Arc<Topology>> {
+        let known = self.topology.take().filter(|(from, topology)| {
+            topology.uplink == uplink
+                && from.node == desired.node
+                && from.map.head == desired.map.head
+                && from.map.peers == desired.map.peers
+        });
+        let topology = match known {
+            Some((_, topology)) => topology,
+            None => Arc::new(Topology::new(desired, uplink)?),
+        };
+        self.topology = Some((desired.clone(), Arc::clone(&topology)));
+        Some(topology)
     }
 
     /// Checks everything that can be checked before the host is changed.
@@ -155,7 +186,7 @@ impl Overlay {
         Ok(uplink)
     }
 
-    async fn link(&mut self, topology: &Topology) -> Result<(), String> {
+    async fn link(&mut self, topology: &Arc<Topology>) -> Result<(), String> {
         let was_linked = self.linked.take().as_ref() == Some(topology);
         firewall::enable_forwarding().await?;
         let key = self.key.as_ref().filter(|_| topology.wireguard);
@@ -171,7 +202,7 @@ impl Overlay {
         let opened = firewall::open().await.map(|bridges| self.host.docker_bridges = bridges);
         self.warnings = opened.err().into_iter().chain(command::locate("conntrack").err()).collect();
         conntrack::outlast_half_closed();
-        self.linked = Some(topology.clone());
+        self.linked = Some(Arc::clone(topology));
         Ok(())
     }
 

@@ -5,7 +5,9 @@
 pub(crate) mod control;
 pub(crate) mod firewall;
 pub(crate) mod flows;
+pub(crate) mod incremental;
 pub(crate) mod links;
+pub(crate) mod merged;
 pub(crate) mod ports;
 pub(crate) mod reach;
 pub(crate) mod replicas;
@@ -16,11 +18,14 @@ pub(crate) mod withheld;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use ipnet::Ipv4Net;
-use quorate_proto::agent::{MapEndpoint, MapPeer, NetworkMap};
+use quorate_proto::agent::{MapEndpoint, MapPeer};
 use quorate_proto::common::NetworkSettings;
 use quorate_proto::own_port;
+
+use crate::Map;
 
 /// Holds the node's own overlay address.
 pub(crate) const GATEWAY_DEVICE: &str = "qr-gw";
@@ -72,7 +77,7 @@ impl Topology {
         let (node, own) = find_node(&desired.map, &desired.node.name)?;
         let [task_range, service_range] = ranges(&settings).ok()?;
         let wireguard = settings.is_wireguard();
-        let peer = |(id, peer): (&u32, &MapPeer)| {
+        let peer = |(id, peer): (&u32, &Arc<MapPeer>)| {
             let address: IpAddr = peer.address.parse().ok()?;
             // A VXLAN device has one address family.
             let usable = *id != node && (wireguard || address.is_ipv4() == uplink.local.is_ipv4());
@@ -113,8 +118,8 @@ pub(crate) fn ranges(settings: &NetworkSettings) -> Result<[Ipv4Net; 2], String>
     Ok([parse(&settings.task_range)?, parse(&settings.service_range)?])
 }
 
-pub(crate) fn find_node<'m>(map: &'m NetworkMap, name: &str) -> Option<(u32, &'m MapPeer)> {
-    map.peers.iter().rev().find(|(_, peer)| peer.name == name).map(|(id, peer)| (*id, peer))
+pub(crate) fn find_node<'m>(map: &'m Map, name: &str) -> Option<(u32, &'m MapPeer)> {
+    map.peers.iter().rev().find(|(_, peer)| peer.name == name).map(|(id, peer)| (*id, &**peer))
 }
 
 /// A node's own address in its subnet.
@@ -131,56 +136,46 @@ pub(crate) fn task_of_device(name: &str) -> Option<Ipv4Addr> {
     u32::from_str_radix(name.strip_prefix("qr-t")?, 16).ok().map(Ipv4Addr::from_bits)
 }
 
-/// The endpoints that have an overlay address.
-pub(crate) fn members(map: &NetworkMap) -> impl Iterator<Item = (Ipv4Addr, &MapEndpoint)> {
-    map.endpoints.values().filter_map(|endpoint| Some((endpoint.address.parse().ok()?, endpoint)))
+/// Those of `endpoints` that have an overlay address.
+pub(crate) fn members<'m>(
+    endpoints: impl Iterator<Item = &'m MapEndpoint>,
+) -> impl Iterator<Item = (Ipv4Addr, &'m MapEndpoint)> {
+    endpoints.filter_map(|endpoint| Some((endpoint.address.parse().ok()?, endpoint)))
 }
 
-pub(crate) fn namespace_of<'m>(map: &'m NetworkMap, endpoint: &MapEndpoint) -> &'m str {
-    map.services.get(&endpoint.service).map_or("", |service| &service.namespace)
+pub(crate) fn namespace_of<'m>(map: &'m Map, endpoint: &MapEndpoint) -> &'m str {
+    map.service(endpoint.service).map_or("", |service| &service.namespace)
 }
 
 /// An endpoint's overlay address, or else its node's.
-pub(crate) fn address_of(map: &NetworkMap, endpoint: &MapEndpoint) -> Option<Ipv4Addr> {
+pub(crate) fn address_of(map: &Map, endpoint: &MapEndpoint) -> Option<Ipv4Addr> {
     endpoint.address.parse().ok().or_else(|| map.peers.get(&endpoint.node)?.address.parse().ok())
 }
 
-/// The endpoints that are `wanted`, by service.
-fn by_service(map: &NetworkMap, wanted: impl Fn(&MapEndpoint) -> bool) -> BTreeMap<u32, Vec<&MapEndpoint>> {
-    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for endpoint in map.endpoints.values().filter(|endpoint| wanted(endpoint)) {
-        found.entry(endpoint.service).or_default().push(endpoint);
-    }
-    found
-}
-
-/// The ready endpoints by service.
-pub(crate) fn ready(map: &NetworkMap) -> BTreeMap<u32, Vec<&MapEndpoint>> {
-    by_service(map, |endpoint| endpoint.ready)
-}
-
 /// Whether an endpoint is its slot's replica on a node that is up, ready or not.
-pub(crate) fn is_started(map: &NetworkMap, endpoint: &MapEndpoint) -> bool {
+pub(crate) fn is_started(map: &Map, endpoint: &MapEndpoint) -> bool {
     endpoint.primary && map.peers.get(&endpoint.node).is_none_or(|peer| !peer.down)
 }
 
 /// The endpoints that get a service's connections: the ready ones. If a service with named replicas has none, all of them,
 /// because Compose never withholds traffic from an unhealthy container.
-pub(crate) fn serving(map: &NetworkMap) -> BTreeMap<u32, Vec<&MapEndpoint>> {
-    let is_named = |id: u32| map.services.get(&id).is_some_and(|service| !service.replica_name.is_empty());
-    let mut serving = by_service(map, |endpoint| is_named(endpoint.service) && is_started(map, endpoint));
-    serving.extend(ready(map));
-    serving
+pub(crate) fn serving(map: &Map, service: u32) -> Vec<&MapEndpoint> {
+    let ready: Vec<_> = map.tasks_of(service).filter(|endpoint| endpoint.ready).collect();
+    let is_named = map.service(service).is_some_and(|service| !service.replica_name.is_empty());
+    if ready.is_empty() && is_named {
+        return map.tasks_of(service).filter(|endpoint| is_started(map, endpoint)).collect();
+    }
+    ready
 }
 
-/// The backends of each virtual address, and of each stable address of a replica, that has any.
-pub(crate) fn vips(map: &NetworkMap) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
-    let backends = |(service, endpoints): (u32, Vec<&MapEndpoint>)| {
-        let vip = map.services.get(&service)?.vip.parse().ok()?;
-        Some((vip, endpoints.into_iter().filter_map(|one| address_of(map, one)).collect()))
-    };
-    let mut vips: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> = serving(map).into_iter().filter_map(backends).collect();
-    vips.extend(replicas::all(map).iter().map(|replica| (replica.address, replica.backends().to_vec())));
+/// The backends of a service's virtual address, and of each stable address of its replicas, that has any.
+pub(crate) fn vips(map: &Map, service: u32) -> BTreeMap<Ipv4Addr, Vec<Ipv4Addr>> {
+    let mut vips = BTreeMap::<Ipv4Addr, Vec<Ipv4Addr>>::new();
+    if let Some(vip) = map.service(service).and_then(|service| service.vip.parse().ok()) {
+        vips.insert(vip, serving(map, service).into_iter().filter_map(|one| address_of(map, one)).collect());
+    }
+    let replicas = replicas::of_service(map, service);
+    vips.extend(replicas.iter().map(|replica| (replica.address, replica.backends().to_vec())));
     vips.retain(|_, backends| !backends.is_empty());
     vips
 }

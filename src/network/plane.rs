@@ -10,7 +10,8 @@ use crate::budget::{self, Budget};
 use crate::listeners::Listeners;
 use crate::overlay::Overlay;
 use crate::plan::control;
-use crate::plan::ports::{self, Ports};
+use crate::plan::incremental::PortPlanner;
+use crate::plan::ports::Ports;
 use crate::plan::withheld::{self, Withheld};
 use crate::proxy::Proxy;
 use crate::routes::{self, Routes};
@@ -28,6 +29,7 @@ pub struct DataPlane {
     tasks: TaskGroup,
     status: watch::Sender<Status>,
     sockets: Listeners,
+    ports: PortPlanner,
     proxy: Proxy,
     routes: Routes,
     overlay: Option<Overlay>,
@@ -60,7 +62,8 @@ impl DataPlane {
         let budget = Budget::of_process();
         let proxy = Proxy::new(sockets.clone(), budget.proxied, &tasks);
         let routes = Routes::new(sockets.clone(), budget.gateway);
-        Self { tasks, status, sockets, proxy, routes, overlay: None, budget, needs_retry: false }
+        let ports = PortPlanner::default();
+        Self { tasks, status, sockets, ports, proxy, routes, overlay: None, budget, needs_retry: false }
     }
 
     /// Follows `desired` until its sender is dropped. Maps that arrive during an update are coalesced.
@@ -87,12 +90,11 @@ impl DataPlane {
 
     async fn apply(&mut self, desired: &Desired, audit: bool) {
         self.route(desired);
-        let mut next =
-            Status { applied: Some((desired.map.epoch, desired.map.revision)), ..Status::default() };
+        let mut next = Status { applied: Some(desired.map.version()), ..Status::default() };
         if let Some(overlay) = &mut self.overlay {
             Box::pin(overlay.observe_host(audit)).await;
         }
-        let mut ports = ports::plan(desired);
+        let mut ports = self.ports.update(desired);
         let lasting = self.withhold(desired, &mut ports, &mut next);
         let unavailable = self.proxy.update(&ports).await.into_iter();
         let unavailable = unavailable.map(|(port, reason)| Withheld { ports: vec![port], reason }).collect();
@@ -106,6 +108,7 @@ impl DataPlane {
         next.warnings.splice(..0, lasting);
         self.status.send_if_modified(|status| {
             next.build.clone_from(&status.build);
+            next.accepts_changes = status.accepts_changes;
             next.draining.clone_from(&status.draining);
             next.log_changes(status);
             std::mem::replace(status, next) != *status

@@ -3,7 +3,7 @@
 //! In bridge mode it carries all their traffic. In overlay mode it carries what the kernel does not translate, and its
 //! sockets reserve the ports, so that no rule takes over a port of another program.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::listeners::Listeners;
+use crate::map::differences;
 use crate::plan::ports::{Port, Ports, Target};
 use crate::socket::{self, MAX_DATAGRAM, spawn};
 
@@ -48,6 +49,10 @@ impl Backends {
 type Sessions = BTreeMap<SocketAddr, (SocketAddr, mpsc::Sender<Vec<u8>>)>;
 
 pub(crate) struct Proxy {
+    /// The ports of the last update.
+    wanted: Ports,
+    /// The ports that the next update must visit even if they are unchanged.
+    unsettled: BTreeSet<Port>,
     listeners: BTreeMap<Port, (TaskGroup, watch::Sender<Target>)>,
     descriptors: Shares<Namespace>,
     sockets: Listeners,
@@ -59,17 +64,29 @@ impl Proxy {
     /// Connections and UDP flows get at most `descriptors`.
     pub(crate) fn new(sockets: Listeners, descriptors: usize, tasks: &TaskGroup) -> Self {
         let descriptors = Shares::up_to_three_quarters(descriptors);
-        Self { listeners: BTreeMap::new(), descriptors, sockets, tasks: tasks.child("proxy") }
+        Self {
+            wanted: Ports::new(),
+            unsettled: BTreeSet::new(),
+            listeners: BTreeMap::new(),
+            descriptors,
+            sockets,
+            tasks: tasks.child("proxy"),
+        }
     }
 
     /// Listens on exactly `ports`. Returns the errors of those that are unavailable; the next call tries them again.
     pub(crate) async fn update(&mut self, ports: &Ports) -> BTreeMap<Port, String> {
-        let closed: Vec<_> = self.listeners.extract_if(.., |port, _| !ports.contains_key(port)).collect();
-        for (_, (group, _)) in closed {
-            group.shutdown(Duration::from_secs(1)).await;
+        let before = std::mem::replace(&mut self.wanted, ports.clone());
+        self.unsettled.extend(differences(&before, ports).map(|(port, ..)| *port));
+        // They stay unsettled until the end, because an update can be cancelled.
+        let visited = self.unsettled.clone();
+        for port in visited.iter().filter(|port| !ports.contains_key(*port)) {
+            if let Some((group, _)) = self.listeners.remove(port) {
+                group.shutdown(Duration::from_secs(1)).await;
+            }
         }
         let mut errors = BTreeMap::new();
-        for (port, target) in ports {
+        for (port, target) in visited.iter().filter_map(|port| ports.get_key_value(port)) {
             if let Some((_, current)) = self.listeners.get(port) {
                 if *current.borrow() != *target {
                     current.send_replace(target.clone());
@@ -81,6 +98,7 @@ impl Proxy {
                 );
             }
         }
+        self.unsettled = errors.keys().copied().collect();
         errors
     }
 

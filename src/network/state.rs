@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
-use quorate_proto::agent::{GatewayTls, NetworkMap};
+use quorate_proto::agent::GatewayTls;
 use quorate_proto::common::NetworkSettings;
 use serde::{Deserialize, Serialize};
+
+use crate::Map;
 
 /// A node's own settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +54,7 @@ pub struct Desired {
     /// The node.
     pub node: Node,
     /// The network map.
-    pub map: Arc<NetworkMap>,
+    pub map: Map,
     /// The gateway's certificates, once known.
     pub tls: Option<Arc<GatewayTls>>,
 }
@@ -61,7 +63,7 @@ impl Desired {
     /// The cluster's settings.
     #[must_use]
     pub fn settings(&self) -> NetworkSettings {
-        self.map.settings.clone().unwrap_or_default()
+        self.map.settings().clone()
     }
 
     /// Replaces the certificates. One that a locked manager sent without its key keeps the known key.
@@ -76,17 +78,26 @@ impl Desired {
 
     /// Takes over `next`, except where it knows less: a restarted agent has an older map and no certificates.
     pub(crate) fn merge(&mut self, next: Self) {
-        let order = |map: &NetworkMap| (map.epoch, map.revision);
-        if next.map.cluster_id != self.map.cluster_id || order(&next.map) >= order(&self.map) {
+        if next.map.head.cluster_id != self.map.head.cluster_id || next.map.version() >= self.map.version() {
             self.map = next.map;
         }
         self.node = next.node;
         self.tls = next.tls.or(self.tls.take());
     }
 
+    /// The node's ID, once it is a peer.
+    pub(crate) fn node_id(&self) -> Option<u32> {
+        crate::plan::find_node(&self.map, &self.node.name).map(|(id, _)| id)
+    }
+
+    /// Whether both have the same certificates. It does not compare their contents.
+    pub(crate) fn shares_tls(&self, other: &Self) -> bool {
+        self.tls.as_ref().map(Arc::as_ptr) == other.tls.as_ref().map(Arc::as_ptr)
+    }
+
     /// The address of listeners that name none. `None` means all addresses.
     pub(crate) fn listen(&self) -> Option<IpAddr> {
-        let default = self.settings().is_bridge().then_some(Ipv4Addr::LOCALHOST.into());
+        let default = self.map.settings().is_bridge().then_some(Ipv4Addr::LOCALHOST.into());
         self.node.config.listen.or(default)
     }
 }
@@ -97,6 +108,8 @@ impl Desired {
 pub struct Status {
     /// [`Node::build`] at the daemon's start.
     pub build: String,
+    /// Whether the daemon takes changes to its input. One of an earlier release needs it whole.
+    pub accepts_changes: bool,
     /// The epoch and revision of the last processed map.
     pub applied: Option<(u64, u64)>,
     /// Withdrawn tasks with gateway requests in flight.

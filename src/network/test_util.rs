@@ -1,7 +1,6 @@
 //! The name server without its sockets, for the fuzz target.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use quorate_proto::agent::NetworkMap;
 
@@ -16,7 +15,7 @@ impl NameServer {
     /// Indexes the map.
     #[must_use]
     pub fn new(map: NetworkMap) -> Self {
-        Self(Zone::new(&Arc::new(map)))
+        Self(Zone::new(&map.into()))
     }
 
     /// The response that `client` gets if no upstream server responds.

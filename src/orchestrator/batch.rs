@@ -13,6 +13,7 @@ use quorate_state::{Command, State};
 use crate::{
     Outcome, Reconciler, Tick,
     bounds::{self, NewTask},
+    deferral,
     restart::{self, Next},
     slot::{self, SlotTasks, abandon_at, ends_at_once, is_current, is_evicted},
     successors::{RECHECK_INTERVAL, can_run_elsewhere},
@@ -189,7 +190,9 @@ impl BatchPlan<'_> {
         let count = if self.spec.job_options.indexed { count.saturating_sub(waiting) } else { count };
         let unused = self.view.open_indexes(self.job.id, self.width).filter(|slot| !used.contains(slot));
         let fresh = unused.map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
-        new_tasks.extend(fresh.take(count));
+        let allowance = deferral::allowance(self.view, self.tick, self.job, self.job.version, count);
+        // Only unused slots are deferred. The others have had room, and may be bound to their node.
+        new_tasks.extend(fresh.take(allowance.saturating_sub(new_tasks.len())));
         new_tasks.sort_unstable();
         new_tasks.truncate(count);
         (new_tasks, waiting > 0)

@@ -1,10 +1,14 @@
 //! Bounded commands: no log entry grows with the cluster.
 
+use std::collections::BTreeSet;
+
 use quorate_base::time::Timestamp;
 use quorate_model::{JobId, JobVersion, Slot, TaskId, TaskState};
-use quorate_state::{Command, NewTasks};
+use quorate_state::{Command, NewTasks, State};
 
-/// Maximum tasks per command. Applying one blocks readers for a few milliseconds.
+use crate::{Outcome, Tick};
+
+/// Maximum tasks per command. Applying one takes a few milliseconds.
 pub const MAX_TASKS: usize = 2_500;
 /// Maximum tasks that one pass places, or creates per job. The next pass continues.
 pub const MAX_PASS: usize = 50_000;
@@ -50,6 +54,15 @@ fn groups(new_tasks: &[NewTask]) -> Vec<NewTasks> {
 /// `SetDesired` commands over tasks.
 pub(crate) fn desire(desired: TaskState, tasks: &[TaskId]) -> impl Iterator<Item = Command> + '_ {
     tasks.chunks(MAX_TASKS).map(move |tasks| Command::SetDesired { desired, tasks: tasks.to_vec() })
+}
+
+/// Cuts `tasks` to the limit of a pass, and asks for another pass over the jobs of the rest.
+pub(crate) fn postpone_excess(view: &State, tick: &Tick<'_>, tasks: &mut Vec<TaskId>, outcome: &mut Outcome) {
+    let excess = tasks.split_off(tasks.len().min(tick.track.limit()));
+    let jobs: BTreeSet<JobId> = excess.into_iter().filter_map(|id| Some(view.task(id)?.job)).collect();
+    for job in jobs {
+        outcome.wake_job(job, tick.moment(view));
+    }
 }
 
 #[cfg(test)]

@@ -35,6 +35,8 @@ impl Reconciler for Ended {
                 }
             }
         }
+        bounds::postpone_excess(view, tick, &mut stop, &mut outcome);
+        bounds::postpone_excess(view, tick, &mut purge, &mut outcome);
         outcome.commands.extend(bounds::desire(TaskState::Shutdown, &stop));
         outcome.commands.extend(bounds::desire(TaskState::Remove, &purge));
         outcome

@@ -4,12 +4,14 @@
 //! are all in the replicated state, so a new leader continues where the old one stopped, and a converged state
 //! yields no commands.
 //!
-//! The leader runs [`Passes`] for each new revision and at each `wake_at`. It proposes the commands fenced by its
-//! term and runs another pass after a rejection.
+//! For each [`Track`], the leader runs [`Passes`] for each new revision and at each `wake_at`. It proposes the commands
+//! fenced by its term and runs another pass after a rejection.
 
+mod agenda;
 mod balance;
 mod batch;
 mod bounds;
+mod deferral;
 mod drain;
 mod dry_run;
 mod ended;
@@ -23,13 +25,17 @@ mod pacing;
 mod passes;
 mod periodic;
 mod placement;
+mod precedence;
 mod quota;
 mod reaper;
 mod restart;
 mod retention;
 mod service;
 mod slot;
+mod stretch;
 mod successors;
+mod track;
+mod vacated;
 mod victims;
 
 use std::{
@@ -38,7 +44,7 @@ use std::{
 };
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobId, NodeId, Revision, Task};
+use quorate_model::{Job, JobId, NodeId, Revision, Task, TaskId};
 use quorate_state::{Command, State};
 
 pub use balance::{Move, Suggestion, suggest_moves};
@@ -48,6 +54,8 @@ pub use dry_run::{DryRun, SlotPlan, dry_run};
 pub use explain::{NodeReport, TaskReport, explain_task, pending_reason};
 pub use outage::{Displaced, Outage, plan_outage};
 pub use passes::Passes;
+pub use stretch::{BEATS_PER_LEASE, stretch, stretched_lease};
+pub use track::{BULK_TASKS, Track};
 
 /// The inputs of a pass other than the state.
 #[derive(Debug, Clone, Copy)]
@@ -61,8 +69,14 @@ pub struct Tick<'a> {
     pub suspected: &'a [NodeId],
     /// The jobs to reconcile. `None` means all.
     pub jobs: Option<&'a BTreeSet<JobId>>,
-    /// Whether to place the pending tasks of other jobs too.
+    /// Whether to place the pending tasks of all other jobs of the track too.
     pub backlog: bool,
+    /// Without `backlog`, the other jobs whose pending tasks are placed.
+    pub retried: &'a [JobId],
+    /// Tasks of any job that ended during an update. Their room is kept, even if their job has its pass later.
+    pub vacated: &'a [TaskId],
+    /// The share of the work that this pass belongs to.
+    pub track: Track,
     /// The start of this leader's work.
     pub takeover: Takeover,
 }
@@ -80,7 +94,17 @@ impl Tick<'_> {
     /// A pass over everything, by a long-standing leader.
     #[must_use]
     pub fn full(now: Timestamp) -> Self {
-        Self { now, overdue: &[], suspected: &[], jobs: None, backlog: true, takeover: Takeover::default() }
+        Self {
+            now,
+            overdue: &[],
+            suspected: &[],
+            jobs: None,
+            backlog: true,
+            retried: &[],
+            vacated: &[],
+            track: Track::All,
+            takeover: Takeover::default(),
+        }
     }
 
     /// The later of the leader's clock and replicated time, so that setting a clock back cannot extend a backoff.

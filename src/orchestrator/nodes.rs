@@ -9,7 +9,7 @@ use quorate_state::{
     pb::{self, rollout_operation::Kind},
 };
 
-use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS};
+use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS, stretched_lease};
 
 /// Marks nodes down and orphans the tasks of lost nodes. A node becomes ready again when its agent registers.
 pub(crate) struct Nodes;
@@ -21,12 +21,18 @@ impl Reconciler for Nodes {
 
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
         let mut outcome = Outcome::default();
-        let (mut orphans, mut any_down, now) = (BTreeSet::new(), false, tick.moment(view));
+        let now = tick.moment(view);
+        let mut orphans = BTreeSet::new();
+        let mut any_down = false;
         let overdue: BTreeSet<NodeId> = tick.overdue.iter().copied().collect();
         for node in view.nodes() {
+            if !tick.track.owns_nodes() {
+                any_down |= node.status == NodeStatus::Down;
+                continue;
+            }
             match node.status {
                 NodeStatus::Ready if overdue.contains(&node.id) => {
-                    let lease = format_duration(view.settings().node_lease);
+                    let lease = format_duration(stretched_lease(view));
                     let reason = format!("its agent was not heard for {lease}");
                     let status = NodeStatus::Down;
                     outcome.commands.push(Command::SetNodeStatus { node: node.id, status, reason });

@@ -1,7 +1,8 @@
 //! Incremental reconciler passes.
 //!
 //! The leader runs a pass after every change. Each covers only the jobs that were touched since the last one or whose
-//! timer is due, so its cost does not grow with unrelated jobs.
+//! timer is due, so its cost does not grow with unrelated jobs. If those are too many for one pass, the [`Agenda`] keeps
+//! the rest for the next ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +10,14 @@ use std::{
 };
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Job, JobId, Name, NodeId};
+use quorate_model::{Job, JobId, Name, NodeId, TaskId};
 use quorate_state::{Command, State, Touched};
 
-use crate::{MAX_PASS, Outcome, Takeover, Tick, reconcile};
+use crate::{
+    MAX_TASKS, Outcome, Takeover, Tick, Track,
+    agenda::{Agenda, Selection, Visit},
+    reconcile, vacated,
+};
 
 /// The interval between sweeps, which visit all jobs in turn as a safeguard against a missed change.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -24,9 +29,13 @@ const SMALL_BACKLOG: usize = 200;
 /// The passes of one leader in one term. This only selects the jobs to reconcile; all decisions follow from the state.
 #[derive(Debug, Default)]
 pub struct Passes {
+    track: Track,
+    agenda: Agenda,
     takeover: Option<Takeover>,
     /// See [`Tick::suspected`].
     suspected: Vec<NodeId>,
+    /// See [`Tick::vacated`].
+    vacated: Vec<TaskId>,
     last: Option<Last>,
     timers: BTreeMap<JobId, Timestamp>,
     timers_by_time: BTreeSet<(Timestamp, JobId)>,
@@ -38,52 +47,72 @@ pub struct Passes {
     swept: Option<(Name, Name)>,
     /// Whether anything changed since all pending tasks were last placed.
     backlog_stale: bool,
+    /// See [`Passes::covered_backlog`].
+    covered_backlog: bool,
 }
 
 #[derive(Debug)]
 struct Last {
     view: State,
-    jobs: Option<BTreeSet<JobId>>,
+    selection: Selection,
+    /// See [`Tick::backlog`].
     backlog: bool,
     repeat: bool,
 }
 
 impl Passes {
+    /// The passes over one track. The default covers all.
+    #[must_use]
+    pub fn new(track: Track) -> Self {
+        Self { track, ..Self::default() }
+    }
+
     /// Runs all reconcilers in order. See [`Tick`] for `now` and `overdue`.
     ///
     /// Propose every command before the next pass. If any is skipped or rejected, call [`Passes::retry`].
     pub fn pass(&mut self, view: &State, now: Timestamp, overdue: &[NodeId]) -> Outcome {
         let moment = now.max(view.now());
         let takeover = *self.takeover.get_or_insert(Takeover { at: moment, revision: view.applied().index });
-        let (jobs, backlog) = self.scope(view, moment).unzip();
-        let backlog = backlog.unwrap_or(true);
-        if jobs.is_none() {
-            *self = Self {
-                takeover: self.takeover,
-                suspected: std::mem::take(&mut self.suspected),
-                sweep_at: moment.saturating_add(SWEEP_INTERVAL),
-                ..Self::default()
-            };
+        self.covered_backlog = self.follow(view, moment);
+        self.backlog_stale &= !self.covered_backlog;
+        let backlog = self.covered_backlog && view.unplaced_count() <= MAX_TASKS;
+        if self.covered_backlog && !backlog {
+            // Too many for one pass, so their jobs take turns.
+            let waiting: BTreeSet<JobId> = view.unplaced().map(|task| task.job).collect();
+            self.enqueue(view, waiting, Visit::Placement, moment);
         }
+        let selection = self.agenda.select(view, self.track, !overdue.is_empty());
         let suspected = &self.suspected.clone();
-        let tick = Tick { now, overdue, suspected, jobs: jobs.as_ref(), backlog, takeover };
+        let retried = &Vec::from_iter(selection.retried.iter().copied());
+        self.vacated.retain(|task| vacated::includes(view, *task));
+        let vacated = &self.vacated.clone();
+        let jobs = Some(&selection.jobs);
+        let track = self.track;
+        let tick = Tick { now, overdue, suspected, jobs, backlog, retried, vacated, track, takeover };
         let mut outcome = reconcile(view, &tick);
         tick.jobs(view).for_each(|job| self.subscribe(job));
-        for job in jobs.iter().flatten() {
+        for job in &selection.jobs {
             self.take_timer(*job);
         }
         for (job, at) in &outcome.timers {
             self.set_timer(*job, *at);
         }
-        self.backlog_stale &= !backlog;
         let timer = self.timers_by_time.first().map(|(at, _)| *at);
-        timer.into_iter().chain(self.backlog_stale.then_some(self.sweep_at)).for_each(|at| outcome.wake(at));
-        let repeat = outcome.commands.iter().map(placements).sum::<usize>() >= MAX_PASS;
-        self.last = Some(Last { view: view.clone(), jobs, backlog, repeat });
+        let sweep = self.backlog_stale.then_some(self.sweep_at);
+        let rest = (!self.agenda.is_empty()).then_some(moment);
+        [timer, sweep, rest].into_iter().flatten().for_each(|at| outcome.wake(at));
+        let repeat = outcome.commands.iter().map(placements).sum::<usize>() >= self.track.limit();
+        self.last = Some(Last { view: view.clone(), selection, backlog, repeat });
         outcome
     }
 
-    /// Sets [`Tick::suspected`] for the following passes. After a change, the next one covers all jobs.
+    /// Since when the oldest job has been waiting for a pass, if the last one left any.
+    #[must_use]
+    pub fn waiting_since(&self) -> Option<Timestamp> {
+        self.agenda.oldest()
+    }
+
+    /// Sets [`Tick::suspected`] for the following passes. After a change, all jobs are reconciled again.
     pub fn suspect(&mut self, nodes: &[NodeId]) {
         let mut nodes = nodes.to_vec();
         nodes.sort_unstable();
@@ -98,16 +127,25 @@ impl Passes {
         self.last.iter_mut().for_each(|last| last.repeat = true);
     }
 
-    /// Whether the last pass went through all pending tasks.
+    /// Whether the last pass placed all pending tasks again, or put their jobs on the agenda.
     #[must_use]
     pub fn covered_backlog(&self) -> bool {
-        self.last.as_ref().is_some_and(|last| last.backlog)
+        self.covered_backlog
     }
 
-    /// The jobs to reconcile, and whether to place all pending tasks. `None` means everything.
-    fn scope(&mut self, view: &State, now: Timestamp) -> Option<(BTreeSet<JobId>, bool)> {
-        let last = self.last.take()?;
-        let Touched { mut jobs, nodes, released } = view.touched_since(&last.view)?;
+    /// Puts the jobs that need a pass on the agenda. Returns whether all pending tasks are to be placed again.
+    fn follow(&mut self, view: &State, now: Timestamp) -> bool {
+        let changes = self.last.take().and_then(|last| Some((view.touched_since(&last.view)?, last)));
+        let Some((Touched { mut jobs, nodes, released }, last)) = changes else {
+            self.restart(view, now);
+            return true;
+        };
+        if released {
+            self.vacated
+                .extend(view.tasks_changed_since(&last.view).filter(|task| vacated::includes(view, *task)));
+            self.vacated.sort_unstable();
+            self.vacated.dedup();
+        }
         if nodes {
             jobs.append(&mut self.global);
         }
@@ -116,22 +154,52 @@ impl Passes {
             let keys: Vec<_> = changed.map(|job| (job.namespace.clone(), job.name.to_string())).collect();
             jobs.extend(keys.iter().filter_map(|key| self.dependents.remove(key)).flatten());
         }
+        // A change on the other track can also make a pending task fit.
+        self.backlog_stale |= !jobs.is_empty();
+        jobs.retain(|job| self.track.owns(view, *job));
         for (job, delay) in crate::pacing::deferrable(&last.view, view, &jobs) {
             jobs.remove(&job);
             self.set_timer(job, now.saturating_add(delay));
         }
         if last.repeat {
-            jobs.extend(last.jobs?);
+            jobs.extend(last.selection.jobs);
+            self.enqueue(view, last.selection.retried, Visit::Placement, now);
         }
-        jobs.extend(self.timers_by_time.iter().take_while(|(at, _)| *at <= now).map(|(_, job)| *job));
+        while let Some((_, job)) = self.timers_by_time.first().copied().filter(|(at, _)| *at <= now) {
+            self.take_timer(job);
+            jobs.insert(job);
+        }
         self.backlog_stale |= !jobs.is_empty();
         // A sweep prefers an idle pass, so that it delays no step.
-        let sweep = now >= self.sweep_at && (jobs.is_empty() || now.since(self.sweep_at) >= SWEEP_INTERVAL);
+        let is_idle = jobs.is_empty() && self.agenda.is_empty();
+        let sweep = now >= self.sweep_at && (is_idle || now.since(self.sweep_at) >= SWEEP_INTERVAL);
         if sweep {
             self.sweep(view, now, &mut jobs);
         }
+        self.enqueue(view, jobs, Visit::Full, now);
         let refresh = self.backlog_stale && (sweep || view.unplaced_count() <= SMALL_BACKLOG);
-        Some((jobs, nodes || released || refresh || (last.repeat && last.backlog)))
+        nodes || released || refresh || (last.repeat && last.backlog)
+    }
+
+    /// Forgets what earlier passes found, and puts all jobs on the agenda.
+    fn restart(&mut self, view: &State, now: Timestamp) {
+        *self = Self {
+            track: self.track,
+            agenda: std::mem::take(&mut self.agenda),
+            vacated: std::mem::take(&mut self.vacated),
+            takeover: self.takeover,
+            suspected: std::mem::take(&mut self.suspected),
+            sweep_at: now.saturating_add(SWEEP_INTERVAL),
+            ..Self::default()
+        };
+        self.enqueue(view, view.jobs().map(|job| job.id), Visit::Full, now);
+    }
+
+    fn enqueue(&mut self, view: &State, jobs: impl IntoIterator<Item = JobId>, visit: Visit, now: Timestamp) {
+        let track = self.track;
+        for job in jobs.into_iter().filter(|job| track.owns(view, *job)).filter_map(|job| view.job(job)) {
+            self.agenda.add(view, job, visit, now);
+        }
     }
 
     fn sweep(&mut self, view: &State, now: Timestamp, jobs: &mut BTreeSet<JobId>) {

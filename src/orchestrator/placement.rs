@@ -1,15 +1,14 @@
 //! Passes pending tasks to the scheduler.
 
-use std::sync::Arc;
-
-use quorate_model::{Explanation, TaskId};
-use quorate_state::{Command, Replacement, State};
-
-use crate::{
-    Outcome, Reconciler, Tick,
-    bounds::{MAX_PASS, MAX_TASKS},
-    slot,
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
+
+use quorate_model::{Explanation, JobId, Task, TaskId};
+use quorate_state::{Command, State};
+
+use crate::{Outcome, Reconciler, Tick, bounds::MAX_TASKS, vacated};
 
 /// Assigns tasks to nodes, or records why no node fits.
 pub(crate) struct Placement;
@@ -23,9 +22,7 @@ impl Reconciler for Placement {
         let mut outcome = Outcome::default();
         let now = tick.moment(view);
         let mut due = Vec::new();
-        let all = tick.backlog.then(|| view.unplaced());
-        let some = (!tick.backlog).then(|| tick.jobs(view).flat_map(|job| view.tasks_of(job.id)));
-        for task in all.into_iter().flatten().chain(some.into_iter().flatten().filter(|t| t.is_unplaced())) {
+        for task in pending(view, tick) {
             if task.not_before > now {
                 outcome.wake_job(task.job, task.not_before);
             } else {
@@ -38,14 +35,16 @@ impl Reconciler for Placement {
         if due.is_empty() {
             return outcome;
         }
-        let vacated = vacated(view, tick);
+        let vacated = vacated::in_pass(view, tick);
         let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated, tick.suspected);
-        plan.placed.truncate(MAX_PASS);
+        crate::precedence::give_way(view, tick, &mut plan, &mut outcome);
+        let limit = tick.track.limit();
+        plan.placed.truncate(limit);
         crate::locality::group_by_node(view, &mut plan.placed);
         let placements = plan.placed.chunks(MAX_TASKS);
         outcome.commands.extend(placements.map(|p| Command::AssignTasks { placements: p.to_vec() }));
         // A full pass has left placements out, and is repeated.
-        if plan.placed.len() < MAX_PASS && tick.allows_preemption() {
+        if plan.placed.len() < limit && tick.allows_preemption() {
             let preemptions = quorate_scheduler::preempt(view, &plan, now, &vacated, tick.jobs);
             preemptions.deferred.into_iter().for_each(|job| outcome.wake_job(job, now));
             if !preemptions.nominations.is_empty() {
@@ -57,22 +56,15 @@ impl Reconciler for Placement {
     }
 }
 
-/// The tasks that ended during an update and are about to get a successor.
-fn vacated(view: &State, tick: &Tick<'_>) -> Vec<TaskId> {
-    let mut found = Vec::new();
-    for job in tick.jobs(view).filter(|job| job.status.wants_tasks() && job.version.0 > 1) {
-        let update = view.deployment(job).filter(|deployment| deployment.is_open() && !deployment.initial);
-        let (Some(update), Some(spec)) = (update, job.spec()) else { continue };
-        let tasks = slot::tasks(view, job.id);
-        for task in slot::slots(&tasks).filter(|slot| slot.is_open()).map(|slot| slot.heads().primary) {
-            // A new task that gives up fails its deployment, and a rollback then needs its room.
-            let may_roll_back = update.in_progress() && task.version.0 >= update.version;
-            if !task.is_live() && (may_roll_back || view.retry(spec, task) != Replacement::GivenUp) {
-                found.push(task.id);
-            }
-        }
+/// The unplaced tasks that this pass covers.
+fn pending<'a>(view: &'a State, tick: &Tick<'_>) -> Vec<&'a Arc<Task>> {
+    if tick.backlog {
+        let mut owned: BTreeMap<JobId, bool> = BTreeMap::new();
+        let mut is_own = |job: JobId| *owned.entry(job).or_insert_with(|| tick.track.owns(view, job));
+        return view.unplaced().filter(|task| is_own(task.job)).collect();
     }
-    found
+    let jobs = tick.jobs(view).map(|job| job.id).chain(tick.retried.iter().copied());
+    jobs.flat_map(|job| view.tasks_of(job)).filter(|task| task.is_unplaced()).collect()
 }
 
 /// Emits only changed explanations, so that a pending task does not write to the log on every pass.
@@ -80,8 +72,7 @@ fn explain(view: &State, unplaced: Vec<(Arc<Explanation>, Vec<TaskId>)>) -> Vec<
     let mut commands = Vec::new();
     let (mut groups, mut listed) = (Vec::new(), 0);
     for (why, tasks) in unplaced {
-        let news = |id: &TaskId| view.task(*id).is_some_and(|t| t.explanation.as_ref() != Some(&why));
-        let changed: Vec<TaskId> = tasks.into_iter().filter(news).collect();
+        let changed = to_explain(view, &why, tasks);
         for part in changed.chunks(MAX_TASKS) {
             if listed + part.len() > MAX_TASKS {
                 commands.push(Command::ExplainTasks { groups: std::mem::take(&mut groups) });
@@ -95,4 +86,23 @@ fn explain(view: &State, unplaced: Vec<(Arc<Explanation>, Vec<TaskId>)>) -> Vec<
         commands.push(Command::ExplainTasks { groups });
     }
     commands
+}
+
+/// The tasks whose explanation is to become `why`.
+///
+/// Its counts change with every node that joins. A large job can have thousands of pending tasks, after losing nodes or from an
+/// earlier release. Only the first of them follows the counts; the others are rewritten when the cause changes.
+fn to_explain(view: &State, why: &Arc<Explanation>, tasks: Vec<TaskId>) -> Vec<TaskId> {
+    let same_cause = |old: &Explanation| {
+        old.reasons.iter().map(|reason| reason.filter).eq(why.reasons.iter().map(|reason| reason.filter))
+    };
+    let mut listed = BTreeSet::new();
+    let is_outdated = |task: &&Arc<Task>| {
+        let is_first = listed.insert(task.job);
+        let Some(old) = &task.explanation else { return true };
+        let is_large =
+            || view.job(task.job).and_then(|job| job.spec()).is_some_and(|spec| spec.kind.defers_replicas());
+        old != why && (is_first || !same_cause(old) || !is_large())
+    };
+    tasks.into_iter().filter_map(|id| view.task(id)).filter(is_outdated).map(|task| task.id).collect()
 }

@@ -5,7 +5,7 @@ use quorate_state::{Command, State};
 
 use crate::{
     Outcome, Reconciler, Tick,
-    bounds::MAX_TASKS,
+    bounds::{self, MAX_TASKS},
     slot::{self, SlotTasks},
 };
 
@@ -29,9 +29,12 @@ impl Reconciler for Reaper {
                 dead.extend(expired(view, job, &slot, history));
             }
         }
-        let commands =
-            dead.chunks(MAX_TASKS).map(|tasks| Command::RemoveTasks { tasks: tasks.to_vec() }).collect();
-        Outcome { commands, ..Outcome::default() }
+        let mut outcome = Outcome::default();
+        bounds::postpone_excess(view, tick, &mut dead, &mut outcome);
+        outcome
+            .commands
+            .extend(dead.chunks(MAX_TASKS).map(|tasks| Command::RemoveTasks { tasks: tasks.to_vec() }));
+        outcome
     }
 }
 

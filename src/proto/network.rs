@@ -200,9 +200,27 @@ impl TaskPort {
 }
 
 impl NetworkMap {
-    /// Applies the next update of the stream.
+    /// The number of buckets by which two maps are compared.
+    pub const BUCKETS: u32 = 256;
+
+    /// The bucket of a peer, or of a service and its endpoints.
+    #[must_use]
+    pub const fn bucket(id: u32) -> u32 {
+        id % Self::BUCKETS
+    }
+
+    /// Applies the next update of the stream. Clearing scans the whole map.
     pub fn apply(&mut self, update: NetworkMapUpdate) {
+        if let Some(head) = update.head {
+            let Self { peers, services, endpoints, .. } = std::mem::take(self);
+            *self = Self { peers, services, endpoints, ..head };
+        }
         self.revision = update.revision;
+        let keeps_bucket = |id: u32| !update.cleared_buckets.contains(&Self::bucket(id));
+        let keeps_service = |id: u32| keeps_bucket(id) && !update.cleared_services.contains(&id);
+        self.peers.retain(|id, _| keeps_bucket(*id));
+        self.services.retain(|id, _| keeps_service(*id));
+        self.endpoints.retain(|_, endpoint| keeps_service(endpoint.service));
         for id in &update.removed_peers {
             self.peers.remove(id);
         }
@@ -216,30 +234,23 @@ impl NetworkMap {
         self.services.extend(update.services);
         self.endpoints.extend(update.endpoints);
     }
+}
 
-    /// Where the first port of `ingress` leads on an endpoint of its service. `None` if the endpoint's version does not
-    /// publish it.
+impl MapEndpoint {
+    /// Where the first port of its service's `ingress` leads. `None` if its version does not publish it.
     #[must_use]
-    pub fn ingress_target(&self, endpoint: &MapEndpoint, ingress: &IngressPort) -> Option<SocketAddr> {
-        let port = endpoint.ports.iter().find(|port| port.ingress == ingress.port && port.udp == ingress.udp);
-        self.target(endpoint, port?)
+    pub fn ingress_target(&self, ingress: &IngressPort, node_address: &str) -> Option<SocketAddr> {
+        let port = self.ports.iter().find(|port| port.ingress == ingress.port && port.udp == ingress.udp)?;
+        port.target(&self.address, node_address)
     }
 
-    /// Where `route` leads on an endpoint of its service. `None` if the endpoint's version does not have the port.
+    /// Where a `route` of its service leads. `None` if its version does not have the port.
     #[must_use]
-    pub fn route_target(&self, endpoint: &MapEndpoint, route: &HttpRoute) -> Option<SocketAddr> {
-        let tcp = || endpoint.ports.iter().filter(|port| !port.udp);
+    pub fn route_target(&self, route: &HttpRoute, node_address: &str) -> Option<SocketAddr> {
+        let tcp = || self.ports.iter().filter(|port| !port.udp);
         let named = tcp().find(|port| port.name == route.port_name);
-        self.target(endpoint, named.or_else(|| tcp().find(|port| port.container == route.port))?)
-    }
-
-    fn target(&self, endpoint: &MapEndpoint, port: &TaskPort) -> Option<SocketAddr> {
-        let node = if self.settings.as_ref().is_some_and(NetworkSettings::is_bridge) {
-            "127.0.0.1"
-        } else {
-            self.peers.get(&endpoint.node).map_or("", |peer| &peer.address)
-        };
-        port.target(&endpoint.address, node)
+        let port = named.or_else(|| tcp().find(|port| port.container == route.port))?;
+        port.target(&self.address, node_address)
     }
 }
 

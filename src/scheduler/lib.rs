@@ -21,6 +21,7 @@ mod preempt;
 mod queue;
 mod rebalance;
 mod relocation;
+mod room;
 mod rules;
 mod score;
 mod spread;
@@ -40,6 +41,7 @@ use ledger::Ledger;
 pub use preempt::{Preemptions, preempt};
 pub use rebalance::{Move, next_move};
 pub use relocation::Relocation;
+pub use room::room;
 
 /// What one pass decided.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

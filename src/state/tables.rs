@@ -245,6 +245,12 @@ impl State {
         self.nodes.values()
     }
 
+    /// How many nodes there are.
+    #[must_use]
+    pub fn node_count(&self) -> usize {
+        self.nodes.len()
+    }
+
     /// All nodes from `first` on, by number.
     pub fn nodes_from(&self, first: NodeId) -> impl Iterator<Item = &Arc<Node>> + '_ {
         self.nodes.range(first..).map(|(_, node)| node)

@@ -195,6 +195,21 @@ metrics! {
         raft_proposals_failed(reason,; count: u64);
     /// Commands waiting to be proposed or committed.
     RAFT_PROPOSALS_PENDING = "quorate_raft_proposals_pending" gauge in Count: raft_proposals_pending(; count: usize);
+    /// The cost of the writes that wait in a lane: about one per task or KiB.
+    WRITE_QUEUE_COST = "quorate_write_queue_cost" gauge in Count:
+        write_queue_cost(lane,; cost: usize);
+    /// The longest time that a command of a log entry waited in its lane.
+    WRITE_QUEUE_WAIT = "quorate_write_queue_wait_seconds" histogram in Seconds:
+        write_queue_wait(lane,; waited: Duration);
+    /// The cost of the writes that a lane has proposed.
+    WRITE_COST = "quorate_write_cost_total" counter in Count:
+        write_cost(lane,; cost: u64);
+    /// How long the oldest job has waited for the controller, or the oldest status report for the log.
+    WRITE_BACKLOG = "quorate_write_backlog_seconds" gauge in Seconds:
+        write_backlog(; age: Duration);
+    /// Writes that were refused because of overload, by reason.
+    WRITES_REFUSED = "quorate_writes_refused_total" counter in Count:
+        writes_refused(reason,; count: u64);
     /// Time from proposing an entry to its result.
     RAFT_COMMIT_DURATION = "quorate_raft_commit_duration_seconds" histogram in Seconds:
         raft_commit_duration(; took: Duration);
@@ -356,7 +371,7 @@ metrics! {
     PROCESS_MAX_FDS = "quorate_process_max_fds" gauge in Count: process_max_fds(; max: u64);
     /// Start time of this process, in seconds since the Unix epoch.
     PROCESS_START_TIME = "quorate_process_start_time_seconds" gauge in Seconds: process_start_time(; at: u64);
-    /// Worker threads of a Tokio runtime (main, consensus).
+    /// Worker threads of a Tokio runtime (main, consensus, api).
     TOKIO_WORKERS = "quorate_tokio_workers" gauge in Count: tokio_workers(runtime,; count: usize);
     /// Live tasks in a Tokio runtime.
     TOKIO_ALIVE_TASKS = "quorate_tokio_alive_tasks" gauge in Count: tokio_alive_tasks(runtime,; count: usize);

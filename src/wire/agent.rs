@@ -5,6 +5,7 @@ mod devices;
 mod ledger;
 mod network;
 mod payload;
+mod status;
 pub mod volume_pages;
 mod volumes;
 mod workload;
@@ -13,6 +14,9 @@ pub use crate::generated::agent::*;
 pub use assignment::{
     AssignedTask, Wanted, assignment, bare_assignment, bindings, member_hash, set_hash, shared_spec,
 };
-pub use network::{PartJoiner, endpoint, needs_complete_map, network_map, network_update, split_response};
+pub use network::{
+    MapChecksums, MapMessage, MapRouter, PartJoiner, endpoint, network_map, network_update, split_response,
+};
 pub use quorate_state::Report;
+pub use status::shows_failure;
 pub use workload::{SharedSpec, Workload};

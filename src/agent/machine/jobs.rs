@@ -63,6 +63,7 @@ impl Jobs {
         }
         let before = self.tasks.take();
         let mut tasks = BTreeMap::new();
+        let mut keys = BTreeMap::new();
         for (id, part) in task_infos {
             let counted = counters.get(id);
             let known = before.as_ref().map(|before| before.get(id).copied().unwrap_or_default());
@@ -71,8 +72,12 @@ impl Jobs {
             let now = Last { cpu, restarts: part.restarts };
             let last = known.unwrap_or(now);
             let spent = if last.cpu <= cpu { cpu.saturating_sub(last.cpu) } else { cpu };
-            let key = self.key(&part.job);
-            let used = self.used.entry(key).or_default();
+            let key = keys.entry(&part.job).or_insert_with(|| {
+                let key = self.key(&part.job);
+                self.used.entry(key.clone()).or_default();
+                key
+            });
+            let Some(used) = self.used.get_mut(key) else { continue };
             used.idle = 0;
             used.cpu = used.cpu.saturating_add(spent);
             used.restarts += u64::from(part.restarts.saturating_sub(last.restarts));

@@ -1,23 +1,22 @@
 //! The network map's stream from the leader.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::Backoff;
-use quorate_pki::{Profile, Security};
 use quorate_wire::agent::network_map_service_client::NetworkMapServiceClient;
 use quorate_wire::agent::sync_network_request::Body as Request;
 use quorate_wire::agent::sync_network_response::Body as Response;
 use quorate_wire::agent::{
-    NetworkAnnouncement, NetworkApplied, NetworkHello, PartJoiner, SyncNetworkRequest,
+    MapChecksums, MapScope, NetworkAnnouncement, NetworkApplied, NetworkHello, PartJoiner, SyncNetworkRequest,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::Network;
-use crate::session::{SessionState, innermost};
+use crate::session::SessionState;
 
 const RETRY: Backoff = Backoff::doubling(Duration::from_millis(50), Duration::from_secs(3));
 /// A leader of an earlier release sends the map as one message.
@@ -25,8 +24,10 @@ const MAX_BYTES: usize = 128 << 20;
 
 pub(super) struct Feed {
     pub(super) network: Network,
-    pub(super) security: Security,
+    /// The session's connection. One of its own would cost the leader memory and a descriptor for every node.
+    pub(super) channel: watch::Receiver<Option<Channel>>,
     pub(super) agent_id: String,
+    pub(super) scope: MapScope,
 }
 
 impl Feed {
@@ -66,11 +67,8 @@ impl Feed {
     }
 
     async fn stream(&self, address: &str) -> Result<(), Status> {
-        let dialer = self
-            .security
-            .dialer(Profile::Agent, address)
-            .map_err(|error| Status::internal(error.to_string()))?;
-        let channel = dialer.connect().await.map_err(|error| Status::unavailable(innermost(&error)))?;
+        let channel =
+            self.channel.borrow().clone().ok_or_else(|| Status::unavailable("the session has ended"))?;
         let resolved = tokio::net::lookup_host(address).await.into_iter().flatten();
         let manager = resolved.map(|found| found.ip()).min_by_key(|ip| (ip.is_loopback(), ip.is_ipv6()));
         // Kept once known, so that the data interface does not change with the leader.
@@ -99,11 +97,15 @@ impl Feed {
         let Network { desired, withdrawing, following, .. } = &self.network;
         match response {
             Response::Complete(map) => {
-                desired.send_modify(|desired| desired.map = Arc::new(map));
+                desired.send_modify(|desired| desired.map.replace(map));
                 following.send_replace(true);
             }
             Response::Update(update) => {
-                desired.send_modify(|desired| Arc::make_mut(&mut desired.map).apply(update))
+                let starts_stream = update.head.is_some();
+                desired.send_modify(|desired| desired.map.apply(update));
+                if starts_stream {
+                    following.send_replace(true);
+                }
             }
             Response::Tls(tls) => desired.send_modify(|desired| desired.set_tls(tls)),
             Response::Withdrawn(task) => drop(withdrawing.send_if_modified(|tasks| tasks.remove(&task))),
@@ -142,14 +144,21 @@ impl Feed {
     }
 
     fn hello(&self) -> Request {
-        let desired = self.network.desired.borrow();
-        let (node, agent_id) = (desired.node.name.clone(), self.agent_id.clone());
+        let desired = self.network.desired.borrow().clone();
+        let map = &desired.map;
+        let (epoch, revision) = map.version();
         Request::Hello(NetworkHello {
-            node,
-            agent_id,
-            epoch: desired.map.epoch,
-            revision: desired.map.revision,
+            node: desired.node.name.clone(),
+            agent_id: self.agent_id.clone(),
+            epoch,
+            revision,
             accepts_parts: true,
+            scope: self.scope.into(),
+            checksums: MapChecksums::of(
+                map.peers.iter().map(|(id, peer)| (id, &**peer)),
+                map.services.iter().map(|(id, service)| (id, &**service)),
+                map.endpoints.iter().map(|(id, endpoint)| (id, &**endpoint)),
+            ),
         })
     }
 
@@ -162,7 +171,8 @@ impl Feed {
                 warnings: status.warnings,
                 control_addresses: status.control_addresses.iter().map(ToString::to_string).collect(),
             });
-        let applied = status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.epoch);
+        let applied =
+            status.applied.filter(|(epoch, _)| *epoch == self.network.desired.borrow().map.head.epoch);
         let applied = applied
             .map(|(_, revision)| NetworkApplied { revision, draining: Vec::from_iter(status.draining) });
         [announcement.map(Request::Announce), applied.map(Request::Applied)]

@@ -28,7 +28,7 @@ pub(super) async fn follow(desired: &watch::Sender<Desired>) {
 }
 
 fn names(desired: &Desired) -> BTreeSet<String> {
-    let named = desired.map.manager_addresses.iter().filter(|text| text.parse::<SocketAddr>().is_err());
+    let named = desired.map.head.manager_addresses.iter().filter(|text| text.parse::<SocketAddr>().is_err());
     named.filter_map(|text| Some(text.rsplit_once(':')?.0.to_owned())).collect()
 }
 

@@ -11,15 +11,17 @@ pub(super) struct Modes {
     pub(super) network: Network,
     pub(super) supervisor: Option<Supervisor>,
     pub(super) proxy: bool,
+    pub(super) simulated: bool,
     pub(super) tasks: TaskGroup,
 }
 
 impl Modes {
     pub(super) async fn run(&self) {
         let mut desired = self.network.desired.subscribe();
-        let mode = |desired: &Desired| desired.map.settings.as_ref().map(|settings| settings.mode.clone());
+        let mode =
+            |desired: &Desired| desired.map.head.settings.as_ref().map(|settings| settings.mode.clone());
         loop {
-            let settings = desired.borrow().map.settings.clone();
+            let settings = desired.borrow().map.head.settings.clone();
             let current = settings.as_ref().map(|settings| settings.mode.clone());
             let serve = async {
                 // Until the mode is known, a running daemon is left alone.
@@ -46,6 +48,10 @@ impl Modes {
                     tracing::error!(error, "cannot remove the overlay network from this host");
                 }
             }
+            (None, true) if self.simulated => {
+                let address = desired.borrow().node.config.address;
+                status.send_modify(|status| status.address = address);
+            }
             (None, true) => {
                 let problem =
                     "this agent supports bridge mode only: set up the node with quorate cluster join";
@@ -59,8 +65,8 @@ impl Modes {
         // With nothing to program, every map is applied as it arrives.
         desired.mark_changed();
         while settings.is_enabled() && desired.changed().await.is_ok() {
-            let map = desired.borrow().map.clone();
-            status.send_modify(|status| status.applied = Some((map.epoch, map.revision)));
+            let version = desired.borrow().map.version();
+            status.send_modify(|status| status.applied = Some(version));
         }
     }
 }

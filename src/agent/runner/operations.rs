@@ -10,6 +10,7 @@ use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskStatus, h
 use quorate_telemetry::metrics;
 
 use super::mounts::Mounted;
+use super::sandbox::Connection;
 use super::{Core, Runner};
 use crate::health::{Target, command};
 use crate::runtime::{Work, within};
@@ -25,39 +26,8 @@ impl Runner {
         let (runtime, unit) = (Arc::clone(&self.runtime), self.unit.clone());
         match action {
             Action::Pull => self.pull().await,
-            Action::Create => {
-                // Variables are expanded only here, so changing a node label cannot fail a running task.
-                let expanded = self.work().expand(&self.core.facts).map(Box::new);
-                let Some((work, _mounted)) = Box::pin(self.with_mounts(expanded)).await else { return };
-                if !Box::pin(self.create_holder()).await {
-                    return;
-                }
-                let part = self.start.as_ref().map(|start| start.begin("create"));
-                let seen = self.call("creating the container", runtime.create(&work)).await;
-                self.phase(part, "created", &seen);
-                self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
-                // If the container disappears later, its image may be gone too.
-                self.view.pulled &= seen.is_err();
-                self.record_result("create", seen);
-            }
-            Action::Start => {
-                let work = self.core.orphans.vacate(&unit).map(|()| self.work());
-                let Some((work, mounted)) = Box::pin(self.with_mounts(work)).await else { return };
-                if let Err(fault) = Box::pin(self.core.keep_image_volumes(self.id, &mounted)).await {
-                    return self.cannot_proceed(fault);
-                }
-                if !Box::pin(self.connect()).await
-                    || (self.workload.spec.single_instance && self.core.lease.is_lapsed())
-                {
-                    return;
-                }
-                let part = self.start.as_ref().map(|start| start.begin("start"));
-                let seen = self.call("starting", runtime.start(&work)).await;
-                self.phase(part, "started", &seen);
-                // Absent: there was nothing to start.
-                self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);
-                self.record_result("start", seen);
-            }
+            Action::Create => Box::pin(self.create_container()).await,
+            Action::Start => Box::pin(self.start_container()).await,
             Action::Stop => {
                 self.checks = None;
                 self.withdraw().await;
@@ -77,10 +47,56 @@ impl Runner {
             }
             // An inspection that succeeds does not show that a failing operation has recovered.
             _ => match self.call("", runtime.inspect(&unit)).await {
-                Ok(seen) => self.view.seen = Some(seen),
+                Ok(seen) => {
+                    // `docker start` leaves the container of an ended task at its gate, which must be released again.
+                    self.holds |= seen == Observed::Created && Self::owns_holder(&self.workload);
+                    self.view.seen = Some(seen);
+                }
                 Err(fault) => self.record_result("inspect", Err(Fault::unavailable(fault.message))),
             },
         }
+    }
+
+    async fn create_container(&mut self) {
+        // Variables are expanded only here, so changing a node label cannot fail a running task.
+        let expanded = self.work().expand(&self.core.facts).map(Box::new);
+        let Some((work, _mounted)) = Box::pin(self.with_mounts(expanded)).await else { return };
+        if !Box::pin(self.create_holder()).await {
+            return;
+        }
+        let part = self.start.as_ref().map(|start| start.begin("create"));
+        let seen = self.call("creating the container", self.runtime.create(&work)).await;
+        self.phase(part, "created", &seen);
+        self.view.done = matches!(seen, Ok(Observed::Created)).then_some(TaskEventKind::Created);
+        // If the container disappears later, its image may be gone too.
+        self.view.pulled &= seen.is_err();
+        self.record_result("create", seen);
+    }
+
+    async fn start_container(&mut self) {
+        let work = self.core.orphans.vacate(&self.unit).map(|()| self.work());
+        let Some((work, mounted)) = Box::pin(self.with_mounts(work)).await else { return };
+        if let Err(fault) = Box::pin(self.core.keep_image_volumes(self.id, &mounted)).await {
+            return self.cannot_proceed(fault);
+        }
+        match Box::pin(self.connect(&work)).await {
+            Connection::Ready => {}
+            Connection::Postponed => return,
+            Connection::Recreate => {
+                drop(mounted);
+                // Creating it at once keeps the next step from counting the container as lost.
+                return Box::pin(self.create_container()).await;
+            }
+        }
+        if self.workload.spec.single_instance && self.core.lease.is_lapsed() {
+            return;
+        }
+        let part = self.start.as_ref().map(|start| start.begin("start"));
+        let seen = self.call("starting", self.runtime.start(&work)).await;
+        self.phase(part, "started", &seen);
+        // Absent: there was nothing to start.
+        self.view.started = seen.as_ref().is_ok_and(|seen| *seen != Observed::Absent);
+        self.record_result("start", seen);
     }
 
     async fn pull(&mut self) {
@@ -119,7 +135,7 @@ impl Runner {
         Some((work, mounted))
     }
 
-    fn cannot_proceed(&mut self, fault: Fault) {
+    pub(super) fn cannot_proceed(&mut self, fault: Fault) {
         (self.view.seen, self.view.fault, self.unavailable) = (None, Some(fault), None);
     }
 

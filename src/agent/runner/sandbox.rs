@@ -1,19 +1,38 @@
 //! Connects a task before its containers start, withdraws it before they stop, and releases what it held.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use quorate_model::RuntimeKind;
 use quorate_model::group::Role;
+use quorate_wire::agent::Workload;
 
 use super::Runner;
-use crate::runtime::{Sandbox, Work};
+use crate::runtime::{HolderState, Sandbox, Work};
 use crate::step::{Fault, Halt};
 
 /// How long the stop signal waits for other nodes. It exceeds the time that a gateway gives its open requests.
 pub(crate) const WITHDRAWAL: Duration = Duration::from_secs(12);
 
+/// What follows the attempt to connect a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Connection {
+    /// The container may start now.
+    Ready,
+    /// A fault was recorded or the intent changed, so the next step decides.
+    Postponed,
+    /// See [`HolderState::Needed`].
+    Recreate,
+}
+
 impl Runner {
+    /// Whether the task is one container on the overlay. Its runner then releases the holder, which a group does itself.
+    pub(super) fn owns_holder(workload: &Workload) -> bool {
+        workload.spec.containers.len() == 1 && Sandbox::of(workload).address().is_some()
+    }
+
     /// The main container's work, which also describes the holder. `None` if the task has no holder.
     fn holder_work(&self) -> Option<Box<Work>> {
         let main = Sandbox::of(&self.workload).holder(&self.unit)?;
@@ -35,22 +54,33 @@ impl Runner {
         created.map_err(|fault| self.record_result("create", Err(fault))).is_ok()
     }
 
-    /// Starts the holder and attaches it to the overlay. Returns whether the container may start now.
-    pub(super) async fn connect(&mut self) -> bool {
-        let Some(work) = self.holder_work() else { return true };
+    /// Starts the holder and attaches it to the overlay. `own` is the work of this runner's container.
+    pub(super) async fn connect(&mut self, own: &Work) -> Connection {
         let (group, runtime, core) = (self.group.clone(), Arc::clone(&self.runtime), Arc::clone(&self.core));
+        let is_host_endpoint = self.workload.spec.shares_node_network() && self.workload.network.is_some();
+        if is_host_endpoint && !self.await_network(core.network.ready_on_host(self.id).map(Ok)).await {
+            return Connection::Postponed;
+        }
+        let Some(main) = self.holder_work() else { return Connection::Ready };
+        // A single container may be its own holder. It then needs its secrets now, and should not run long before its program.
+        let work = if group.is_some() { &*main } else { own };
+        if let Some(address) = work.sandbox.address().filter(|_| group.is_none())
+            && !self.await_network(core.network.ready(address, self.dns_servers())).await
+        {
+            return Connection::Postponed;
+        }
         let _turn = match &group {
             Some(group) => Some(group.holder.lock().await),
             None => None,
         };
-        let started = self.call("starting", runtime.start_holder(&work)).await;
-        let holder = match started {
-            Ok(Some(holder)) => holder,
+        let holder = match self.call("starting", runtime.start_holder(work)).await {
+            Ok(HolderState::Running(holder)) => holder,
             // It was removed. The runtime discards the container too, and both are created again.
-            Ok(None) => return true,
+            Ok(HolderState::Missing) => return Connection::Ready,
+            Ok(HolderState::Needed) => return Connection::Recreate,
             Err(fault) => {
                 self.record_result("start", Err(fault));
-                return false;
+                return Connection::Postponed;
             }
         };
         if group.is_some() {
@@ -68,20 +98,32 @@ impl Runner {
             tokio::task::yield_now().await;
         }
         if let Some(address) = work.sandbox.address() {
-            let containers = self.workload.spec.containers.values();
-            let servers = containers.flat_map(|spec| &spec.options.dns).flat_map(|dns| &dns.servers);
-            let dns = servers.filter_map(|server| server.parse().ok()).collect();
-            let attached = tokio::select! {
-                _ = self.intent.changed() => return false,
-                attached = core.network.attach(address, work.sandbox.replica_address(), holder.pid, dns) => attached,
-            };
-            if let Err(why) = attached {
-                let fault = Fault::unavailable(format!("waiting for the network: {why}"));
-                (self.view.seen, self.view.fault, self.unavailable) = (None, Some(fault), None);
-                return false;
+            let attach =
+                core.network.attach(address, work.sandbox.replica_address(), holder.pid, self.dns_servers());
+            if !self.await_network(attach).await {
+                return Connection::Postponed;
             }
         }
-        self.intent.has_changed().is_ok_and(|changed| !changed)
+        let is_current = self.intent.has_changed().is_ok_and(|changed| !changed);
+        if is_current { Connection::Ready } else { Connection::Postponed }
+    }
+
+    /// The servers that the task's containers name for external names.
+    fn dns_servers(&self) -> Vec<IpAddr> {
+        let containers = self.workload.spec.containers.values();
+        let servers = containers.flat_map(|spec| &spec.options.dns).flat_map(|dns| &dns.servers);
+        servers.filter_map(|server| server.parse().ok()).collect()
+    }
+
+    /// Awaits a call to the node's network. Returns false if the intent changes first, or after recording a fault.
+    async fn await_network<T>(&mut self, call: impl Future<Output = Result<T, String>>) -> bool {
+        let result = tokio::select! {
+            _ = self.intent.changed() => return false,
+            result = call => result,
+        };
+        let Err(why) = result else { return true };
+        self.cannot_proceed(Fault::unavailable(format!("waiting for the network: {why}")));
+        false
     }
 
     /// Waits until the task has left every balancer, but not past a needed lease.
@@ -96,7 +138,7 @@ impl Runner {
         }
     }
 
-    /// Removes the holder of a task whose only container has stopped for good.
+    /// Removes the holder, or stops the gate, of a task whose only container has ended for good.
     pub(super) async fn release(&mut self) {
         let removed = self.call("", self.runtime.remove_holder(&self.unit));
         match removed.await {

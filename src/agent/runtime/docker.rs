@@ -13,6 +13,7 @@ mod details;
 mod events;
 mod exec;
 mod fault;
+mod gate;
 mod holder;
 mod host;
 mod image;
@@ -36,7 +37,7 @@ mod uploaded;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 use std::time::Duration;
 
@@ -50,12 +51,12 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_base::{Clock, Timestamp};
-use quorate_model::{ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
+use quorate_model::{ClusterVersion, ContainerSpec, Name, RuntimeKind, StopPolicy, TaskId};
 use quorate_wire::status::ApiError;
 use tokio::sync::{mpsc, watch};
 
 use super::streams::{Exec, LogItem, LogRead, failed};
-use super::{Counters, Details, Holder, Owner, PullProgress, Runtime, Unit, Work};
+use super::{Counters, Details, HolderState, Owner, PullProgress, Runtime, Unit, Work};
 use crate::config::{DockerConfig, OUTAGE_GRACE};
 use crate::secrets::RegistrySecret;
 use crate::step::{Fault, Observed};
@@ -86,9 +87,10 @@ pub struct DockerRuntime {
     pulled: collect::PulledImages,
     copies: seed_record::Records,
     watchers: events::Watchers,
+    gates: gate::Gates,
     /// The source of uploaded images.
     storage: Option<std::sync::Arc<crate::storage_client::StorageClient>>,
-    /// Held while a network or the holder's image is created, so that concurrent tasks create it once.
+    /// Held while a network, the holder's image or the gate's file is created, so that concurrent tasks create it once.
     setup: tokio::sync::Mutex<()>,
     /// Read-locked until a new network or tmpfs volume has a container, and write-locked to remove unused ones.
     shared: tokio::sync::RwLock<()>,
@@ -111,6 +113,7 @@ impl DockerRuntime {
             pulled: collect::PulledImages::default(),
             copies: seed_record::Records::default(),
             watchers: events::Watchers::default(),
+            gates: gate::Gates::default(),
             storage: None,
             setup: tokio::sync::Mutex::default(),
             shared: tokio::sync::RwLock::default(),
@@ -146,6 +149,13 @@ impl DockerRuntime {
     #[must_use]
     pub fn with_copy_records(self, directory: PathBuf) -> Self {
         Self { copies: seed_record::Records::new(directory), ..self }
+    }
+
+    /// Keeps the gate's executable in `directory`, which the engine must be able to mount from. Without it, every overlay
+    /// task gets a holder.
+    #[must_use]
+    pub fn with_gate(self, directory: &Path) -> Self {
+        Self { gates: gate::Gates::new(directory), ..self }
     }
 
     /// Connects anew, and returns the client and the engine's version.
@@ -195,7 +205,7 @@ impl DockerRuntime {
     async fn observe(&self, unit: &Unit) -> Result<Observed, Fault> {
         let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
         let was_oom_killed = self.ooms.has(container.id.as_deref().unwrap_or_default());
-        inspect::seen(&container, was_oom_killed)
+        self.seen(&container, was_oom_killed).await
     }
 
     /// Inspects a container that has just exited, checking for an OOM kill.
@@ -204,7 +214,7 @@ impl DockerRuntime {
         let id = container.id.as_deref().unwrap_or_default();
         let was_oom_killed =
             inspect::may_be_oom_kill(&container) && self.was_oom_killed(&container, id).await;
-        inspect::seen(&container, was_oom_killed)
+        self.seen(&container, was_oom_killed).await
     }
 
     /// Looks for an OOM event of the container's last run. The query includes past events, because
@@ -246,8 +256,9 @@ impl DockerRuntime {
         let options = CreateContainerOptionsBuilder::new().name(&work.unit.to_string());
         let options = options.platform(tuning::platform(&work.spec)).build();
         let mut body = create::body(work, self.config.logs)?;
-        let (image, image_id) = Box::pin(self.image_for(&engine, work)).await?;
-        body.image = Some(image);
+        let (image_name, image) = Box::pin(self.image_for(&engine, work)).await?;
+        let image_id = access::id_of(&image).to_owned();
+        body.image = Some(image_name);
         let limits = body.host_config.get_or_insert_default();
         create::fit_cpu_limit(limits, self.host().cpus);
         let reserved = create::cpu_shares(work.spec.reserve.cpu_millis, self.host().has_cgroup_v2);
@@ -255,9 +266,15 @@ impl DockerRuntime {
         if limits.cgroup_parent.is_none() && self.is_local() {
             limits.cgroup_parent = self.host().cgroup_parent.map(str::to_owned);
         }
+        let gate = self.gate_for(work).await;
         let _in_use = match work.sandbox.holder(&work.unit) {
             Some(main) => {
-                holder::join(&mut body, &main);
+                match gate {
+                    Some(file) => {
+                        gate::request::apply(&mut body, work, image.config.unwrap_or_default(), file)?
+                    }
+                    None => drop(holder::join(&mut body, &main)),
+                }
                 None
             }
             None if work.sandbox.bridges().is_empty() => None,
@@ -271,6 +288,11 @@ impl DockerRuntime {
         match engine.create_container(Some(options), body).await {
             Ok(_) => self.confirm_image(&work.unit, &image_id).await,
             Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
+            Err(error) if gate.is_some() && gate::request::is_about_gate(&error) => {
+                self.gates.record_failure(&work.unit, &error.to_string());
+                self.create_holder(work).await?;
+                self.create(work).await
+            }
             Err(error) => Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error)),
         }
     }
@@ -288,7 +310,9 @@ impl DockerRuntime {
     async fn launch(&self, work: &Work) -> Result<Observed, Fault> {
         let engine = self.engine().await?;
         let Some(container) = self.inspect_container(&work.unit).await? else { return Ok(Observed::Absent) };
-        self.ooms.forget(container.id.as_deref().unwrap_or_default());
+        if gate::request::has_gate(&container) {
+            return self.open_gate(&container).await;
+        }
         // A container whose holder or network was removed can never start again.
         let discard = async { self.delete(&work.unit).await.map(|()| Observed::Absent) };
         if let Some(main) = work.sandbox.holder(&work.unit) {
@@ -298,13 +322,24 @@ impl DockerRuntime {
         } else if !work.sandbox.bridges().is_empty() {
             self.connect_networks(&engine, work, &container).await?;
         }
-        Box::pin(seed_owner::adopt_volumes(&engine, work)).await?;
-        Box::pin(seed::copy(&engine, &self.copies, work)).await?;
+        self.prepare_run(&engine, work, &container).await?;
         match engine.start_container(&work.unit.to_string(), None).await {
             Ok(()) => self.observe(&work.unit).await,
             Err(error) if is_status(&error, 404) => discard.await,
             Err(error) => Err(Operation::Start.fault(&error)),
         }
+    }
+
+    /// What precedes every start of a container in the engine.
+    async fn prepare_run(
+        &self,
+        engine: &Docker,
+        work: &Work,
+        container: &ContainerInspectResponse,
+    ) -> Result<(), Fault> {
+        self.ooms.forget(container.id.as_deref().unwrap_or_default());
+        Box::pin(seed_owner::adopt_volumes(engine, work)).await?;
+        Box::pin(seed::copy(engine, &self.copies, work)).await
     }
 
     /// Waits for the container to exit. The OOM check is skipped if the agent `killed` it.
@@ -417,6 +452,10 @@ impl Runtime for DockerRuntime {
         Box::pin(self.follow())
     }
 
+    fn follow_version(&self, version: ClusterVersion) {
+        self.gates.follow_version(version);
+    }
+
     fn list<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<Vec<Unit>, Fault>> {
         Box::pin(self.all(owner))
     }
@@ -443,7 +482,7 @@ impl Runtime for DockerRuntime {
             {
                 return self.observe_exit(unit).await;
             }
-            inspect::seen(&container, self.ooms.has(container.id.as_deref().unwrap_or_default()))
+            self.seen(&container, self.ooms.has(container.id.as_deref().unwrap_or_default())).await
         })
     }
 
@@ -464,15 +503,20 @@ impl Runtime for DockerRuntime {
     }
 
     fn create_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
-        Box::pin(self.make_holder(main))
+        Box::pin(async move {
+            if self.gate_for(main).await.is_some() { Ok(()) } else { self.make_holder(main).await }
+        })
     }
 
-    fn start_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<Option<Holder>, Fault>> {
-        Box::pin(self.run_holder(main))
+    fn start_holder<'a>(&'a self, main: &'a Work) -> BoxFuture<'a, Result<HolderState, Fault>> {
+        Box::pin(self.start_owner(main))
     }
 
     fn remove_holder<'a>(&'a self, main: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
-        Box::pin(self.delete_holder(main))
+        Box::pin(async move {
+            Box::pin(self.release_gate(main)).await?;
+            self.delete_holder(main).await
+        })
     }
 
     fn remove_unused<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<(), Fault>> {

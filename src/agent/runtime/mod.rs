@@ -22,8 +22,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 use quorate_model::{
-    ContainerSpec, Epoch, JobVersion, Name, NodeFacts, Port, RuntimeKind, Slot, StopPolicy, TaskId,
-    TaskOptions, Volume, template,
+    ClusterVersion, ContainerSpec, Epoch, JobVersion, Name, NodeFacts, Port, RuntimeKind, Slot, StopPolicy,
+    TaskId, TaskOptions, Volume, template,
 };
 use quorate_wire::agent::Workload;
 use quorate_wire::status::ApiError;
@@ -33,7 +33,7 @@ pub(crate) use self::timeout::within;
 use crate::config::OUTAGE_GRACE;
 use crate::secrets::{Delivered, RegistrySecret};
 use crate::step::{Cause, Exit, Fault, Observed};
-pub use sandbox::{Holder, Sandbox};
+pub use sandbox::{Holder, HolderState, Sandbox};
 use streams::{Exec, LogItem, LogRead};
 
 /// The node and cluster that own a container. Several agents can share one engine.
@@ -224,6 +224,9 @@ pub trait Runtime: Send + Sync + fmt::Debug {
         Box::pin(std::future::pending())
     }
 
+    /// Learns the cluster's version, which decides whether new containers must suit an older agent.
+    fn follow_version(&self, _version: ClusterVersion) {}
+
     /// Lists the containers of `owner`, for adoption and orphan removal.
     fn list<'a>(&'a self, owner: &'a Owner) -> BoxFuture<'a, Result<Vec<Unit>, Fault>>;
 
@@ -253,17 +256,19 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// Removes the container and its private data.
     fn remove<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<(), Fault>>;
 
-    /// Creates the [`Holder`] of a task, given its main container.
+    /// Creates the [`Holder`] of a task, given its main container, unless that container can be its own holder.
     fn create_holder<'a>(&'a self, _main: &'a Work) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async { Ok(()) })
     }
 
-    /// Starts a task's holder unless it is running. `None` if there is none.
-    fn start_holder<'a>(&'a self, _main: &'a Work) -> BoxFuture<'a, Result<Option<Holder>, Fault>> {
-        Box::pin(async { Ok(None) })
+    /// Starts a task's holder unless it is running. A container that is its own holder starts without its program, and
+    /// counts as created until [`Runtime::start`].
+    fn start_holder<'a>(&'a self, _main: &'a Work) -> BoxFuture<'a, Result<HolderState, Fault>> {
+        Box::pin(async { Ok(HolderState::Missing) })
     }
 
-    /// Removes the holder that is named after this container, if any. [`Runtime::list`] lists a holder as that container.
+    /// Removes the holder that is named after this container, if any, or stops the container if it is only a holder so far.
+    /// [`Runtime::list`] lists a holder as that container.
     fn remove_holder<'a>(&'a self, _main: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async { Ok(()) })
     }

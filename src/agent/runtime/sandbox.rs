@@ -24,13 +24,24 @@ pub struct Sandbox {
     pub image_volumes: Option<ImageVolumes>,
 }
 
-/// A running holder: the idle container that owns a task's network namespace, so that it outlives the task's processes.
+/// A running holder: the container that owns a task's network namespace before the task's programs start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Holder {
     /// Its process on the engine's machine.
     pub pid: u32,
     /// When it started.
     pub since: Timestamp,
+}
+
+/// The result of starting a task's holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HolderState {
+    /// Its namespace can be attached.
+    Running(Holder),
+    /// There is none.
+    Missing,
+    /// The container could not be its own holder, and was removed unused. Creating it again gives it a separate one.
+    Needed,
 }
 
 impl Sandbox {
@@ -69,7 +80,7 @@ impl Sandbox {
             .map_or(&[], |network| &network.networks)
     }
 
-    /// If the task of `unit` needs a holder, its main container, after which the holder is named.
+    /// If the task of `unit` needs a holder or a gate, its main container, after which the holder is named.
     pub(crate) fn holder(&self, unit: &Unit) -> Option<Unit> {
         match &self.main {
             Some(main) => Some(unit.sibling(main)),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::stream::{PollNext, select_with_strategy};
 use quorate_wire::agent::agent_service_client::AgentServiceClient;
 use quorate_wire::agent::{
     Hello, NodeFacts, SessionRequest, SessionResponse, session_request, session_response,
@@ -13,27 +14,38 @@ use tonic::{Status, Streaming};
 
 use super::End;
 
-/// Capacity of the outbound queue. The reporter coalesces statuses while it is full.
-const QUEUE: usize = 4;
+/// Heartbeats that may wait for the connection.
+const HEARTBEATS: usize = 2;
+/// Maximum inbound message size. Managers split assignments to fit it.
+const MAX_BYTES: usize = 64 << 20;
 
 /// An open stream with a manager.
 #[derive(Debug)]
 pub(super) struct Link {
-    outbound: mpsc::Sender<SessionRequest>,
+    /// Heartbeats pass the other messages.
+    pub(super) heartbeats: mpsc::Sender<SessionRequest>,
+    /// Holds one message. Statuses coalesce in the reporter while it is full.
+    pub(super) outbound: mpsc::Sender<SessionRequest>,
     inbound: Streaming<SessionResponse>,
     /// The facts sent in the hello.
     pub(super) facts: Option<NodeFacts>,
+    /// The connection, which other streams to this manager may share.
+    pub(super) channel: Channel,
 }
 
 impl Link {
     /// Opens the stream with its first message.
-    pub(super) async fn open(mut client: AgentServiceClient<Channel>, hello: Hello) -> Result<Self, Status> {
-        let (outbound, messages) = mpsc::channel(QUEUE);
-        // The send cannot fail: the queue is empty and the receiver is alive.
+    pub(super) async fn open(channel: Channel, hello: Hello) -> Result<Self, Status> {
+        let (heartbeats, first) = mpsc::channel(HEARTBEATS);
+        let (outbound, second) = mpsc::channel(1);
         let facts = hello.facts.clone();
-        let _ = outbound.try_send(SessionRequest { body: Some(session_request::Body::Hello(hello)) });
-        let inbound = client.session(ReceiverStream::new(messages)).await?.into_inner();
-        Ok(Self { outbound, inbound, facts })
+        // The send cannot fail: the queue is empty and the receiver is alive.
+        let _ = heartbeats.try_send(SessionRequest { body: Some(session_request::Body::Hello(hello)) });
+        let messages =
+            select_with_strategy(ReceiverStream::new(first), ReceiverStream::new(second), heartbeats_first);
+        let mut client = AgentServiceClient::new(channel.clone()).max_decoding_message_size(MAX_BYTES);
+        let inbound = client.session(messages).await?.into_inner();
+        Ok(Self { heartbeats, outbound, inbound, facts, channel })
     }
 
     /// Receives the next message, skipping unknown kinds from newer managers. Cancel safe.
@@ -49,11 +61,10 @@ impl Link {
             }
         }
     }
+}
 
-    /// The sender, which lets the caller reserve capacity before building a message.
-    pub(super) fn outbound(&self) -> mpsc::Sender<SessionRequest> {
-        self.outbound.clone()
-    }
+const fn heartbeats_first((): &mut ()) -> PollNext {
+    PollNext::Left
 }
 
 /// Converts a protobuf duration, clamping negative values to zero.

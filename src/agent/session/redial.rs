@@ -51,6 +51,11 @@ impl Redial {
         if self.unreachable < managers { self.back_off(NEXT_MANAGER) } else { self.next_delay() }
     }
 
+    /// A random delay of up to `span`.
+    pub(super) fn within(&mut self, span: Duration) -> Duration {
+        self.rng.duration_between(Duration::ZERO, span)
+    }
+
     fn back_off(&mut self, limit: Duration) -> Duration {
         let delay = Backoff { max: RETRY.max.min(limit), ..RETRY }.delay(self.attempts, &mut self.rng);
         self.attempts = self.attempts.saturating_add(1);

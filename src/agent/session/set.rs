@@ -1,12 +1,13 @@
-//! Tracks the assignment set: a complete set, then chained increments. The next session reuses it if the leader's
-//! hash matches.
+//! Tracks the assignment set: a complete set, then chained increments. The next session keeps it if the leader's
+//! hash matches, and otherwise asks for the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_model::{InvalidList, TaskId, TaskState};
 use quorate_wire::agent::{
-    AssignedTask, Assignment, AssignmentSet, SetCheck, SharedSpec, Wanted, Workload, member_hash,
+    AssignedTask, Assignment, AssignmentSet, HeldSet, SetCheck, SetWanted, SharedSpec, Wanted, Workload,
+    member_hash,
 };
 
 use crate::worker::{Changes, Unreadable};
@@ -24,9 +25,9 @@ pub(super) struct Set {
     /// The epoch of the last message. After an epoch change, managers may have lost acknowledged statuses, and
     /// only a complete set reveals which.
     epoch: u64,
-    /// Whether the worker has applied the set.
-    applied: bool,
-    /// Whether a complete set has been requested.
+    /// Whether the last message was taken without an error.
+    is_valid: bool,
+    /// Whether the leader's set has been requested.
     asked: bool,
     /// The specs that this session has carried, by ID.
     specs: BTreeMap<u64, Result<Arc<SharedSpec>, InvalidList>>,
@@ -40,9 +41,9 @@ impl Set {
         self.hash
     }
 
-    /// Whether there is an applied set for the next leader to check.
-    pub(super) fn is_applied(&self) -> bool {
-        self.applied && self.awaited.is_empty()
+    /// Whether there is a set for the next leader to check.
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_valid && self.awaited.is_empty()
     }
 
     /// Resets the sequence number and the specs for a new session.
@@ -51,25 +52,24 @@ impl Set {
         (self.number, self.asked) = (None, false);
     }
 
-    /// Marks the last message as applied.
-    pub(super) const fn applied(&mut self) {
-        self.applied = true;
-    }
-
     /// Compares the set with the leader's, and adopts the leader's sequence number if they match.
-    pub(super) fn fits(&mut self, check: &SetCheck) -> bool {
-        let epoch = check.fence.unwrap_or_default().epoch;
-        let fits = self.is_applied() && (self.epoch, self.hash) == (epoch, check.set_hash);
+    ///
+    /// # Errors
+    /// The request to send if they do not.
+    pub(super) fn check(&mut self, check: &SetCheck) -> Result<(), SetWanted> {
+        let is_usable = self.is_whole() && self.epoch == check.fence.unwrap_or_default().epoch;
+        let fits = is_usable && self.hash == check.set_hash;
         (self.number, self.asked) = (fits.then_some(check.results_in), !fits);
-        fits
+        let held = || HeldSet { tasks: self.members.iter().map(|(id, wanted)| wanted.held(*id)).collect() };
+        if fits { Ok(()) } else { Err(SetWanted { held: is_usable.then(held) }) }
     }
 
-    /// Whether a complete set is pending, so increments can be ignored.
-    pub(super) const fn awaits_complete(&self) -> bool {
-        self.asked
+    /// Whether the leader sent this increment before it learned that the check had failed.
+    pub(super) const fn is_obsolete(&self, increment: &AssignmentSet) -> bool {
+        self.asked && !increment.resumes
     }
 
-    /// Takes only the specs of an increment, to which the pending complete set may refer.
+    /// Takes only the specs of an increment, to which the requested set may refer.
     pub(super) fn skip(&mut self, mut message: AssignmentSet) {
         self.add_specs(&mut message);
         self.release_specs(&message.released_specs);
@@ -99,12 +99,14 @@ impl Set {
     /// # Errors
     /// A description of the mismatch. The set is then invalid and the caller must request a complete one.
     pub(super) fn take(&mut self, mut message: AssignmentSet, complete: bool) -> Result<Changes, String> {
-        self.applied = false;
+        self.is_valid = false;
         self.add_specs(&mut message);
+        let was_asked = std::mem::take(&mut self.asked);
+        let resumes = was_asked && message.resumes;
         if complete {
             self.awaited.clear();
-            (self.members, self.hash, self.asked) = (BTreeMap::new(), 0, false);
-        } else if self.number != Some(message.applies_to) {
+            (self.members, self.hash) = (BTreeMap::new(), 0);
+        } else if !resumes && self.number != Some(message.applies_to) {
             let have = self.number.map_or("none".to_owned(), |number| number.to_string());
             return Err(format!(
                 "received an increment for set {}, but the current set is {have}",
@@ -137,6 +139,7 @@ impl Set {
             return Err(format!("set {} does not match the leader's hash", message.results_in));
         }
         (self.number, self.epoch) = (Some(message.results_in), changes.fence.epoch);
+        self.is_valid = true;
         changes.awaited.clone_from(&self.awaited);
         Ok(changes)
     }
@@ -238,11 +241,9 @@ mod tests {
         let mut sent = message(0, &[1], &[], &[1]);
         sent.assignments[0].spec_follows = true;
         assert_eq!(set.take(sent, true).unwrap().awaited, [TaskId(1)].into());
-        set.applied();
-        assert!(!set.is_applied());
+        assert!(!set.is_whole());
         assert!(set.take(message(1, &[1], &[], &[1]), false).unwrap().awaited.is_empty());
-        set.applied();
-        assert!(set.is_applied());
+        assert!(set.is_whole());
     }
 
     #[test]

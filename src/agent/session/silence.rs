@@ -47,6 +47,13 @@ impl<'a> Silence<'a> {
         *self = Self { second: self.second.take(), ..Self::since(now, self.lease) };
     }
 
+    /// Changes how long the leader may be silent, counted from its last message.
+    pub(super) fn set_lease(&mut self, lease: Duration) {
+        if std::mem::replace(&mut self.lease, lease) != lease {
+            self.reset(self.last_message);
+        }
+    }
+
     /// Waits until silence ends the session or a second session replaces it. Cancel safe.
     pub(super) async fn ends(&mut self, session: &'a Session, address: &'a str) -> Result<Handover, End> {
         let clock = &session.core.clock;

@@ -147,6 +147,20 @@ async fn the_wait_that_a_server_asks_for_is_kept() {
 }
 
 #[tokio::test]
+async fn an_overloaded_leader_is_not_asked_again_through_another_manager() {
+    const WAIT: Duration = Duration::from_millis(250);
+    let group = group();
+    let busy = Fake::start(&group).await;
+    let other = Fake::start(&group).await;
+    busy.script([Act::Refuse(ApiError::new(Reason::Overloaded, "too much is waiting").after(WAIT))]);
+    client(&[&busy.address, &other.address], options()).apply_job(apply()).await.unwrap();
+    let mut times: Vec<_> = busy.seen().iter().chain(&other.seen()).map(|seen| seen.at).collect();
+    times.sort();
+    assert_eq!(times.len(), 2);
+    assert!(times[1].since(times[0]) >= WAIT);
+}
+
+#[tokio::test]
 async fn the_deadline_bounds_everything_and_says_what_is_known() {
     let group = group();
     let frozen = Fake::start(&group).await;

@@ -4,10 +4,9 @@ use super::*;
 fn the_most_specific_host_then_the_longest_path_wins() {
     let routes = [("a.test", "/"), ("a.test", "/api/"), ("b.test", "/only"), ("*.test", "/"), ("", "/")];
     let mut table = Table::default();
-    table.replace(
-        routes.map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() }).into(),
-        &BTreeSet::new(),
-    );
+    let routes =
+        routes.map(|(host, path)| Route { host: host.into(), path: path.into(), ..Route::default() });
+    table.update(table.replacement(routes.into()), |_| false);
     for (host, path, expected) in [
         ("a.test", "/api", Some("a.test/api")),
         ("a.test", "/api/v1", Some("a.test/api")),
@@ -19,6 +18,20 @@ fn the_most_specific_host_then_the_longest_path_wins() {
         let found = table.find(host, path).map(|entry| format!("{}{}", entry.route.host, entry.route.path));
         assert_eq!(found.as_deref(), expected, "{host}{path}");
     }
+}
+
+#[test]
+fn a_backend_is_withdrawn_with_its_last_route() {
+    let backends = vec![crate::Backend { address: "192.0.2.1:80".parse().unwrap(), node: 1 }];
+    let route =
+        |host: &str, tls| Route { host: host.into(), tls, backends: backends.clone(), ..Route::default() };
+    let mut table = Table::default();
+    table.update(table.replacement(vec![route("a.test", true), route("b.test", false)]), |_| true);
+    assert!(table.has_tls());
+    assert!(table.update([("a.test".into(), Vec::new())].into(), |_| true).is_empty());
+    assert!(!table.has_tls() && table.find("a.test", "/").is_none() && table.find("b.test", "/").is_some());
+    assert_eq!(table.update([("b.test".into(), Vec::new())].into(), |_| true).len(), 1);
+    assert!(!table.has_routes() && table.pools().is_empty());
 }
 
 #[tokio::test]

@@ -9,13 +9,13 @@ const MAX_KEYS: usize = 8192;
 
 /// One event per `interval` on average, and at most `burst` at once.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Rate {
-    pub(super) interval: Duration,
-    pub(super) burst: u32,
+pub(crate) struct Rate {
+    pub(crate) interval: Duration,
+    pub(crate) burst: u32,
 }
 
 /// Limits the rate of each key separately.
-pub(super) struct Limiter<K>(Mutex<BTreeMap<K, Bucket>>);
+pub(crate) struct Limiter<K>(Mutex<BTreeMap<K, Bucket>>);
 
 struct Bucket {
     /// When the full burst is available again.
@@ -24,7 +24,7 @@ struct Bucket {
 }
 
 impl<K: Ord> Limiter<K> {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self(Mutex::new(BTreeMap::new()))
     }
 
@@ -32,7 +32,7 @@ impl<K: Ord> Limiter<K> {
     ///
     /// # Errors
     /// The time until the next event is admitted.
-    pub(super) fn admit(&self, key: K, rate: Rate, now: Mono) -> Result<u64, Duration> {
+    pub(crate) fn admit(&self, key: K, rate: Rate, now: Mono) -> Result<u64, Duration> {
         let mut buckets = lock(&self.0);
         if buckets.len() >= MAX_KEYS && !buckets.contains_key(&key) {
             buckets.pop_first();

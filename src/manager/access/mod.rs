@@ -18,7 +18,7 @@ mod caller;
 mod check;
 mod front;
 mod guard;
-mod limits;
+pub(crate) mod limits;
 mod recorder;
 mod rules;
 

@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_base::time::Timestamp;
-use quorate_model::{Filter, JobKind, NodeStatus, Resources, Task, TaskState};
+use quorate_model::{Filter, Job, JobKind, NodeStatus, Resources, Task, TaskState};
 use quorate_raft::MemberStatus;
 use quorate_state::{State, pb::DeploymentStatus};
 use quorate_storage::SnapshotStore;
 use quorate_telemetry::{certificate_metrics, metrics};
+use quorate_wire::api::JobSummary;
 
 use crate::{core::Core, gateway::certificate_gauges, secrets};
 
@@ -42,7 +43,7 @@ pub(super) fn set(core: &Core, snapshots: &SnapshotStore) -> bool {
     if let Some(ago) = core.last_contact() {
         metrics::raft_last_contact(ago);
     }
-    metrics::raft_proposals_pending(core.proposer.pending());
+    core.proposer.export();
     core.backups.export(core.clock.now());
     let log = core.node.log_stats();
     metrics::store_size("log", log.disk_bytes);
@@ -124,6 +125,9 @@ fn count(view: &State) {
     for task in view.unplaced() {
         *waiting.entry(pending_reason(task, view.now())).or_default() += 1;
     }
+    for (reason, count) in view.jobs().filter_map(|job| deferred_replicas(view, job)) {
+        *waiting.entry(reason).or_default() += count;
+    }
     for (reason, count) in waiting {
         metrics::scheduler_pending_tasks(reason, count);
     }
@@ -146,6 +150,14 @@ fn count_deployments(view: &State) {
             count,
         );
     }
+}
+
+/// Why a large job's replicas without a task wait, and how many they are.
+fn deferred_replicas(view: &State, job: &Job) -> Option<(&'static str, usize)> {
+    job.spec().filter(|spec| spec.kind.defers_replicas())?;
+    let stand_in = view.tasks_of(job.id).filter(|task| task.is_unplaced()).max_by_key(|task| task.slot);
+    let reason = stand_in.map_or("unseen", |task| pending_reason(task, view.now()));
+    Some((reason, JobSummary::of(view, job).deferred() as usize))
 }
 
 /// The filter that rejects the most nodes for this task.

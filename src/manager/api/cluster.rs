@@ -15,7 +15,7 @@ use quorate_wire::{
 };
 use tonic::{Request, Response, Status};
 
-use crate::{core::Core, dispatcher::Dispatcher, duties::liveness::node_names, routing::Router};
+use crate::{core::Core, dispatcher::Dispatcher, duties::liveness::node_names, routing::Router, scans};
 
 /// Implements `ClusterService`.
 #[derive(Clone)]
@@ -138,10 +138,11 @@ impl ClusterService for ClusterApi {
         _request: Request<pb::GetClusterStatusRequest>,
     ) -> Result<Response<pb::GetClusterStatusResponse>, Status> {
         let view = self.core.node.view();
+        let count_running = || view.tasks().filter(|t| t.is_up()).count();
+        let running = scans::SUMMARIES.run(scans::is_large(&view), count_running).await;
         let status = self.core.node.status();
         let managers = self.managers(&view, &status);
         let voters = managers.iter().filter(|m| m.role() == pb::ManagerRole::Voter).count();
-        let running = view.tasks().filter(|t| t.is_up()).count();
         let ready = view.nodes().filter(|n| n.status == NodeStatus::Ready).count();
         Ok(Response::new(pb::GetClusterStatusResponse {
             meta: Some(self.core.meta(&view)),

@@ -28,6 +28,7 @@ use crate::{
     core::Core,
     proposer::{Committed, WriteError},
     routing::Router,
+    scans,
 };
 
 /// Implements `JobService`.
@@ -213,7 +214,7 @@ impl JobApi {
         let ns = if request.namespace.is_empty() { None } else { Some(namespace(&request.namespace)?) };
         let selector = Selector::parse("selector", &request.selector).map_err(invalid)?;
         let statuses = choices("statuses", &request.statuses, pb::JobStatus::Unspecified)?;
-        let after = page.key(|key| {
+        let after: Option<(Name, Name)> = page.key(|key| {
             let (ns, job) = key.split_once('/')?;
             Some((ns.parse().ok()?, job.parse().ok()?))
         })?;
@@ -225,9 +226,11 @@ impl JobApi {
                 && (selector.is_empty() || job.spec().is_some_and(|spec| selector.matches(&spec.labels)))
                 && (stack.is_empty() || job.spec().is_some_and(|spec| spec.job_options.stack == stack))
         };
-        let rest = view.jobs_by_name(ns.as_ref(), after).filter(wanted);
+        let rest = |after| view.jobs_by_name(ns.as_ref(), after).filter(wanted);
+        let is_large = scans::are_large(&view, rest(after.clone()).take(page.size).map(|job| job.id));
         let show = |job: &Arc<Job>| Some(confidential::job(pb::job(&view, job)));
-        let (jobs, next_page_token) = pages.cut(&view, rest, page, |job| job.key(), show);
+        let cut = || pages.cut(&view, rest(after), page, |job| job.key(), show);
+        let (jobs, next_page_token) = scans::LISTINGS.run(is_large, cut).await;
         Ok(pb::ListJobsResponse { meta: Some(self.core.meta(&view)), jobs, next_page_token })
     }
 }
@@ -372,7 +375,8 @@ impl JobService for JobApi {
         let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
         let view = self.core.view(request.read.as_ref()).await?;
         let found = view.job_named(&ns, &job).ok_or_else(|| not_found(&ns, &job))?;
-        let job = Some(confidential::job(pb::job(&view, found)));
+        let is_large = scans::are_large(&view, [found.id]);
+        let job = Some(confidential::job(scans::LISTINGS.run(is_large, || pb::job(&view, found)).await));
         Ok(Response::new(pb::GetJobResponse { meta: Some(self.core.meta(&view)), job }))
     }
 

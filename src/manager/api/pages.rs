@@ -20,7 +20,7 @@ use quorate_wire::{
     status::{ApiError, Reason},
 };
 
-use crate::{access::caller_key, api::invalid, core::Core};
+use crate::{access::caller_key, api::invalid, core::Core, scans};
 
 /// Maximum number of cached views.
 const MAX_VIEWS: usize = 64;
@@ -43,6 +43,12 @@ struct CachedView {
     used: Mono,
     /// Whether a second page was requested.
     continued: bool,
+}
+
+impl Drop for CachedView {
+    fn drop(&mut self) {
+        scans::release(std::mem::take(&mut self.view));
+    }
 }
 
 impl CachedView {

@@ -6,7 +6,7 @@ use quorate_model::{Explanation, JobSpec, Revision, RuntimeKind, TaskId};
 use quorate_orchestrator::{DryRun, SlotPlan, dry_run};
 use quorate_state::{Command, State};
 use quorate_wire::{
-    api::{self as pb, SeenJob, plan_etag, spec_diff},
+    api::{self as pb, JobSummary, SeenJob, plan_etag, spec_diff},
     status::ApiError,
 };
 
@@ -99,6 +99,7 @@ pub(super) fn response(
             out.tasks.push(pb::TaskPlan { slot: slot.slot.0, action: action.into(), task, node });
         }
     }
+    count_deferred(view, outcome, &mut out);
     if let Some((tasks, why)) = outcome.blocked.as_ref().filter(|_| out.unplaced == 0) {
         out.unplaced = u32::try_from(tasks.len()).unwrap_or(u32::MAX);
         failures.push(why.clone());
@@ -107,6 +108,20 @@ pub(super) fn response(
     out.failures = failures.iter().map(|why| pb::failure(why)).collect();
     out.warnings = warnings(view, spec, outcome);
     Ok(out)
+}
+
+/// Adds the replicas that have no slot in the plan, because they would wait for room without a task.
+fn count_deferred(view: &State, outcome: &DryRun, out: &mut pb::PlanJobResponse) {
+    let deferred = |state: &State| {
+        let job =
+            state.job(outcome.job).filter(|job| job.spec().is_some_and(|spec| spec.kind.defers_replicas()));
+        job.map_or(0, |job| JobSummary::of(state, job).deferred())
+    };
+    let after = deferred(&outcome.state);
+    let kept = deferred(view).min(after);
+    out.keeps += kept;
+    out.creates += after - kept;
+    out.unplaced += after;
 }
 
 fn action(slot: &SlotPlan) -> pb::TaskAction {

@@ -27,6 +27,7 @@ use crate::{
     hub::filter::labelled,
     proposer::Committed,
     routing::Router,
+    scans,
 };
 
 /// Approximate size of an `OrderTask` command.
@@ -158,7 +159,8 @@ impl TaskApi {
             format!("{slot}.{}", task.id.0)
         };
         let rest = filter.tasks(&view, after);
-        let (tasks, next_page_token) = pages.cut(&view, rest, page, key, |task| Some(pb::task(&view, task)));
+        let cut = || pages.cut(&view, rest, page, key, |task| Some(pb::task(&view, task)));
+        let (tasks, next_page_token) = scans::LISTINGS.run(filter.is_large(&view), cut).await;
         Ok(pb::ListTasksResponse { meta: Some(self.core.meta(&view)), tasks, next_page_token })
     }
 }
@@ -213,6 +215,15 @@ impl Filter {
     fn selects(&self, view: &State, task: &Task) -> bool {
         let spec = view.job(task.job).and_then(|job| labelled(job));
         spec.is_some_and(|spec| self.selector.matches(&spec.labels))
+    }
+
+    /// Whether filling one page may read many tasks.
+    fn is_large(&self, view: &State) -> bool {
+        match (self.job, self.node) {
+            (Some(job), _) => scans::are_large(view, [job]),
+            (None, Some(_)) => false,
+            (None, None) => scans::is_large(view),
+        }
     }
 
     /// Iterates from a cursor using the most selective index, so that a page does not scan the whole list.

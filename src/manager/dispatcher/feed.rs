@@ -1,7 +1,7 @@
 //! Builds the assignment messages of one session: pure.
 //!
 //! Stops, restarts and removals are small, and always go into the next message. New tasks go in as far as their
-//! namespace's share of the unread bytes allows, and the others follow in later increments. A complete set names every
+//! namespace's share of the message allows, and the others follow in later increments. A complete set names every
 //! task, with or without its spec, so that it is authoritative however large the specs are.
 
 mod specs;
@@ -11,38 +11,45 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
-use quorate_model::{Name, NodeId, Task, TaskId};
+use quorate_model::{Name, NodeId, Task, TaskId, TaskState};
 use quorate_state::State;
-use quorate_wire::agent::{self as pb, Wanted};
+use quorate_wire::agent::{self as pb, Wanted, member_hash};
 
 use self::specs::Specs;
-use super::set::{self, TaskSet};
+use super::{
+    set::{self, TaskSet},
+    urgency::Urgency,
+};
 
-/// One namespace's share of the unread specs. The spec that reaches a limit may exceed it.
+/// One namespace's share of the specs in a message. The spec that reaches a limit may exceed it.
 const NAMESPACE_BYTES: usize = 2 << 20;
-/// The unread specs of all namespaces.
-const UNREAD_BYTES: usize = 8 << 20;
-/// A namespace that needs no more than this passes although others have used up [`UNREAD_BYTES`].
+/// The specs of all namespaces in a message.
+const MESSAGE_BYTES: usize = 8 << 20;
+/// A namespace that needs no more than this passes although others have used up [`MESSAGE_BYTES`].
 const SMALL_BYTES: usize = 16 << 10;
 /// The specs in any message. With the list of tasks, it must stay below the 64 MiB that agents accept.
 const MAX_BYTES: usize = 52 << 20;
 
-/// The bytes of specs that the agent may not have read yet.
+/// The bytes of the specs in a message.
 #[derive(Debug, Default)]
-struct Unread {
+struct Shares {
     by_namespace: BTreeMap<Name, usize>,
     total: usize,
+    /// The namespaces that were refused a spec. Their later tasks wait too.
+    full: BTreeSet<Name>,
 }
 
-impl Unread {
+impl Shares {
     /// Counts a spec of `bytes` if the namespace may send it.
     fn admit(&mut self, namespace: &Name, bytes: usize) -> bool {
         let own = self.by_namespace.entry(namespace.clone()).or_default();
         let is_small = *own + bytes <= SMALL_BYTES && self.total < MAX_BYTES;
-        let admitted = is_small || (*own < NAMESPACE_BYTES && self.total < UNREAD_BYTES);
+        let admitted = is_small || (*own < NAMESPACE_BYTES && self.total < MESSAGE_BYTES);
         if admitted {
             *own += bytes;
             self.total += bytes;
+        } else {
+            self.full.insert(namespace.clone());
         }
         admitted
     }
@@ -55,26 +62,30 @@ pub(super) struct Feed {
     assigned: TaskSet,
     /// The hash of `assigned`.
     hash: u64,
-    /// The tasks that a complete set named without their specs.
-    awaited: BTreeSet<TaskId>,
+    /// The tasks whose specs did not fit. Those that a complete set named are in `assigned` too.
+    backlog: BTreeSet<TaskId>,
     specs: Specs,
-    unread: Unread,
-    has_backlog: bool,
+    /// Whether the agent's set is that of an earlier session, as far as the leader knows.
+    may_resume: bool,
 }
 
 impl Feed {
-    /// Starts with an agent that is assumed to have the node's tasks.
-    pub(super) fn new(view: &State, node: NodeId, hello: &pb::Hello) -> Self {
-        let assigned = set::wanted(view, node);
+    /// Starts with an agent that has been sent nothing.
+    pub(super) fn new(node: NodeId, hello: &pb::Hello) -> Self {
         Self {
             node,
-            hash: set::hash(&assigned),
-            assigned,
-            awaited: BTreeSet::new(),
+            assigned: TaskSet::new(),
+            hash: 0,
+            backlog: BTreeSet::new(),
             specs: Specs::new(hello),
-            unread: Unread::default(),
-            has_backlog: false,
+            may_resume: false,
         }
+    }
+
+    /// Assumes that the agent has the node's tasks from an earlier session.
+    pub(super) fn assume_current(&mut self, view: &State) {
+        self.reset(set::wanted(view, self.node));
+        self.may_resume = true;
     }
 
     /// The hash of the set after the last message.
@@ -82,89 +93,113 @@ impl Feed {
         self.hash
     }
 
-    /// Whether the agent was given the task.
-    pub(super) fn contains(&self, task: TaskId) -> bool {
-        self.assigned.contains_key(&task)
+    /// Whether tasks wait for the next message.
+    pub(super) fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty()
     }
 
-    /// Whether tasks wait until the agent has read the earlier messages.
-    pub(super) const fn has_backlog(&self) -> bool {
-        self.has_backlog
+    /// The tasks that the agent has or should have.
+    pub(super) fn all_tasks(&self, view: &State) -> BTreeSet<TaskId> {
+        self.assigned.keys().copied().chain(view.tasks_on(self.node).map(|task| task.id)).collect()
     }
 
-    /// Records that the earlier messages have left the queue.
-    pub(super) fn drained(&mut self) {
-        self.unread = Unread::default();
-    }
-
-    /// The changes since the last message, as far as they fit. The caller adds the fence and the sequence numbers.
-    pub(super) fn increment(&mut self, view: &State) -> Option<pb::AssignmentSet> {
+    /// What is new about the `changed` tasks, as far as it fits. The caller adds the fence and the sequence numbers.
+    pub(super) fn increment(
+        &mut self,
+        view: &State,
+        mut changed: BTreeSet<TaskId>,
+    ) -> Option<pb::AssignmentSet> {
         let mut message = pb::AssignmentSet::default();
-        let wanted = set::wanted(view, self.node);
-        for (id, _) in self.assigned.extract_if(.., |id, _| !wanted.contains_key(id)) {
-            self.awaited.remove(&id);
-            message.removals.push(id.0);
-        }
-        let mut full = BTreeSet::new();
+        let mut shares = Shares::default();
+        let backlog = std::mem::take(&mut self.backlog);
+        changed.extend(&backlog);
         self.specs.begin_message();
-        for (id, now) in wanted {
+        for id in changed {
             let known = self.assigned.get(&id).copied();
-            let needs_spec = known.is_none() || self.awaited.contains(&id);
-            if !needs_spec && known == Some(now) {
+            let Some(task) = view.task(id).filter(|task| task.node == Some(self.node)) else {
+                message.removals.extend(known.map(|_| id.0));
+                self.record(id, None);
                 continue;
-            }
-            let Some(task) = view.task(id) else { continue };
-            if needs_spec && self.add_with_spec(view, task, &mut full, &mut message) {
-                self.awaited.remove(&id);
-                self.assigned.insert(id, now);
+            };
+            let now = Wanted::of(task);
+            let needs_spec = known.is_none() || backlog.contains(&id);
+            if needs_spec && self.add_with_spec(view, task, &mut shares, &mut message) {
+                self.record(id, Some(now));
             } else if known.is_some_and(|known| known != now) {
                 add_bare(view, task, needs_spec, &mut message);
-                self.assigned.insert(id, now);
+                self.record(id, Some(now));
             }
         }
-        self.has_backlog = !full.is_empty();
         let is_empty = message.assignments.is_empty() && message.removals.is_empty();
         (!is_empty).then(|| self.finish(view, message, false))
+    }
+
+    /// The differences from the set that the agent holds. `None` if it needs the complete set.
+    pub(super) fn resume(&mut self, view: &State, held: &pb::HeldSet) -> Option<pb::AssignmentSet> {
+        // The agent must learn that such a task was given up, which changes no assignment.
+        let has_orphaned_task = view.tasks_on(self.node).any(|task| task.status.state == TaskState::Orphaned);
+        if !std::mem::take(&mut self.may_resume) || has_orphaned_task {
+            return None;
+        }
+        self.reset(held.tasks.iter().map(Wanted::from_held).collect::<Option<_>>()?);
+        let differences = self.increment(view, self.all_tasks(view)).unwrap_or_default();
+        Some(pb::AssignmentSet { resumes: true, set_hash: self.hash, ..differences })
     }
 
     /// Every task of the node. The caller adds the fence and the sequence number.
     pub(super) fn complete(&mut self, view: &State) -> pb::AssignmentSet {
         let mut message = pb::AssignmentSet::default();
-        self.assigned = view.tasks_on(self.node).map(|task| (task.id, Wanted::of(task))).collect();
-        self.awaited.clear();
+        self.reset(set::wanted(view, self.node));
+        self.may_resume = false;
         self.specs.begin_message();
-        let tasks: Vec<&Task> =
-            self.assigned.keys().filter_map(|id| view.task(*id)).map(|task| &**task).collect();
-        let mut full = BTreeSet::new();
+        let tasks = view.tasks_on(self.node).map(|task| &**task);
         if self.specs.are_cached() {
+            let mut shares = Shares::default();
             for task in tasks {
-                if !self.add_with_spec(view, task, &mut full, &mut message) {
+                if !self.add_with_spec(view, task, &mut shares, &mut message) {
                     add_bare(view, task, true, &mut message);
-                    self.awaited.insert(task.id);
                 }
             }
         } else {
-            self.add_smallest_first(view, tasks, &mut message);
+            self.add_smallest_first(view, tasks.collect(), &mut message);
         }
-        self.has_backlog = !full.is_empty();
         self.finish(view, message, true)
     }
 
-    /// Adds a task unless its namespace is `full`, or becomes so.
+    fn reset(&mut self, assigned: TaskSet) {
+        self.hash = set::hash(&assigned);
+        self.assigned = assigned;
+        self.backlog.clear();
+    }
+
+    /// Records what the agent was sent for a task; `None` is its removal.
+    fn record(&mut self, id: TaskId, wanted: Option<Wanted>) {
+        let old = match wanted {
+            Some(wanted) => self.assigned.insert(id, wanted),
+            None => self.assigned.remove(&id),
+        };
+        let hash = |wanted: Option<Wanted>| wanted.map_or(0, |wanted| member_hash(id, wanted));
+        self.hash = self.hash.wrapping_sub(hash(old)).wrapping_add(hash(wanted));
+    }
+
+    /// Adds a task to the message, or to the backlog if its namespace has used up its share.
     fn add_with_spec(
         &mut self,
         view: &State,
         task: &Task,
-        full: &mut BTreeSet<Name>,
+        shares: &mut Shares,
         message: &mut pb::AssignmentSet,
     ) -> bool {
         let Some(namespace) = view.job(task.job).map(|job| &job.namespace) else { return true };
-        if full.contains(namespace) {
-            return false;
-        }
-        let added = self.specs.add(view, task, message, |bytes| self.unread.admit(namespace, bytes));
+        let position = message.assignments.len();
+        let added = !shares.full.contains(namespace)
+            && self.specs.add(view, task, message, |bytes| shares.admit(namespace, bytes));
         if !added {
-            full.insert(namespace.clone());
+            self.backlog.insert(task.id);
+        }
+        if let Some(assignment) = message.assignments.get_mut(position) {
+            assignment.urgent =
+                task.is_live() && !task.status.is_ready() && Urgency::of(view, task).is_prompt();
         }
         added
     }
@@ -194,7 +229,6 @@ impl Feed {
         if complete || !message.removals.is_empty() {
             self.specs.release_unused(view, self.node, &mut message);
         }
-        self.hash = set::hash(&self.assigned);
         pb::AssignmentSet { set_hash: self.hash, ..message }
     }
 }

@@ -3,11 +3,18 @@
 //! Agents can connect to any manager. A follower redirects them, or keeps the stream on standby until it becomes
 //! leader. The leader first sends the node's complete task set or checks the agent's copy, then sends sequenced
 //! increments. It commits reported statuses before acknowledging them.
+//!
+//! All sessions share one queue for sending assignments (`pace`) and one for writing statuses (`statuses`). Both put
+//! repairs first (`urgency`), and heartbeats wait for neither.
 
+mod changes;
 mod duplicates;
 mod feed;
 pub(crate) mod heartbeats;
+mod inbox;
 mod orphans;
+mod outbox;
+mod pace;
 pub(crate) mod relay;
 mod secrets;
 mod session;
@@ -15,6 +22,8 @@ mod set;
 mod spans;
 mod stalls;
 mod statuses;
+mod unaccepted;
+mod urgency;
 
 use std::{
     collections::BTreeMap,
@@ -34,46 +43,55 @@ use quorate_base::{
     sync::lock,
     tasks::{TaskGroup, TaskKind},
 };
-use quorate_model::{NodeId, NodeStatus, Revision};
-use quorate_raft::Update;
-use quorate_state::{Change, Object, State};
+use quorate_model::{NodeId, Revision, Term};
+use quorate_state::State;
 use quorate_telemetry::metrics;
 use quorate_wire::agent::{
     self as pb, agent_service_server::AgentService, session_request, session_response,
 };
-use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
+use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::warn;
 
+use self::outbox::{Outbox, Queued};
 use crate::core::{Core, Leading};
 
-/// The capacity of a session's outbound queue. An agent that stops reading is disconnected.
-const OUTBOX: usize = 64;
 /// How long a connected agent may take to send its hello.
 const HELLO_DEADLINE: Duration = Duration::from_secs(5);
+/// How many nodes' records are written at once. They cost about what the urgent lane has in flight, so thousands of
+/// returning nodes use each commit fully and build no queue there.
+const MAX_REGISTRATIONS: usize = 1_024;
 
 /// One agent's session, as the rest of the dispatcher sees it.
-#[derive(Clone)]
-pub(crate) struct Handle {
-    /// Its tasks changed.
-    dirty: Arc<Notify>,
+struct Handle {
+    inbox: inbox::Inbox,
+    /// Signals that the node's record may have to be written again.
+    record_outdated: Notify,
     /// A newer session of the node took over.
     superseded: CancellationToken,
     /// Messages to its agent, as long as the session lives.
-    outbox: mpsc::WeakSender<Box<pb::SessionResponse>>,
+    outbox: mpsc::WeakSender<Box<Queued>>,
 }
 
-/// The outbound queue. Messages are boxed because it allocates dozens of slots and is usually empty.
-type Outbox = mpsc::Sender<Box<pb::SessionResponse>>;
+impl Handle {
+    fn new(outbox: &Outbox) -> Arc<Self> {
+        Arc::new(Self {
+            inbox: inbox::Inbox::default(),
+            record_outdated: Notify::new(),
+            superseded: CancellationToken::new(),
+            outbox: outbox.downgrade(),
+        })
+    }
+}
 
 /// The sessions of this manager.
 #[derive(Clone)]
 pub struct Dispatcher {
     core: Core,
     leading: watch::Receiver<Option<Leading>>,
-    sessions: Arc<Mutex<BTreeMap<NodeId, Handle>>>,
+    sessions: Arc<Mutex<BTreeMap<NodeId, Arc<Handle>>>>,
     /// Signals that a session was registered.
     entered: watch::Sender<()>,
     /// Streams that wait for this manager to lead.
@@ -82,6 +100,9 @@ pub struct Dispatcher {
     heartbeats: Arc<heartbeats::HeartbeatCache>,
     claims: Arc<duplicates::Claims>,
     stalls: Arc<stalls::Stalls>,
+    pace: Arc<pace::Pace>,
+    statuses: Arc<statuses::Statuses>,
+    registrations: Arc<Semaphore>,
     /// Limits how many complete sets are built concurrently.
     sets: Arc<Semaphore>,
     /// How often an agent gets the complete set within its session, whether it asks for it or not.
@@ -107,32 +128,47 @@ impl Dispatcher {
             heartbeats,
             claims: Arc::default(),
             stalls: Arc::default(),
+            pace: Arc::default(),
+            statuses: Arc::default(),
+            registrations: Arc::new(Semaphore::new(MAX_REGISTRATIONS)),
             sets,
             resync,
         }
     }
 
-    /// Spawns a task in the term's group that wakes sessions when their tasks change.
-    pub(crate) fn start_term(&self, core: &Core, group: &TaskGroup) {
+    /// Spawns the work that all sessions of a term share.
+    pub(crate) fn start_term(&self, term: Term, group: &TaskGroup) {
         lock(&self.sessions).clear();
         self.heartbeats.clear();
         self.stalls.clear();
-        let (updates, node) = (core.node.updates(), core.node.clone());
-        let wake = wake(self.sessions.clone(), updates, move || node.view());
-        group.spawn(TaskKind::critical("dispatch"), wake);
+        self.statuses.clear();
+        let updates = self.core.node.updates();
+        let this = self.clone();
+        group.spawn(TaskKind::critical("dispatch"), async move {
+            changes::follow(&this.sessions, updates, || this.core.node.view()).await
+        });
+        let updates = self.core.node.updates();
+        let this = self.clone();
+        group
+            .spawn(TaskKind::critical("unaccepted"), async move { unaccepted::follow(&this, updates).await });
+        let this = self.clone();
+        group.spawn(TaskKind::critical("pace"), async move { this.pace.run(&this.core.clock).await });
+        let this = self.clone();
+        group.spawn(
+            TaskKind::critical("statuses"),
+            async move { this.statuses.write(&this.core, term).await },
+        );
     }
 
     /// Registers a session and cancels the node's previous one.
-    fn enter(&self, node: NodeId, outbox: &Outbox) -> Handle {
-        let handle = Handle {
-            dirty: Arc::default(),
-            superseded: CancellationToken::new(),
-            outbox: outbox.downgrade(),
-        };
+    fn enter(&self, node: NodeId, outbox: &Outbox) -> Arc<Handle> {
+        let handle = Handle::new(outbox);
         let mut sessions = lock(&self.sessions);
         if let Some(old) = sessions.insert(node, handle.clone()) {
             old.superseded.cancel();
         }
+        // After the cancellation, so that the old session adds no more. The agent resends what is still true.
+        self.statuses.forget(node);
         metrics::agent_sessions(sessions.len());
         drop(sessions);
         self.entered.send_replace(());
@@ -140,9 +176,9 @@ impl Dispatcher {
     }
 
     /// Removes a session, unless a newer one has taken its place.
-    fn leave(&self, node: NodeId, handle: &Handle) {
+    fn leave(&self, node: NodeId, handle: &Arc<Handle>) {
         let mut sessions = lock(&self.sessions);
-        if sessions.get(&node).is_some_and(|h| Arc::ptr_eq(&h.dirty, &handle.dirty)) {
+        if sessions.get(&node).is_some_and(|h| Arc::ptr_eq(h, handle)) {
             sessions.remove(&node);
             self.heartbeats.forget(node);
         }
@@ -178,15 +214,16 @@ impl Dispatcher {
         hello: pb::Hello,
         inbound: Streaming<pb::SessionRequest>,
     ) -> ResponseStream {
-        let (outbox, responses) = mpsc::channel(OUTBOX);
-        let session = session::Session::new(self.clone(), leading.clone(), outbox, inbound);
+        let (outbox, responses) = mpsc::channel(outbox::CAPACITY);
+        let session = session::Session::new(self.clone(), leading.clone(), outbox);
+        let running = Box::pin(session.run(Box::new(hello), Box::new(inbound)));
         leading.group.spawn(TaskKind::best_effort("session").drains(), async move {
-            if let Err(error) = session.run(hello).await {
+            if let Err(error) = running.await {
                 warn!(%error, "an agent's session ended");
             }
             Ok::<(), std::convert::Infallible>(())
         });
-        Box::pin(ReceiverStream::new(responses).map(|response| Ok(*response)))
+        Box::pin(ReceiverStream::new(responses).map(|queued| Ok(queued.into_response())))
     }
 
     /// Keeps the stream on standby and starts the session once this manager leads.
@@ -205,16 +242,15 @@ impl Dispatcher {
         Box::pin(stream::once(begun).flatten())
     }
 
-    fn redirect(&self) -> pb::SessionResponse {
+    fn redirect(&self) -> session_response::Body {
         let view = self.core.node.view();
         let leader = self.core.node.leadership().borrow().leader.clone().map(|l| l.name).unwrap_or_default();
         let leader_address = view.manager_named(&leader).map(|m| m.agent_addr.clone()).unwrap_or_default();
-        let body = session_response::Body::Redirect(pb::Redirect {
+        session_response::Body::Redirect(pb::Redirect {
             leader_address,
             // A removed manager's list is out of date.
             managers: if self.core.node.is_removed() { Vec::new() } else { agent_addresses(&view) },
-        });
-        pb::SessionResponse { body: Some(body) }
+        })
     }
 }
 
@@ -228,60 +264,6 @@ type Managers = (usize, Revision);
 
 fn managers_of(view: &State) -> Managers {
     view.managers().fold((0, Revision(0)), |(count, newest), m| (count + 1, newest.max(m.changed)))
-}
-
-/// Marks the sessions whose assignments changed.
-async fn wake(
-    sessions: Arc<Mutex<BTreeMap<NodeId, Handle>>>,
-    mut updates: broadcast::Receiver<Update>,
-    view: impl Fn() -> State,
-) -> Result<(), std::convert::Infallible> {
-    let mut previous: Option<State> = None;
-    loop {
-        let before = previous.take();
-        match updates.recv().await {
-            Ok(Update::Changed { events, state, .. }) => {
-                previous = Some(state);
-                let sessions = lock(&sessions);
-                for event in events.iter() {
-                    match &event.object {
-                        Object::Task(task) => {
-                            if let Some(handle) = task.node.and_then(|node| sessions.get(&node))
-                                && (event.change == Change::Deleted
-                                    || !before.as_ref().is_some_and(|before| set::is_unchanged(before, task)))
-                            {
-                                handle.dirty.notify_one();
-                            }
-                        }
-                        // Its lease expired or it was removed, so it must register again.
-                        Object::Node(node)
-                            if node.status == NodeStatus::Down || event.change == Change::Deleted =>
-                        {
-                            if let Some(handle) = sessions.get(&node.id) {
-                                handle.superseded.cancel();
-                            }
-                        }
-                        // The cluster version may have risen, which lets sessions store deferred facts.
-                        Object::Settings(_) => sessions.values().for_each(|handle| handle.dirty.notify_one()),
-                        Object::Node(_) | Object::Job(_) | Object::Manager(_) | Object::Resource(_) => {}
-                    }
-                }
-            }
-            Ok(Update::Replaced { .. }) | Err(broadcast::error::RecvError::Lagged(_)) => {
-                let sessions = lock(&sessions);
-                // Nodes are committed before their sessions are added, so a view taken under this lock is recent
-                // enough.
-                let view = view();
-                for (node, handle) in sessions.iter() {
-                    if view.node(*node).is_none_or(|node| node.status == NodeStatus::Down) {
-                        handle.superseded.cancel();
-                    }
-                    handle.dirty.notify_one();
-                }
-            }
-            Err(broadcast::error::RecvError::Closed) => return Ok(()),
-        }
-    }
 }
 
 type ResponseStream = Pin<Box<dyn Stream<Item = Result<pb::SessionResponse, Status>> + Send>>;
@@ -314,7 +296,7 @@ impl AgentService for Dispatcher {
         Ok(Response::new(match leading {
             Some(leading) => self.begin(leading, hello, inbound),
             None if hello.standby => self.stand_by(hello, inbound),
-            None => Box::pin(stream::iter([Ok(self.redirect())])),
+            None => Box::pin(stream::iter([Ok(pb::SessionResponse { body: Some(self.redirect()) })])),
         }))
     }
 }
@@ -332,40 +314,5 @@ impl StandbyGuard {
 impl Drop for StandbyGuard {
     fn drop(&mut self) {
         metrics::agent_standbys(self.0.fetch_sub(1, Relaxed) - 1);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-    use quorate_model::Resources;
-    use quorate_state::{Command, lab::Lab};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_lagging_subscriber_still_ends_the_sessions_of_lost_nodes() {
-        let mut lab = Lab::new();
-        let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
-        let (lost, well) = (lab.node(1, capacity).unwrap(), lab.node(2, capacity).unwrap());
-        let down = Command::SetNodeStatus { node: lost, status: NodeStatus::Down, reason: "test".to_owned() };
-        let events: Arc<[_]> = lab.apply(down).events.into();
-        let (outbox, _responses) = mpsc::channel(1);
-        let handle = || Handle {
-            dirty: Arc::default(),
-            superseded: CancellationToken::new(),
-            outbox: outbox.downgrade(),
-        };
-        let sessions = BTreeMap::from([(lost, handle()), (well, handle())]);
-        let (sender, updates) = broadcast::channel(1);
-        for events in [events, [].into()] {
-            sender
-                .send(Update::Changed { revision: lab.at.index, events, state: lab.state.clone() })
-                .unwrap();
-        }
-        drop(sender);
-        wake(Arc::new(Mutex::new(sessions.clone())), updates, || lab.state.clone()).await.unwrap();
-        assert!(sessions[&lost].superseded.is_cancelled() && !sessions[&well].superseded.is_cancelled());
-        assert!(sessions[&well].dirty.notified().now_or_never().is_some(), "its tasks may have changed");
     }
 }

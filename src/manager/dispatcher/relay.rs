@@ -3,7 +3,11 @@
 //! Agents accept no RPCs, so the leader sends [`pb::OpenRelay`] over the session and the agent dials back with the
 //! relay's id. A relay carries one operation: logs, exec, a signal or an image digest lookup.
 
-use std::{collections::BTreeMap, sync::Mutex, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use quorate_base::{id::RequestIds, sync::lock};
 use quorate_model::{Name, NodeId, NodeStatus};
@@ -17,7 +21,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     core::RETRY_AFTER,
-    dispatcher::{Dispatcher, Handle},
+    dispatcher::{Dispatcher, Handle, outbox::Queued},
 };
 
 /// The maximum number of pending relays.
@@ -68,9 +72,16 @@ impl Relays {
 }
 
 impl Dispatcher {
-    /// Whether a node's agent has a session here.
+    /// Whether a node's agent has a session here, and is not silent.
     pub(crate) fn has_session(&self, node: NodeId) -> bool {
-        lock(&self.sessions).contains_key(&node)
+        self.responsive_session(node).is_some()
+    }
+
+    /// A suspected node keeps its session, but is unlikely to dial back.
+    fn responsive_session(&self, node: NodeId) -> Option<Arc<Handle>> {
+        let is_suspected =
+            self.leading.borrow().as_ref().is_some_and(|leading| leading.liveness.is_suspected(node));
+        lock(&self.sessions).get(&node).filter(|_| !is_suspected).cloned()
     }
 
     /// Waits briefly until one of these nodes has a session on this manager.
@@ -106,9 +117,8 @@ impl Dispatcher {
         }
         let _entry = PendingGuard { relays: &self.relays, id: &id };
         let body = session_response::Body::OpenRelay(pb::OpenRelay { relay_id: id.clone() });
-        let message = Box::new(pb::SessionResponse { body: Some(body) });
         let asked = match handle.outbox.upgrade() {
-            Some(outbox) => outbox.send_timeout(message, DIAL_DEADLINE).await.is_ok(),
+            Some(outbox) => outbox.send_timeout(Queued::control(body), DIAL_DEADLINE).await.is_ok(),
             None => false,
         };
         if !asked {
@@ -124,12 +134,12 @@ impl Dispatcher {
     }
 
     /// Returns a node's session, waiting briefly for it unless the node is down.
-    async fn session_of(&self, node: NodeId, name: &Name) -> Result<Handle, ApiError> {
+    async fn session_of(&self, node: NodeId, name: &Name) -> Result<Arc<Handle>, ApiError> {
         let ready = self.core.node.view().node(node).is_some_and(|node| node.status == NodeStatus::Ready);
         if ready {
             self.wait_for_any(&[node]).await;
         }
-        lock(&self.sessions).get(&node).cloned().ok_or_else(|| {
+        self.responsive_session(node).ok_or_else(|| {
             let text = format!("the agent of node {name} has no session with the leader");
             let error = unreachable(name, text);
             if ready { error.after(RETRY_AFTER) } else { error }

@@ -1,6 +1,8 @@
-//! The controller loop: wait for a change, run the reconcilers on a view, and propose their commands.
+//! The controller loops: wait for a change, run the reconcilers on a view, and propose their commands.
 //!
-//! It is level-triggered and runs one pass at a time. Passes repeat until one produces no commands; then it sleeps
+//! There is one loop for each [`Track`], so that nodes and ordinary jobs never wait for a pass over a very large job.
+//!
+//! A loop is level-triggered and runs one pass at a time. Passes repeat until one produces no commands; then it sleeps
 //! until the state changes, a timer is due or a suspected node returns.
 
 use std::{
@@ -12,9 +14,10 @@ use std::{
 use futures::future::join_all;
 use quorate_base::tasks::{TaskGroup, TaskKind, compute};
 use quorate_model::{NodeId, NodeStatus, Revision, Term};
-use quorate_orchestrator::Passes;
+use quorate_orchestrator::{Passes, Track};
 use quorate_state::{Command, Receipt, State};
 use quorate_telemetry::metrics;
+use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use crate::{
@@ -23,24 +26,37 @@ use crate::{
         actor,
         liveness::{Liveness, Silence, node_names},
     },
-    proposer::{Committed, WriteError},
+    proposer::{BacklogGauge, Committed, Lane, WriteError},
 };
 
 /// Minimum debounce delay between passes.
 const QUIET: Duration = Duration::from_millis(2);
 /// Maximum debounce delay, which bounds how long an expensive pass holds up a rollout step.
 const MAX_QUIET: Duration = Duration::from_millis(40);
+/// The same two for the bulk track. It sees every change, and is mostly idle; when it is not, a pass can take a second.
+const BULK_QUIET: Duration = Duration::from_millis(25);
+const MAX_BULK_QUIET: Duration = Duration::from_secs(1);
 /// Maximum interval between passes.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Pause after a refused or failed proposal, so that a wrong plan cannot spin.
 const AFTER_FAILURE: Duration = Duration::from_millis(20);
 
-/// Starts the driver in the term's group.
+/// Starts both loops in the term's group.
 pub(super) fn start(core: &Core, term: Term, liveness: Arc<Liveness>, group: &TaskGroup) {
-    let previous = core.node.view();
-    let driver =
-        Driver { core: core.clone(), term, liveness, passes: Passes::default(), previous, holding: false };
-    group.spawn(TaskKind::critical("controller"), driver.run());
+    let (suspected, published) = watch::channel(None);
+    let leases = Leases { previous: core.node.view(), holding: false, suspected };
+    let driver = |track, nodes, backlog| Driver {
+        core: core.clone(),
+        term,
+        liveness: liveness.clone(),
+        passes: Passes::new(track),
+        nodes,
+        backlog,
+    };
+    let prompt = driver(Track::Prompt, Nodes::Judged(Box::new(leases)), Some(core.proposer.backlog_gauge()));
+    let bulk = driver(Track::Bulk, Nodes::Followed(published), None);
+    group.spawn(TaskKind::critical("controller"), prompt.run());
+    group.spawn(TaskKind::critical("bulk-controller"), bulk.run());
 }
 
 struct Driver {
@@ -48,10 +64,53 @@ struct Driver {
     term: Term,
     liveness: Arc<Liveness>,
     passes: Passes,
-    /// The view of the last pass.
+    nodes: Nodes,
+    /// Slows down submissions while jobs wait for a pass. Very large jobs are expected to wait, so they have none.
+    backlog: Option<BacklogGauge>,
+}
+
+/// How a loop learns which nodes are silent.
+enum Nodes {
+    /// The prompt track checks their leases.
+    Judged(Box<Leases>),
+    /// The bulk track is told the suspected ones, from the first check on.
+    Followed(watch::Receiver<Option<Vec<NodeId>>>),
+}
+
+struct Leases {
+    /// The view of the last check.
     previous: State,
-    /// Whether the last pass found a mass silence.
+    /// Whether the last check found a mass silence.
     holding: bool,
+    suspected: watch::Sender<Option<Vec<NodeId>>>,
+}
+
+impl Leases {
+    fn check(&mut self, view: &State, liveness: &Liveness) -> Silence {
+        // A pass can see a registration before its session has renewed the lease.
+        for node in newly_ready(&self.previous, view) {
+            liveness.heard(node);
+            liveness.settle(node);
+        }
+        self.previous = view.clone();
+        let silence = liveness.silence(view);
+        self.report(view, &silence);
+        // The bulk track is not ordered behind the verdicts, so it must distrust those nodes until they are down.
+        let suspected = Some([&silence.suspected[..], &silence.overdue[..]].concat());
+        self.suspected.send_if_modified(|known| std::mem::replace(known, suspected) != *known);
+        silence
+    }
+
+    /// Exports the number of suspected nodes, and logs when a mass silence begins and ends.
+    fn report(&mut self, view: &State, silence: &Silence) {
+        metrics::nodes_suspected(silence.suspected.len());
+        match silence.hold {
+            Some(hold) if !self.holding => warn!(nodes = node_names(view, &silence.suspected), "{hold}"),
+            None if self.holding => info!("no longer waiting for silent nodes"),
+            Some(_) | None => {}
+        }
+        self.holding = silence.hold.is_some();
+    }
 }
 
 /// What a pass found.
@@ -63,18 +122,26 @@ struct Pass {
 }
 
 impl Driver {
+    fn is_bulk(&self) -> bool {
+        matches!(self.nodes, Nodes::Followed(_))
+    }
+
     async fn run(mut self) -> Result<(), WriteError> {
         let mut applied = self.core.node.applied();
+        if let Nodes::Followed(suspected) = &mut self.nodes
+            && suspected.wait_for(Option::is_some).await.is_err()
+        {
+            return Ok(());
+        }
         loop {
             let pass = self.plan().await?;
             if pass.commands.is_empty() {
-                // Limit short passes that produce no commands to a tenth of a core.
-                let quiet = (pass.took * 9).clamp(QUIET, MAX_QUIET);
+                let quiet = self.quiet_after(pass.took);
                 let change = async {
                     tokio::time::sleep(quiet).await;
                     tokio::select! {
                         changed = applied.wait_for(|now| *now > pass.seen) => changed.is_ok(),
-                        () = self.liveness.returned() => true,
+                        changed = self.suspects_changed() => changed,
                     }
                 };
                 if tokio::time::timeout(pass.wake_in, change).await == Ok(false) {
@@ -88,18 +155,43 @@ impl Driver {
         }
     }
 
+    /// Limits short passes that produce no commands to a tenth of a core.
+    fn quiet_after(&self, took: Duration) -> Duration {
+        let pause = took * 9;
+        if self.is_bulk() { pause.clamp(BULK_QUIET, MAX_BULK_QUIET) } else { pause.clamp(QUIET, MAX_QUIET) }
+    }
+
+    /// Waits for news of the suspected nodes. `false` if the other loop has ended.
+    async fn suspects_changed(&mut self) -> bool {
+        match &mut self.nodes {
+            Nodes::Judged(_) => {
+                self.liveness.returned().await;
+                true
+            }
+            Nodes::Followed(suspected) => suspected.changed().await.is_ok(),
+        }
+    }
+
+    /// The view for a pass, and the silent nodes.
+    fn observe(&mut self) -> (State, Silence) {
+        match &mut self.nodes {
+            Nodes::Judged(leases) => {
+                let view = self.core.node.view();
+                let silence = leases.check(&view, &self.liveness);
+                (view, silence)
+            }
+            Nodes::Followed(published) => {
+                // Before the view, which then shows every node that has left this list by going down.
+                let suspected = published.borrow_and_update().clone().unwrap_or_default();
+                (self.core.node.view(), Silence { suspected, ..Silence::default() })
+            }
+        }
+    }
+
     /// Plans off the async workers: a pass over a large state takes milliseconds.
     async fn plan(&mut self) -> Result<Pass, WriteError> {
-        let view = self.core.node.view();
         let started = self.core.clock.monotonic();
-        // A pass can see a registration before its session has renewed the lease.
-        for node in newly_ready(&self.previous, &view) {
-            self.liveness.heard(node);
-            self.liveness.settle(node);
-        }
-        self.previous = view.clone();
-        let silence = self.liveness.silence(&view);
-        self.report(&view, &silence);
+        let (view, silence) = self.observe();
         let next_silence = silence.next;
         let leases = self.core.clock.monotonic().since(started);
         let clock_now = self.core.clock.now();
@@ -107,11 +199,15 @@ impl Driver {
         let mut passes = std::mem::take(&mut self.passes);
         passes.suspect(&silence.suspected);
         let clock = self.core.clock.clone();
+        let is_bulk = self.is_bulk();
         let planned = compute(move || {
             let started = clock.monotonic();
             let outcome = passes.pass(&view, now, &silence.overdue);
             let took = clock.monotonic().since(started);
-            metrics::scheduler_pass_duration(took);
+            let is_idle_bulk_pass = is_bulk && outcome.commands.is_empty();
+            if !is_idle_bulk_pass {
+                metrics::scheduler_pass_duration(took);
+            }
             if passes.covered_backlog() {
                 metrics::scheduler_queue_depth(view.unplaced().filter(|task| task.not_before <= now).count());
             }
@@ -119,20 +215,14 @@ impl Driver {
         });
         let (passes, outcome, seen, took) = planned.await.map_err(|_| WriteError::Stopped)?;
         self.passes = passes;
+        if let Some(backlog) = &self.backlog {
+            let left_over = self.passes.waiting_since().and_then(|at| started.checked_sub(now.since(at)));
+            let being_written = (!outcome.commands.is_empty()).then_some(started);
+            backlog.set(left_over.or(being_written));
+        }
         let own = outcome.wake_at.map(|at| at.since(now).saturating_sub(took));
         let wake_in = [own, next_silence].into_iter().flatten().fold(PERIOD, Duration::min);
         Ok(Pass { commands: outcome.commands, wake_in: wake_in.max(Duration::from_millis(1)), seen, took })
-    }
-
-    /// Exports the number of suspected nodes, and logs when a mass silence begins and ends.
-    fn report(&mut self, view: &State, silence: &Silence) {
-        metrics::nodes_suspected(silence.suspected.len());
-        match silence.hold {
-            Some(hold) if !self.holding => warn!(nodes = node_names(view, &silence.suspected), "{hold}"),
-            None if self.holding => info!("no longer waiting for silent nodes"),
-            Some(_) | None => {}
-        }
-        self.holding = silence.hold.is_some();
     }
 
     /// Drops the commands that would mark down a node that is no longer overdue. Planning takes time, and the leader may
@@ -155,7 +245,9 @@ impl Driver {
 
     async fn write(&self, command: Command) -> Result<Committed, WriteError> {
         let verdict = marked_down(&command);
-        let committed = self.core.proposer.submit_fenced(actor(&self.core.name), self.term, command).await?;
+        let lane = if self.is_bulk() { Lane::Bulk } else { Lane::Urgent };
+        let committed =
+            self.core.proposer.submit_in(lane, actor(&self.core.name), self.term, command).await?;
         if let Some(node) = verdict {
             self.liveness.settle(node);
         }
@@ -245,7 +337,7 @@ fn marked_down(command: &Command) -> Option<NodeId> {
     }
 }
 
-/// The names of the first few nodes, for a log line.
+/// The number of commands of each kind, for a log line.
 fn count_kinds(commands: &[Command]) -> BTreeMap<u16, usize> {
     let mut kinds = BTreeMap::new();
     for command in commands {

@@ -2,12 +2,13 @@
 //!
 //! A node is marked down when it has been silent for a lease, with these exceptions:
 //!
-//! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it left the node's stream unread.
+//! - Only time in which the leader ran and had a quorum counts (`clock`), and not while it writes the node's record.
 //! - A new leader, or one that resumes after a long pause, gives every node a full lease. Thousands of agents may take
 //!   longer than that to reconnect, so a new leader extends it, up to a limit, while they keep arriving.
 //! - Nodes that fall silent together are only suspected at first (`hold`), unless a new agent asks for the node's name.
 //! - A leader whose address has changed waits for the nodes that do not know the new one yet.
 //! - Only a limited number of nodes are marked down per lease (`limit`).
+//! - In a cluster of thousands of nodes, heartbeats are rarer and the lease is longer (`stretch`).
 
 mod clock;
 mod hold;
@@ -27,6 +28,7 @@ use quorate_base::{
     time::{Clock, Mono, format_duration},
 };
 use quorate_model::{NodeId, NodeStatus};
+pub(crate) use quorate_orchestrator::{BEATS_PER_LEASE, stretch, stretched_lease};
 use quorate_state::State;
 use tokio::sync::Notify;
 
@@ -62,7 +64,7 @@ pub struct Liveness {
 struct Contacts {
     clock: ListeningClock,
     last: BTreeMap<NodeId, Duration>,
-    /// Nodes whose streams are not being read.
+    /// Nodes whose leases are suspended.
     unread: BTreeMap<NodeId, Suspension>,
     /// The most recent first contact from any node in this term.
     arrival: Duration,
@@ -174,7 +176,7 @@ impl Liveness {
         loop {
             self.clock.sleep(TICK).await;
             let has_quorum = leadership.borrow().me;
-            self.tick(has_quorum, node.view().settings().node_lease);
+            self.tick(has_quorum, stretched_lease(&node.view()));
         }
     }
 
@@ -231,7 +233,7 @@ impl Liveness {
         self.returned.notified().await;
     }
 
-    /// Suspends the node's lease while its stream is not being read.
+    /// Suspends the node's lease while the leader keeps its agent waiting.
     pub fn unread(self: &Arc<Self>, node: NodeId) -> Unread {
         let mut contacts = lock(&self.contacts);
         let since = self.now(&contacts);
@@ -298,7 +300,7 @@ impl Liveness {
     pub(super) fn unheard(&self, view: &State) -> Unheard {
         let contacts = lock(&self.contacts);
         let now = self.now(&contacts);
-        let lease = view.settings().node_lease;
+        let lease = stretched_lease(view);
         let silences = ready_nodes(view)
             .map(|node| (node, contacts.quiet(node, now) + contacts.earlier(node)))
             .filter(|(_, silence)| *silence >= lease);
@@ -376,7 +378,7 @@ impl Contacts {
     }
 
     fn check(&mut self, view: &State, suspect_for: Option<Duration>, now: Duration) -> Silence {
-        let lease = view.settings().node_lease;
+        let lease = stretched_lease(view);
         let policy = Policy::new(lease, suspect_for);
         let min_interval = lease / CHECKS_PER_LEASE;
         let mut next = None;
@@ -409,7 +411,7 @@ impl Contacts {
                 next = sooner(next, lease_left.max(min_interval));
             }
         }
-        let (admitted, more_in) = self.limit.admit(expired, now, lease, ready);
+        let (admitted, more_in) = self.limit.admit(expired, now, view.settings().node_lease, ready);
         self.verdicts.retain(|node| view.node(*node).is_some_and(|node| node.status == NodeStatus::Ready));
         let overdue: BTreeSet<NodeId> = admitted.into_iter().chain(self.verdicts.iter().copied()).collect();
         let past_lease = silent.iter().filter(|one| one.quiet >= lease).map(|one| one.node);

@@ -147,7 +147,7 @@ impl Duties {
         crate::gateway::start(&self.core, term, group);
         consistency_check::start(&self.core, term, self.config.compare, group);
         controller::start(&self.core, term, liveness, group);
-        self.dispatcher.start_term(&self.core, group);
+        self.dispatcher.start_term(term, group);
         self.leading.send_replace(Some(leading));
         info!(term = term.0, revision = view.applied().index.0, "leader duties started");
         let failure = group.failed().await;

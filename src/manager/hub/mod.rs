@@ -30,7 +30,7 @@ use quorate_raft::{Baseline, Update};
 use quorate_state::State;
 use tokio::sync::{broadcast, watch};
 
-use crate::config::WatchLimits;
+use crate::{config::WatchLimits, scans};
 use changes::Lookup;
 use registry::{Registration, Registry};
 use ring::{Bounds, Entry, Missing, Ring};
@@ -39,6 +39,8 @@ use throttle::Throttle;
 
 /// Updates processed between yields to the runtime.
 const BATCH_SIZE: usize = 64;
+/// A batch also ends after this many events, because one update may have thousands.
+const BATCH_EVENTS: usize = 1024;
 
 /// Recent changes, shared by all watchers. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -139,9 +141,18 @@ impl Feed {
 
     /// Processes a batch of updates. Returns whether there were any, and the queue's state if it was drained.
     fn take_some(&mut self) -> (bool, Option<Queue>) {
+        let mut seen_events = 0;
         for taken in 0..BATCH_SIZE {
+            if seen_events >= BATCH_EVENTS {
+                break;
+            }
             match self.updates.try_recv() {
-                Ok(update) => self.take(update),
+                Ok(update) => {
+                    if let Update::Changed { events, .. } = &update {
+                        seen_events += events.len();
+                    }
+                    self.take(update);
+                }
                 Err(broadcast::error::TryRecvError::Lagged(_)) => self.lost = true,
                 Err(broadcast::error::TryRecvError::Empty) => return (taken > 0, Some(Queue::Open)),
                 Err(broadcast::error::TryRecvError::Closed) => return (taken > 0, Some(Queue::Closed)),
@@ -172,7 +183,9 @@ impl Feed {
     /// Discards the history and continues from `state`.
     fn restart(&mut self, state: State) {
         lock(&self.hub.ring).restart(state.applied().index);
-        (self.before, self.tallies, self.lost) = (state, Tallies::default(), false);
+        scans::release(std::mem::replace(&mut self.before, state));
+        self.tallies = Tallies::default();
+        self.lost = false;
     }
 }
 

@@ -1,9 +1,11 @@
 //! Distributes the network map to agents.
 //!
-//! The leader computes each change once and broadcasts it to one stream per node. Nodes acknowledge what they have
+//! The leader computes each change once and sends it to the nodes that it concerns. Nodes acknowledge what they have
 //! applied, which tells an agent when a task that it is about to stop gets no more traffic.
 
 mod feed;
+mod frontier;
+mod publisher;
 mod stream;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
@@ -62,7 +64,7 @@ impl NetworkMapService for MapService {
         };
         crate::ca::speaks_for(caller.as_ref(), &hello.node)?;
         let leading = self.dispatcher.leading().ok_or_else(not_leader)?;
-        let view = leading.network.refresh(|| self.core.node.view());
+        let view = self.core.node.view();
         if (hello.epoch, hello.revision) > (view.epoch().0, view.applied().index.0) {
             return Err(Status::unavailable("this manager's state is older than the node's network map"));
         }
@@ -71,8 +73,7 @@ impl NetworkMapService for MapService {
         let node = node.ok_or_else(|| Status::unavailable("this agent has not registered its node"))?;
         let private = crate::secrets::require_private(&self.core, caller.as_ref()).is_ok();
         let (outbox, responses) = mpsc::channel(OUTBOX);
-        let mut stream =
-            NodeStream::new(self.core.clone(), leading.clone(), node, outbox.clone(), hello.accepts_parts);
+        let mut stream = NodeStream::new(self.core.clone(), leading.clone(), node, outbox.clone(), hello);
         leading.group.spawn(TaskKind::best_effort("network stream"), async move {
             if let Err(status) = Box::pin(stream.run(inbound, private)).await {
                 let _full = outbox.try_send(Box::new(Err(status)));

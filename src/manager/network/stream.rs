@@ -8,12 +8,16 @@ use quorate_state::{
     pb::{NetworkPeer, network_operation::Action},
 };
 use quorate_wire::agent::{
-    NetworkAnnouncement, NetworkApplied, SyncNetworkRequest, SyncNetworkResponse, split_response,
+    MapMessage, NetworkAnnouncement, NetworkHello, SyncNetworkRequest, SyncNetworkResponse,
     sync_network_request, sync_network_response::Body,
 };
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tonic::{Status, Streaming};
 
+use super::{
+    feed::Subscription,
+    frontier::{Frontier, Withdrawal},
+};
 use crate::core::{Core, Leading};
 
 /// How often an announcement that was not stored in full is tried again.
@@ -31,9 +35,11 @@ pub(super) struct NodeStream {
     accepts_parts: bool,
     /// The agent sends an announcement once, but its address may become free, or the cluster version rise.
     deferred: Option<NetworkPeer>,
-    applied: Arc<NetworkApplied>,
-    /// The tasks whose withdrawal the agent awaits, each with the revision that the nodes must reach.
-    awaited: BTreeMap<u64, Option<u64>>,
+    subscription: Subscription,
+    /// The tasks whose withdrawal the agent awaits.
+    awaited: BTreeMap<u64, Withdrawal>,
+    /// Set while any task is awaited.
+    frontier: Option<watch::Receiver<Option<Arc<Frontier>>>>,
 }
 
 impl NodeStream {
@@ -42,17 +48,18 @@ impl NodeStream {
         leading: Leading,
         node: Arc<Node>,
         outbox: Outbox,
-        accepts_parts: bool,
+        hello: NetworkHello,
     ) -> Self {
         Self {
+            accepts_parts: hello.accepts_parts,
+            subscription: leading.network.subscribe(node.id, hello),
             core,
             leading,
             node,
             outbox,
-            accepts_parts,
             deferred: None,
-            applied: Arc::default(),
             awaited: BTreeMap::new(),
+            frontier: None,
         }
     }
 
@@ -62,10 +69,8 @@ impl NodeStream {
         mut inbound: Streaming<SyncNetworkRequest>,
         private: bool,
     ) -> Result<(), Status> {
-        let feed = self.leading.network.clone();
-        let mut progress = feed.progress();
-        let (complete, mut messages) = feed.subscribe();
-        self.send(complete).await?;
+        let first = self.subscription.next().await;
+        self.send_map(first).await?;
         let mut retry = tokio::time::interval(ANNOUNCE_RETRY);
         retry.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -75,34 +80,43 @@ impl NodeStream {
                     let Some(message) = message? else { return Ok(()) };
                     self.receive(message).await?;
                 }
-                message = messages.recv() => {
-                    let body = message.map(Arc::unwrap_or_clone).unwrap_or_else(|_lagged| {
-                        let complete;
-                        (complete, messages) = feed.subscribe();
-                        complete
-                    });
-                    self.send(body).await?;
-                }
+                message = self.subscription.next() => self.send_map(message).await?,
                 tls = self.leading.tls.next(private) => self.send(Body::Tls(tls)).await?,
-                _ = progress.changed(), if !self.awaited.is_empty() => {}
+                Some(frontier) = next_frontier(&mut self.frontier) => self.confirm(frontier).await?,
                 _ = retry.tick(), if self.deferred.is_some() => {
                     if let Some(peer) = self.deferred.take() {
                         Box::pin(self.announce(peer)).await?;
                     }
                 }
             }
-            let done: Vec<_> =
-                self.awaited.extract_if(.., |task, since| feed.is_withdrawn(*task, since)).collect();
-            for (task, _) in done {
-                self.send(Body::Withdrawn(task)).await?;
-            }
         }
     }
 
+    /// Reports the withdrawals that are complete.
+    async fn confirm(&mut self, frontier: Arc<Frontier>) -> Result<(), Status> {
+        let complete =
+            self.awaited.extract_if(.., |task, withdrawal| withdrawal.is_complete(*task, &frontier));
+        let complete: Vec<u64> = complete.map(|(task, _)| task).collect();
+        // A slow agent must not keep an old state in memory.
+        drop(frontier);
+        if self.awaited.is_empty() {
+            self.frontier = None;
+        }
+        for task in complete {
+            self.send(Body::Withdrawn(task)).await?;
+        }
+        Ok(())
+    }
+
     async fn send(&self, body: Body) -> Result<(), Status> {
-        let lease = self.view()?.settings().node_lease;
-        let messages = if self.accepts_parts { split_response(body) } else { vec![body] };
-        for body in messages {
+        self.send_map(Some(MapMessage::Whole(Arc::new(body)))).await
+    }
+
+    async fn send_map(&self, message: Option<MapMessage>) -> Result<(), Status> {
+        let message =
+            message.ok_or_else(|| Status::unavailable("the stream lags behind, or was replaced"))?;
+        let lease = crate::duties::liveness::stretched_lease(&self.view()?);
+        for body in message.into_bodies(self.accepts_parts) {
             let message = Box::new(Ok(SyncNetworkResponse { body: Some(body) }));
             let sent = self.outbox.send_timeout(message, lease).await;
             sent.map_err(|_| Status::unavailable("the agent does not read its messages"))?;
@@ -136,15 +150,12 @@ impl NodeStream {
                 };
                 Box::pin(self.announce(peer)).await?;
             }
-            Some(sync_network_request::Body::Applied(applied)) => {
-                self.applied = Arc::new(applied);
-                self.leading.network.acknowledge(self.node.id, self.applied.clone());
-            }
+            Some(sync_network_request::Body::Applied(applied)) => self.subscription.acknowledge(applied),
             Some(sync_network_request::Body::AwaitWithdrawal(task)) => {
-                // The published map could be from before the task became ready.
-                let view = self.leading.network.refresh(|| self.core.node.view());
+                let view = self.core.node.view();
                 if view.task(TaskId(task)).is_some_and(|task| task.node == Some(self.node.id)) {
-                    self.awaited.entry(task).or_default();
+                    self.awaited.entry(task).or_insert_with(|| Withdrawal::new(&view));
+                    self.frontier = Some(self.leading.network.frontier());
                 } else {
                     self.send(Body::Withdrawn(task)).await?;
                 }
@@ -175,8 +186,16 @@ impl NodeStream {
     }
 }
 
-impl Drop for NodeStream {
-    fn drop(&mut self) {
-        self.leading.network.forget(self.node.id, &self.applied);
+/// Waits for a new frontier. Returns `None` at once if no task is awaited. Safe to cancel.
+async fn next_frontier(
+    frontier: &mut Option<watch::Receiver<Option<Arc<Frontier>>>>,
+) -> Option<Arc<Frontier>> {
+    let frontier = frontier.as_mut()?;
+    loop {
+        frontier.changed().await.ok()?;
+        let latest = frontier.borrow_and_update().clone();
+        if latest.is_some() {
+            return latest;
+        }
     }
 }

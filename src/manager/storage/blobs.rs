@@ -19,6 +19,7 @@ use quorate_model::{
 };
 use quorate_state::{ErrorKind, Rejection, pb::ImageRecord};
 use quorate_wire::{common::ImageBlob, footprint, status::ApiError};
+use tokio::runtime::Handle;
 
 use super::uploads::{Allowance, Chunk, Exceeded, Uploads};
 
@@ -29,6 +30,8 @@ const MAX_LISTING_MEMORY: usize = 160 << 20;
 pub(super) struct Blobs {
     root: PathBuf,
     uploads: Mutex<Uploads>,
+    /// Where files are read and written. Peers call on the consensus runtime, whose threads all have a raised priority.
+    runtime: Handle,
 }
 
 pub(super) fn digests(blobs: &[ImageBlob]) -> Vec<String> {
@@ -45,7 +48,7 @@ fn is_older(path: &Path, time: Timestamp) -> bool {
 
 impl Blobs {
     pub(super) fn new(root: PathBuf) -> Self {
-        Self { root, uploads: Mutex::default() }
+        Self { root, uploads: Mutex::default(), runtime: Handle::current() }
     }
 
     /// Runs `work` on a blocking thread, with the blob's path.
@@ -59,7 +62,7 @@ impl Blobs {
         }
         let path = self.root.join(namespace.as_str()).join(digest);
         let done =
-            tokio::task::spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
+            self.runtime.spawn_blocking(move || work(&path)).await.unwrap_or_else(|error| Err(error.into()));
         done.map_err(|error| {
             let (kind, why) = match error.kind() {
                 io::ErrorKind::InvalidData => (ErrorKind::Invalid, error.to_string()),
@@ -97,7 +100,7 @@ impl Blobs {
         };
         let all = digests.to_vec();
         let search = move || all.into_iter().filter(|digest| !is_present(digest)).collect();
-        tokio::task::spawn_blocking(search).await.unwrap_or_else(|_| digests.to_vec())
+        self.runtime.spawn_blocking(search).await.unwrap_or_else(|_| digests.to_vec())
     }
 
     /// The listings of project files, as one.

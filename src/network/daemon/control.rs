@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -113,11 +114,14 @@ async fn relay(
     status: &watch::Sender<Status>,
 ) -> io::Result<()> {
     let (mut reader, mut writer) = stream.into_split();
-    let send = protocol::send_changes(&mut writer, desired.clone());
+    let accepts_changes = AtomicBool::new(false);
+    let send =
+        protocol::send_changes(&mut writer, desired.clone(), || accepts_changes.load(Ordering::Relaxed));
     let receive = async {
         loop {
             let next: Status =
                 serde_json::from_slice(&timeout(SILENCE, protocol::read(&mut reader)).await??)?;
+            accepts_changes.store(next.accepts_changes, Ordering::Relaxed);
             let outdated = is_replaceable(&desired.borrow(), &next);
             if next.applied.is_some() {
                 publish(status, next);
@@ -137,7 +141,7 @@ async fn relay(
 fn is_replaceable(desired: &Desired, status: &Status) -> bool {
     let map = &desired.map;
     status.build != desired.node.build
-        && status.applied <= Some((map.epoch, map.revision))
+        && status.applied <= Some(map.version())
         && match &desired.tls {
             Some(tls) => tls.certificates.iter().all(|certificate| !certificate.pem.is_empty()),
             None => !map.services.values().flat_map(|service| &service.routes).any(|route| route.has_tls()),
@@ -161,7 +165,7 @@ pub async fn status(dir: &Path) -> io::Result<Status> {
 /// Stops the daemon of `dir` if it publishes one of the node's `control` addresses without knowing them, as that of an
 /// earlier release does. It would keep the manager from starting, and with it the agent that replaces the daemon.
 pub async fn free_control_ports(dir: &Path, control: &[SocketAddr]) {
-    let Some(saved) = files::load(dir).filter(|saved| saved.node.config.control != control) else { return };
+    let Some(saved) = super::load(dir).filter(|saved| saved.node.config.control != control) else { return };
     let ports = plan::ports::plan(&saved);
     if let Some(port) = ports.keys().find(|port| control.iter().any(|own| port.overlaps(*own))) {
         tracing::warn!(

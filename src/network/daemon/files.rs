@@ -10,12 +10,8 @@ use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
 
-use super::protocol;
-use crate::Desired;
-
 pub(super) const LOCK: &str = "lock";
 pub(super) const LOG: &str = "daemon.log";
-const MAP: &str = "map";
 /// Names the directory of the node that has programmed this host. A reboot clears it along with the kernel's state.
 const CLAIM: &str = "/run/quorate-network.owner";
 const MAX_LOG_BYTES: u64 = 10 << 20;
@@ -41,17 +37,6 @@ pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
         .and_then(|()| fs::rename(&temporary, path))
         .and_then(|()| sync_parent(path))
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
-}
-
-/// The input that the daemon in `dir` saved last, unless it is missing or damaged.
-#[must_use]
-pub fn load(dir: &Path) -> Option<Desired> {
-    protocol::decode(&fs::read(dir.join(MAP)).ok()?).ok()
-}
-
-/// Saves everything but the certificates, whose keys must not reach a disk.
-pub(crate) fn save(dir: &Path, desired: Desired) -> Result<(), String> {
-    replace(&dir.join(MAP), &protocol::encode(&Desired { tls: None, ..desired }))
 }
 
 pub(super) fn rotate_log(dir: &Path) {

@@ -1,19 +1,20 @@
 //! Length-prefixed frames between the agent and the daemon. The two can be of different releases.
 //!
-//! The agent sends complete inputs, and the daemon sends its status as JSON. An empty frame asks the daemon to hand over.
+//! The agent sends its complete input, then changes to it, and the daemon sends its status as JSON. An empty frame asks the
+//! daemon to hand over.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-use quorate_proto::agent::{GatewayTls, NetworkMap};
+use quorate_proto::agent::{GatewayTls, NetworkMap, NetworkMapUpdate};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use crate::Desired;
 
-/// Decoding and planning an input take time in proportion to its size, and so does the pause that follows it.
+/// Decoding and planning a complete input take time in proportion to its size, and so does the pause that follows it.
 const PAUSE_PER_BYTE: Duration = Duration::from_nanos(250);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
@@ -27,37 +28,65 @@ struct Input {
     map: Vec<u8>,
     #[prost(bytes = "vec", optional, tag = "3")]
     tls: Option<Vec<u8>>,
+    /// Changes to the previous input's map. If set, the other fields are set only if they have changed.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    update: Option<Vec<u8>>,
 }
 
 pub(super) fn encode(desired: &Desired) -> Vec<u8> {
     let node = serde_json::to_string(&desired.node).unwrap_or_default();
     let tls = desired.tls.as_ref().map(|tls| tls.encode_to_vec());
-    Input { node, map: desired.map.encode_to_vec(), tls }.encode_to_vec()
+    Input { node, map: desired.map.complete().encode_to_vec(), tls, update: None }.encode_to_vec()
 }
 
-pub(super) fn decode(bytes: &[u8]) -> io::Result<Desired> {
-    let Input { node, map, tls } = Input::decode(bytes)?;
-    Ok(Desired {
-        node: serde_json::from_str(&node)?,
-        map: Arc::new(NetworkMap::decode(&*map)?),
-        tls: tls.as_deref().map(GatewayTls::decode).transpose()?.map(Arc::new),
-    })
+pub(super) fn encode_changes(before: &Desired, now: &Desired) -> Vec<u8> {
+    let node = if now.node == before.node { None } else { serde_json::to_string(&now.node).ok() };
+    let tls = now.tls.as_ref().filter(|_| !now.shares_tls(before)).map(|tls| tls.encode_to_vec());
+    let update = Some(now.map.changes_since(&before.map).encode_to_vec());
+    Input { node: node.unwrap_or_default(), map: Vec::new(), tls, update }.encode_to_vec()
 }
 
-/// Sends the current input and every later one. Changes during the pause after a frame share the next frame.
+/// Decodes a complete input, or changes to the `previous` one.
+pub(super) fn decode(bytes: &[u8], previous: Option<&Desired>) -> io::Result<Desired> {
+    let Input { node, map, tls, update } = Input::decode(bytes)?;
+    let tls = tls.as_deref().map(GatewayTls::decode).transpose()?.map(Arc::new);
+    let Some(update) = update else {
+        return Ok(Desired {
+            node: serde_json::from_str(&node)?,
+            map: NetworkMap::decode(&*map)?.into(),
+            tls,
+        });
+    };
+    let mut next = previous.ok_or_else(|| io::Error::other("changes came before a complete input"))?.clone();
+    if !node.is_empty() {
+        next.node = serde_json::from_str(&node)?;
+    }
+    next.map.apply(NetworkMapUpdate::decode(&*update)?);
+    next.tls = tls.or(next.tls);
+    Ok(next)
+}
+
+/// Sends the current input and every later one, as changes if the daemon accepts them. Changes during the pause after a
+/// complete input share the next frame.
 pub(super) async fn send_changes(
     stream: &mut (impl AsyncWrite + Unpin),
     mut desired: watch::Receiver<Desired>,
+    accepts_changes: impl Fn() -> bool,
 ) -> io::Result<()> {
+    let mut sent = None;
     loop {
         let current = desired.borrow_and_update().clone();
-        let frame = encode(&current);
-        // While the map is shared, an update has to copy it.
-        drop(current);
+        let frame = match sent.as_ref().filter(|_| accepts_changes()) {
+            Some(before) => encode_changes(before, &current),
+            None => encode(&current),
+        };
+        sent = Some(current);
         write(stream, &frame).await?;
         let pause = PAUSE_PER_BYTE.saturating_mul(u32::try_from(frame.len()).unwrap_or(u32::MAX));
         drop(frame);
-        tokio::time::sleep(pause.min(MAX_PAUSE)).await;
+        if !accepts_changes() {
+            tokio::time::sleep(pause.min(MAX_PAUSE)).await;
+        }
         desired.changed().await.map_err(io::Error::other)?;
     }
 }
@@ -79,33 +108,45 @@ pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Ve
 mod tests {
     use super::*;
 
-    /// The revisions that the daemon receives of a map of `size` bytes that changes every 10 ms, 20 times.
-    async fn received(size: usize) -> Vec<u64> {
-        let map = Arc::new(NetworkMap { cluster_id: "x".repeat(size), ..NetworkMap::default() });
+    /// The revision and size of each frame for a map of `size` bytes that changes every 10 ms, 20 times.
+    async fn received(size: usize, accepts_changes: bool) -> (Vec<u64>, Vec<usize>) {
+        let map = NetworkMap { cluster_id: "x".repeat(size), ..NetworkMap::default() }.into();
         let desired = watch::Sender::new(Desired { map, ..Desired::default() });
         let (mut agent, mut daemon) = tokio::io::duplex(2 << 20);
         let change = async {
             for revision in 1..=20 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
-                desired.send_modify(|desired| Arc::make_mut(&mut desired.map).revision = revision);
+                desired.send_modify(|desired| desired.map.revision = revision);
             }
         };
         let receive = async {
-            let mut revisions = Vec::new();
-            while revisions.last() != Some(&20) {
-                revisions.push(decode(&read(&mut daemon).await.unwrap()).unwrap().map.revision);
+            let mut frames = Vec::new();
+            let mut last = None;
+            while frames.last().is_none_or(|(revision, _)| *revision != 20) {
+                let frame = read(&mut daemon).await.unwrap();
+                let next = decode(&frame, last.as_ref().filter(|_| accepts_changes)).unwrap();
+                assert_eq!(next.map.head.cluster_id.len(), size);
+                frames.push((next.map.revision, frame.len()));
+                last = Some(next);
             }
-            revisions
+            frames.into_iter().unzip()
         };
         tokio::select! {
-            result = send_changes(&mut agent, desired.subscribe()) => panic!("{result:?}"),
-            ((), revisions) = futures::future::join(change, receive) => revisions,
+            result = send_changes(&mut agent, desired.subscribe(), || accepts_changes) => panic!("{result:?}"),
+            ((), frames) = futures::future::join(change, receive) => frames,
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_the_changes_of_a_large_map_are_coalesced() {
-        assert_eq!(received(10_000).await, Vec::from_iter(0..=20));
-        assert_eq!(received(1_000_000).await, [0, 20]);
+    async fn an_earlier_daemon_gets_complete_maps_and_large_ones_are_coalesced() {
+        assert_eq!(received(10_000, false).await.0, Vec::from_iter(0..=20));
+        assert_eq!(received(1_000_000, false).await.0, [0, 20]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_current_daemon_gets_only_the_changes() {
+        let (revisions, sizes) = received(1_000_000, true).await;
+        assert_eq!(revisions, Vec::from_iter(0..=20));
+        assert!(sizes[1..].iter().all(|size| *size < 10), "{sizes:?}");
     }
 }

@@ -1,12 +1,13 @@
 //! Resolves names in the network map, within the networks of the task that asks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Arc;
 
-use quorate_proto::agent::{MapEndpoint, MapService, NetworkMap};
+use imbl::OrdMap;
+use quorate_proto::agent::{MapEndpoint, MapService};
 
-use crate::plan;
+use crate::map::differences;
+use crate::{Map, plan};
 
 /// Which addresses of a service a name stands for.
 #[derive(Clone, Copy)]
@@ -18,51 +19,88 @@ enum Selector {
     Replica(u32),
 }
 
-/// An index of the map.
-#[derive(Debug, Default)]
+/// What each lower-case name stands for, in ascending order.
+type Index<T> = OrdMap<String, Vec<T>>;
+
+/// Moves the entries of `index` from the `old` to the `new` ones.
+fn reindex<T: Copy + Ord>(index: &mut Index<T>, old: Vec<(String, T)>, new: Vec<(String, T)>) {
+    if old == new {
+        return;
+    }
+    for (name, value) in old {
+        let Some(values) = index.get_mut(&name) else { continue };
+        values.retain(|other| *other != value);
+        if values.is_empty() {
+            index.remove(&name);
+        }
+    }
+    for (name, value) in new {
+        let values = index.entry(name).or_default();
+        if let Err(position) = values.binary_search(&value) {
+            values.insert(position, value);
+        }
+    }
+}
+
+fn names(id: u32, service: Option<&MapService>) -> Vec<(String, (u32, u32))> {
+    let Some(service) = service else { return Vec::new() };
+    let mut names = Vec::new();
+    for network in &service.networks {
+        for name in network.aliases.iter().chain([&service.name]) {
+            let name = name.trim_end_matches('.').to_ascii_lowercase();
+            names.extend([format!("{name}.{}", network.name), name].map(|name| (name, (network.id, id))));
+        }
+    }
+    names
+}
+
+fn stems(id: u32, service: Option<&MapService>) -> Vec<(String, (u32, u32))> {
+    let Some(service) = service.filter(|service| !service.replica_name.is_empty()) else { return Vec::new() };
+    service
+        .networks
+        .iter()
+        .map(|network| (service.replica_name.to_ascii_lowercase(), (network.id, id)))
+        .collect()
+}
+
+fn hostname(id: u64, task: Option<&MapEndpoint>) -> Vec<(String, u64)> {
+    let named = task.filter(|task| task.primary && !task.hostname.is_empty());
+    named.map(|task| (task.hostname.clone(), id)).into_iter().collect()
+}
+
+/// The names of a map. A copy is cheap.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Zone {
-    map: Arc<NetworkMap>,
-    /// The networks and services of each lower-case name.
-    names: BTreeMap<String, Vec<(u32, u32)>>,
+    pub(super) map: Map,
+    /// The networks and services of each name.
+    names: Index<(u32, u32)>,
     /// The same for the stems of the names of replicas.
-    stems: BTreeMap<String, Vec<(u32, u32)>>,
-    by_service: BTreeMap<u32, Vec<u64>>,
-    /// A task's own address, and the stable one of its slot.
-    by_address: BTreeMap<Ipv4Addr, u64>,
-    by_hostname: BTreeMap<String, Vec<u64>>,
+    stems: Index<(u32, u32)>,
+    by_hostname: Index<u64>,
 }
 
 impl Zone {
-    pub(crate) fn new(map: &Arc<NetworkMap>) -> Self {
-        let mut zone = Self { map: Arc::clone(map), ..Self::default() };
-        for (id, service) in &map.services {
-            for network in &service.networks {
-                for name in network.aliases.iter().chain([&service.name]) {
-                    let name = name.trim_end_matches('.').to_ascii_lowercase();
-                    for name in [format!("{name}.{}", network.name), name] {
-                        zone.names.entry(name).or_default().push((network.id, *id));
-                    }
-                }
-                if !service.replica_name.is_empty() {
-                    let stem = service.replica_name.to_ascii_lowercase();
-                    zone.stems.entry(stem).or_default().push((network.id, *id));
-                }
-            }
-        }
-        for (id, endpoint) in &map.endpoints {
-            zone.by_service.entry(endpoint.service).or_default().push(*id);
-            if endpoint.primary && !endpoint.hostname.is_empty() {
-                zone.by_hostname.entry(endpoint.hostname.clone()).or_default().push(*id);
-            }
-            for address in [&endpoint.address, &endpoint.replica_address] {
-                zone.by_address.extend(address.parse::<Ipv4Addr>().map(|address| (address, *id)));
-            }
-        }
+    #[cfg(any(test, feature = "test-util"))]
+    pub(crate) fn new(map: &Map) -> Self {
+        let mut zone = Self::default();
+        zone.update(map);
         zone
     }
 
+    /// Indexes what has changed.
+    pub(crate) fn update(&mut self, map: &Map) {
+        let before = std::mem::replace(&mut self.map, map.clone());
+        for (&id, ..) in differences(&before.services, &map.services) {
+            reindex(&mut self.names, names(id, before.service(id)), names(id, map.service(id)));
+            reindex(&mut self.stems, stems(id, before.service(id)), stems(id, map.service(id)));
+        }
+        for (&id, ..) in differences(&before.endpoints, &map.endpoints) {
+            reindex(&mut self.by_hostname, hostname(id, before.endpoint(id)), hostname(id, map.endpoint(id)));
+        }
+    }
+
     pub(crate) fn task(&self, address: Ipv4Addr) -> Option<&MapEndpoint> {
-        self.map.endpoints.get(self.by_address.get(&address)?)
+        self.map.task_at(address)
     }
 
     /// The addresses of a lower-case name, possibly none. Returns `None` if the client's networks lack the name.
@@ -124,7 +162,7 @@ impl Zone {
 
     /// The tasks in the client's networks that have this host name.
     fn hosts(&self, client: &MapEndpoint, name: &str) -> Option<BTreeSet<Ipv4Addr>> {
-        let tasks = self.by_hostname.get(name)?.iter().filter_map(|id| self.map.endpoints.get(id));
+        let tasks = self.by_hostname.get(name)?.iter().filter_map(|id| self.map.endpoint(*id));
         let reachable = tasks.filter(|task| !task.address.is_empty() && share_network(client, task));
         let tasks = self.prefer_own_stack(client, reachable.collect(), |task| task.service);
         (!tasks.is_empty()).then(|| tasks.iter().filter_map(|task| self.known_address(task)).collect())
@@ -138,8 +176,7 @@ impl Zone {
     fn select(&self, client: &MapEndpoint, id: u32, selector: Selector) -> Vec<Ipv4Addr> {
         let Some(service) = self.map.services.get(&id) else { return Vec::new() };
         let addresses = |wanted: &dyn Fn(&MapEndpoint) -> bool| -> Vec<Ipv4Addr> {
-            let tasks =
-                self.by_service.get(&id).into_iter().flatten().filter_map(|id| self.map.endpoints.get(id));
+            let tasks = self.map.tasks_of(id);
             let reachable = tasks.filter(|task| task.address.is_empty() || share_network(client, task));
             reachable.filter(|task| wanted(task)).filter_map(|task| self.known_address(task)).collect()
         };
@@ -165,7 +202,7 @@ impl Zone {
 
     /// Whether the address is in one of the cluster's ranges.
     pub(crate) fn covers(&self, address: Ipv4Addr) -> bool {
-        let ranges = self.map.settings.as_ref().and_then(|settings| plan::ranges(settings).ok());
+        let ranges = plan::ranges(self.map.settings()).ok();
         ranges.iter().flatten().any(|range| range.contains(&address))
     }
 
@@ -173,8 +210,8 @@ impl Zone {
     pub(crate) fn can_reach(&self, client: &MapEndpoint, address: IpAddr) -> bool {
         match address.to_canonical() {
             IpAddr::V4(address) if self.covers(address) => {
-                let services =
-                    self.map.services.values().filter(|service| service.vip.parse() == Ok(address));
+                let service = self.map.service_at(address).and_then(|id| self.map.service(id));
+                let services = service.into_iter().filter(|service| service.vip.parse() == Ok(address));
                 self.task(address).is_some_and(|task| share_network(client, task))
                     || services
                         .flat_map(|service| &service.networks)
@@ -211,6 +248,8 @@ fn share_network(one: &MapEndpoint, other: &MapEndpoint) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use quorate_proto::agent::NetworkMap;
+
     use super::*;
 
     #[test]
@@ -218,8 +257,7 @@ mod tests {
         let client = |network| MapEndpoint { networks: vec![network], ..MapEndpoint::default() };
         let task =
             MapEndpoint { hostname: "db1".into(), address: "10.0.0.2".into(), primary: true, ..client(1) };
-        let zone =
-            Zone::new(&Arc::new(NetworkMap { endpoints: [(1, task)].into(), ..NetworkMap::default() }));
+        let zone = Zone::new(&NetworkMap { endpoints: [(1, task)].into(), ..NetworkMap::default() }.into());
         assert_eq!(zone.resolve(&client(1), "db1"), Some([Ipv4Addr::new(10, 0, 0, 2)].into()));
         assert_eq!(zone.resolve(&client(2), "db1"), None);
     }

@@ -3,12 +3,19 @@
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
 
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
 use nix::sched::{CloneFlags, setns};
 
 use super::command::{batch, run};
 use crate::plan::links::{Route, mac};
 use crate::plan::{rules, task_device};
+
+const CARRIER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// The kernel delays the activation of a device by at most a second.
+const CARRIER_POLLS: u32 = 200;
 
 /// Whether [`attach`] has completed for the namespace of `pid`.
 #[must_use]
@@ -72,5 +79,21 @@ pub async fn attach(
         );
         run("ip -batch -", &inside).await.map(drop)
     })
-    .await
+    .await?;
+    await_running(&device).await;
+    Ok(())
+}
+
+/// Waits until the host's end of a pair transmits. The kernel activates it in the background once the other end is up, and
+/// until then drops the responses to the task's first packets.
+async fn await_running(device: &str) {
+    let is_pending = |interface: InterfaceAddress| {
+        interface.interface_name == device && !interface.flags.contains(InterfaceFlags::IFF_RUNNING)
+    };
+    for _ in 0..CARRIER_POLLS {
+        if !getifaddrs().is_ok_and(|mut interfaces| interfaces.any(is_pending)) {
+            return;
+        }
+        tokio::time::sleep(CARRIER_POLL_INTERVAL).await;
+    }
 }

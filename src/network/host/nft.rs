@@ -6,7 +6,7 @@ use nix::libc;
 use socket2::{Socket, Type};
 
 use super::command::run;
-use crate::plan::ruleset::Ruleset;
+use crate::plan::merged::Merged;
 
 /// The oldest `nft` that the rules are known to load with. The package and the manual name it too.
 const MIN_VERSION: [u32; 3] = [0, 9, 8];
@@ -32,7 +32,8 @@ fn check_banner(banner: &str) -> Result<(), String> {
 /// The kernel's table.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
-    loaded: Option<Ruleset>,
+    /// Whether it holds what was last committed.
+    is_current: bool,
     /// The generation that the kernel has unless another program changed any table.
     expected: Option<u32>,
 }
@@ -41,31 +42,32 @@ impl Table {
     /// Forgets the contents if they may have been changed, so that the next load replaces them. This is much cheaper
     /// than listing the table, and a needless replacement disturbs no traffic.
     pub(crate) fn check(&mut self) -> bool {
-        if self.loaded.is_some() && (self.expected.is_none() || generation() != self.expected) {
+        if self.is_current && (self.expected.is_none() || generation() != self.expected) {
             tracing::debug!("another program changed the firewall");
-            self.loaded = None;
+            self.is_current = false;
             return false;
         }
         true
     }
 
-    /// Loads `wanted` in one transaction. Returns whether anything was sent.
-    pub(crate) async fn load(&mut self, wanted: Ruleset) -> Result<bool, String> {
-        if self.loaded.as_ref() == Some(&wanted) {
+    /// Commits `wanted` and loads it in one transaction. Returns whether any rule or element may have been removed.
+    pub(crate) async fn load(&mut self, wanted: &mut Merged) -> Result<bool, String> {
+        let changes = wanted.commit();
+        if self.is_current && changes.is_empty() {
             return Ok(false);
         }
         let mut updated = false;
-        if let Some(old) = self.loaded.take() {
-            let result = run("nft -f -", &wanted.changes_from(&old)).await;
+        if std::mem::take(&mut self.is_current) {
+            let result = run("nft -f -", &changes).await;
             updated = result.inspect_err(|error| tracing::info!(error, "reloading all rules")).is_ok();
         }
         if !updated {
             self.expected = generation();
-            run("nft -f -", &wanted.replacement()).await?;
+            run("nft -f -", &wanted.ruleset().replacement()).await?;
         }
         self.expected = self.expected.map(|generation| generation.wrapping_add(1));
-        self.loaded = Some(wanted);
-        Ok(true)
+        self.is_current = true;
+        Ok(!updated || changes.lines().any(|command| !command.starts_with("add ")))
     }
 }
 

@@ -19,7 +19,7 @@ fn managers(desired: &Desired) -> Vec<SocketAddr> {
         let port = port.parse().ok()?;
         Some(desired.node.manager_hosts.get(host)?.iter().map(|ip| SocketAddr::from((*ip, port))).collect())
     };
-    let map = &desired.map;
+    let map = &desired.map.head;
     map.manager_addresses.iter().chain(&map.manager_admin_addresses).filter_map(resolve).flatten().collect()
 }
 

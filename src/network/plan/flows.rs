@@ -3,13 +3,12 @@
 //! The kernel translates only a flow's first packet. A TCP connection ends with its backend, but a UDP client that keeps
 //! sending would keep its flow to a removed backend forever.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
-
-use quorate_proto::agent::NetworkMap;
 
 use super::ports::{Port, Ports};
 use super::{DNS_PORT, Topology};
+use crate::Map;
 
 /// The source, the requested destination and the actual destination in a line of `conntrack -L`.
 fn parse(line: &str) -> Option<(Ipv4Addr, SocketAddrV4, SocketAddrV4)> {
@@ -21,19 +20,24 @@ fn parse(line: &str) -> Option<(Ipv4Addr, SocketAddrV4, SocketAddrV4)> {
 }
 
 /// The `conntrack -D` filters for the stale flows of `listing`.
-pub(crate) fn stale(topology: &Topology, map: &NetworkMap, ports: &Ports, listing: &str) -> BTreeSet<String> {
-    let vips = super::vips(map);
-    let mut known: BTreeSet<_> = super::members(map).map(|(address, _)| address).collect();
-    known
-        .extend(topology.peers.iter().map(|peer| super::gateway_of(peer.subnet)).chain([topology.gateway()]));
+pub(crate) fn stale(topology: &Topology, map: &Map, ports: &Ports, listing: &str) -> BTreeSet<String> {
+    let mut vips_by_service = BTreeMap::new();
+    let peers = topology.peers.iter().map(|peer| super::gateway_of(peer.subnet));
+    let nodes: BTreeSet<_> = peers.chain([topology.gateway()]).collect();
     // The address may be reused in another network.
-    let is_gone = |ip: &Ipv4Addr| topology.task_range.contains(ip) && !known.contains(ip);
+    let is_gone =
+        |ip: &Ipv4Addr| topology.task_range.contains(ip) && !nodes.contains(ip) && map.task_at(*ip).is_none();
     let leads_to = |ip: Option<IpAddr>, number, backend| {
         let target = ports.get(&Port { ip, number, udp: true });
         target.is_some_and(|target| target.backends.contains(&SocketAddr::V4(backend)))
     };
     let filter = |(source, requested, actual): (Ipv4Addr, SocketAddrV4, SocketAddrV4)| {
         let (ip, port, backend) = (*requested.ip(), requested.port(), actual.ip());
+        // The node reaches every task, also those that its part of the map lacks.
+        let is_from_node = source == topology.gateway() || !topology.task_range.contains(&source);
+        if is_from_node && requested == actual && is_gone(backend) {
+            return None;
+        }
         if is_gone(&source) {
             return Some(format!("--orig-src {source}"));
         }
@@ -41,7 +45,11 @@ pub(crate) fn stale(topology: &Topology, map: &NetworkMap, ports: &Ports, listin
             return Some(format!("--reply-src {backend}"));
         }
         if topology.service_range.contains(&ip) {
-            let valid = vips.get(&ip).is_some_and(|backends| backends.contains(backend));
+            let vips = map
+                .service_at(ip)
+                .map(|id| vips_by_service.entry(id).or_insert_with(|| super::vips(map, id)));
+            let valid =
+                vips.is_some_and(|vips| vips.get(&ip).is_some_and(|backends| backends.contains(backend)));
             return (!valid).then(|| format!("--orig-dst {ip} --reply-src {backend}"));
         }
         let valid = if ip == topology.gateway() && port == 53 {

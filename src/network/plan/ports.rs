@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use imbl::OrdMap;
 use quorate_gateway::Namespace;
 
 use crate::Desired;
@@ -11,10 +12,10 @@ use crate::Desired;
 /// A port of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Port {
-    /// `None` means all addresses.
-    pub(crate) ip: Option<IpAddr>,
     pub(crate) number: u16,
     pub(crate) udp: bool,
+    /// `None` means all addresses.
+    pub(crate) ip: Option<IpAddr>,
 }
 
 impl Port {
@@ -48,23 +49,46 @@ pub(crate) struct Target {
     pub(crate) namespace: Namespace,
 }
 
-pub(crate) type Ports = BTreeMap<Port, Target>;
+pub(crate) type Ports = OrdMap<Port, Target>;
 
-/// The cluster's ingress ports, and the host ports of the node's overlay tasks.
+/// A service's claim on a port. Of several on one port, the greatest wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Claim {
+    pub(super) port: Port,
+    is_host_port: bool,
+    service: u32,
+}
+
+impl Claim {
+    /// All possible claims on a port.
+    pub(super) const fn all_on(port: Port) -> std::ops::RangeInclusive<Self> {
+        Self { port, is_host_port: false, service: 0 }..=Self { port, is_host_port: true, service: u32::MAX }
+    }
+}
+
+/// The cluster's ingress ports, and the host ports of the node's overlay tasks, planned from scratch.
 pub(crate) fn plan(desired: &Desired) -> Ports {
-    let (map, listen) = (&*desired.map, desired.listen());
-    let (serving, mut ports) = (super::serving(map), Ports::new());
-    for (id, service) in &map.services {
-        for ingress in &service.ingress {
-            let endpoints = serving.get(id).into_iter().flatten();
-            let backends = endpoints.filter_map(|endpoint| map.ingress_target(endpoint, ingress)).collect();
-            let ip = ingress.host_ip.parse().ok().or(listen);
-            let target = Target { backends, owner: None, namespace: service.namespace.as_str().into() };
+    let node = desired.node_id();
+    let all = desired.map.service_ids().into_iter().flat_map(|id| claims(desired, node, id));
+    BTreeMap::from_iter(all).into_iter().map(|(claim, target)| (claim.port, target)).collect()
+}
+
+/// The ingress ports of a service, and the host ports of its overlay tasks on `node`.
+pub(super) fn claims(desired: &Desired, node: Option<u32>, service: u32) -> BTreeMap<Claim, Target> {
+    let map = &desired.map;
+    let mut ports = Vec::new();
+    if let Some(entry) = map.service(service).filter(|entry| !entry.ingress.is_empty()) {
+        let serving = super::serving(map, service);
+        for ingress in &entry.ingress {
+            let backends =
+                serving.iter().filter_map(|task| task.ingress_target(ingress, map.node_address(task)));
+            let ip = ingress.host_ip.parse().ok().or(desired.listen());
+            let namespace = entry.namespace.as_str().into();
+            let target = Target { backends: backends.collect(), owner: None, namespace };
             ports.extend(expand(ip, ingress.port, ingress.count, ingress.udp, &target));
         }
     }
-    let node = super::find_node(map, &desired.node.name).map(|(id, _)| id);
-    for (address, endpoint) in super::members(map).filter(|(_, endpoint)| Some(endpoint.node) == node) {
+    for (address, endpoint) in super::members(map.tasks_of(service).filter(|task| Some(task.node) == node)) {
         for port in endpoint.ports.iter().filter(|port| port.host != 0) {
             let backends = port.target(&endpoint.address, "").into_iter().collect();
             let namespace = super::namespace_of(map, endpoint).into();
@@ -72,7 +96,10 @@ pub(crate) fn plan(desired: &Desired) -> Ports {
             ports.extend(expand(port.host_ip.parse().ok(), port.host, port.count, port.udp, &target));
         }
     }
-    ports
+    let claim = |(port, target): (Port, Target)| {
+        (Claim { port, is_host_port: target.owner.is_some(), service }, target)
+    };
+    ports.into_iter().map(claim).collect()
 }
 
 /// The single ports of a range, given the target of the first.

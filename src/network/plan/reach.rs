@@ -4,13 +4,14 @@
 //! translation, so a virtual address is no way around them. IPv6 needs no rule: a task can send only from its IPv4 address.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use quorate_proto::common::NetworkSettings;
 use quorate_proto::{Restricted, own_port};
 
 use super::links::Link;
 use super::ruleset::Ruleset;
-use super::{Topology, control, members, namespace_of};
+use super::{Topology, control};
 use crate::Desired;
 
 /// Docker names the bridge of a network after the start of its ID.
@@ -18,7 +19,7 @@ const BRIDGE_PREFIX: &str = "br-";
 const BRIDGE_ID_DIGITS: usize = 12;
 
 /// What the rules depend on in the host.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Host {
     pub(crate) addresses: Vec<IpAddr>,
     /// The bridges that Docker's own rules name.
@@ -52,20 +53,35 @@ pub(super) fn plan(table: &mut Ruleset, topology: &Topology, desired: &Desired, 
     let mut input = Vec::new();
     let mut forward = Vec::new();
     for kind in Restricted::ALL.into_iter().filter(|kind| !settings.allows_all(*kind)) {
-        let (set, destinations) = match kind {
-            Restricted::ControlPorts => ("may_reach_control", control_ports(table, topology, desired, host)),
-            Restricted::DockerNetworks => ("may_reach_docker", docker_networks(table, host)),
-            Restricted::LinkLocal => ("may_reach_link_local", link_local()),
+        let destinations = match kind {
+            Restricted::ControlPorts => control_ports(table, topology, desired, host),
+            Restricted::DockerNetworks => docker_networks(table, host),
+            Restricted::LinkLocal => link_local(),
         };
-        let local = members(&desired.map).filter(|(_, task)| task.node == topology.node);
-        let allowed = local.filter(|(_, task)| settings.allows(kind, namespace_of(&desired.map, task)));
-        table.set(set, "ipv4_addr", allowed.map(|(address, _)| address));
+        let set = allowed_tasks(kind);
+        table.declare(set, "type ipv4_addr");
         let refuse = |destination: String| format!("{destination} ip saddr != @{set} counter goto refuse");
         input.extend(destinations.on_host.into_iter().map(refuse));
         forward.extend(destinations.beyond.into_iter().map(refuse));
     }
     table.chain("reach_input", "", input.join("\n"));
     table.chain("reach_forward", "", forward.join("\n"));
+}
+
+/// The set of the local tasks that may reach a kind of destination. It is declared only if some tasks may not.
+const fn allowed_tasks(kind: Restricted) -> &'static str {
+    match kind {
+        Restricted::ControlPorts => "may_reach_control",
+        Restricted::DockerNetworks => "may_reach_docker",
+        Restricted::LinkLocal => "may_reach_link_local",
+    }
+}
+
+/// Lets a local task reach what its namespace may.
+pub(super) fn allow(table: &mut Ruleset, settings: &NetworkSettings, namespace: &str, task: Ipv4Addr) {
+    for kind in Restricted::ALL.into_iter().filter(|kind| settings.allows(*kind, namespace)) {
+        table.add(allowed_tasks(kind), task);
+    }
 }
 
 /// The matches for one kind of destination.

@@ -4,9 +4,10 @@
 
 use std::net::Ipv4Addr;
 
-use quorate_proto::agent::{MapEndpoint, MapService, NetworkMap};
+use quorate_proto::agent::{MapEndpoint, MapService};
 
-use super::{address_of, by_service, is_started};
+use super::{address_of, is_started};
+use crate::Map;
 
 /// One stable address.
 pub(crate) struct Replica<'m> {
@@ -30,21 +31,20 @@ impl Replica<'_> {
     }
 }
 
-/// The stable addresses of all services.
-pub(crate) fn all(map: &NetworkMap) -> Vec<Replica<'_>> {
-    let has_addresses = |id: u32| map.services.get(&id).is_some_and(|one| !one.replica_addresses.is_empty());
-    let mut replicas = Vec::new();
-    for (id, tasks) in by_service(map, |task| has_addresses(task.service)) {
-        let Some(service) = map.services.get(&id) else { continue };
-        for (slot, address) in &service.replica_addresses {
-            replicas.extend(address.parse().map(|address| replica(map, service, &tasks, *slot, address)));
-        }
-    }
-    replicas
+/// The stable addresses of a service.
+pub(crate) fn of_service(map: &Map, id: u32) -> Vec<Replica<'_>> {
+    let Some(service) = map.service(id).filter(|service| !service.replica_addresses.is_empty()) else {
+        return Vec::new();
+    };
+    let tasks: Vec<_> = map.tasks_of(id).collect();
+    let slots = service.replica_addresses.iter();
+    slots
+        .filter_map(|(slot, address)| Some(replica(map, service, &tasks, *slot, address.parse().ok()?)))
+        .collect()
 }
 
 fn replica<'m>(
-    map: &NetworkMap,
+    map: &Map,
     service: &MapService,
     tasks: &[&'m MapEndpoint],
     slot: u32,

@@ -1,30 +1,68 @@
 //! The node's nftables rules: balancing, published ports, isolation and tunnel admission.
+//!
+//! The table is the union of a base, a part for each service, and a part for each published port.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use quorate_proto::agent::NetworkMap;
+use ipnet::Ipv4Net;
 
-use super::ports::Ports;
+use super::ports::{Port, Ports, Target};
 use super::reach::{self, Host};
 use super::ruleset::Ruleset;
 use super::{DNS_PORT, ECHO_PORT, Topology, gateway_of, members, task_device};
-use crate::Desired;
+use crate::{Desired, Map};
 
+/// The sets and maps that services and ports fill.
+const DECLARATIONS: [(&str, &str); 10] = [
+    ("settled_replicas", "type ipv4_addr"),
+    ("replica_tasks", "type ipv4_addr . ipv4_addr"),
+    ("replica_peers", "type ipv4_addr . ipv4_addr : ipv4_addr"),
+    ("absent_peers", "type ipv4_addr . ipv4_addr"),
+    ("replica_sources", "type ipv4_addr : ipv4_addr"),
+    ("closed_ports", "type inet_proto . inet_service"),
+    ("tasks", "type ipv4_addr : verdict"),
+    ("sources", "type ifname . ipv4_addr"),
+    ("hairpin", "type ipv4_addr . ipv4_addr"),
+    ("internal", "type ipv4_addr"),
+];
+
+/// The whole table, planned from scratch.
 pub(crate) fn plan(topology: &Topology, desired: &Desired, ports: &Ports, host: &Host) -> Ruleset {
-    let map = &*desired.map;
+    let mut table = base(topology, desired, host);
+    for id in desired.map.service_ids() {
+        service(&mut table, topology.node, &desired.map, id);
+    }
+    for (port, target) in ports {
+        published(&mut table, topology.task_range, *port, target);
+    }
+    table.sets.retain(|_, set| !set.declaration.is_empty());
+    table
+}
+
+/// The part that depends on no service, endpoint or port.
+pub(super) fn base(topology: &Topology, desired: &Desired, host: &Host) -> Ruleset {
     let mut table = Ruleset::default();
-    let to_addresses = |backends: Vec<Ipv4Addr>| backends.into_iter().map(|ip| (ip, None)).collect();
-    let vips = super::vips(map).into_iter().map(|(vip, backends)| (vip.to_string(), to_addresses(backends)));
-    balancer(&mut table, "vip", ("ip daddr", "ipv4_addr"), vips.collect());
-    replicas(&mut table, topology, map);
-    published(&mut table, topology, ports);
-    membership(&mut table, topology, map);
+    for (name, declaration) in DECLARATIONS {
+        table.declare(name, declaration);
+    }
+    for balancer in [VIPS, PORTS, BOUND_PORTS] {
+        balancer.declare(&mut table);
+    }
+    table.set("nodes", "ipv4_addr", topology.peers.iter().map(|peer| gateway_of(peer.subnet)));
     translation(&mut table, topology);
     admission(&mut table, topology);
     reach::plan(&mut table, topology, desired, host);
     filter(&mut table, topology);
     table
+}
+
+/// The part of one service on `node`. It may depend only on what [`Map::changed_services`] compares.
+pub(super) fn service(table: &mut Ruleset, node: u32, map: &Map, id: u32) {
+    for (vip, backends) in super::vips(map, id) {
+        VIPS.add(table, &vip.to_string(), &Vec::from_iter(backends.into_iter().map(|ip| (ip, None))));
+    }
+    replicas(table, node, map, id);
+    membership(table, node, map, id);
 }
 
 /// A backend's address, and its port if that is translated too.
@@ -35,120 +73,109 @@ type Backend = (Ipv4Addr, Option<u16>);
 ///
 /// Older versions of nft concatenate neither `numgen` nor both sides of a map. So the index passes through the priority of
 /// the connection's first packet, which unlike its mark no policy routing reads, and ports have a map of their own.
-fn balancer(
-    table: &mut Ruleset,
-    name: &str,
-    (key, key_type): (&str, &str),
-    frontends: Vec<(String, Vec<Backend>)>,
-) {
-    let mut verdicts = BTreeMap::new();
-    let mut by_count = BTreeMap::<usize, Vec<(String, Backend)>>::new();
-    for (frontend, backends) in frontends {
-        verdicts.insert(frontend.clone(), format!("goto {name}{}", backends.len()));
-        let targets = by_count.entry(backends.len()).or_default();
-        targets.extend(
-            backends.into_iter().enumerate().map(|(index, to)| (format!("{frontend} . {index}"), to)),
-        );
+struct Balancer {
+    name: &'static str,
+    key: &'static str,
+    key_type: &'static str,
+}
+
+const VIPS: Balancer = Balancer { name: "vip", key: "ip daddr", key_type: "ipv4_addr" };
+const PORTS: Balancer =
+    Balancer { name: "port", key: "meta l4proto . th dport", key_type: "inet_proto . inet_service" };
+const BOUND_PORTS: Balancer = Balancer {
+    name: "bound_port",
+    key: "ip daddr . meta l4proto . th dport",
+    key_type: "ipv4_addr . inet_proto . inet_service",
+};
+
+impl Balancer {
+    fn declare(&self, table: &mut Ruleset) {
+        table.declare(&format!("{}s", self.name), &format!("type {} : verdict", self.key_type));
     }
-    table.map(&format!("{name}s"), &format!("type {key_type} : verdict"), verdicts);
-    for (count, targets) in by_count {
-        let name = format!("{name}{count}");
-        let addresses = targets.iter().map(|(from, (ip, _))| (from.clone(), ip.to_string()));
-        table.map(&name, &format!("type {key_type} . classid : ipv4_addr"), addresses.collect());
+
+    fn add(&self, table: &mut Ruleset, frontend: &str, backends: &[Backend]) {
+        let Self { key, key_type, .. } = self;
+        let count = backends.len();
+        let name = format!("{}{count}", self.name);
+        let ports = format!("{name}_ports");
+        table.insert(&format!("{}s", self.name), frontend, format!("goto {name}"));
+        table.declare(&name, &format!("type {key_type} . classid : ipv4_addr"));
+        for (index, (ip, port)) in backends.iter().enumerate() {
+            table.insert(&name, format!("{frontend} . {index}"), ip);
+            if let Some(port) = port {
+                table.insert(&ports, format!("{frontend} . {index}"), port);
+            }
+        }
         let lookup = format!("{key} . meta priority map");
         let mut rule = format!("meta priority set numgen random mod {count} dnat ip to {lookup} @{name}");
-        let ports: BTreeMap<_, _> =
-            targets.into_iter().filter_map(|(from, (_, port))| Some((from, port?.to_string()))).collect();
-        if !ports.is_empty() {
-            table.map(&format!("{name}_ports"), &format!("type {key_type} . classid : inet_service"), ports);
-            rule = format!("meta l4proto {{ tcp, udp }} {rule} : {lookup} @{name}_ports");
+        if backends.iter().any(|(_, port)| port.is_some()) {
+            table.declare(&ports, &format!("type {key_type} . classid : inet_service"));
+            rule = format!("meta l4proto {{ tcp, udp }} {rule} : {lookup} @{ports}");
         }
         table.chain(&name, "", rule);
     }
 }
 
 /// What the stable addresses of replicas need beyond their entries among the virtual addresses.
-fn replicas(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
-    let mut peers = BTreeMap::new();
-    let mut absent = Vec::new();
-    let all = super::replicas::all(map);
-    let settled = || all.iter().filter(|replica| !replica.settled.is_empty());
-    let own = settled().flat_map(|one| one.settled.iter().map(|task| format!("{} . {task}", one.address)));
-    table.set("settled_replicas", "ipv4_addr", settled().map(|replica| replica.address));
-    table.set("replica_tasks", "ipv4_addr . ipv4_addr", own);
-    for replica in all.iter().filter(|replica| !replica.stand_ins.is_empty()) {
-        let local = replica.members.iter().filter(|task| task.node == topology.node);
-        for member in local.filter_map(|task| task.address.parse::<Ipv4Addr>().ok()) {
+fn replicas(table: &mut Ruleset, node: u32, map: &Map, id: u32) {
+    for replica in super::replicas::of_service(map, id) {
+        for task in &replica.settled {
+            table.add("settled_replicas", replica.address);
+            table.add("replica_tasks", format!("{} . {task}", replica.address));
+        }
+        let local = replica.members.iter().copied().filter(|task| task.node == node);
+        for (member, _) in members(local).filter(|_| !replica.stand_ins.is_empty()) {
             let pair = format!("{member} . {}", replica.address);
             match replica.own.first() {
-                Some(own) => drop(peers.insert(pair, own.to_string())),
-                None => absent.push(pair),
+                Some(own) => table.insert("replica_peers", pair, own),
+                None => table.add("absent_peers", pair),
             }
         }
     }
-    table.map("replica_peers", "type ipv4_addr . ipv4_addr : ipv4_addr", peers);
-    table.set("absent_peers", "ipv4_addr . ipv4_addr", absent.iter());
-    let stable = members(map).filter_map(|(address, task)| {
-        Some((address.to_string(), task.replica_address.parse::<Ipv4Addr>().ok()?.to_string()))
-    });
-    table.map("replica_sources", "type ipv4_addr : ipv4_addr", stable.collect());
+    for (address, task) in members(map.tasks_of(id)) {
+        if let Ok(stable) = task.replica_address.parse::<Ipv4Addr>() {
+            table.insert("replica_sources", address, stable);
+        }
+    }
 }
 
-/// Traffic that is not translated here reaches the port's userspace proxy: loopback, IPv6 and backends outside the overlay.
-fn published(table: &mut Ruleset, topology: &Topology, ports: &Ports) {
-    let (mut any, mut bound, mut closed) = (Vec::new(), Vec::new(), Vec::new());
+/// The part of one port. Traffic that is not translated here reaches the port's userspace proxy: loopback, IPv6 and backends
+/// outside the overlay.
+pub(super) fn published(table: &mut Ruleset, task_range: Ipv4Net, port: Port, target: &Target) {
     let element = |backend: &SocketAddr| match backend.ip() {
-        IpAddr::V4(ip) if topology.task_range.contains(&ip) => Some((ip, Some(backend.port()))),
+        IpAddr::V4(ip) if task_range.contains(&ip) => Some((ip, Some(backend.port()))),
         _ => None,
     };
-    for (port, target) in ports {
-        let Some(backends) = target.backends.iter().map(element).collect::<Option<Vec<_>>>() else {
-            continue;
-        };
-        let key = format!("{} . {}", port.protocol(), port.number);
-        match (port.ip, backends.is_empty()) {
-            (None, true) => closed.push(key),
-            (None, false) => any.push((key, backends)),
-            (Some(IpAddr::V4(ip)), false) => bound.push((format!("{ip} . {key}"), backends)),
-            (Some(_), _) => {}
-        }
+    let Some(backends) = target.backends.iter().map(element).collect::<Option<Vec<_>>>() else { return };
+    let key = format!("{} . {}", port.protocol(), port.number);
+    match (port.ip, backends.is_empty()) {
+        (None, true) => table.add("closed_ports", key),
+        (None, false) => PORTS.add(table, &key, &backends),
+        (Some(IpAddr::V4(ip)), false) => BOUND_PORTS.add(table, &format!("{ip} . {key}"), &backends),
+        (Some(_), _) => {}
     }
-    let key = "meta l4proto . th dport";
-    let key_type = "inet_proto . inet_service";
-    balancer(table, "port", (key, key_type), any);
-    balancer(table, "bound_port", (&format!("ip daddr . {key}"), &format!("ipv4_addr . {key_type}")), bound);
-    table.set("closed_ports", key_type, closed.iter());
 }
 
-/// Isolation is enforced at the destination, so a node needs only the networks of its own tasks.
-fn membership(table: &mut Ruleset, topology: &Topology, map: &NetworkMap) {
-    let local: BTreeMap<_, _> = members(map).filter(|(_, task)| task.node == topology.node).collect();
-    let mut networks: BTreeMap<u32, Vec<Ipv4Addr>> =
-        local.values().flat_map(|task| &task.networks).map(|id| (*id, Vec::new())).collect();
-    for (address, task) in members(map) {
-        for id in &task.networks {
-            networks.entry(*id).and_modify(|addresses| addresses.push(address));
+/// Isolation is enforced at the destination, so only a task of this node declares the set of a network.
+fn membership(table: &mut Ruleset, node: u32, map: &Map, id: u32) {
+    for (address, task) in members(map.tasks_of(id)) {
+        let networks: Vec<_> = task.networks.iter().map(|network| format!("network{network}")).collect();
+        networks.iter().for_each(|network| table.add(network, address));
+        if task.node != node {
+            continue;
         }
+        networks.iter().for_each(|network| table.declare(network, "type ipv4_addr"));
+        let chain = format!("task_{:08x}", address.to_bits());
+        let rules: Vec<_> = networks.iter().map(|network| format!("ip saddr @{network} accept")).collect();
+        table.chain(&chain, "", rules.join("\n"));
+        table.insert("tasks", address, format!("jump {chain}"));
+        table.add("sources", format!("\"{}\" . {address}", task_device(address)));
+        table.add("hairpin", format!("{address} . {address}"));
+        if task.internal {
+            table.add("internal", address);
+        }
+        reach::allow(table, map.settings(), super::namespace_of(map, task), address);
     }
-    for (id, addresses) in networks {
-        table.set(&format!("network{id}"), "ipv4_addr", addresses.iter());
-    }
-    let mut verdicts = BTreeMap::new();
-    for (address, task) in &local {
-        let name = format!("task_{:08x}", address.to_bits());
-        let rules: Vec<_> = task.networks.iter().map(|id| format!("ip saddr @network{id} accept")).collect();
-        table.chain(&name, "", rules.join("\n"));
-        verdicts.insert(address.to_string(), format!("jump {name}"));
-    }
-    table.map("tasks", "type ipv4_addr : verdict", verdicts);
-    table.set(
-        "sources",
-        "ifname . ipv4_addr",
-        local.keys().map(|ip| format!("\"{}\" . {ip}", task_device(*ip))),
-    );
-    table.set("hairpin", "ipv4_addr . ipv4_addr", local.keys().map(|ip| format!("{ip} . {ip}")));
-    table.set("internal", "ipv4_addr", local.iter().filter(|(_, task)| task.internal).map(|(ip, _)| ip));
-    table.set("nodes", "ipv4_addr", topology.peers.iter().map(|peer| gateway_of(peer.subnet)));
 }
 
 fn translation(table: &mut Ruleset, topology: &Topology) {

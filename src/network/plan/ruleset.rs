@@ -9,7 +9,8 @@ pub(crate) const DELETE: &str = "add table inet quorate\ndelete table inet quora
 /// A set or a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Set {
-    declaration: String,
+    /// Empty if this part of a table only adds elements. They count if another part declares the set.
+    pub(super) declaration: String,
     /// The values are empty in a set.
     pub(crate) elements: BTreeMap<String, String>,
 }
@@ -20,13 +21,16 @@ impl Set {
     }
 
     /// The elements that `other` lacks or maps differently.
-    fn without<'s>(&'s self, other: Option<&'s Self>) -> impl Iterator<Item = (&'s String, &'s String)> {
+    pub(super) fn without<'s>(
+        &'s self,
+        other: Option<&'s Self>,
+    ) -> impl Iterator<Item = (&'s String, &'s String)> {
         let kept = move |key, value| other.is_some_and(|other| other.elements.get(key) == Some(value));
         self.elements.iter().filter(move |&(key, value)| !kept(key, value))
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Chain {
     /// Empty for a regular chain.
     hook: &'static str,
@@ -34,7 +38,7 @@ pub(crate) struct Chain {
     pub(crate) rules: String,
 }
 
-/// The contents of the table. A name always has the same declaration or hook.
+/// The contents of the table, or a part of them. A name always has the same declaration or hook.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ruleset {
     pub(crate) sets: BTreeMap<String, Set>,
@@ -42,13 +46,24 @@ pub(crate) struct Ruleset {
 }
 
 impl Ruleset {
-    pub(crate) fn map(&mut self, name: &str, declaration: &str, elements: BTreeMap<String, String>) {
-        self.sets.insert(name.to_owned(), Set { declaration: declaration.to_owned(), elements });
+    pub(crate) fn declare(&mut self, name: &str, declaration: &str) {
+        declaration.clone_into(&mut self.sets.entry(name.to_owned()).or_default().declaration);
     }
 
+    /// Adds an element to a map.
+    pub(crate) fn insert(&mut self, name: &str, key: impl ToString, value: impl ToString) {
+        self.sets.entry(name.to_owned()).or_default().elements.insert(key.to_string(), value.to_string());
+    }
+
+    /// Adds an element to a set.
+    pub(crate) fn add(&mut self, name: &str, element: impl ToString) {
+        self.insert(name, element, "");
+    }
+
+    /// Declares a set with elements.
     pub(crate) fn set(&mut self, name: &str, key: &str, elements: impl Iterator<Item = impl ToString>) {
-        let elements = elements.map(|element| (element.to_string(), String::new())).collect();
-        self.map(name, &format!("type {key}"), elements);
+        self.declare(name, &format!("type {key}"));
+        elements.for_each(|element| self.add(name, element));
     }
 
     pub(crate) fn chain(&mut self, name: &str, hook: &'static str, rules: String) {

@@ -1,6 +1,6 @@
 //! The published ports that a node leaves alone, whatever the map says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use quorate_gateway::Namespace;
@@ -19,7 +19,16 @@ pub(crate) struct Withheld {
 pub(crate) fn reserved(ports: &Ports, control: &[SocketAddr], is_overlay: bool) -> Vec<Withheld> {
     let is_control = |port: &Port| control.iter().any(|address| port.overlaps(*address));
     let is_daemons = |port: &Port| port.number == DNS_PORT || (port.udp && port.number == ECHO_PORT);
-    let taken = ports.iter().filter(|(port, _)| is_control(port) || (is_overlay && is_daemons(port)));
+    let numbers: BTreeSet<u16> = control.iter().map(SocketAddr::port).chain([DNS_PORT, ECHO_PORT]).collect();
+    let with_number = |number| {
+        ports
+            .range(Port { number, udp: false, ip: None }..)
+            .take_while(move |(port, _)| port.number == number)
+    };
+    let taken = numbers
+        .into_iter()
+        .flat_map(with_number)
+        .filter(|(port, _)| is_control(port) || (is_overlay && is_daemons(port)));
     taken
         .map(|(port, target)| Withheld {
             ports: vec![*port],

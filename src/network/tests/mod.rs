@@ -3,21 +3,20 @@
 mod dns;
 mod doctor;
 mod firewall;
+mod incremental;
 mod links;
 mod listeners;
 mod proxy;
 mod reach;
 mod replicas;
 mod rules;
+mod saved;
 mod withheld;
-
-use std::sync::Arc;
 
 use quorate_base::TaskGroup;
 use quorate_proto::agent::{GatewayCertificate, GatewayTls, MapEndpoint, MapPeer, MapService, NetworkMap};
 use quorate_proto::common::{IngressPort, NetworkMembership, NetworkSettings, TaskPort};
 
-use crate::daemon::files;
 use crate::plan::ruleset::Ruleset;
 use crate::plan::{self, Topology, Uplink};
 use crate::{Desired, Node};
@@ -63,7 +62,7 @@ fn sample(change: impl FnOnce(&mut NetworkMap)) -> Desired {
     let ingress = IngressPort { port: 8000, count: 2, udp: true, ..IngressPort::default() };
     map.services.get_mut(&1).unwrap().ingress.push(ingress);
     change(&mut map);
-    Desired { node: Node { name: "n1".into(), ..Node::default() }, map: Arc::new(map), tls: None }
+    Desired { node: Node { name: "n1".into(), ..Node::default() }, map: map.into(), tls: None }
 }
 
 fn topology(desired: &Desired) -> Topology {
@@ -96,17 +95,5 @@ fn a_restarted_agent_or_locked_manager_takes_nothing_back() {
     current.merge(sample(|map| map.revision = 8));
     assert_eq!((current.map.revision, current.tls.as_deref()), (9, Some(&tls("key"))));
     current.merge(sample(|map| map.epoch = 1));
-    assert_eq!((current.map.epoch, current.map.revision), (1, 0));
-}
-
-#[test]
-fn the_saved_map_has_no_keys_and_a_damaged_one_is_ignored() {
-    let (dir, mut desired) = (tempfile::tempdir().unwrap(), sample(|_| {}));
-    desired.set_tls(tls("key"));
-    files::save(dir.path(), desired.clone()).unwrap();
-    let loaded = files::load(dir.path()).unwrap();
-    assert_eq!((loaded.node, loaded.map, loaded.tls), (desired.node, desired.map, None));
-    let path = dir.path().join("map");
-    std::fs::write(&path, &std::fs::read(&path).unwrap()[..300]).unwrap();
-    assert!(files::load(dir.path()).is_none());
+    assert_eq!(current.map.version(), (1, 0));
 }

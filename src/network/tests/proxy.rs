@@ -12,8 +12,8 @@ use crate::proxy::Proxy;
 const ANY: &str = "127.81.0.1:0";
 
 fn ports(address: SocketAddr, udp: bool, backends: Vec<SocketAddr>) -> Ports {
-    [(Port { ip: Some(address.ip()), number: address.port(), udp }, Target { backends, ..Target::default() })]
-        .into()
+    let port = Port { ip: Some(address.ip()), number: address.port(), udp };
+    Ports::unit(port, Target { backends, ..Target::default() })
 }
 
 #[tokio::test]
@@ -58,8 +58,9 @@ async fn a_namespace_leaves_descriptors_to_the_next() {
     let backend = TcpListener::bind(ANY).await.unwrap();
     let reserved = [TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap()];
     let [greedy, other] = reserved.map(|listener| listener.local_addr().unwrap());
-    let mut wanted = ports(greedy, false, vec![backend.local_addr().unwrap()]);
-    wanted.values_mut().for_each(|target| target.namespace = "greedy".into());
+    let own = ports(greedy, false, vec![backend.local_addr().unwrap()]).into_iter();
+    let mut wanted: Ports =
+        own.map(|(port, target)| (port, Target { namespace: "greedy".into(), ..target })).collect();
     wanted.extend(ports(other, false, vec![backend.local_addr().unwrap()]));
     let mut proxy = Proxy::new(Listeners::default(), 8, &group());
     assert!(proxy.update(&wanted).await.is_empty());

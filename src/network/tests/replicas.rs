@@ -37,7 +37,7 @@ fn resolve(desired: &Desired, client: u64, name: &str) -> Vec<String> {
 }
 
 fn backends(desired: &Desired, address: &str) -> Vec<String> {
-    let vips = plan::vips(&desired.map);
+    let vips = plan::vips(&desired.map, 1);
     vips.get(&address.parse::<Ipv4Addr>().unwrap()).into_iter().flatten().map(ToString::to_string).collect()
 }
 

@@ -39,10 +39,10 @@ fn text_from_the_map_never_reaches_the_rules() {
 }
 
 /// The rules of each chain and the elements of each `@set`.
-type Kernel = BTreeMap<String, Vec<String>>;
+pub(super) type Kernel = BTreeMap<String, Vec<String>>;
 
 /// Refuses what the kernel refuses: duplicates, missing objects and dangling references.
-fn execute(kernel: &mut Kernel, script: &str) {
+pub(super) fn execute(kernel: &mut Kernel, script: &str) {
     for line in script.lines() {
         let words: Vec<_> = line.splitn(6, ' ').collect();
         let name = format!("{}{}", if ["chain", "rule"].contains(&words[1]) { "" } else { "@" }, words[4]);
@@ -65,8 +65,12 @@ fn execute(kernel: &mut Kernel, script: &str) {
             ("add", _) => assert!(kernel.insert(name, Vec::new()).is_none(), "{line}"),
             _ => assert!(kernel.remove(&name).is_some(), "{line}"),
         }
-        for text in kernel.values().flatten() {
+        // Only what a line adds can refer to something that is missing, unless it deletes a chain or a set.
+        let deletes_object = words[0] == "delete" && words[1] != "element";
+        let all = kernel.values().filter(|_| deletes_object).flatten().map(String::as_str);
+        for text in all.chain(words.get(5).copied()) {
             for (before, word) in text.split(' ').zip(text.split(' ').skip(1)) {
+                let word = word.trim_end_matches(',');
                 let is_reference = word.starts_with('@') || ["goto", "jump"].contains(&before);
                 assert!(!is_reference || kernel.contains_key(word), "{word} is missing after {line}");
             }
@@ -108,6 +112,9 @@ fn only_flows_that_the_rules_no_longer_make_are_stale() {
         ("10.210.1.2", ("10.210.1.1", 53), ("10.210.1.1", 53), true),
         ("10.0.0.9", ("10.0.0.1", 8001), ("10.210.1.2", 81), false),
         ("10.0.0.9", ("10.0.0.1", 8001), ("10.210.2.3", 81), true),
+        ("10.0.0.1", ("10.210.2.9", 9), ("10.210.2.9", 9), false),
+        ("10.210.1.1", ("10.210.2.9", 9), ("10.210.2.9", 9), false),
+        ("10.210.1.2", ("10.210.2.9", 9), ("10.210.2.9", 9), true),
         ("10.0.0.9", ("10.0.0.1", 5000), ("172.17.0.2", 80), false),
     ] {
         let line = format!(

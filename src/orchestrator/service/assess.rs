@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{TaskState, explain::abbreviate};
+use quorate_model::{Task, TaskState, explain::abbreviate};
 use quorate_state::pb::{DeploymentProgress, DeploymentStatus as Status, RolloutAssessment};
 
 use super::{Context, failure::failure, replica::Replica, scale::Roster, turns::Obstacle, updates};
@@ -90,7 +90,16 @@ fn progress(
             u32::from(healthy && !cx.is_promoted() && replica.incoming(cx).is_some());
         progress.failed += u32::from(replica.failure(cx).is_some());
     }
+    progress.failed += overdue_deferred(cx, replicas);
     progress
+}
+
+/// The replicas without a task, once the pending task that stands for them has missed its deadline.
+fn overdue_deferred(cx: &Context<'_>, replicas: &[Replica<'_>]) -> u32 {
+    let deferred = cx.desired.saturating_sub(u32::try_from(replicas.len()).unwrap_or(u32::MAX));
+    let found_no_room = |replica: &Replica<'_>| replica.overdue(cx).is_some_and(Task::is_unplaced);
+    let are_overdue = deferred > 0 && cx.spec.kind.defers_replicas() && replicas.iter().any(found_no_room);
+    if are_overdue { deferred } else { 0 }
 }
 
 /// Whether every replica exists and is updated, and is healthy or need not be.
@@ -107,5 +116,6 @@ pub(super) fn all_replicas_done(
         replica.is_updated(cx)
             && (replica.is_healthy(cx) || replica.is_excused(cx) || has_exited || is_tolerated())
     };
-    replicas.len() == cx.desired as usize && replicas.iter().all(is_done)
+    let tolerated = if lenient { overdue_deferred(cx, replicas) } else { 0 };
+    replicas.len() + tolerated as usize == cx.desired as usize && replicas.iter().all(is_done)
 }

@@ -12,7 +12,7 @@ use quorate_state::{
     pb::{Deployment, DeploymentStatus, Rebalance, Refresh},
 };
 
-use crate::Tick;
+use crate::{Tick, stretched_lease};
 
 pub(super) struct Context<'a> {
     pub(super) view: &'a State,
@@ -45,7 +45,7 @@ impl<'a> Context<'a> {
         let (now, update, takeover) = (tick.moment(view), view.update_policy(job, spec), tick.takeover);
         let deployment = view.deployment(job).filter(|deployment| deployment.is_open());
         let default = if deployment.is_some_and(|d| d.initial) { FIRST_MIN_HEALTHY } else { MIN_HEALTHY };
-        let reconnected = takeover.at.saturating_add(view.settings().node_lease);
+        let reconnected = takeover.at.saturating_add(stretched_lease(view));
         let inherited =
             || view.tasks_of(job.id).any(|t| t.is_live() && t.is_up() && t.created <= takeover.revision);
         Self {
@@ -82,7 +82,7 @@ impl<'a> Context<'a> {
         self.wake_at.get()
     }
 
-    /// Whether the tasks' statuses can be trusted. Agents have a lease to report to a new leader what it has missed.
+    /// Whether the tasks' statuses can be trusted. Agents have a stretched lease to report to a new leader what it has missed.
     pub(super) fn confirmed(&self) -> bool {
         !self.has_suspects && self.reached(self.confirmed_at)
     }

@@ -61,7 +61,9 @@ fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
         replica.change = repair::repair(cx, replica);
     }
     let obstacle = turns::take(cx, &mut replicas);
-    let mut changes = scale::close(&roster.surplus);
+    // Closing any of them changes the job, so the next pass continues.
+    let closing = roster.surplus.len().min(cx.tick.track.limit());
+    let mut changes = scale::close(&roster.surplus[..closing]);
     changes.extend(scale::close(removals::due(cx, &replicas, &roster.leaving)));
     // This has the least claim to a slot's one change.
     for replica in replicas.iter_mut().filter(|replica| replica.change.is_none()) {

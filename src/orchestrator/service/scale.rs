@@ -15,7 +15,8 @@ use super::{
     replica::{Replica, change},
 };
 use crate::{
-    bounds::{self, MAX_PASS, NewTask},
+    bounds::{self, NewTask},
+    deferral,
     slot::SlotTasks,
     victims::victims,
 };
@@ -86,11 +87,15 @@ pub(super) fn close(slots: &[SlotTasks<'_>]) -> Vec<SlotChange> {
 
 /// Creates the first task of each missing slot.
 pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], replicas: &[Replica<'_>]) -> Vec<Command> {
-    let missing = (cx.desired as usize).saturating_sub(replicas.len()).min(MAX_PASS);
+    let missing = (cx.desired as usize).saturating_sub(replicas.len());
     if missing == 0 {
         return Vec::new();
     }
     let Some(version) = version(cx, replicas) else { return Vec::new() };
+    let allowance = deferral::allowance(cx.view, cx.tick, cx.job, version, missing);
+    if allowance == 0 {
+        return Vec::new();
+    }
     // Where a slot's identity matters, its new task waits for the old one instead of taking another number.
     let reuse = cx.spec.kind.is_global()
         || cx.spec.has_local_volume()
@@ -104,7 +109,7 @@ pub(super) fn open(cx: &Context<'_>, slots: &[SlotTasks<'_>], replicas: &[Replic
     } else {
         Box::new(0..=u32::MAX)
     };
-    let free = numbers.map(Slot).filter(|slot| !used.contains(slot)).take(missing);
+    let free = numbers.map(Slot).filter(|slot| !used.contains(slot)).take(allowance);
     let new_tasks = free.map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
     bounds::create(cx.job.id, version, new_tasks.collect()).collect()
 }

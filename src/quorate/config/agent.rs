@@ -46,6 +46,7 @@ pub(super) const SCHEMA: Schema = Schema {
         "network.dns",
         "network.listen",
         "network.proxy",
+        "network.full_map",
         "network.trusted_proxies",
         "volumes_dir",
         "orphan_grace",

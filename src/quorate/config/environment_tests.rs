@@ -118,6 +118,7 @@ fn every_agent_key_works_from_the_environment() {
         network.dns = ["10.0.0.9", "10.0.0.8:54"]
         network.listen = "10.0.0.1"
         network.proxy = false
+        network.full_map = true
         network.trusted_proxies = ["10.0.0.0/24", "10.1.0.1"]
         orphan_grace = "5s"
         pressure.disk_used_percent = 80

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use quorate_agent::config::{NetworkConfig, ShimCommand};
 use quorate_jobfile::document::fields;
+use quorate_wire::agent::MapScope;
 
 use super::layers::{Layers, list};
 use crate::addresses::{data_address, interface, ip_address};
@@ -23,9 +24,12 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
             .unwrap_or_default(),
         control: Vec::from_iter(admin),
     };
+    let full_map = layers.get("network.full_map", fields::flag).unwrap_or(false);
     NetworkConfig {
         enabled: layers.get("network.enabled", fields::flag).unwrap_or(true),
         proxy: layers.get("network.proxy", fields::flag).unwrap_or(true),
+        scope: if full_map { MapScope::Unspecified } else { MapScope::Used },
+        simulated: false,
         daemon: Some(shim),
         node,
     }

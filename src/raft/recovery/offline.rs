@@ -166,15 +166,15 @@ impl OfflineStore {
     /// # Errors
     /// A snapshot or an entry cannot be read by this version.
     pub fn state(&self) -> Result<State, RecoveryError> {
-        let machine = StateMachine::open(self.found.snapshots.clone(), 1)?;
+        let published = StateMachine::open(self.found.snapshots.clone(), 1)?.published();
         let applied = each_entry(&self.found, |entry| {
-            let done = machine.apply_entry(&entry).map(drop);
+            let done = published.apply_entry(&entry).map(drop);
             done.map_err(|e| {
                 StorageError::damaged(format!("log entry {}", entry.log_id.index), e.to_string())
             })
         });
         applied.map_err(|e| RecoveryError::unreadable(&self.path, e))?;
-        Ok(machine.published().view())
+        Ok(published.view())
     }
 
     /// The voters that are running with the same Raft id and cluster.

@@ -1,5 +1,5 @@
-//! The state machine adapter: applies entries, publishes changes, and builds and installs snapshots off the
-//! async workers.
+//! The state machine adapter: applies entries, publishes changes, and builds and installs snapshots. None of that
+//! work runs on the thread that carries heartbeats.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -19,15 +19,14 @@ use tokio::sync::{broadcast, watch};
 
 use crate::codec::{get_meta, put_meta};
 use crate::monitor::digests::PendingChecks;
+use crate::store::apply_thread::ApplyThread;
 use crate::store::retention::Work;
 use crate::types::{
     Commands, Entry, LogId, Replies, Snapshot, SnapshotMeta, StoredMembership, TypeConfig, term_of,
 };
 
-/// Queued updates after which apply yields to watchers. Log replay would otherwise never pause.
-const YIELD_AFTER_UPDATES: usize = 64;
-/// Entry size after which apply yields, because heartbeats share its threads.
-const YIELD_AFTER_BYTES: usize = 16 << 10;
+/// Entries that the apply thread gets at once. Log replay pauses between batches, which lets watchers keep up.
+const BATCH_ENTRIES: usize = 64;
 
 /// A state change, delivered to watchers in order.
 #[derive(Debug, Clone)]
@@ -101,6 +100,7 @@ impl Inner {
 /// What the rest of the crate sees of the state machine.
 #[derive(Debug)]
 pub(crate) struct Published {
+    /// Locked only to copy or replace it, never while an entry is applied.
     inner: Mutex<Inner>,
     applied: watch::Sender<Revision>,
     updates: broadcast::Sender<Update>,
@@ -163,6 +163,47 @@ impl Published {
         }
     }
 
+    /// Applies an entry to a copy of the state, and then publishes that. Blocks. Calls must not overlap.
+    pub(crate) fn apply_entry(&self, entry: &Entry) -> io::Result<Replies> {
+        let id = entry.log_id();
+        let at = Position { term: Term(term_of(&id)), index: Revision(id.index) };
+        let envelopes = match &entry.payload {
+            EntryPayload::Normal(Commands(bytes)) => {
+                decode_batch(bytes, at.index).map_err(|halt| self.fail(halt))?
+            }
+            EntryPayload::Blank | EntryPayload::Membership(_) => Vec::new(),
+        };
+        let mut state = self.view();
+        let mut replies = Vec::with_capacity(envelopes.len());
+        let mut events = Vec::new();
+        state.advance(at);
+        for envelope in &envelopes {
+            let applied = apply(&mut state, at, envelope);
+            replies.push((applied.revision, applied.outcome));
+            events.extend(applied.events);
+        }
+        let previous = {
+            let inner = &mut *lock(&self.inner);
+            inner.applied = Some(id);
+            inner.unsaved += events.len() as u64;
+            if let EntryPayload::Membership(m) = &entry.payload {
+                inner.membership = StoredMembership::new(Some(id), m.clone());
+            }
+            std::mem::replace(&mut inner.state, state.clone())
+        };
+        // Outside the lock: this may free everything that the entry replaced.
+        drop(previous);
+        if envelopes.iter().any(|envelope| envelope.command == Command::MarkState) {
+            self.pending_checks.add(&state);
+        }
+        if !events.is_empty() {
+            // There may be no subscribers.
+            let _ = self.updates.send(Update::Changed { revision: at.index, events: events.into(), state });
+        }
+        self.applied.send_replace(at.index);
+        Ok(Replies(replies))
+    }
+
     fn fail(&self, halt: Halt) -> io::Error {
         let error = io::Error::new(io::ErrorKind::InvalidData, halt.clone());
         self.halt.send_if_modified(|h| h.replace(halt).is_none());
@@ -175,6 +216,8 @@ impl Published {
 pub(crate) struct StateMachine {
     published: Arc<Published>,
     snapshots: SnapshotStore,
+    /// Started by the first entry.
+    thread: Option<ApplyThread>,
 }
 
 impl StateMachine {
@@ -184,48 +227,11 @@ impl StateMachine {
             None => Inner::default(),
             Some(snapshot) => load(&snapshot)?,
         };
-        Ok(StateMachine { published: Arc::new(Published::new(inner, update_queue)), snapshots })
+        Ok(StateMachine { published: Arc::new(Published::new(inner, update_queue)), snapshots, thread: None })
     }
 
     pub(crate) fn published(&self) -> Arc<Published> {
         self.published.clone()
-    }
-
-    pub(crate) fn apply_entry(&self, entry: &Entry) -> io::Result<Replies> {
-        let id = entry.log_id();
-        let at = Position { term: Term(term_of(&id)), index: Revision(id.index) };
-        let envelopes = match &entry.payload {
-            EntryPayload::Normal(Commands(bytes)) => {
-                decode_batch(bytes, at.index).map_err(|halt| self.published.fail(halt))?
-            }
-            EntryPayload::Blank | EntryPayload::Membership(_) => Vec::new(),
-        };
-        let (mut replies, mut events) = (Vec::with_capacity(envelopes.len()), Vec::new());
-        let changed = {
-            let inner = &mut *lock(&self.published.inner);
-            inner.state.advance(at);
-            for envelope in &envelopes {
-                let applied = apply(&mut inner.state, at, envelope);
-                replies.push((applied.revision, applied.outcome));
-                events.extend(applied.events);
-            }
-            inner.applied = Some(id);
-            inner.unsaved += events.len() as u64;
-            if let EntryPayload::Membership(m) = &entry.payload {
-                inner.membership = StoredMembership::new(Some(id), m.clone());
-            }
-            if envelopes.iter().any(|envelope| envelope.command == Command::MarkState) {
-                self.published.pending_checks.add(&inner.state);
-            }
-            (!events.is_empty()).then(|| inner.state.clone())
-        };
-        if let Some(state) = changed {
-            // There may be no subscribers.
-            let update = Update::Changed { revision: at.index, events: events.into(), state };
-            let _ = self.published.updates.send(update);
-        }
-        self.published.applied.send_replace(at.index);
-        Ok(Replies(replies))
     }
 }
 
@@ -238,18 +244,20 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((inner.applied, inner.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        while let Some(next) = entries.next().await {
-            let (entry, responder) = next?;
-            let replies = self.apply_entry(&entry)?;
-            if let Some(responder) = responder {
-                responder.send(replies);
-            }
-            let large = matches!(&entry.payload, EntryPayload::Normal(Commands(bytes)) if bytes.len() >= YIELD_AFTER_BYTES);
-            if large || self.published.updates.len() >= YIELD_AFTER_UPDATES {
+        let thread = match &mut self.thread {
+            Some(thread) => thread,
+            None => self.thread.insert(ApplyThread::start(self.published.clone())?),
+        };
+        let mut batches = entries.ready_chunks(BATCH_ENTRIES);
+        while let Some(batch) = batches.next().await {
+            let batch = batch.into_iter().collect::<io::Result<_>>()?;
+            thread.apply(batch).await?;
+            // The batch may have been done before it was awaited.
+            if self.published.updates.len() >= BATCH_ENTRIES {
                 tokio::task::yield_now().await;
             }
         }
@@ -312,6 +320,9 @@ pub(crate) fn load(snapshot: &SnapshotFile) -> Result<Inner, StorageError> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Wake, Waker};
+
     use futures::stream;
     use quorate_base::{Rng, time::Timestamp};
     use quorate_model::{ClusterVersion, Manager, Name, RaftId};
@@ -350,13 +361,40 @@ mod tests {
         )
     }
 
-    #[tokio::test]
-    async fn a_watcher_keeps_up_with_a_log_that_is_read_back() {
+    fn machine() -> StateMachine {
         let opened =
             Storage::open_memory(&MemoryDisk::new(), "m1", LogOptions::default(), &mut Rng::seeded(1));
-        let snapshots = opened.unwrap().storage.snapshots;
+        StateMachine::open(opened.unwrap().storage.snapshots, RaftConfig::default().update_queue).unwrap()
+    }
+
+    /// Records the thread that wakes it.
+    #[derive(Default)]
+    struct WokenBy(Mutex<Option<std::thread::ThreadId>>);
+
+    impl Wake for WokenBy {
+        fn wake(self: Arc<Self>) {
+            *lock(&self.0) = Some(std::thread::current().id());
+        }
+    }
+
+    #[tokio::test]
+    async fn entries_are_not_applied_on_the_thread_of_raft() {
+        let mut machine = machine();
+        let mut updates = machine.published().updates();
+        let woken_by = Arc::new(WokenBy::default());
+        let waker = Waker::from(woken_by.clone());
+        let mut update = pin!(updates.recv());
+        assert!(update.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        machine.apply(stream::iter([Ok((entry(1), None))])).await.unwrap();
+        let thread = lock(&woken_by.0).expect("the update was published");
+        assert_ne!(thread, std::thread::current().id());
+        assert_eq!(machine.published().view().managers().count(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_watcher_keeps_up_with_a_log_that_is_read_back() {
         let queue = RaftConfig::default().update_queue;
-        let mut machine = StateMachine::open(snapshots, queue).unwrap();
+        let mut machine = machine();
         let mut updates = machine.published().updates();
         let last = 8 * queue as u64;
         let watch = async {

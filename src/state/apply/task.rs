@@ -140,11 +140,18 @@ fn placeable(state: &State, neighbors: &mut crate::Neighbors, id: TaskId, node: 
     }
     let free = node.facts.allocatable().minus(state.usage(node.id));
     (spec.reserve().fits(free)
+        && below_task_limit(state, node)
         && ports_free(state, node, spec)
         && neighbors.violation(state, task, spec, node).is_none()
         && crate::volume::fits(state, node, task, spec)
         && below_max_per_node(state, node, task, spec))
     .then(|| task.clone())
+}
+
+/// Earlier releases do not check this, and their entries must apply as they did.
+fn below_task_limit(state: &State, node: &Node) -> bool {
+    let limit = node.facts.max_tasks;
+    !state.has_safeguards() || limit == 0 || state.active_task_count(node.id) < limit
 }
 
 fn ports_free(state: &State, node: &Node, spec: &JobSpec) -> bool {

@@ -161,6 +161,23 @@ impl Wanted {
     pub fn of(task: &Task) -> Self {
         Self { desired: task.desired, restarts_asked: task.restarts_asked }
     }
+
+    /// Encodes it as a member of an agent's set.
+    #[must_use]
+    pub fn held(self, id: TaskId) -> pb::HeldTask {
+        pb::HeldTask {
+            task_id: id.0,
+            desired_state: self.desired.number().into(),
+            restarts_asked: self.restarts_asked,
+        }
+    }
+
+    /// Decodes a member of an agent's set; `None` if its desired state is unknown.
+    #[must_use]
+    pub fn from_held(held: &pb::HeldTask) -> Option<(TaskId, Self)> {
+        let desired = TaskState::from_number(u16::try_from(held.desired_state).ok()?)?;
+        Some((TaskId(held.task_id), Self { desired, restarts_asked: held.restarts_asked }))
+    }
 }
 
 /// The hash of an assignment set: the wrapping sum of its [`member_hash`]es, so that it is independent of order and can

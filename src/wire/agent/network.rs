@@ -1,7 +1,12 @@
 //! The network map, and the network part of an assignment.
 
+mod catalog;
+mod changes;
+mod checksums;
 mod last_known;
 mod parts;
+mod router;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +24,18 @@ use quorate_state::{
 };
 
 use self::last_known::MapEndpoints;
-pub use self::parts::{PartJoiner, split_response};
+pub use self::{
+    checksums::MapChecksums,
+    parts::{MapMessage, PartJoiner, split_response},
+    router::MapRouter,
+};
 use crate::{common::PublishOptions, generated::agent as pb};
 
 /// Adds a task's networks to its spec, and replaces its ports by what the runtime must publish.
 pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb::TaskSpec {
+    if is_host_endpoint(state, task) {
+        spec.network = Some(pb::TaskNetwork::default());
+    }
     let (Some(attachment), Some(source)) = (state.attachment(task), state.spec_of(task)) else { return spec };
     let shared = source.shares_node_network();
     for held in &attachment.ports {
@@ -54,6 +66,13 @@ pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb:
         });
     }
     spec
+}
+
+/// Whether the overlay's map lists the task at its node's address. An empty [`pb::TaskNetwork`] tells the agent so.
+fn is_host_endpoint(state: &State, task: &Task) -> bool {
+    state.network_settings().is_overlay()
+        && state.spec_of(task).is_some_and(|spec| spec.shares_node_network())
+        && state.job(task.job).is_some_and(|job| state.service(job).is_some())
 }
 
 fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
@@ -160,36 +179,47 @@ fn manager_admin_addresses(state: &State) -> Vec<String> {
 }
 
 /// Whether the map has changed in a way that [`network_update`] cannot express.
-#[must_use]
-pub fn needs_complete_map(before: &State, now: &State) -> bool {
+fn needs_complete_map(before: &State, now: &State) -> bool {
     let settings = now.network_settings();
     settings != before.network_settings()
         || (settings.is_enabled() && manager_addresses(now) != manager_addresses(before))
 }
 
-/// The complete network map of a state.
-#[must_use]
-pub fn network_map(state: &State) -> pb::NetworkMap {
-    let jobs = || state.list::<ServiceRecord>("").map(|service| service.job);
-    let tasks = jobs().flat_map(|job| state.tasks_of(JobId(job)));
-    let mut endpoints = MapEndpoints::of(state);
+/// The map without its entries.
+fn head(state: &State) -> pb::NetworkMap {
     pb::NetworkMap {
         epoch: state.epoch().0,
         revision: state.applied().index.0,
         settings: Some(state.network_settings().clone()),
-        peers: state
-            .list::<NetworkPeer>("")
-            .filter_map(|one| Some((one.node, peer(state, one.node)?)))
-            .collect(),
-        services: jobs().filter_map(|id| Some((id, service(state, id)?))).collect(),
-        endpoints: tasks.filter_map(|task| Some((task.id.0, endpoints.get(task.id.0)?))).collect(),
         cluster_id: state.cluster().map(|id| id.to_string()).unwrap_or_default(),
         manager_addresses: manager_addresses(state),
         manager_admin_addresses: manager_admin_addresses(state),
+        ..pb::NetworkMap::default()
     }
 }
 
-/// How the map changed between two states, unless [`needs_complete_map`]; `None` if it did not. The cost is
+fn peers(state: &State) -> impl Iterator<Item = (u32, pb::MapPeer)> {
+    state.list::<NetworkPeer>("").filter_map(|one| Some((one.node, peer(state, one.node)?)))
+}
+
+fn service_ids(state: &State) -> impl Iterator<Item = u32> {
+    state.list::<ServiceRecord>("").map(|service| service.job)
+}
+
+/// The complete network map of a state.
+#[must_use]
+pub fn network_map(state: &State) -> pb::NetworkMap {
+    let tasks = service_ids(state).flat_map(|job| state.tasks_of(JobId(job)));
+    let mut endpoints = MapEndpoints::of(state);
+    pb::NetworkMap {
+        peers: peers(state).collect(),
+        services: service_ids(state).filter_map(|id| Some((id, service(state, id)?))).collect(),
+        endpoints: tasks.filter_map(|task| Some((task.id.0, endpoints.get(task.id.0)?))).collect(),
+        ..head(state)
+    }
+}
+
+/// How the map changed between two states, unless its settings or manager addresses did; `None` if it did not. The cost is
 /// proportional to the change, plus a scan of the nodes and of the tasks on down ones.
 #[must_use]
 pub fn network_update(before: &State, now: &State) -> Option<pb::NetworkMapUpdate> {

@@ -26,12 +26,25 @@ pub struct SharedSpec {
     pub single_instance: bool,
 }
 
+impl SharedSpec {
+    /// See [`quorate_model::JobSpec::shares_node_network`].
+    #[must_use]
+    pub fn shares_node_network(&self) -> bool {
+        self.options.network.as_ref().is_some_and(|network| network.mode == "host")
+            || self
+                .containers
+                .values()
+                .any(|container| container.runtime == quorate_model::RuntimeKind::Process)
+    }
+}
+
 /// What one task runs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Workload {
     /// What it has in common with the other tasks of its job version.
     pub spec: Arc<SharedSpec>,
-    /// How the task is connected; `None` if it joins no network, or shares the node's.
+    /// How the task is connected; `None` if it joins no network. If it shares the node's, this is empty when the overlay's
+    /// map lists the task, and `None` otherwise.
     pub network: Option<pb::TaskNetwork>,
     /// What it inherits for the `VOLUME`s of its images; `None` if its job does not keep them.
     pub image_volumes: Option<pb::ImageVolumes>,

@@ -25,6 +25,12 @@ impl JobSummary {
         Self::counted(state, job, &Tally::of(state, job))
     }
 
+    /// How many replicas wait for room without having a task.
+    #[must_use]
+    pub fn deferred(&self) -> u32 {
+        self.counts.deferred
+    }
+
     /// Summarizes a job whose tasks have been counted.
     #[must_use]
     pub fn counted(state: &State, job: &Job, tally: &Tally) -> Self {
@@ -34,7 +40,7 @@ impl JobSummary {
         // Clients that do not know deployments take `converged` for the success of their own update.
         let rolled_back = relevant.is_some_and(|one| one.rollback_of > 0 && one.version == job.version.0);
         Self {
-            counts: tally.counts(job, desired),
+            counts: tally.counts(state, job, desired),
             settled,
             converged: settled && !rolled_back,
             deployment: latest.and_then(|one| state.stored(Deployment::KIND, &one.key())).cloned(),

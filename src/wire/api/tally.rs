@@ -19,6 +19,8 @@ enum Sum {
     /// Running and outdated tasks that are not ready.
     Unready,
     GivenUp,
+    /// Slots with a task that should run.
+    Live,
     /// Slots that have crashed repeatedly and are still being retried.
     CrashLooping,
     /// Slots with exactly one active task, which is ready and up to date.
@@ -31,7 +33,7 @@ enum Sum {
 ///
 /// Slots are counted independently, so a tally can be updated from the changed slots alone.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally([u32; 11]);
+pub struct Tally([u32; 12]);
 
 impl Tally {
     /// Counts all tasks of a job.
@@ -97,6 +99,9 @@ impl Tally {
         if open && !live && newest.is_some_and(|newest| state.gives_up(job, newest)) {
             sums.add(Sum::GivenUp);
         }
+        if live {
+            sums.add(Sum::Live);
+        }
         if crash_looping {
             sums.add(Sum::CrashLooping);
         }
@@ -116,12 +121,23 @@ impl Tally {
         self.0[place as usize]
     }
 
+    /// The replicas that wait for room without having a task.
+    fn deferred(&self, state: &State, job: &Job, desired: u32) -> u32 {
+        let defers = job.spec().is_some_and(|spec| spec.kind.defers_replicas());
+        if !defers || !state.unmet_dependencies(job).is_empty() {
+            return 0;
+        }
+        desired.saturating_sub(self.get(Sum::Live) + self.get(Sum::GivenUp))
+    }
+
     /// The counts that users see.
-    pub(super) fn counts(&self, job: &Job, desired: u32) -> pb::TaskCounts {
+    pub(super) fn counts(&self, state: &State, job: &Job, desired: u32) -> pb::TaskCounts {
+        let deferred = self.deferred(state, job, desired);
         pb::TaskCounts {
             desired,
             running: self.get(Sum::Running),
-            pending: self.get(Sum::Pending),
+            pending: self.get(Sum::Pending) + deferred,
+            deferred,
             starting: self.get(Sum::Starting),
             stopping: self.get(Sum::Stopping),
             outdated: self.get(Sum::Outdated),

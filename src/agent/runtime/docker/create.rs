@@ -1,6 +1,7 @@
 //! Builds the engine's create request, and identifies containers by their labels.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use bollard::models::{
@@ -105,16 +106,20 @@ fn mounts(work: &Work) -> Vec<Mount> {
     });
     let secrets =
         work.secrets.mounts.iter().filter(|(_, target)| !super::seed::is_copied(&work.spec, target));
-    let secrets = secrets.map(|(source, target)| Mount {
+    mounts.chain(secrets.map(|(source, target)| read_only_bind(source, target))).collect()
+}
+
+/// Mounts a file or directory of the agent's.
+pub(super) fn read_only_bind(source: &Path, target: &str) -> Mount {
+    Mount {
         typ: Some(MountType::BIND),
         source: Some(source.to_string_lossy().into_owned()),
-        target: Some(target.clone()),
+        target: Some(target.to_owned()),
         read_only: Some(true),
         // A recursively read-only mount, the default since Docker 25, would keep the `noexec` of `/run`.
         bind_options: Some(MountBindOptions { read_only_non_recursive: Some(true), ..Default::default() }),
         ..Mount::default()
-    });
-    mounts.chain(secrets).collect()
+    }
 }
 
 /// The mount, without a target, of a tmpfs volume that several containers may share. `None` for any other volume.

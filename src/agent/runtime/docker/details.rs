@@ -8,7 +8,7 @@ use bollard::models::{
     RestartPolicyNameEnum,
 };
 
-use super::{DockerRuntime, create, holder, seed};
+use super::{DockerRuntime, create, gate, holder, seed};
 use crate::runtime::{Details, ImageCheck, Work};
 use crate::step::Fault;
 
@@ -30,7 +30,7 @@ impl DockerRuntime {
         if running {
             Box::pin(seed::record_running(&self.copies, work)).await;
         }
-        let main = work.sandbox.holder(&work.unit);
+        let main = work.sandbox.holder(&work.unit).filter(|_| !gate::request::has_gate(&container));
         let holder = match &main {
             Some(main) => self.inspect_holder(main).await?,
             None => None,

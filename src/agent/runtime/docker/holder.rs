@@ -1,7 +1,7 @@
 //! The holder: an idle container that owns a task's network namespace and keeps its tmpfs volumes mounted.
 //!
 //! The engine creates a namespace only when it starts a process. With a holder, the overlay can be attached before the
-//! task's own processes start, and they can restart without losing it.
+//! task's own processes start, and they can restart without losing it. Most tasks of one container use a [`gate`] instead.
 
 mod image;
 
@@ -16,8 +16,8 @@ use bollard::query_parameters::{
 use quorate_model::network::default_hostname;
 
 use super::fault::{Operation, is_status};
-use super::{DockerRuntime, bridge, create, inspect};
-use crate::runtime::{Holder, Unit, Work};
+use super::{DockerRuntime, bridge, create, gate, inspect};
+use crate::runtime::{Holder, HolderState, Unit, Work};
 use crate::step::{Fault, Observed};
 
 /// A holder has its main container's labels under this prefix, so that a filter by job or task does not match it.
@@ -95,24 +95,29 @@ fn body(mut own: ContainerCreateBody, main: &Work) -> ContainerCreateBody {
     let mount =
         |name| Some(Mount { target: Some(format!("/volumes/{name}")), ..create::shared_tmpfs(main, name)? });
     host.mounts = Some(main.volumes.keys().filter_map(mount).collect());
-    if let Some((address, network)) = main.sandbox.address().zip(main.sandbox.network.as_ref()) {
-        let Unit { job, task, .. } = &main.unit;
-        let hostname = body.hostname.get_or_insert_with(|| default_hostname(job, *task));
-        let address = main.sandbox.replica_address().unwrap_or(address);
-        // `hostname -f` prints the first name of the line that has the short one.
-        let full_name =
-            body.domainname.as_ref().map(|domain| format!("{hostname}.{domain} ")).unwrap_or_default();
-        host.extra_hosts.get_or_insert_default().push(format!("{full_name}{hostname}:{address}"));
-        // The network daemon publishes the ports and resolves names.
-        (host.network_mode, host.port_bindings) = (Some("none".to_owned()), None);
-        host.dns = Some(vec![network.gateway.clone()]);
-        // As under Compose, a named replica gets the node's search list.
-        if main.sandbox.replica_name().is_none() {
-            host.dns_search.get_or_insert_with(|| vec![".".to_owned()]);
-        }
-        host.dns_options.get_or_insert_default().insert(0, "ndots:0".to_owned());
-    }
+    prepare_for_overlay(&mut body, main);
     body
+}
+
+/// If the task is on the overlay, gives the container that owns its network namespace an empty one, and the task's names.
+pub(super) fn prepare_for_overlay(body: &mut ContainerCreateBody, main: &Work) {
+    let Some((address, network)) = main.sandbox.address().zip(main.sandbox.network.as_ref()) else { return };
+    let Unit { job, task, .. } = &main.unit;
+    let host = body.host_config.get_or_insert_default();
+    let hostname = body.hostname.get_or_insert_with(|| default_hostname(job, *task));
+    let address = main.sandbox.replica_address().unwrap_or(address);
+    // `hostname -f` prints the first name of the line that has the short one.
+    let full_name =
+        body.domainname.as_ref().map(|domain| format!("{hostname}.{domain} ")).unwrap_or_default();
+    host.extra_hosts.get_or_insert_default().push(format!("{full_name}{hostname}:{address}"));
+    // The network daemon publishes the ports and resolves names.
+    (host.network_mode, host.port_bindings) = (Some("none".to_owned()), None);
+    host.dns = Some(vec![network.gateway.clone()]);
+    // As under Compose, a named replica gets the node's search list.
+    if main.sandbox.replica_name().is_none() {
+        host.dns_search.get_or_insert_with(|| vec![".".to_owned()]);
+    }
+    host.dns_options.get_or_insert_default().insert(0, "ndots:0".to_owned());
 }
 
 impl DockerRuntime {
@@ -143,10 +148,22 @@ impl DockerRuntime {
         }
     }
 
-    pub(super) async fn run_holder(&self, main: &Work) -> Result<Option<Holder>, Fault> {
+    /// Starts whichever container owns the task's network namespace.
+    pub(super) async fn start_owner(&self, main: &Work) -> Result<HolderState, Fault> {
         if main.sandbox.address().is_some() && !self.is_local() {
             return Err(Fault::permanent("overlay networks need the Docker engine on the agent's machine"));
         }
+        // The container decides, because an earlier agent may have created it.
+        if main.sandbox.main.is_none()
+            && let Some(container) = self.inspect_container(&main.unit).await?
+            && gate::request::has_gate(&container)
+        {
+            return Box::pin(self.start_to_gate(main, &container)).await;
+        }
+        Ok(self.run_holder(main).await?.map_or(HolderState::Missing, HolderState::Running))
+    }
+
+    async fn run_holder(&self, main: &Work) -> Result<Option<Holder>, Fault> {
         let Some(holder) = self.inspect_holder(&main.unit).await? else { return Ok(None) };
         if let Some(run) = run_of(&holder) {
             return Ok(Some(run));

@@ -22,6 +22,8 @@ pub(super) struct Host {
     /// Whether containerd keeps the images.
     pub(super) has_containerd_store: bool,
     pub(super) has_cgroup_v2: bool,
+    /// See [`super::gate::request::suits_engine`].
+    pub(super) supports_gate: bool,
     /// See [`super::slice::default_parent`].
     pub(super) cgroup_parent: Option<&'static str>,
 }
@@ -29,6 +31,7 @@ pub(super) struct Host {
 impl Host {
     pub(super) fn new(info: SystemInfo, architecture: String) -> Self {
         let cgroup_parent = super::slice::default_parent(&info);
+        let supports_gate = super::gate::request::suits_engine(&info);
         let mut driver = info.driver_status.iter().flatten().flatten();
         let has_containerd_store = driver.any(|value| value.starts_with("io.containerd.snapshotter"));
         // A containerd that the engine starts itself keeps its data in the engine's directory. Older engines do not say.
@@ -44,6 +47,7 @@ impl Host {
             cpus: info.ncpu,
             architecture,
             has_containerd_store,
+            supports_gate,
             cgroup_parent,
             has_cgroup_v2: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2),
         }

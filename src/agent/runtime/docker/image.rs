@@ -213,12 +213,16 @@ impl DockerRuntime {
         Ok(())
     }
 
-    /// The engine's name and the ID of the image that a container may be created from.
-    pub(super) async fn image_for(&self, engine: &Docker, work: &Work) -> Result<(String, String), Fault> {
+    /// The image that a container may be created from, with the engine's name for it.
+    pub(super) async fn image_for(
+        &self,
+        engine: &Docker,
+        work: &Work,
+    ) -> Result<(String, Box<ImageInspect>), Fault> {
         let image = reference::pinned(&work.spec);
         let name = self.local_name(engine, &image, tuning::platform(&work.spec)).await?;
         match self.local(engine, &name, Some(&work.unit.namespace)).await? {
-            Local::Usable(found) => Ok((name, id_of(&found).to_owned())),
+            Local::Usable(found) => Ok((name, found)),
             Local::Missing | Local::Withheld(_) => {
                 Err(Fault::permanent(format!("image {image} is not on this node")))
             }

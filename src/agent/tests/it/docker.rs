@@ -1,6 +1,7 @@
 //! The Docker runtime with the real engine.
 
 mod copies;
+mod gate;
 mod health;
 mod images;
 mod operator;

@@ -198,6 +198,7 @@ async fn a_fleet_keeps_a_session_for_each_of_its_agents() {
         security: Security::default(),
         capacity: Resources { cpu_millis: 8_000, memory_bytes: 16 << 30 },
         labels: BTreeMap::new(),
+        network_map: None,
     };
     let fleet = FakeFleet::start(&config, &Clock::system(), &group()).await.unwrap();
     let mut nodes = BTreeMap::new();
@@ -224,6 +225,7 @@ async fn a_fleet_with_impossible_names_is_refused() {
         security: Security::default(),
         capacity: Resources { cpu_millis: 1, memory_bytes: 1 },
         labels: BTreeMap::new(),
+        network_map: None,
     };
     let error = FakeFleet::start(&config, &Clock::system(), &group()).await.unwrap_err().to_string();
     assert!(error.starts_with("fleet prefix: "), "{error}");

@@ -5,6 +5,7 @@ mod assignments;
 mod fencing;
 mod group;
 mod health;
+mod overload;
 mod silence;
 mod standby;
 
@@ -329,21 +330,6 @@ async fn a_status_is_sent_again_until_it_is_acknowledged() {
     assert_eq!(agent.status().unacknowledged, 1);
     again.ack(&second).await;
     until("the acknowledgement", || (agent.status().unacknowledged == 0).then_some(())).await;
-}
-
-#[tokio::test]
-async fn a_leader_that_acknowledges_nothing_is_left() {
-    let manager = Manager::start().await;
-    let (agent, _) = in_memory(&manager).await;
-    let mut conn = manager.accept().await;
-    conn.welcome_with(|welcome| {
-        welcome.lease = Some(quorate_wire::common::duration(Duration::from_millis(200)));
-    })
-    .await;
-    conn.complete(vec![fake_task(1, &[])]).await;
-    conn.hears_until_ended().await;
-    lost(&agent, "not acknowledging status reports").await;
-    manager.accept().await;
 }
 
 #[tokio::test]

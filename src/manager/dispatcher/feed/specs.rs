@@ -79,8 +79,14 @@ impl Specs {
     /// Lets the agent forget the specs that none of its tasks has.
     pub(super) fn release_unused(&mut self, view: &State, node: NodeId, message: &mut pb::AssignmentSet) {
         let Self::Cached(cache) = self else { return };
-        let used: BTreeSet<_> = view.tasks_on(node).map(|task| (task.job, task.version)).collect();
-        let unused = cache.sent.extract_if(.., |version, _| !used.contains(version));
+        let mut unseen: BTreeSet<_> = cache.sent.keys().copied().collect();
+        let mut tasks = view.tasks_on(node);
+        while !unseen.is_empty()
+            && let Some(task) = tasks.next()
+        {
+            unseen.remove(&(task.job, task.version));
+        }
+        let unused = cache.sent.extract_if(.., |version, _| unseen.contains(version));
         message.released_specs.extend(unused.map(|(_, (id, _))| id));
     }
 }

@@ -20,7 +20,7 @@ impl Bed {
     }
 
     fn feed(&self, shares_specs: bool, caches_specs: bool) -> Feed {
-        Feed::new(&self.lab.state, self.node, &pb::Hello { shares_specs, caches_specs, ..Default::default() })
+        Feed::new(self.node, &pb::Hello { shares_specs, caches_specs, ..Default::default() })
     }
 
     /// Places a job whose spec has a value of `bytes`, and returns its tasks.
@@ -40,6 +40,11 @@ impl Bed {
     }
 }
 
+/// An increment with every change.
+fn increment(feed: &mut Feed, view: &State) -> Option<pb::AssignmentSet> {
+    feed.increment(view, feed.all_tasks(view))
+}
+
 #[test]
 fn equal_specs_are_shared_only_with_an_agent_that_asks() {
     let mut bed = Bed::new();
@@ -57,12 +62,12 @@ fn a_spec_travels_once_per_session_and_is_released_with_its_last_task() {
     let mut bed = Bed::new();
     let mut feed = bed.feed(true, true);
     bed.run("eve", "wide", 70, LARGE);
-    let first = feed.increment(&bed.lab.state).unwrap();
+    let first = increment(&mut feed, &bed.lab.state).unwrap();
     assert_eq!((first.assignments.len(), first.specs.len()), (70, 1));
     assert!(first.encoded_len() < 2 * LARGE && !feed.has_backlog());
     let again = feed.complete(&bed.lab.state);
     assert!(again.specs.is_empty() && again.assignments.iter().all(|one| one.spec_id == 1));
-    assert_eq!(feed.increment(&Bed::new().lab.state).unwrap().released_specs, [1]);
+    assert_eq!(increment(&mut feed, &Bed::new().lab.state).unwrap().released_specs, [1]);
 }
 
 #[test]
@@ -71,14 +76,14 @@ fn large_specs_wait_for_the_agent_and_other_orders_do_not() {
         let mut bed = Bed::new();
         let mut feed = bed.feed(true, caches_specs);
         let large: Vec<_> = (0..5).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
-        assert_eq!(feed.increment(&bed.lab.state).unwrap().assignments.len(), 3);
-        assert!(feed.has_backlog() && feed.increment(&bed.lab.state).is_none());
+        assert_eq!(increment(&mut feed, &bed.lab.state).unwrap().assignments.len(), 3);
+        assert!(feed.has_backlog());
+        let later: Vec<_> = (5..7).flat_map(|job| bed.run("eve", &format!("j{job}"), 1, LARGE)).collect();
         let small = bed.run("shop", "db", 1, 1);
         bed.lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![large[0]] }).unwrap();
-        let urgent = feed.increment(&bed.lab.state).unwrap().assignments;
-        assert_eq!(urgent.iter().map(|one| TaskId(one.task_id)).collect::<Vec<_>>(), [large[0], small[0]]);
-        feed.drained();
-        let rest = feed.increment(&bed.lab.state).unwrap();
+        let next = increment(&mut feed, &bed.lab.state).unwrap();
+        assert_eq!(ids(&next), [large[0], large[3], large[4], later[0], small[0]]);
+        let rest = feed.increment(&bed.lab.state, BTreeSet::new()).unwrap();
         assert_eq!(rest.set_hash, set::hash(&set::wanted(&bed.lab.state, bed.node)));
         assert!(!feed.has_backlog());
     }
@@ -95,10 +100,9 @@ fn a_complete_set_names_every_task_and_the_remaining_specs_follow() {
     let complete = feed.complete(&bed.lab.state);
     let follows: Vec<bool> = complete.assignments.iter().map(|one| one.spec_follows).collect();
     assert_eq!(follows, [false, false, false, true, true, false]);
-    feed.drained();
-    let rest = feed.increment(&bed.lab.state).unwrap();
+    let rest = increment(&mut feed, &bed.lab.state).unwrap();
     assert_eq!((rest.specs.len(), rest.set_hash), (2, complete.set_hash));
-    assert!(feed.increment(&bed.lab.state).is_none());
+    assert!(increment(&mut feed, &bed.lab.state).is_none());
 }
 
 #[test]
@@ -110,4 +114,57 @@ fn an_older_agent_gets_a_complete_set_that_it_can_read() {
     assert!(complete.encoded_len() < 64 << 20);
     assert_eq!(complete.assignments.len(), 71);
     assert!(complete.assignments.iter().any(|one| one.job == "db" && one.spec.is_some()));
+}
+
+fn ids(message: &pb::AssignmentSet) -> Vec<TaskId> {
+    message.assignments.iter().map(|one| TaskId(one.task_id)).collect()
+}
+
+fn held(set: &TaskSet) -> pb::HeldSet {
+    pb::HeldSet { tasks: set.iter().map(|(id, wanted)| wanted.held(*id)).collect() }
+}
+
+#[test]
+fn an_agent_that_missed_changes_gets_only_those() {
+    let mut bed = Bed::new();
+    let old = bed.run("shop", "web", 50, 1);
+    let held = held(&set::wanted(&bed.lab.state, bed.node));
+    bed.lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![old[0]] }).unwrap();
+    bed.lab.report(old[1], TaskState::Failed).unwrap();
+    bed.lab.done(Command::RemoveTasks { tasks: vec![old[1]] }).unwrap();
+    let mut feed = bed.feed(true, true);
+    feed.assume_current(&bed.lab.state);
+    // The agent skips this increment, because the check before it failed.
+    let new = bed.run("shop", "db", 1, 1);
+    increment(&mut feed, &bed.lab.state).unwrap();
+
+    let resumed = feed.resume(&bed.lab.state, &held).unwrap();
+    assert_eq!((ids(&resumed), &resumed.removals), (vec![old[0], new[0]], &vec![old[1].0]));
+    assert!(resumed.resumes && resumed.assignments[1].spec_id != 0 && resumed.assignments[1].urgent);
+    assert_eq!(resumed.set_hash, set::hash(&set::wanted(&bed.lab.state, bed.node)));
+}
+
+#[test]
+fn a_set_is_not_resumed_when_its_differences_would_not_say_everything() {
+    let mut bed = Bed::new();
+    let tasks = bed.run("shop", "web", 1, 1);
+    let current = held(&set::wanted(&bed.lab.state, bed.node));
+    let checked = |bed: &Bed| {
+        let mut feed = bed.feed(true, true);
+        feed.assume_current(&bed.lab.state);
+        feed
+    };
+    assert!(checked(&bed).resume(&bed.lab.state, &current).unwrap().assignments.is_empty());
+
+    let mut replaced = checked(&bed);
+    replaced.complete(&bed.lab.state);
+    assert!(replaced.resume(&bed.lab.state, &current).is_none(), "the agent holds the complete set by now");
+
+    let unknown = pb::HeldSet { tasks: vec![pb::HeldTask { desired_state: 9_999, ..current.tasks[0] }] };
+    assert!(checked(&bed).resume(&bed.lab.state, &unknown).is_none());
+
+    let status = quorate_model::NodeStatus::Down;
+    bed.lab.done(Command::SetNodeStatus { node: bed.node, status, reason: String::new() }).unwrap();
+    bed.lab.done(Command::OrphanTasks { tasks }).unwrap();
+    assert!(checked(&bed).resume(&bed.lab.state, &current).is_none());
 }

@@ -1,95 +1,132 @@
 //! Admits an agent and keeps its node's facts up to date.
 
+use std::{convert::Infallible, time::Duration};
+
+use quorate_base::{Backoff, Rng, sync::lock};
 use quorate_model::{ClusterVersion, InvalidList, Name, NodeCondition, NodeFacts, NodeId, NodeStatus};
 use quorate_state::{Actor, Command, Receipt, Rejection, State};
 use quorate_wire::{agent as pb, status::Reason};
 
-use super::{Session, SessionError, SessionState};
-use crate::{dispatcher::stalls, proposer::WriteError};
+use super::{Open, Session, SessionError};
+use crate::{
+    dispatcher::{duplicates::Claim, stalls},
+    duties::liveness,
+    proposer::{Committed, Lane, WriteError},
+};
+
+/// The pause before a write that the log was too slow for is repeated.
+const RETRY: Backoff = Backoff::doubling(Duration::from_millis(100), Duration::from_secs(2));
+
+/// An agent that may have a session.
+pub(super) struct Admitted {
+    pub(super) node: NodeId,
+    pub(super) name: Name,
+    pub(super) claim: Claim,
+    pub(super) record: RecordUpdates,
+}
+
+/// What has yet to be written to the node's record.
+pub(super) struct RecordUpdates {
+    /// Identity of the agent's data directory.
+    agent: String,
+    /// The agent's newest facts.
+    facts: Option<Box<pb::NodeFacts>>,
+    deferred: Option<Box<DeferredFacts>>,
+    /// Whether the node is stalled, once the session has shown it.
+    stalled: Option<bool>,
+}
 
 /// Facts that the cluster version did not allow to be stored in full.
-pub(super) struct DeferredFacts {
+struct DeferredFacts {
     version: ClusterVersion,
     facts: pb::NodeFacts,
 }
 
+/// A hello that passed validation.
+struct Registration {
+    name: Name,
+    /// The node that the agent already is.
+    known: Option<NodeId>,
+    facts: NodeFacts,
+    /// Whether that node is ready and has these facts.
+    is_current: bool,
+    deferred: Option<Box<DeferredFacts>>,
+}
+
+impl Open {
+    pub(super) fn update_facts(&self, facts: pb::NodeFacts) {
+        lock(&self.record).facts = Some(Box::new(facts));
+        self.handle.record_outdated.notify_one();
+    }
+
+    pub(super) fn update_stalled(&self, stalled: bool) {
+        if lock(&self.record).stalled.replace(stalled) != Some(stalled) {
+            self.handle.record_outdated.notify_one();
+        }
+    }
+}
+
 impl Session {
-    /// Refuses the agent if another one with its identity is alive. Returns false if the agent or the term is gone first.
-    pub(super) async fn claim_identity(&mut self, hello: &pb::Hello) -> Result<bool, SessionError> {
-        let claimed = tokio::select! {
+    /// Checks the agent's identity and registers its node. `None` if the agent is gone first.
+    pub(super) async fn admit(&self, hello: &pb::Hello) -> Result<Option<Admitted>, SessionError> {
+        let claim = tokio::select! {
             biased;
-            claimed = self.dispatcher.claims.claim(hello, &self.dispatcher.core.clock, self.lease) => claimed,
-            () = self.outbox.closed() => return Ok(false),
-            () = self.leading.group.cancelled() => return Ok(false),
+            claim = self.claim_identity(hello) => claim?,
+            () = self.outbox.closed() => return Ok(None),
         };
-        match claimed {
-            Ok(claim) => self.claim = Some(claim),
+        // The write goes on if the agent stops waiting, so that its next attempt needs none.
+        let registered = self.register(hello).await;
+        if let Err(SessionError::Write(_)) = registered {
+            // Most often: this manager just lost its leadership.
+            self.send(self.dispatcher.redirect()).await?;
+        }
+        let (node, name, deferred) = registered?;
+        // An abandoned attempt must not supersede the session of a later one.
+        if self.outbox.is_closed() {
+            return Ok(None);
+        }
+        let record = RecordUpdates { agent: hello.agent_id.clone(), facts: None, deferred, stalled: None };
+        Ok(Some(Admitted { node, name, claim, record }))
+    }
+
+    /// Refuses the agent if another one with its identity is alive.
+    async fn claim_identity(&self, hello: &pb::Hello) -> Result<Claim, SessionError> {
+        let core = &self.dispatcher.core;
+        let lease = liveness::stretched_lease(&core.node.view());
+        match self.dispatcher.claims.claim(hello, &core.clock, lease).await {
+            Ok(claim) => Ok(claim),
             Err(refusal) => {
                 let message = refusal.message.clone();
-                self.send_body(pb::session_response::Body::Refusal(refusal)).await?;
-                return Err(SessionError::Refused(message));
+                self.send(pb::session_response::Body::Refusal(refusal)).await?;
+                Err(SessionError::Refused(message))
             }
         }
-        Ok(true)
     }
 
     /// Validates the agent and writes its facts to the log if they changed.
-    pub(super) async fn register(&mut self, hello: &pb::Hello) -> Result<(NodeId, Name), SessionError> {
-        let view = self.dispatcher.core.node.view();
-        let cluster = view.cluster().map(|c| c.to_string()).unwrap_or_default();
-        if !hello.cluster_id.is_empty() && hello.cluster_id != cluster {
-            let text = format!(
-                "this agent belongs to cluster {}, these managers to cluster {cluster}: point it at its own managers, \
-                 or give it an empty data directory to join this cluster",
-                hello.cluster_id
-            );
-            return self.refuse(Reason::WrongCluster, text).await;
-        }
-        let name = match Name::parse("node", &hello.node) {
-            Ok(name) => name,
-            Err(invalid) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
+    async fn register(
+        &self,
+        hello: &pb::Hello,
+    ) -> Result<(NodeId, Name, Option<Box<DeferredFacts>>), SessionError> {
+        let validated = validate(&self.dispatcher.core.node.view(), hello);
+        let Registration { name, known, facts, is_current, deferred } = match validated {
+            Ok(registration) => registration,
+            Err((reason, message)) => return self.refuse(reason, message).await,
         };
-        let mut facts = match hello.facts.clone().map(NodeFacts::try_from) {
-            Some(Ok(facts)) => facts,
-            Some(Err(invalid)) => return self.refuse(Reason::InvalidFacts, invalid.to_string()).await,
-            None => return self.refuse(Reason::InvalidFacts, "facts: required".to_owned()).await,
-        };
-        // Only the leader sets and clears this condition.
-        facts.conditions.remove(&NodeCondition::Stalled);
-        let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
-        let stall = known.and_then(|known| known.facts.conditions.get(&NodeCondition::Stalled));
-        facts.conditions.extend(stall.map(|text| (NodeCondition::Stalled, text.clone())));
-        let version = view.settings().version;
-        self.deferred = (facts.required_version() > version)
-            .then(|| Box::new(DeferredFacts { version, facts: (&facts).into() }));
-        let facts = facts.limited_to(version);
-        if let Some(known) = view.node_named(&name)
-            && known.agent == hello.agent_id
-            && known.status == NodeStatus::Ready
-            && known.facts == facts
-        {
-            return Ok((known.id, name));
+        // Another agent that claims the name does not renew the lease.
+        if let Some(node) = known {
+            self.leading.liveness.heard(node);
+            if is_current {
+                return Ok((node, name, deferred));
+            }
         }
-        if let Some(message) = known.and_then(|known| unsupported_task(&view, known.id, &facts)) {
-            return self.refuse(Reason::InvalidFacts, message).await;
-        }
-        // The lease does not expire during the write. Another agent that claims the name does not renew it.
-        let _unread = known.map(|known| {
-            self.leading.liveness.heard(known.id);
-            self.leading.liveness.unread(known.id)
-        });
-        let command =
-            Command::RegisterNode { name: name.clone(), agent: hello.agent_id.clone(), facts: facts.into() };
-        let actor = Actor::Agent(name.clone());
-        let written =
-            self.dispatcher.core.proposer.submit_fenced(actor, self.leading.fence.term, command).await;
-        match written {
+        match self.write_record(known, &name, &hello.agent_id, facts).await {
             Ok(committed) => match committed.receipt {
-                Receipt::Node { id } => Ok((id, name)),
+                Receipt::Node { id } => Ok((id, name, deferred)),
                 other => self.refuse(Reason::Internal, format!("unexpected receipt {other:?}")).await,
             },
             Err(WriteError::Rejected(rejection @ Rejection::NodeNameTaken { .. })) => {
-                if let Some(holder) = view.node_named(&name) {
+                if let Some(holder) = self.dispatcher.core.node.view().node_named(&name) {
                     self.leading.liveness.claimed(holder.id, &hello.agent_id);
                 }
                 self.refuse(Reason::NodeNameTaken, rejection.to_string()).await
@@ -101,63 +138,124 @@ impl Session {
         }
     }
 
-    /// Registers facts that changed during the session.
-    pub(super) async fn update_facts(
-        &mut self,
-        state: &SessionState,
-        facts: pb::NodeFacts,
-    ) -> Result<(), SessionError> {
-        let hello = pb::Hello {
-            node: state.name.to_string(),
-            agent_id: state.agent.clone(),
-            facts: Some(facts),
-            ..pb::Hello::default()
-        };
-        self.register(&hello).await.map(|_| ())
+    /// Writes a node's record, however long the log takes. The lease of a `known` node does not expire meanwhile.
+    async fn write_record(
+        &self,
+        known: Option<NodeId>,
+        name: &Name,
+        agent: &str,
+        facts: NodeFacts,
+    ) -> Result<Committed, WriteError> {
+        let core = &self.dispatcher.core;
+        let _unread = known.map(|node| self.leading.liveness.unread(node));
+        let _permit = self.dispatcher.registrations.acquire().await;
+        // Another attempt of the same agent may have written it meanwhile.
+        let written = already_written(&core.node.view(), name, agent, &facts);
+        if let Some(committed) = written {
+            return Ok(committed);
+        }
+        let command =
+            Command::RegisterNode { name: name.clone(), agent: agent.to_owned(), facts: facts.into() };
+        let mut attempt = 0;
+        loop {
+            let actor = Actor::Agent(name.clone());
+            match core.proposer.submit_in(Lane::Urgent, actor, self.leading.fence.term, command.clone()).await
+            {
+                Err(WriteError::Unknown | WriteError::Overloaded) => {}
+                settled => return settled,
+            }
+            let pause = RETRY.delay(attempt, &mut Rng::from_entropy());
+            core.clock.sleep(pause).await;
+            attempt += 1;
+        }
     }
 
-    /// Sets or clears the node's `stalled` condition. Returns false if the cluster version cannot store it.
-    pub(super) async fn set_stalled(
-        &self,
-        state: &SessionState,
-        stalled: bool,
-    ) -> Result<bool, SessionError> {
-        let core = &self.dispatcher.core;
-        let view = core.node.view();
-        if !view.has_safeguards() {
-            return Ok(false);
+    /// Writes what changes about the node during the session.
+    pub(super) async fn keep_record(&self, open: &Open) -> Result<Infallible, SessionError> {
+        loop {
+            open.handle.record_outdated.notified().await;
+            Box::pin(self.write_facts(open)).await?;
+            Box::pin(self.write_stalled(open)).await?;
         }
-        let outdated = view.node(state.node).filter(|node| {
-            node.status == NodeStatus::Ready
-                && node.facts.conditions.contains_key(&NodeCondition::Stalled) != stalled
-        });
-        let Some(mut facts) = outdated.map(|node| node.facts.clone()) else { return Ok(true) };
-        drop(view);
+    }
+
+    /// Registers new facts, or the deferred ones if the cluster version has risen.
+    async fn write_facts(&self, open: &Open) -> Result<(), SessionError> {
+        let version = self.dispatcher.core.node.view().settings().version;
+        let hello = {
+            let mut record = lock(&open.record);
+            let storable = record.deferred.take_if(|deferred| deferred.version < version);
+            let newest = record.facts.take().map(|facts| *facts);
+            let Some(facts) = newest.or(storable.map(|deferred| deferred.facts)) else { return Ok(()) };
+            let node = open.source.name.to_string();
+            pb::Hello { node, agent_id: record.agent.clone(), facts: Some(facts), ..pb::Hello::default() }
+        };
+        let (_, _, deferred) = self.register(&hello).await?;
+        lock(&open.record).deferred = deferred;
+        Ok(())
+    }
+
+    /// Sets or clears the node's `stalled` condition, if the cluster version can store it.
+    async fn write_stalled(&self, open: &Open) -> Result<(), SessionError> {
+        let Some(stalled) = lock(&open.record).stalled else { return Ok(()) };
+        let outdated = {
+            let view = self.dispatcher.core.node.view();
+            let node =
+                view.node(open.node).filter(|node| node.status == NodeStatus::Ready && view.has_safeguards());
+            node.filter(|node| node.facts.conditions.contains_key(&NodeCondition::Stalled) != stalled)
+                .cloned()
+        };
+        let Some(node) = outdated else { return Ok(()) };
+        let mut facts = node.facts.clone();
         if stalled {
-            tracing::warn!(node = %state.name, "{}", stalls::DESCRIPTION);
+            tracing::warn!(node = %node.name, "{}", stalls::DESCRIPTION);
             facts.conditions.insert(NodeCondition::Stalled, stalls::DESCRIPTION.to_owned());
         } else {
             facts.conditions.remove(&NodeCondition::Stalled);
         }
-        let _unread = self.leading.liveness.unread(state.node);
-        let command = Command::RegisterNode {
-            name: state.name.clone(),
-            agent: state.agent.clone(),
-            facts: facts.into(),
-        };
-        let actor = Actor::Agent(state.name.clone());
-        Box::pin(core.proposer.submit_fenced(actor, self.leading.fence.term, command)).await?;
-        Ok(true)
+        let agent = lock(&open.record).agent.clone();
+        self.write_record(Some(open.node), &node.name, &agent, facts).await?;
+        Ok(())
     }
+}
 
-    /// Registers the deferred facts if the cluster version has risen.
-    pub(super) async fn retry_deferred(&mut self, state: &SessionState) -> Result<(), SessionError> {
-        let node = &self.dispatcher.core.node;
-        match self.deferred.take_if(|deferred| deferred.version < node.view().settings().version) {
-            Some(deferred) => Box::pin(self.update_facts(state, deferred.facts)).await,
-            None => Ok(()),
-        }
+/// The result of a registration that would change nothing.
+fn already_written(view: &State, name: &Name, agent: &str, facts: &NodeFacts) -> Option<Committed> {
+    let node = view.node_named(name)?;
+    let is_current = node.agent == agent && node.status == NodeStatus::Ready && node.facts == *facts;
+    is_current.then(|| Committed { revision: view.applied().index, receipt: Receipt::Node { id: node.id } })
+}
+
+/// Checks a hello against the state. The error is what the agent is refused with.
+fn validate(view: &State, hello: &pb::Hello) -> Result<Registration, (Reason, String)> {
+    let cluster = view.cluster().map(|c| c.to_string()).unwrap_or_default();
+    if !hello.cluster_id.is_empty() && hello.cluster_id != cluster {
+        let text = format!(
+            "this agent belongs to cluster {}, these managers to cluster {cluster}: point it at its own managers, \
+             or give it an empty data directory to join this cluster",
+            hello.cluster_id
+        );
+        return Err((Reason::WrongCluster, text));
     }
+    let invalid = |text: String| (Reason::InvalidFacts, text);
+    let name = Name::parse("node", &hello.node).map_err(|error| invalid(error.to_string()))?;
+    let facts = hello.facts.clone().ok_or_else(|| invalid("facts: required".to_owned()))?;
+    let mut facts = NodeFacts::try_from(facts).map_err(|error| invalid(error.to_string()))?;
+    // Only the leader sets and clears this condition.
+    facts.conditions.remove(&NodeCondition::Stalled);
+    let known = view.node_named(&name).filter(|known| known.agent == hello.agent_id);
+    let stall = known.and_then(|known| known.facts.conditions.get(&NodeCondition::Stalled));
+    facts.conditions.extend(stall.map(|text| (NodeCondition::Stalled, text.clone())));
+    let version = view.settings().version;
+    let deferred = (facts.required_version() > version)
+        .then(|| Box::new(DeferredFacts { version, facts: (&facts).into() }));
+    let facts = facts.limited_to(version);
+    let is_current = known.is_some_and(|known| known.status == NodeStatus::Ready && known.facts == facts);
+    let known = known.map(|known| known.id);
+    if !is_current && let Some(message) = known.and_then(|node| unsupported_task(view, node, &facts)) {
+        return Err(invalid(message));
+    }
+    Ok(Registration { name, known, facts, is_current, deferred })
 }
 
 /// Why a downgraded agent must not get the node's tasks: it would start them without the fields that it does not know.

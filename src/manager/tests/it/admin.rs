@@ -233,6 +233,7 @@ async fn calls_are_measured_by_method_and_code() {
         "process_open_fds",
         "tokio_workers{runtime=\"main\"}",
         "tokio_busy_seconds{runtime=\"consensus\"}",
+        "tokio_busy_seconds{runtime=\"api\"}",
     ] {
         assert!(text.contains(&format!("\nquorate_{name}")), "{name} is missing:\n{text}");
     }

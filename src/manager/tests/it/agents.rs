@@ -188,11 +188,21 @@ async fn what_an_agent_holds_is_checked_and_sent_only_when_it_asks() {
     assert!(matches!(second.next().await, Body::Welcome(_)));
     let Body::Check(check) = second.next().await else { panic!("no check") };
     assert!(check.results_in < sequence, "each session counts anew");
-    let asks = session_request::Body::SetWanted(pb::SetWanted {});
+    let asks = session_request::Body::SetWanted(pb::SetWanted::default());
     second.say.send(pb::SessionRequest { body: Some(asks) }).await.unwrap();
     let Body::Complete(set) = second.next().await else { panic!("no complete set") };
     assert_eq!((set.results_in, set.set_hash), (check.results_in + 1, check.set_hash));
     assert_eq!(set.assignments.len(), 2);
+
+    let mut third = Agent::dial(&cluster, 0, pb::Hello { holds_set: true, ..hello("n1", "a") }).await;
+    assert!(matches!((third.next().await, third.next().await), (Body::Welcome(_), Body::Check(_))));
+    let held = |task_id| pb::HeldTask { task_id, desired_state: RUNNING, restarts_asked: 0 };
+    let tasks = vec![held(set.assignments[0].task_id), held(4_711)];
+    let asks = session_request::Body::SetWanted(pb::SetWanted { held: Some(pb::HeldSet { tasks }) });
+    third.say.send(pb::SessionRequest { body: Some(asks) }).await.unwrap();
+    let Body::Increment(resumed) = third.next().await else { panic!("no differences") };
+    assert_eq!((resumed.resumes, resumed.set_hash, resumed.removals), (true, set.set_hash, vec![4_711]));
+    assert_eq!(resumed.assignments, [pb::Assignment { urgent: true, ..set.assignments[1].clone() }]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

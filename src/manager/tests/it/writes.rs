@@ -155,9 +155,20 @@ async fn a_burst_of_large_jobs_loses_none() {
         let text = "x".repeat(600 << 10);
         spec.containers.get_mut("app").unwrap().env = [("A".to_owned(), text)].into();
         let mut jobs = cluster.jobs(0);
-        async move { jobs.apply_job(apply(spec)).await }
+        async move {
+            loop {
+                match jobs.apply_job(apply(spec.clone())).await {
+                    Ok(written) => return written.into_inner(),
+                    Err(status) => {
+                        let error = ApiError::from_status(&status);
+                        assert_eq!(error.reason, Reason::Overloaded, "{status}");
+                        tokio::time::sleep(error.retry_after.unwrap()).await;
+                    }
+                }
+            }
+        }
     });
     for written in futures::future::join_all(writes).await {
-        assert!(written.unwrap().into_inner().created);
+        assert!(written.created, "a refused write had no effect");
     }
 }

@@ -16,6 +16,7 @@ mod maintenance;
 mod neighbors;
 mod node_loss;
 mod nodes;
+mod overload;
 mod periodic;
 mod placement;
 mod preemption;

@@ -1,11 +1,12 @@
 //! `agent fleet`: simulated agents for load testing.
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use quorate_agent::fleet::{FakeFleet, FleetConfig};
 use quorate_base::Clock;
 use quorate_model::{Invalid, Resources, quantity};
 use quorate_pki::{Mode, Security};
 use quorate_telemetry::logging::{Format, Identity, LogConfig};
+use quorate_wire::agent::MapScope;
 
 use crate::config::flags::LogArgs;
 use crate::daemon::{Signals, group, init_logging, runtime};
@@ -34,8 +35,21 @@ pub(crate) struct FleetArgs {
     /// Memory capacity of each node
     #[arg(long, default_value = "64GiB")]
     pub(crate) memory: String,
+    /// Part of the network map that each agent receives
+    #[arg(long, value_name = "PART", default_value = "none")]
+    pub(crate) network_map: MapPart,
     #[command(flatten)]
     pub(crate) log: LogArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub(crate) enum MapPart {
+    /// Take no part in networking
+    None,
+    /// The node's own tasks and their services
+    Own,
+    /// Also all nodes and all tasks in the same networks, like a real node
+    Used,
 }
 
 /// Runs the agents until a signal. Their tasks are simulated and end with them.
@@ -64,6 +78,11 @@ fn config(args: &FleetArgs, security: Security) -> Result<FleetConfig, Failure> 
             memory_bytes: quantity::parse_memory("--memory", &args.memory).map_err(invalid)?,
         },
         labels: [("fleet".to_owned(), args.prefix.trim_end_matches('-').to_owned())].into(),
+        network_map: match args.network_map {
+            MapPart::None => None,
+            MapPart::Own => Some(MapScope::Own),
+            MapPart::Used => Some(MapScope::Used),
+        },
     })
 }
 

@@ -26,6 +26,9 @@ Examples:
   # Find failures on one node
   quorate ps --filter state=failed --node n3 -o wide";
 
+/// How many jobs a listing asks for their deferred replicas. `job ls` counts those of all jobs.
+const MAX_DEFERRED_JOBS: usize = 50;
+
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PsArgs {
@@ -48,7 +51,9 @@ pub(crate) async fn run(context: &Context, args: PsArgs) -> Result<(), Failure> 
     }
     let (mut response, show) = read(context, &args).await?;
     let idle = response.tasks.iter().all(render::task::is_ended) && !context.json() && !context.names_only();
+    let waiting = jobs_with_unplaced_tasks(&response.tasks);
     self::show(context, &mut response, show, &args.list)?;
+    report_deferred(context, waiting).await?;
     // A job that waits for its dependencies has no task that could show the reason.
     if let Some(job) = args.job.as_deref().filter(|_| idle)
         && let Ok(found) = context.client.get_job(get_request(context, context.job(job)?)).await
@@ -59,6 +64,32 @@ pub(crate) async fn run(context: &Context, args: PsArgs) -> Result<(), Failure> 
         }
         if found.template.is_some() {
             say(&format!("its tasks belong to its runs: quorate job runs {job}"));
+        }
+    }
+    Ok(())
+}
+
+/// The namespace and name of each job that has a task which fits on no node.
+fn jobs_with_unplaced_tasks(tasks: &[Task]) -> BTreeSet<(String, String)> {
+    let unplaced = tasks.iter().filter(|task| task.placement_failure.is_some());
+    unplaced.map(|task| (task.namespace.clone(), task.job.clone())).collect()
+}
+
+/// Names the replicas that have no row, because one pending task stands for them.
+async fn report_deferred(context: &Context, jobs: BTreeSet<(String, String)>) -> Result<(), Failure> {
+    if context.json() || context.names_only() {
+        return Ok(());
+    }
+    for (namespace, name) in jobs.into_iter().take(MAX_DEFERRED_JOBS) {
+        let key = format!("{namespace}/{name}");
+        // The job may be gone by now, or the caller may only read its tasks.
+        let Ok(found) = context.client.get_job(get_request(context, context.job(&key)?)).await else {
+            continue;
+        };
+        match found.job.and_then(|job| job.counts).map_or(0, |counts| counts.deferred) {
+            0 => {}
+            1 => say(&format!("1 more replica of {key} is pending for the same reason")),
+            count => say(&format!("{count} more replicas of {key} are pending for the same reason")),
         }
     }
     Ok(())
@@ -165,7 +196,9 @@ async fn watch_list(context: &Context, args: PsArgs) -> Result<(), Failure> {
     redraw(context, Refresh { watch: Some(request), tick: watch::TICK }, async || {
         let (mut response, show) = read(context, &args).await?;
         clear()?;
-        self::show(context, &mut response, show, &args.list)
+        let waiting = jobs_with_unplaced_tasks(&response.tasks);
+        self::show(context, &mut response, show, &args.list)?;
+        report_deferred(context, waiting).await
     })
     .await
 }

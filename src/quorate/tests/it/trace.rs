@@ -184,6 +184,7 @@ async fn one_trace_goes_from_the_callers_span_to_the_running_task() {
         security: Security::PlaintextLoopback,
         capacity: Resources { cpu_millis: 1_000, memory_bytes: 1 << 30 },
         labels: BTreeMap::new(),
+        network_map: None,
     };
     let fleet = FakeFleet::start(&fleet, &clock, &root).await.unwrap();
     fleet.wait_ready().await;

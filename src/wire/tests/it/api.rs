@@ -265,6 +265,20 @@ fn a_service_has_converged_when_every_slot_runs_the_newest_version_and_nothing_e
 }
 
 #[test]
+fn the_replicas_of_a_large_job_that_have_no_task_count_as_pending() {
+    let mut world = World::with_nodes(1);
+    let mut spec = two_replicas();
+    spec.kind = JobKind::Service { replicas: 1_000_000 };
+    let id = world.apply_job(spec);
+    world.create(id, 1, 0, 3);
+    world.assign(&[(0, 0), (1, 0)]);
+    let counts = world.job(id).counts.unwrap();
+    assert_eq!((counts.starting, counts.pending, counts.deferred), (2, 999_998, 999_997));
+    world.run(Command::DeleteJob { namespace: name("shop"), name: name("web"), purge: false, expect: None });
+    assert_eq!(world.job(id).counts.unwrap().deferred, 0);
+}
+
+#[test]
 fn a_service_whose_node_is_down_or_that_has_tasks_too_many_has_not_converged() {
     let mut world = World::with_nodes(2);
     let id = world.apply_job(two_replicas());

@@ -140,9 +140,34 @@ async fn a_stable_session_reconnects_immediately() {
     second.accept().await;
 }
 
-/// Reads until the agent asks for the complete set.
-async fn asked(conn: &mut Conn) {
-    while !matches!(conn.next().await, Some(session_request::Body::SetWanted(_))) {}
+/// Reads until the agent asks for the leader's set. Returns the tasks that it says it holds.
+async fn asked(conn: &mut Conn) -> Option<Vec<u64>> {
+    loop {
+        if let session_request::Body::SetWanted(wanted) = conn.next().await.unwrap() {
+            return wanted.held.map(|held| held.tasks.iter().map(|task| task.task_id).collect());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_set_that_differs_is_resumed_with_the_differences() {
+    let manager = Manager::start().await;
+    let (agent, store) = in_memory(&manager).await;
+    let mut conn = manager.accept_as_leader(1).await;
+    conn.complete(vec![fake_task(1, &[]), fake_task(2, &[])]).await;
+    conn.reaches(2, TaskState::Running).await;
+    conn.end().await;
+
+    let mut conn = manager.accept_as_leader(2).await;
+    conn.check(&[2, 3]).await;
+    conn.increment(vec![fake_task(4, &[])], Vec::new()).await;
+    assert_eq!(asked(&mut conn).await, Some(vec![1, 2]));
+    conn.resume(vec![fake_task(3, &[]), fake_task(4, &[])], vec![1]).await;
+    conn.increment(vec![fake_task(5, &[])], Vec::new()).await;
+    conn.applied(4).await;
+    soon("readiness", agent.wait_ready()).await;
+    let expected = [2, 3, 4, 5].map(|task| (unit(task), 1)).into();
+    until("one start of each task of the new set", || (store.starts() == expected).then_some(())).await;
 }
 
 #[tokio::test]
@@ -180,5 +205,5 @@ async fn the_next_leader_need_not_send_the_set_that_the_agent_holds() {
     conn.fence = Fence { epoch: 2, term: 1 };
     conn.welcome(&[]).await;
     conn.check(&[2, 4]).await;
-    asked(&mut conn).await;
+    assert_eq!(asked(&mut conn).await, None);
 }

@@ -10,7 +10,7 @@ use quorate_wire::agent::{Assignment, Heard, Refusal};
 use super::*;
 use crate::support::manager::Conn;
 
-fn single(id: u64) -> Assignment {
+pub(super) fn single(id: u64) -> Assignment {
     let mut task = fake_task(id, &[]);
     task.spec.as_mut().unwrap().single_instance = true;
     task

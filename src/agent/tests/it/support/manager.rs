@@ -264,6 +264,7 @@ impl Conn {
             lease: Some(quorate_wire::common::duration(Duration::from_secs(120))),
             managers: Vec::new(),
             node_id: 1,
+            cluster_version: 0,
         };
         change(&mut welcome);
         self.send(session_response::Body::Welcome(welcome)).await;
@@ -320,6 +321,12 @@ impl Conn {
 
     pub(crate) async fn increment(&mut self, assignments: Vec<Assignment>, removals: Vec<u64>) {
         let set = self.set(self.number, assignments, removals);
+        self.send(session_response::Body::Increment(set)).await;
+    }
+
+    /// Sends the differences from the set that the agent holds, after which it has that of the last check.
+    pub(crate) async fn resume(&mut self, assignments: Vec<Assignment>, removals: Vec<u64>) {
+        let set = AssignmentSet { resumes: true, ..self.set(self.number, assignments, removals) };
         self.send(session_response::Body::Increment(set)).await;
     }
 

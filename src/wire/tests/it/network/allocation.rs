@@ -94,7 +94,7 @@ fn agents_and_balancers_agree_on_ports() {
         let found = map
             .endpoints
             .values()
-            .find_map(|one| map.ingress_target(one, &map.services[&one.service].ingress[0]));
+            .find_map(|one| one.ingress_target(&map.services[&one.service].ingress[0], "127.0.0.1"));
         assert_eq!(found.map(|address| address.to_string()).as_deref(), target);
     }
 }

@@ -4,6 +4,7 @@ mod allocation;
 mod claims;
 mod last_known;
 mod properties;
+mod scopes;
 
 use quorate_model::{JobKind, JobSpec, NodeFacts, NodeId, Port, Resources, Slot, TaskId, capability};
 use quorate_state::{
@@ -47,6 +48,7 @@ fn spec(key: &str, words: &str) -> JobSpec {
             "count" => port.options.count = value.parse().unwrap(),
             "image" => spec = lab::with_image(spec, value),
             "net" => spec.task_options.networks.push(from_value(json!({"name": value})).unwrap()),
+            "hostnet" => spec.task_options.network.get_or_insert_default().mode = "host".into(),
             "dnsrr" => spec.job_options.service = from_value(json!({"endpointMode": word})).unwrap(),
             "route" => {
                 let (host, path) = value.split_at(value.find('/').unwrap_or(value.len()));

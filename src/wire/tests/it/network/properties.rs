@@ -28,13 +28,14 @@ const WORDS: [&str; 13] = [
     "route=x.test/api",
 ];
 
-fn step(lab: &mut Lab, rng: &mut Rng) {
+/// Changes the cluster at random. A job gets two of the `words`.
+pub(super) fn step(lab: &mut Lab, rng: &mut Rng, words: &[&str]) {
     let (key, number) = (*rng.pick(&JOBS).unwrap(), rng.between(1, 3) as u32);
     let node = rng.pick(&Vec::from_iter(lab.state.nodes().map(|node| node.id))).copied();
     let task =
         rng.pick(&Vec::from_iter(lab.state.tasks().filter(|t| t.holds_resources()).map(|t| t.id))).copied();
     let command = match (rng.below(22), node, task) {
-        (0..=3, ..) => run(key, &format!("{} {}", rng.pick(&WORDS).unwrap(), rng.pick(&WORDS).unwrap())),
+        (0..=3, ..) => run(key, &format!("{} {}", rng.pick(words).unwrap(), rng.pick(words).unwrap())),
         (4, ..) => rollback(key),
         (5, ..) => revert(key, number),
         (6, ..) => stop(key, rng.chance(0.5)),
@@ -120,7 +121,7 @@ fn nothing_is_held_twice_or_leaked_and_updates_add_up_to_the_map() {
         let (mut rng, mut map) = (Rng::seeded(seed), network_map(&lab.state));
         for _ in 0..80 {
             let before = lab.state.clone();
-            (0..rng.between(1, 4)).for_each(|_| step(lab, &mut rng));
+            (0..rng.between(1, 4)).for_each(|_| step(lab, &mut rng, &WORDS));
             map.apply(network_update(&before, &lab.state).unwrap_or_default());
             map.revision = lab.at.index.0;
             assert_eq!(map, network_map(&lab.state), "seed {seed}");

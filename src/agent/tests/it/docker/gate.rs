@@ -1,0 +1,185 @@
+//! The gate of an overlay task with one container. The network drill covers it with a real overlay.
+
+use std::process::Command;
+
+use quorate_agent::runtime::docker::DockerRuntime;
+use quorate_agent::runtime::{HolderState, Runtime as _, Work};
+use quorate_agent::step::{FaultClass, Observed};
+use quorate_model::ClusterVersion;
+use quorate_wire::agent::TaskNetwork;
+use serde_json::{from_value, json};
+use tempfile::TempDir;
+
+use crate::support::engine::{Cluster, docker, engine};
+use crate::support::{exit, soon, until};
+
+struct Node {
+    cluster: Cluster,
+    directory: TempDir,
+}
+
+impl Node {
+    fn new() -> Self {
+        Self { cluster: Cluster::new(), directory: tempfile::tempdir().unwrap() }
+    }
+
+    /// The runtime of a new agent, which knows nothing of earlier ones.
+    async fn agent(&self) -> DockerRuntime {
+        self.agent_at(ClusterVersion::V3).await
+    }
+
+    async fn agent_at(&self, version: ClusterVersion) -> DockerRuntime {
+        let runtime = engine().with_gate(self.directory.path());
+        runtime.follow_version(version);
+        runtime.probe().await.unwrap();
+        runtime
+    }
+
+    fn task(&self, id: u64, script: &str) -> Work {
+        let mut work = self.cluster.shell(id, script);
+        work.sandbox.network = Some(TaskNetwork {
+            address: "10.210.0.2".into(),
+            gateway: "10.210.0.1".into(),
+            ..TaskNetwork::default()
+        });
+        work
+    }
+
+    fn containers(&self) -> usize {
+        docker(&["ps", "-aq", &format!("--filter=label=quorate.cluster={}", self.cluster.0)]).lines().count()
+    }
+}
+
+async fn create(runtime: &DockerRuntime, work: &Work) {
+    runtime.create_holder(work).await.unwrap();
+    assert_eq!(runtime.create(work).await, Ok(Observed::Created));
+}
+
+/// Starts the task's holder, and returns its process.
+async fn hold(runtime: &DockerRuntime, work: &Work) -> u32 {
+    match runtime.start_holder(work).await {
+        Ok(HolderState::Running(holder)) => holder.pid,
+        other => panic!("no holder runs: {other:?}"),
+    }
+}
+
+/// Gives the namespace of `pid` an interface that leads nowhere, and starts the program. Like the overlay, that needs root.
+/// Returns false for another user, after checking that the program does not start.
+async fn open(runtime: &DockerRuntime, work: &Work, pid: u32) -> bool {
+    let refused = runtime.start(work).await.unwrap_err();
+    assert_eq!(refused.message, "waiting for the network: the container has no interface");
+    if !nix::unistd::geteuid().is_root() {
+        return false;
+    }
+    let add = format!("--net --target {pid} ip link add eth0 type veth peer name other");
+    assert!(Command::new("nsenter").args(add.split(' ')).status().unwrap().success());
+    assert!(matches!(runtime.start(work).await, Ok(Observed::Running { .. })));
+    true
+}
+
+fn output(work: &Work) -> String {
+    docker(&["logs", &work.unit.to_string()])
+}
+
+#[tokio::test]
+async fn every_run_waits_for_its_interface_in_one_container_whichever_agent_started_it() {
+    let node = Node::new();
+    let script = "echo $$ $(id -u) $(hostname) $(hostname -i) $(ls /sys/class/net | grep eth0); exit 3";
+    let mut work = node.task(1, script);
+    work.spec.user = Some("65534".to_owned());
+    work.spec.options = from_value(json!({"security": {"readOnlyRoot": true, "capDrop": ["ALL"]}})).unwrap();
+    create(&node.agent().await, &work).await;
+    for run in 0..2 {
+        let pid = hold(&node.agent().await, &work).await;
+        let successor = node.agent().await;
+        assert_eq!(successor.inspect(&work.unit).await, Ok(Observed::Created));
+        assert_eq!(hold(&successor, &work).await, pid);
+        assert_eq!(output(&work).lines().count(), run);
+        if open(&successor, &work, pid).await {
+            assert_eq!(exit(soon("the exit", successor.wait(&work.unit)).await.unwrap()).code, Some(3));
+            assert_eq!(output(&work).lines().nth(run), Some("1 65534 web-t1 10.210.0.2 eth0"));
+        } else {
+            break;
+        }
+    }
+    assert_eq!(node.containers(), 1);
+}
+
+#[tokio::test]
+async fn a_started_program_is_running_has_statistics_and_gets_its_stop_signal() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    for (task, init) in [(1, false), (2, true)] {
+        let mut work = node.task(task, "trap 'exit 7' TERM; echo ready; while sleep 0.1; do :; done");
+        work.spec.options.init = Some(init);
+        create(&runtime, &work).await;
+        if open(&runtime, &work, hold(&runtime, &work).await).await {
+            super::ready(&work).await;
+            assert!(matches!(node.agent().await.inspect(&work.unit).await, Ok(Observed::Running { .. })));
+            assert!(!runtime.details(&work).await.unwrap().lost_holder);
+            assert!(runtime.usage(std::slice::from_ref(&work.unit)).await[&work.unit.task].memory_bytes > 0);
+            // The end of the task is for the stop signal, not for the release of its holder.
+            runtime.remove_holder(&work.unit).await.unwrap();
+            assert_eq!(exit(runtime.stop(&work.unit, None).await.unwrap()).code, Some(7));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_container_is_stopped_without_running_its_program() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    let work = node.task(1, "echo ran");
+    create(&runtime, &work).await;
+    hold(&runtime, &work).await;
+    assert_eq!(exit(runtime.stop(&work.unit, None).await.unwrap()).code, Some(143));
+    docker(&["start", &work.unit.to_string()]);
+    assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Created));
+    runtime.remove_holder(&work.unit).await.unwrap();
+    assert_eq!(output(&work), "");
+    runtime.remove(&work.unit).await.unwrap();
+    assert_eq!(node.containers(), 0);
+}
+
+#[tokio::test]
+async fn a_program_that_the_gate_cannot_find_is_left_to_the_engine() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    let mut work = node.task(1, "");
+    work.spec.command = vec!["no-such-program".to_owned()];
+    create(&runtime, &work).await;
+    assert_eq!(runtime.start_holder(&work).await, Ok(HolderState::Needed));
+    create(&runtime, &work).await;
+    hold(&runtime, &work).await;
+    let fault = runtime.start(&work).await.unwrap_err();
+    assert_eq!(fault.class, FaultClass::Permanent);
+    assert!(fault.message.contains("executable file not found in $PATH"), "{fault}");
+}
+
+#[tokio::test]
+async fn a_container_that_has_run_is_kept_when_its_program_is_gone() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    let work = node.task(1, "rm /bin/sh");
+    create(&runtime, &work).await;
+    if open(&runtime, &work, hold(&runtime, &work).await).await {
+        soon("the exit", runtime.wait(&work.unit)).await.unwrap();
+        let fault = runtime.start_holder(&work).await.unwrap_err();
+        assert_eq!(fault.message, "cannot start: exec: \"sh\": executable file not found");
+        assert_eq!((fault.class, node.containers()), (FaultClass::Permanent, 1));
+    }
+}
+
+#[tokio::test]
+async fn a_container_from_before_the_end_of_an_upgrade_has_a_holder_and_keeps_it() {
+    let node = Node::new();
+    let work = node.task(1, "echo ran");
+    let upgrading = node.agent_at(ClusterVersion::V2).await;
+    create(&upgrading, &work).await;
+    let pid = hold(&upgrading, &work).await;
+    let upgraded = node.agent().await;
+    assert_eq!(hold(&upgraded, &work).await, pid);
+    upgraded.start(&work).await.unwrap();
+    until("its output", || (output(&work) == "ran").then_some(())).await;
+    assert_eq!(node.containers(), 2);
+}

@@ -1,0 +1,162 @@
+//! Takes heartbeats, responds to them, and grants the leases of single-instance tasks.
+
+use std::{convert::Infallible, sync::Mutex};
+
+use quorate_base::{sync::lock, time::Mono};
+use quorate_model::{NodeId, TaskId};
+use quorate_state::State;
+use quorate_telemetry::metrics;
+use quorate_wire::agent::{self as pb, session_response};
+use tokio::sync::Notify;
+use tracing::warn;
+
+use super::{Open, Session, SessionError};
+use crate::{
+    dispatcher::{
+        Managers, agent_addresses, duplicates::Claim, inbox::Resync, managers_of, outbox::Queued, stalls,
+    },
+    duties::liveness::{self, BEATS_PER_LEASE},
+};
+
+/// Heartbeats per response. With thousands of agents, responses cost more than the heartbeats.
+const BEATS_PER_ACK: u32 = 2;
+
+/// What the reading part of a session knows of the heartbeats so far.
+pub(super) struct Heartbeats {
+    claim: Claim,
+    last: Mono,
+    count: u64,
+    /// The highest sequence number that the agent has applied.
+    acked: u64,
+}
+
+impl Heartbeats {
+    pub(super) const fn new(claim: Claim, now: Mono) -> Self {
+        Self { claim, last: now, count: 0, acked: 0 }
+    }
+}
+
+/// What the next response depends on.
+pub(super) struct Responses {
+    due: Mutex<Due>,
+    /// Signals a lease request.
+    requested: Notify,
+}
+
+struct Due {
+    /// Heartbeats since the last response.
+    beats: u32,
+    /// The manager list last sent.
+    managers: Managers,
+    /// The newest lease request that has not been dealt with.
+    lease_request: Option<u64>,
+}
+
+impl Responses {
+    pub(super) fn new(managers: Managers) -> Self {
+        Self { due: Mutex::new(Due { beats: 0, managers, lease_request: None }), requested: Notify::new() }
+    }
+}
+
+impl Session {
+    /// Records a heartbeat, and responds to every second one.
+    pub(super) fn take_heartbeat(&self, open: &Open, heartbeats: &mut Heartbeats, mut beat: pb::Heartbeat) {
+        let view = self.dispatcher.core.node.view();
+        let now = self.dispatcher.core.clock.monotonic();
+        let interval = liveness::stretched_lease(&view) / BEATS_PER_LEASE;
+        metrics::agent_heartbeat_lag(now.since(heartbeats.last).saturating_sub(interval));
+        heartbeats.last = now;
+        heartbeats.count += 1;
+        if heartbeats.count.is_multiple_of(BEATS_PER_LEASE.into()) {
+            open.source.acks.remind();
+        }
+        let is_stalled = self.check_progress(open, heartbeats, &beat);
+        if is_stalled && !view.has_safeguards() {
+            beat.warnings.insert(0, stalls::WARNING.to_owned());
+        }
+        beat.warnings.extend(heartbeats.claim.beat(now));
+        let request = beat.lease_request;
+        let is_own = |task| view.task(TaskId(task)).is_some_and(|task| task.node == Some(open.node));
+        self.dispatcher.heartbeats.record(open.node, beat, is_own);
+        let mut due = lock(&open.responses.due);
+        if request != 0 {
+            due.lease_request = Some(request);
+            open.responses.requested.notify_one();
+        }
+        due.beats += 1;
+        if due.beats >= BEATS_PER_ACK {
+            self.respond(&view, open.node, &mut due, 0);
+        }
+    }
+
+    /// Compares what the agent has applied with what it was sent. Returns whether it is stalled.
+    fn check_progress(&self, open: &Open, heartbeats: &mut Heartbeats, beat: &pb::Heartbeat) -> bool {
+        let sent = *lock(&open.sent);
+        // Waiting for the first set is no progress, and no fault of the agent.
+        if sent.sequence == 0 {
+            return false;
+        }
+        if beat.applied_sequence == sent.sequence && beat.set_hash != sent.hash {
+            let node = &open.source.name;
+            warn!(%node, sequence = sent.sequence, "the agent's assignment set differs from the one sent");
+            open.handle.inbox.resync(Resync::Mismatch, open.set_urgency);
+        }
+        let has_progressed =
+            beat.applied_sequence > heartbeats.acked || beat.applied_sequence >= sent.sequence;
+        let acked = beat.applied_sequence.clamp(heartbeats.acked, sent.sequence);
+        metrics::agent_assignments_acked(acked - std::mem::replace(&mut heartbeats.acked, acked));
+        if has_progressed {
+            self.dispatcher.stalls.progressed(open.node);
+            open.update_stalled(false);
+            return false;
+        }
+        self.note_no_progress(open)
+    }
+
+    /// Records a contact without progress, and returns whether there has been none for too long.
+    pub(super) fn note_no_progress(&self, open: &Open) -> bool {
+        let now = self.dispatcher.core.clock.monotonic();
+        let is_stalled = self.dispatcher.stalls.waiting(open.node, now, self.lease);
+        if is_stalled {
+            open.update_stalled(true);
+        }
+        is_stalled
+    }
+
+    /// Responds to lease requests. Single-instance tasks run on a granted lease, so only a confirmed leader grants one.
+    pub(super) async fn grant_leases(&self, open: &Open) -> Result<Infallible, SessionError> {
+        loop {
+            open.responses.requested.notified().await;
+            let Some(request) = lock(&open.responses.due).lease_request.take() else { continue };
+            Box::pin(self.confirm_leadership()).await?;
+            if self.may_grant_lease(open.node) {
+                let view = self.dispatcher.core.node.view();
+                self.respond(&view, open.node, &mut lock(&open.responses.due), request);
+            }
+        }
+    }
+
+    /// The successor of a single instance waits from the time at which its node was proposed as down, so no lease may be
+    /// granted after that, however long the commit takes.
+    pub(super) fn may_grant_lease(&self, node: NodeId) -> bool {
+        // In this order, because a verdict is settled only once the view shows it.
+        !self.leading.liveness.has_verdict(node) && self.is_ready(node)
+    }
+
+    /// Acknowledges heartbeats, including the manager list if it changed.
+    fn respond(&self, view: &State, node: NodeId, due: &mut Due, lease_granted: u64) {
+        let managers = managers_of(view);
+        let heard = pb::Heard {
+            managers: if managers == due.managers { Vec::new() } else { agent_addresses(view) },
+            lease_granted,
+            replaced_orphans: self.dispatcher.heartbeats.replaced_orphans(view, node),
+            cluster_version: view.settings().version.0,
+            stretch: liveness::stretch(view),
+        };
+        // Do not block: the next response carries the same information.
+        if self.outbox.try_send(Queued::control(session_response::Body::Heard(heard))).is_ok() {
+            due.managers = managers;
+            due.beats = 0;
+        }
+    }
+}

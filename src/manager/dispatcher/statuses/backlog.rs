@@ -1,0 +1,159 @@
+//! The statuses that wait to be written, at most one for each task: pure.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, VecDeque, btree_map},
+    sync::Arc,
+};
+
+use quorate_base::time::Mono;
+use quorate_model::{NodeId, TaskId};
+use quorate_state::Report;
+
+use super::Source;
+use crate::dispatcher::urgency::Urgency;
+
+/// The most statuses in one write.
+pub(super) const MAX_WRITE: usize = 500;
+/// The size at which a write is full, and the largest status. Twice this fits in a log entry.
+pub(super) const MAX_WRITE_BYTES: usize = 512 << 10;
+
+/// A status to write.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) report: Report,
+    /// Its encoded size.
+    pub(super) bytes: usize,
+    pub(super) urgency: Urgency,
+}
+
+/// The statuses of one write.
+#[derive(Debug)]
+pub(super) struct Batch {
+    pub(super) source: Arc<Source>,
+    pub(super) reports: Vec<Report>,
+}
+
+/// The most urgent first, and then in order of arrival.
+type Rank = (Reverse<Urgency>, u64);
+
+/// The statuses of all nodes.
+#[derive(Debug, Default)]
+pub(super) struct Backlog {
+    nodes: BTreeMap<NodeId, Waiting>,
+    /// Each key of `nodes` once, with the time since which it has had statuses waiting.
+    by_arrival: VecDeque<(NodeId, Mono)>,
+    /// The nodes that have prompt statuses.
+    by_urgency: BTreeMap<Rank, NodeId>,
+    arrivals: u64,
+}
+
+/// The statuses of one node.
+#[derive(Debug)]
+struct Waiting {
+    source: Arc<Source>,
+    /// Each with the arrival of the task's first waiting status.
+    entries: BTreeMap<TaskId, (u64, Entry)>,
+    /// Its key in `by_urgency`.
+    rank: Option<Rank>,
+}
+
+impl Backlog {
+    /// Adds statuses, and returns how many of their tasks had none waiting.
+    pub(super) fn add(&mut self, source: &Arc<Source>, entries: Vec<Entry>, now: Mono) -> usize {
+        let waiting = self.nodes.entry(source.node).or_insert_with(|| {
+            self.by_arrival.push_back((source.node, now));
+            Waiting { source: source.clone(), entries: BTreeMap::new(), rank: None }
+        });
+        waiting.source = source.clone();
+        let before = waiting.entries.len();
+        let mut rank = waiting.rank;
+        for entry in entries {
+            self.arrivals += 1;
+            let kept = match waiting.entries.entry(entry.report.task) {
+                btree_map::Entry::Vacant(vacant) => vacant.insert((self.arrivals, entry)),
+                btree_map::Entry::Occupied(occupied) => {
+                    let kept = occupied.into_mut();
+                    if entry.report.status.seq > kept.1.report.status.seq {
+                        kept.1 = Entry { urgency: entry.urgency.max(kept.1.urgency), ..entry };
+                    }
+                    kept
+                }
+            };
+            rank = rank.into_iter().chain(prompt_rank(kept)).min();
+        }
+        waiting.set_rank(rank, &mut self.by_urgency);
+        waiting.entries.len() - before
+    }
+
+    /// When the node that is next began to wait.
+    pub(super) fn waiting_since(&self) -> Option<Mono> {
+        self.by_arrival.front().map(|(_, since)| *since)
+    }
+
+    /// Drops the node's statuses.
+    pub(super) fn forget(&mut self, node: NodeId) {
+        if let Some(waiting) = self.nodes.get_mut(&node) {
+            waiting.entries.clear();
+            waiting.set_rank(None, &mut self.by_urgency);
+        }
+    }
+
+    /// Takes statuses of the node that has waited longest.
+    pub(super) fn take_oldest(&mut self) -> Option<Batch> {
+        loop {
+            let (node, since) = self.by_arrival.pop_front()?;
+            let mut waiting = self.nodes.remove(&node)?;
+            let batch = waiting.take(|(arrival, _)| Some(*arrival), &mut self.by_urgency);
+            if !waiting.entries.is_empty() {
+                self.by_arrival.push_back((node, since));
+                self.nodes.insert(node, waiting);
+            }
+            if !batch.reports.is_empty() {
+                return Some(batch);
+            }
+        }
+    }
+
+    /// Takes the prompt statuses of the node that has the most urgent one.
+    pub(super) fn take_most_urgent(&mut self) -> Option<Batch> {
+        let (_, node) = self.by_urgency.first_key_value()?;
+        let waiting = self.nodes.get_mut(node)?;
+        Some(waiting.take(prompt_rank, &mut self.by_urgency))
+    }
+}
+
+impl Waiting {
+    /// Takes the statuses for which `order` gives a key, lowest first, as far as they fit in one write.
+    fn take<K: Ord>(
+        &mut self,
+        order: impl Fn(&(u64, Entry)) -> Option<K>,
+        by_urgency: &mut BTreeMap<Rank, NodeId>,
+    ) -> Batch {
+        let mut chosen: Vec<(K, TaskId)> =
+            self.entries.iter().filter_map(|(task, entry)| Some((order(entry)?, *task))).collect();
+        chosen.sort_unstable();
+        let mut reports = Vec::with_capacity(chosen.len().min(MAX_WRITE));
+        let mut bytes = 0;
+        for (_, entry) in chosen.iter().take(MAX_WRITE).filter_map(|(_, task)| self.entries.remove(task)) {
+            bytes += entry.bytes;
+            reports.push(entry.report);
+            if bytes >= MAX_WRITE_BYTES {
+                break;
+            }
+        }
+        self.set_rank(self.entries.values().filter_map(prompt_rank).min(), by_urgency);
+        Batch { source: self.source.clone(), reports }
+    }
+
+    fn set_rank(&mut self, rank: Option<Rank>, by_urgency: &mut BTreeMap<Rank, NodeId>) {
+        if let Some(old) = std::mem::replace(&mut self.rank, rank) {
+            by_urgency.remove(&old);
+        }
+        by_urgency.extend(rank.map(|rank| (rank, self.source.node)));
+    }
+}
+
+fn prompt_rank((arrival, entry): &(u64, Entry)) -> Option<Rank> {
+    entry.urgency.is_prompt().then_some((Reverse(entry.urgency), *arrival))
+}

@@ -28,8 +28,6 @@ use crate::session::SessionState;
 /// The shim's flag that selects the network daemon.
 pub(crate) const FLAG: &str = "--network";
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long a task in the node's own network waits for the map.
-const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a withdrawal waits without a leader. This outlasts an election.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(3);
 
@@ -44,6 +42,8 @@ pub struct NetworkConfig {
     pub proxy: bool,
     /// The part of the map that the agent asks for.
     pub scope: MapScope,
+    /// Replaces `scope` on a node that was upgraded from a release without scopes, whose own programs may use any service.
+    pub upgraded_scope: Option<MapScope>,
     /// Whether the agent joins an overlay without a data plane, for load tests. It announces `node.address`.
     pub simulated: bool,
     /// The data plane's settings.
@@ -87,7 +87,8 @@ impl Network {
         channel: watch::Receiver<Option<Channel>>,
         tasks: &TaskGroup,
     ) {
-        let NetworkConfig { enabled, daemon, proxy, scope, simulated, node } = config.network.clone();
+        let NetworkConfig { enabled, daemon, proxy, scope, upgraded_scope, simulated, node } =
+            config.network.clone();
         let supervisor = match (daemon, &config.storage) {
             (Some(ShimCommand { program, mut args }), Storage::Directory(dir)) => {
                 args.push(FLAG.to_owned());
@@ -102,7 +103,8 @@ impl Network {
             }
             return;
         }
-        let mut desired = supervisor.as_ref().and_then(|own| daemon::load(&own.dir)).unwrap_or_default();
+        let mut desired = resume(supervisor.as_ref().and_then(|own| daemon::load(&own.dir)));
+        let scope = upgraded_scope.filter(|_| !desired.node.began_with_scopes).unwrap_or(scope);
         (desired.node.name, desired.node.config) = (config.node.to_string(), node);
         if let Ok(executable) = std::fs::metadata("/proc/self/exe") {
             desired.node.build =
@@ -153,10 +155,11 @@ impl Network {
         }
     }
 
-    /// Waits briefly until the node has applied a map with a task that shares its network. That map has every virtual address.
+    /// Waits, for a limited time, until the node has applied a map with a task that shares its network. That map has every virtual address.
     pub(crate) async fn ready_on_host(&self, task: TaskId) {
-        let has_overlay = self.status.borrow().gateway.is_some();
-        if !has_overlay || !*self.following.borrow() {
+        // A restarted agent has its saved map before the daemon's first status.
+        let has_overlay = self.desired.borrow().settings().is_overlay();
+        if !has_overlay {
             return;
         }
         let applied = async {
@@ -165,7 +168,7 @@ impl Network {
                 desired.wait_for(|now| now.map.endpoints.contains_key(&task.0)).await.ok()?.map.version();
             self.status.subscribe().wait_for(|now| now.applied >= Some(version)).await.ok().map(drop)
         };
-        let _in_time = timeout(HOST_TIMEOUT, applied).await;
+        let _in_time = timeout(ATTACH_TIMEOUT, applied).await;
     }
 
     fn set_dns(&self, address: Ipv4Addr, dns: Vec<IpAddr>) {
@@ -208,6 +211,14 @@ impl Network {
     }
 }
 
+/// The daemon's first input. The daemon saves it, so the node's origin is remembered.
+fn resume(saved: Option<Desired>) -> Desired {
+    saved.unwrap_or_else(|| {
+        let node = quorate_network::Node { began_with_scopes: true, ..quorate_network::Node::default() };
+        Desired { node, ..Desired::default() }
+    })
+}
+
 /// The entry point of the network daemon.
 pub(crate) fn daemon_main(dir: &Path) -> ExitCode {
     let filter = std::env::var("QUORATE_AGENT_LOG__LEVEL").unwrap_or_else(|_| "info".to_owned());
@@ -218,5 +229,39 @@ pub(crate) fn daemon_main(dir: &Path) -> ExitCode {
             tracing::error!(%error, "the network daemon failed");
             ExitCode::FAILURE
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use quorate_wire::agent::{MapEndpoint, NetworkMap};
+    use quorate_wire::common::NetworkSettings;
+
+    use super::*;
+
+    #[test]
+    fn a_node_remembers_whether_it_began_with_scopes() {
+        let restart = |json: &str| {
+            resume(Some(Desired { node: serde_json::from_str(json).unwrap(), ..Desired::default() })).node
+        };
+        for (node, expected) in [(resume(None).node, true), (restart(r#"{"name": "n1"}"#), false)] {
+            assert_eq!(restart(&serde_json::to_string(&node).unwrap()).began_with_scopes, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_host_task_waits_for_a_map_that_lists_it_even_without_a_leader() {
+        let network = Network::default();
+        let settings = NetworkSettings { mode: "overlay".into(), ..NetworkSettings::default() };
+        let mut map = NetworkMap { settings: Some(settings), ..NetworkMap::default() };
+        network.desired.send_modify(|desired| desired.map = map.clone().into());
+        assert!(network.ready_on_host(TaskId(7)).now_or_never().is_none());
+
+        map.endpoints.insert(7, MapEndpoint::default());
+        network.desired.send_modify(|desired| desired.map = map.into());
+        let version = network.desired.borrow().map.version();
+        network.status.send_modify(|status| status.applied = Some(version));
+        assert!(network.ready_on_host(TaskId(7)).now_or_never().is_some());
     }
 }

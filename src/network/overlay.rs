@@ -1,5 +1,6 @@
 //! Reconciles the host with the overlay: rules, devices, routes and the name server.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::plan::ports::Ports;
 use crate::plan::reach::Host;
 use crate::plan::{self, DNS_PORT, ECHO_PORT, Topology, Uplink, control};
 use crate::socket::spawn;
-use crate::{Desired, Node, Status, probe};
+use crate::{Desired, Map, Node, Status, probe};
 
 pub(crate) struct Overlay {
     dir: PathBuf,
@@ -34,6 +35,8 @@ pub(crate) struct Overlay {
     ranges: Option<[Ipv4Net; 2]>,
     /// The topology that devices and routes were last reconciled with.
     linked: Option<Arc<Topology>>,
+    /// The last topology that was linked. Unlike `linked`, it outlasts a failed audit.
+    established: Option<Arc<Topology>>,
     /// The last topology, and the input that it was derived from.
     topology: Option<(Desired, Arc<Topology>)>,
     host: Host,
@@ -58,6 +61,7 @@ impl Overlay {
             uplink: None,
             ranges: None,
             linked: None,
+            established: None,
             topology: None,
             host: Host::default(),
             warnings: Vec::new(),
@@ -96,6 +100,31 @@ impl Overlay {
 
     /// Applies what has changed, and fills in `status`. With `audit`, also inspects the host for drift.
     pub(crate) async fn apply(
+        &mut self,
+        desired: &Desired,
+        ports: Ports,
+        audit: bool,
+        status: &mut Status,
+    ) -> Result<(), String> {
+        let result = Box::pin(self.reconcile(desired, ports, audit, status)).await;
+        if result.is_err() {
+            self.report_served_tasks(desired, status);
+        }
+        result
+    }
+
+    /// The kernel keeps forwarding after a fault, so the tasks that it has rules for can still restart in place.
+    fn report_served_tasks(&self, desired: &Desired, status: &mut Status) {
+        let loaded = self.loaded.borrow();
+        let (Some(inputs), Some(topology)) = (loaded.as_ref(), &self.established) else { return };
+        for address in served_tasks(&inputs.desired.map, &desired.map, topology.node) {
+            status.tasks.entry(address).or_default();
+        }
+        status.gateway = Some(topology.gateway());
+        status.mtu = topology.mtu;
+    }
+
+    async fn reconcile(
         &mut self,
         desired: &Desired,
         ports: Ports,
@@ -203,6 +232,7 @@ impl Overlay {
         self.warnings = opened.err().into_iter().chain(command::locate("conntrack").err()).collect();
         conntrack::outlast_half_closed();
         self.linked = Some(Arc::clone(topology));
+        self.established = Some(Arc::clone(topology));
         Ok(())
     }
 
@@ -227,6 +257,19 @@ impl Overlay {
             group.shutdown(Duration::from_secs(1)).await;
         }
     }
+}
+
+/// The tasks of `node` in `desired` that the rules of `loaded` isolate correctly. An address may have passed to another task.
+pub(crate) fn served_tasks(loaded: &Map, desired: &Map, node: u32) -> Vec<Ipv4Addr> {
+    let known: BTreeMap<_, _> = plan::members(loaded.tasks_on(node)).collect();
+    plan::members(desired.tasks_on(node))
+        .filter(|(address, task)| {
+            known.get(address).is_some_and(|old| {
+                old.service == task.service && old.networks == task.networks && old.internal == task.internal
+            })
+        })
+        .map(|(address, _)| address)
+        .collect()
 }
 
 /// The node's own overlay address.

@@ -21,6 +21,9 @@ use crate::{Desired, Status};
 const TICK: Duration = Duration::from_secs(1);
 /// How often devices and routes are checked.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(5);
+/// After a change to the overlay, the next one waits this many times as long as it took, so that a burst shares runs of `nft`.
+const PAUSE_FACTOR: u32 = 3;
+const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// How many ports the warnings name individually, for each cause.
 const MAX_PORT_WARNINGS: usize = 3;
 
@@ -79,7 +82,12 @@ impl DataPlane {
             }
             if changed || audit || drifted || self.needs_retry {
                 let current = desired.borrow_and_update().clone();
+                let began = clock.monotonic();
                 Box::pin(self.apply(&current, audit || (drifted && !changed))).await;
+                if changed && self.overlay.is_some() {
+                    let took = clock.monotonic().since(began);
+                    tokio::time::sleep(took.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE)).await;
+                }
             }
             changed = match tokio::time::timeout(TICK, desired.changed()).await {
                 Ok(Err(_closed)) => return,

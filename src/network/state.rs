@@ -46,6 +46,9 @@ pub struct Node {
     pub task_dns: BTreeMap<Ipv4Addr, Vec<IpAddr>>,
     /// The addresses of the host names that managers advertise.
     pub manager_hosts: BTreeMap<String, Vec<Ipv4Addr>>,
+    /// Whether the node's first saved map came from a release with map scopes. Earlier releases do not write this field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub began_with_scopes: bool,
 }
 
 /// What a data plane is to put into effect.

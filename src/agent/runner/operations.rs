@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use quorate_base::Timestamp;
-use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskStatus, health};
+use quorate_model::{RuntimeKind, TaskEvent, TaskEventKind, TaskId, TaskState, TaskStatus, health};
 use quorate_telemetry::metrics;
 
 use super::mounts::Mounted;
@@ -46,7 +46,10 @@ impl Runner {
                 self.record_result("remove", removed.map(|()| Observed::Absent));
             }
             // An inspection that succeeds does not show that a failing operation has recovered.
-            _ => match self.call("", runtime.inspect(&unit)).await {
+            _ => match self
+                .call("", if self.is_new() { runtime.inspect_new(&unit) } else { runtime.inspect(&unit) })
+                .await
+            {
                 Ok(seen) => {
                     // `docker start` leaves the container of an ended task at its gate, which must be released again.
                     self.holds |= seen == Observed::Created && Self::owns_holder(&self.workload);
@@ -55,6 +58,13 @@ impl Runner {
                 Err(fault) => self.record_result("inspect", Err(Fault::unavailable(fault.message))),
             },
         }
+    }
+
+    /// Whether this is a task of one container that has not come as far as creating it.
+    fn is_new(&self) -> bool {
+        let contents = self.core.ledger.read();
+        let entry = contents.tasks.get(&self.id);
+        self.group.is_none() && entry.is_some_and(|entry| entry.record.status.state <= TaskState::Accepted)
     }
 
     async fn create_container(&mut self) {

@@ -151,7 +151,7 @@ impl DockerRuntime {
         Self { copies: seed_record::Records::new(directory), ..self }
     }
 
-    /// Keeps the gate's executable in `directory`, which the engine must be able to mount from. Without it, every overlay
+    /// Keeps the gate's executable and markers in `directory`, which the engine must be able to mount from. Without it, every overlay
     /// task gets a holder.
     #[must_use]
     pub fn with_gate(self, directory: &Path) -> Self {
@@ -164,6 +164,7 @@ impl DockerRuntime {
             attempt.finish(self.config.socket.as_deref()).await?;
         *self.host.write().unwrap_or_else(std::sync::PoisonError::into_inner) = host;
         *self.engine.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(client.clone());
+        self.gates.try_again();
         Ok((client, version))
     }
 
@@ -205,7 +206,7 @@ impl DockerRuntime {
     async fn observe(&self, unit: &Unit) -> Result<Observed, Fault> {
         let Some(container) = self.inspect_container(unit).await? else { return Ok(Observed::Absent) };
         let was_oom_killed = self.ooms.has(container.id.as_deref().unwrap_or_default());
-        self.seen(&container, was_oom_killed).await
+        self.seen(unit, &container, was_oom_killed).await
     }
 
     /// Inspects a container that has just exited, checking for an OOM kill.
@@ -214,7 +215,7 @@ impl DockerRuntime {
         let id = container.id.as_deref().unwrap_or_default();
         let was_oom_killed =
             inspect::may_be_oom_kill(&container) && self.was_oom_killed(&container, id).await;
-        self.seen(&container, was_oom_killed).await
+        self.seen(unit, &container, was_oom_killed).await
     }
 
     /// Looks for an OOM event of the container's last run. The query includes past events, because
@@ -266,7 +267,7 @@ impl DockerRuntime {
         if limits.cgroup_parent.is_none() && self.is_local() {
             limits.cgroup_parent = self.host().cgroup_parent.map(str::to_owned);
         }
-        let gate = self.gate_for(work).await;
+        let gate = Box::pin(self.gate_or_holder(work, &image)).await?;
         let _in_use = match work.sandbox.holder(&work.unit) {
             Some(main) => {
                 match gate {
@@ -289,8 +290,8 @@ impl DockerRuntime {
             Ok(_) => self.confirm_image(&work.unit, &image_id).await,
             Err(error) if is_status(&error, 409) => self.observe(&work.unit).await,
             Err(error) if gate.is_some() && gate::request::is_about_gate(&error) => {
+                self.gates.suspend();
                 self.gates.record_failure(&work.unit, &error.to_string());
-                self.create_holder(work).await?;
                 self.create(work).await
             }
             Err(error) => Err(Operation::Create(&reference::pinned(&work.spec)).fault(&error)),
@@ -308,10 +309,13 @@ impl DockerRuntime {
     }
 
     async fn launch(&self, work: &Work) -> Result<Observed, Fault> {
+        if let Some(arrival) = self.gates.take_arrival(&work.unit) {
+            return self.open_gate(work, Some(arrival)).await;
+        }
         let engine = self.engine().await?;
         let Some(container) = self.inspect_container(&work.unit).await? else { return Ok(Observed::Absent) };
         if gate::request::has_gate(&container) {
-            return self.open_gate(&container).await;
+            return self.open_gate(work, gate::Arrival::of(&container)).await;
         }
         // A container whose holder or network was removed can never start again.
         let discard = async { self.delete(&work.unit).await.map(|()| Observed::Absent) };
@@ -385,10 +389,11 @@ impl DockerRuntime {
 
     async fn delete(&self, unit: &Unit) -> Result<(), Fault> {
         match self.remove_container(&self.engine().await?, &unit.to_string()).await {
-            Ok(()) => Ok(()),
-            Err(error) if is_status(&error, 404) => Ok(()),
-            Err(error) => Err(Operation::Remove.fault(&error)),
+            Err(error) if !is_status(&error, 404) => return Err(Operation::Remove.fault(&error)),
+            _ => {}
         }
+        self.gates.forget_run(unit).await;
+        Ok(())
     }
 
     async fn all(&self, owner: &Owner) -> Result<Vec<Unit>, Fault> {
@@ -482,7 +487,19 @@ impl Runtime for DockerRuntime {
             {
                 return self.observe_exit(unit).await;
             }
-            self.seen(&container, self.ooms.has(container.id.as_deref().unwrap_or_default())).await
+            self.seen(unit, &container, self.ooms.has(container.id.as_deref().unwrap_or_default())).await
+        })
+    }
+
+    fn inspect_new<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
+        Box::pin(async move {
+            // The search for a renamed container takes time in proportion to all of the engine's containers.
+            let engine = self.engine().await?;
+            let is_absent = engine
+                .inspect_container(&unit.to_string(), None)
+                .await
+                .is_err_and(|error| is_status(&error, 404));
+            if is_absent { Ok(Observed::Absent) } else { self.inspect(unit).await }
         })
     }
 
@@ -514,8 +531,8 @@ impl Runtime for DockerRuntime {
 
     fn remove_holder<'a>(&'a self, main: &'a Unit) -> BoxFuture<'a, Result<(), Fault>> {
         Box::pin(async move {
-            Box::pin(self.release_gate(main)).await?;
-            self.delete_holder(main).await
+            let has_gate = Box::pin(self.release_gate(main)).await?;
+            if has_gate { Ok(()) } else { self.delete_holder(main).await }
         })
     }
 

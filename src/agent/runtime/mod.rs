@@ -242,6 +242,11 @@ pub trait Runtime: Send + Sync + fmt::Debug {
     /// Returns the container's state.
     fn inspect<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>>;
 
+    /// Like [`Runtime::inspect`], for a task that has no container as far as the agent knows. It need not search for one.
+    fn inspect_new<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>> {
+        self.inspect(unit)
+    }
+
     /// Waits until the container is not running.
     fn wait<'a>(&'a self, unit: &'a Unit) -> BoxFuture<'a, Result<Observed, Fault>>;
 

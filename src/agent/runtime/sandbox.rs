@@ -22,6 +22,8 @@ pub struct Sandbox {
     pub unwritten: BTreeSet<Name>,
     /// What the task inherits for the `VOLUME`s of its images, if its job keeps them.
     pub image_volumes: Option<ImageVolumes>,
+    /// Whether the restart policy runs the task again after a failure, such as a power cut.
+    pub may_repeat: bool,
 }
 
 /// A running holder: the container that owns a task's network namespace before the task's programs start.
@@ -53,6 +55,7 @@ impl Sandbox {
             main: main.map(|(name, _)| name.clone()),
             network: workload.network.clone(),
             image_volumes: workload.image_volumes.clone(),
+            may_repeat: workload.spec.restart.covers(true),
             unwritten: workload.spec.volumes.keys().filter(|volume| !is_written(volume)).cloned().collect(),
         }
     }

@@ -60,12 +60,8 @@ impl Supervisor {
                 Err(error) => {
                     let log = self.dir.join(files::LOG);
                     let problem = format!("cannot start the network daemon: {error}; see {}", log.display());
-                    let address = status.borrow().address;
-                    let wireguard_key = status.borrow().wireguard_key.clone();
-                    publish(
-                        status,
-                        Status { problem: Some(problem), address, wireguard_key, ..Status::default() },
-                    );
+                    let next = without_daemon(&status.borrow(), &desired.borrow(), problem);
+                    publish(status, next);
                 }
             }
         }
@@ -98,6 +94,25 @@ impl Supervisor {
         }
         Ok(child)
     }
+}
+
+/// The status while no daemon runs. The kernel keeps the rules, so the remaining tasks can still restart in place.
+fn without_daemon(last: &Status, desired: &Desired, problem: String) -> Status {
+    let mut next = Status {
+        problem: Some(problem),
+        address: last.address,
+        wireguard_key: last.wireguard_key.clone(),
+        gateway: last.gateway,
+        mtu: last.mtu,
+        ..Status::default()
+    };
+    let Some(node) = desired.node_id() else { return next };
+    for (address, _) in plan::members(desired.map.tasks_on(node)) {
+        if let Some(fault) = last.tasks.get(&address) {
+            next.tasks.insert(address, fault.clone());
+        }
+    }
+    next
 }
 
 fn publish(status: &watch::Sender<Status>, next: Status) {

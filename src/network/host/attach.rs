@@ -87,13 +87,22 @@ pub async fn attach(
 /// Waits until the host's end of a pair transmits. The kernel activates it in the background once the other end is up, and
 /// until then drops the responses to the task's first packets.
 async fn await_running(device: &str) {
-    let is_pending = |interface: InterfaceAddress| {
-        interface.interface_name == device && !interface.flags.contains(InterfaceFlags::IFF_RUNNING)
-    };
     for _ in 0..CARRIER_POLLS {
-        if !getifaddrs().is_ok_and(|mut interfaces| interfaces.any(is_pending)) {
+        if !is_pending(device) {
             return;
         }
         tokio::time::sleep(CARRIER_POLL_INTERVAL).await;
     }
+}
+
+/// Whether the device exists and does not transmit yet.
+fn is_pending(device: &str) -> bool {
+    if let Ok(state) = fs::read_to_string(format!("/sys/class/net/{device}/operstate")) {
+        return !matches!(state.trim(), "up" | "unknown");
+    }
+    // `/sys` may show another network namespace. Listing all interfaces takes time in proportion to the node's tasks.
+    let is_down = |interface: InterfaceAddress| {
+        interface.interface_name == device && !interface.flags.contains(InterfaceFlags::IFF_RUNNING)
+    };
+    getifaddrs().is_ok_and(|mut interfaces| interfaces.any(is_down))
 }

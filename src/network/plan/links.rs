@@ -162,6 +162,11 @@ pub(crate) fn routes(topology: &Topology, links: &[Link], observed: &[Route]) ->
     let mut wanted = vec![
         Route { dst: topology.task_range.to_string(), protocol: PROTOCOL.to_owned(), ..Route::default() },
         Route::new(&topology.service_range, GATEWAY_DEVICE, source),
+        // The rules refuse what takes this route. The kernel limits the rate of the errors of an unreachable one.
+        Route {
+            gateway: Some(topology.subnet.network()),
+            ..Route::new(&topology.subnet, GATEWAY_DEVICE, source)
+        },
     ];
     wanted.extend(topology.peers.iter().map(|peer| Route {
         gateway: (!topology.wireguard).then(|| peer.subnet.network()),

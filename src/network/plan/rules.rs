@@ -255,8 +255,12 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
     // watch the wrong replica forever.
     let left_over = "ct original ip daddr @settled_replicas ct direction original tcp flags & psh == psh \
                      ct original ip daddr . ip daddr != @replica_tasks goto refuse";
+    // An address of this node without an interface, as between two runs of a task. The next hop identifies its route, because
+    // in the output hook `oifname` is still the device from before the translation.
+    let detached = format!("rt ip nexthop {} goto refuse", topology.subnet.network());
     let forward = format!(
         r#"udp dport {port} jump tunnel_forward
+           {detached}
            {left_over}
            ct state established,related accept
            iifname "qr-*" ct state invalid drop
@@ -268,7 +272,7 @@ fn filter(table: &mut Ruleset, topology: &Topology) {
            iifname "qr-*" oifname "docker0" ct status & dnat == 0 drop"#
     );
     table.chain("filter_forward", "filter hook forward priority -10", forward);
-    table.chain("filter_output", "filter hook output priority -10", unbalanced);
+    table.chain("filter_output", "filter hook output priority -10", format!("{detached}\n{unbalanced}"));
     let deliver = format!(
         r#"ct status dnat ct original ip daddr != {service_range} accept
            iifname != "qr-*" drop

@@ -124,3 +124,22 @@ fn only_flows_that_the_rules_no_longer_make_are_stale() {
         assert_eq!(!found.is_empty(), stale, "{line}");
     }
 }
+
+#[test]
+fn an_address_without_an_interface_refuses_even_established_connections() {
+    let mut kernel = Kernel::new();
+    execute(&mut kernel, &table(&sample(|_| {})).changes_from(&Ruleset::default()));
+    for chain in ["filter_forward", "filter_output"] {
+        let mut before_accepting = kernel[chain].iter().take_while(|rule| !rule.ends_with("accept"));
+        assert!(before_accepting.any(|rule| rule == "rt ip nexthop 10.210.1.0 goto refuse"), "{chain}");
+    }
+}
+
+#[test]
+fn old_rules_serve_a_task_only_if_its_isolation_is_the_same() {
+    let loaded = sample(|_| {}).map;
+    let served = |desired: crate::Desired| crate::overlay::served_tasks(&loaded, &desired.map, 1).len();
+    assert_eq!(served(sample(|map| map.endpoints.get_mut(&2).unwrap().ready = false)), 1);
+    assert_eq!(served(sample(|map| map.endpoints.get_mut(&2).unwrap().networks = vec![2])), 0);
+    assert_eq!(served(sample(|map| map.endpoints.extend([endpoint(5, 1, 1)]))), 1);
+}

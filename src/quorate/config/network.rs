@@ -24,11 +24,12 @@ pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketA
             .unwrap_or_default(),
         control: Vec::from_iter(admin),
     };
-    let full_map = layers.get("network.full_map", fields::flag).unwrap_or(false);
+    let full_map = layers.get("network.full_map", fields::flag);
     NetworkConfig {
         enabled: layers.get("network.enabled", fields::flag).unwrap_or(true),
         proxy: layers.get("network.proxy", fields::flag).unwrap_or(true),
-        scope: if full_map { MapScope::Unspecified } else { MapScope::Used },
+        scope: if full_map == Some(true) { MapScope::Unspecified } else { MapScope::Used },
+        upgraded_scope: full_map.is_none().then_some(MapScope::Unspecified),
         simulated: false,
         daemon: Some(shim),
         node,

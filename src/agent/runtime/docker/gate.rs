@@ -2,12 +2,13 @@
 //! attached the network. It then becomes the container's program, so the task needs no holder (ADR 0043).
 //!
 //! A container that waits at its gate is reported as created, because its program has not started. The gate's state is read
-//! from the kernel, so a new agent continues wherever the last one stopped.
+//! from the kernel, so a new agent continues wherever the last one stopped. A [`marker`] covers a container that has exited.
 
+mod marker;
 mod process;
 pub(super) mod request;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -15,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fs, io};
 
-use bollard::models::ContainerInspectResponse;
+use bollard::models::{ContainerInspectResponse, ImageInspect};
 use quorate_base::sync::lock;
 use quorate_model::{ClusterVersion, StopPolicy};
 
@@ -44,8 +45,27 @@ pub(super) struct Gates {
     /// `None` if every overlay task gets a holder.
     file: Option<PathBuf>,
     is_allowed: AtomicBool,
+    is_installed: AtomicBool,
+    /// Whether the engine has failed to mount or run the file since the agent connected to it.
+    is_suspended: AtomicBool,
+    /// The runs that were just started, so that opening their gates needs no call to the engine.
+    arrivals: Mutex<BTreeMap<Unit, Arrival>>,
     /// The containers whose gate did not work, until their tasks end.
     failed: Mutex<BTreeSet<Unit>>,
+}
+
+/// A run of a container that has a gate.
+#[derive(Debug)]
+pub(super) struct Arrival {
+    pid: u32,
+    /// What the container is once its gate is open.
+    running: Observed,
+}
+
+impl Arrival {
+    pub(super) fn of(container: &ContainerInspectResponse) -> Option<Self> {
+        Some(Self { pid: holder::run_of(container)?.pid, running: inspect::seen(container, false).ok()? })
+    }
 }
 
 impl Gates {
@@ -60,7 +80,55 @@ impl Gates {
     }
 
     fn is_allowed_for(&self, unit: &Unit) -> bool {
-        self.is_allowed.load(Relaxed) && !lock(&self.failed).contains(unit)
+        self.is_allowed.load(Relaxed)
+            && !self.is_suspended.load(Relaxed)
+            && !lock(&self.failed).contains(unit)
+    }
+
+    /// Gives all new containers a holder until [`Self::try_again`], so that they do not each fail first.
+    pub(super) fn suspend(&self) {
+        if !self.is_suspended.swap(true, Relaxed) {
+            tracing::warn!(file = ?self.file, "the engine cannot run the gate, so overlay tasks start more slowly");
+        }
+        self.is_installed.store(false, Relaxed);
+    }
+
+    pub(super) fn try_again(&self) {
+        self.is_suspended.store(false, Relaxed);
+    }
+
+    pub(super) fn take_arrival(&self, unit: &Unit) -> Option<Arrival> {
+        lock(&self.arrivals).remove(unit)
+    }
+
+    fn marker(&self, unit: &Unit) -> Option<PathBuf> {
+        Some(self.file.as_ref()?.with_file_name(marker::DIRECTORY).join(unit.to_string()))
+    }
+
+    /// A failure does not prevent the start. Without the marker, a stop at the gate counts as a run.
+    async fn mark_unopened(&self, work: &Work) {
+        if let Some(path) = self.marker(&work.unit)
+            && let Err(error) = marker::set(path, !work.sandbox.may_repeat).await
+        {
+            tracing::warn!(unit = %work.unit, %error, "cannot record that the program has yet to start");
+        }
+    }
+
+    /// Must succeed before the gate is opened, or the program could run twice.
+    async fn mark_opened(&self, work: &Work) -> Result<(), Fault> {
+        let Some(path) = self.marker(&work.unit) else { return Ok(()) };
+        let cleared = marker::clear(path, !work.sandbox.may_repeat).await;
+        cleared.map_err(|error| {
+            Fault::unavailable(format!("cannot record the start: {}", durable::text(&error)))
+        })
+    }
+
+    /// Drops what is known about the run of a container that will not start again.
+    pub(super) async fn forget_run(&self, unit: &Unit) {
+        self.take_arrival(unit);
+        if let Some(path) = self.marker(unit) {
+            let _best_effort = marker::clear(path, false).await;
+        }
     }
 
     /// Has the container created with a holder from now on.
@@ -93,7 +161,28 @@ impl DockerRuntime {
         if !is_suitable || !self.gates.is_allowed_for(&work.unit) {
             return None;
         }
+        if self.gates.is_installed.load(Relaxed) {
+            return self.gates.file.as_deref();
+        }
         self.provide_gate().await
+    }
+
+    /// The final choice for a container that is about to be created. If it loses its gate here, it gets its holder.
+    pub(super) async fn gate_or_holder(
+        &self,
+        work: &Work,
+        image: &ImageInspect,
+    ) -> Result<Option<&Path>, Fault> {
+        // A holder that the task already has would otherwise run unused until the task ends.
+        if !request::suits(work) || self.inspect_holder(&work.unit).await?.is_some() {
+            return Ok(None);
+        }
+        let is_command_known = request::is_described(image) && !self.is_foreign_image(image);
+        let gate = self.gate_for(work).await.filter(|_| is_command_known);
+        if gate.is_none() {
+            self.make_holder(work).await?;
+        }
+        Ok(gate)
     }
 
     async fn provide_gate(&self) -> Option<&Path> {
@@ -102,12 +191,14 @@ impl DockerRuntime {
         let owned = file.to_owned();
         let installed = tokio::task::spawn_blocking(move || install(&owned)).await.ok()?;
         installed.inspect_err(|error| tracing::warn!(?file, %error, "cannot write the gate")).ok()?;
+        self.gates.is_installed.store(true, Relaxed);
         Some(file)
     }
 
-    /// Like [`inspect::seen`], but a container whose program has yet to start is created, not running.
+    /// Like [`inspect::seen`], but a container whose program has yet to start is created, not running or exited.
     pub(super) async fn seen(
         &self,
+        unit: &Unit,
         container: &ContainerInspectResponse,
         was_oom_killed: bool,
     ) -> Result<Observed, Fault> {
@@ -123,7 +214,13 @@ impl DockerRuntime {
                 return Ok(Observed::Created);
             }
         }
-        inspect::seen(container, was_oom_killed)
+        let seen = inspect::seen(container, was_oom_killed)?;
+        // The gate never exits with 0, so a success counts even if a power cut has brought the marker back.
+        let has_failed = matches!(&seen, Observed::Exited(exit) if exit.code != Some(0));
+        let stopped_at_gate = has_failed
+            && request::has_gate(container)
+            && self.gates.marker(unit).is_some_and(|path| path.exists());
+        Ok(if stopped_at_gate { Observed::Created } else { seen })
     }
 
     /// Starts a container that has a gate, and waits until it has reached it.
@@ -150,9 +247,11 @@ impl DockerRuntime {
             let _file = self.provide_gate().await;
             let engine = self.engine().await?;
             self.prepare_run(&engine, work, container).await?;
+            self.gates.mark_unopened(work).await;
             match engine.start_container(&unit.to_string(), None).await {
                 Ok(()) => {}
                 Err(error) if is_unused && request::is_about_gate(&error) => {
+                    self.gates.suspend();
                     return self.replace_gate(unit, &error.to_string()).await;
                 }
                 Err(error) => return Err(Operation::Start.fault(&error)),
@@ -161,17 +260,16 @@ impl DockerRuntime {
         let Some(started) = self.inspect_container(unit).await? else { return Ok(HolderState::Missing) };
         if let Some(run) = holder::run_of(&started) {
             match process::settled_stage(run.pid, &self.clock, TIMEOUT).await? {
-                Stage::Waiting | Stage::Passed => return Ok(HolderState::Running(run)),
+                Stage::Waiting | Stage::Passed => {
+                    lock(&self.gates.arrivals)
+                        .extend(Arrival::of(&started).map(|arrival| (unit.clone(), arrival)));
+                    return Ok(HolderState::Running(run));
+                }
                 Stage::Unconnected => return Err(process::unresponsive()),
                 Stage::Gone => {}
             }
         }
-        let ended =
-            within(&self.clock, TIMEOUT, Box::pin(self.wait_for_end(unit, true))).await.transpose()?;
-        let code = match ended {
-            Some(Observed::Exited(exit)) => exit.code,
-            _ => None,
-        };
+        let code = Box::pin(self.exit_code_of_gate(unit)).await?;
         if is_unused {
             // The engine then either runs the program or says in its own words why it cannot.
             return self.replace_gate(unit, &format!("the gate ended with code {code:?}")).await;
@@ -183,6 +281,16 @@ impl DockerRuntime {
         Err(Fault::permanent(format!("cannot start: exec: {program:?}: executable file not found")))
     }
 
+    /// Waits until the engine has noticed that the gate has exited.
+    async fn exit_code_of_gate(&self, unit: &Unit) -> Result<Option<i32>, Fault> {
+        within(&self.clock, TIMEOUT, Box::pin(self.wait_for_end(unit, true))).await.transpose()?;
+        let Some(container) = self.inspect_container(unit).await? else { return Ok(None) };
+        match inspect::seen(&container, false)? {
+            Observed::Exited(exit) => Ok(exit.code),
+            _ => Ok(None),
+        }
+    }
+
     /// Removes a container that has never run its program, so that it is created again with a holder.
     async fn replace_gate(&self, unit: &Unit, why: &str) -> Result<HolderState, Fault> {
         self.gates.record_failure(unit, why);
@@ -192,29 +300,35 @@ impl DockerRuntime {
     }
 
     /// Starts the program of a container that waits at its gate.
-    pub(super) async fn open_gate(&self, container: &ContainerInspectResponse) -> Result<Observed, Fault> {
-        let run = holder::run_of(container).ok_or_else(stopped_early)?;
-        match process::stage(run.pid)? {
+    pub(super) async fn open_gate(&self, work: &Work, arrival: Option<Arrival>) -> Result<Observed, Fault> {
+        // Something else stopped the container, such as a restart of the engine. That must not use up an attempt.
+        let interrupted = || Fault::unavailable("the container was stopped before its program started");
+        let Arrival { pid, running } = arrival.ok_or_else(interrupted)?;
+        match process::stage(pid)? {
             Stage::Waiting => {
-                let opened = within(&self.clock, TIMEOUT, process::open(run.pid)).await;
+                process::check_attached(pid)?;
+                self.gates.mark_opened(work).await?;
+                let opened = within(&self.clock, TIMEOUT, process::open(pid)).await;
                 opened.ok_or_else(process::unresponsive)??;
             }
-            Stage::Passed => {}
-            Stage::Unconnected | Stage::Gone => return Err(stopped_early()),
+            Stage::Passed => self.gates.mark_opened(work).await?,
+            Stage::Unconnected | Stage::Gone => return Err(interrupted()),
         }
-        inspect::seen(container, false)
+        Ok(running)
     }
 
-    /// Stops the container of an ended task if it waits at its gate.
-    pub(super) async fn release_gate(&self, unit: &Unit) -> Result<(), Fault> {
+    /// Stops the container of an ended task if it waits at its gate. Returns whether it has a gate.
+    pub(super) async fn release_gate(&self, unit: &Unit) -> Result<bool, Fault> {
         lock(&self.gates.failed).remove(unit);
         let container = self.inspect_container(unit).await?;
+        let has_gate = container.as_ref().is_some_and(request::has_gate);
         if let Some(container) = container.filter(|container| holder::run_of(container).is_some())
-            && self.seen(&container, false).await? == Observed::Created
+            && self.seen(unit, &container, false).await? == Observed::Created
         {
             self.kill(unit).await?;
         }
-        Ok(())
+        self.gates.forget_run(unit).await;
+        Ok(has_gate)
     }
 
     async fn kill(&self, unit: &Unit) -> Result<(), Fault> {
@@ -226,6 +340,17 @@ impl DockerRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_that_the_engine_cannot_run_suspends_all_gates_until_it_reconnects() {
+        let gates = Gates::default();
+        let unit = crate::runtime::tests::unit(7);
+        gates.follow_version(ClusterVersion::V3);
+        gates.suspend();
+        assert!(!gates.is_allowed_for(&unit));
+        gates.try_again();
+        assert!(gates.is_allowed_for(&unit));
+    }
 
     #[test]
     fn another_file_is_replaced_and_made_executable() {

@@ -153,6 +153,8 @@ impl DockerRuntime {
         if main.sandbox.address().is_some() && !self.is_local() {
             return Err(Fault::permanent("overlay networks need the Docker engine on the agent's machine"));
         }
+        // An earlier attempt may have been postponed, and its process may be gone.
+        self.gates.take_arrival(&main.unit);
         // The container decides, because an earlier agent may have created it.
         if main.sandbox.main.is_none()
             && let Some(container) = self.inspect_container(&main.unit).await?

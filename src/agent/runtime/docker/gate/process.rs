@@ -10,6 +10,7 @@ use quorate_base::Clock;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixSocket;
 
+use super::request::TARGET;
 use crate::runtime::within;
 use crate::step::Fault;
 
@@ -57,15 +58,41 @@ pub(super) async fn settled_stage(pid: u32, clock: &Clock, limit: Duration) -> R
 
 /// Whether the process is still runc or the gate. A paused or starved one can take any time to begin waiting.
 pub(super) fn is_starting(pid: u32) -> bool {
-    let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    command.starts_with(super::request::TARGET.as_bytes()) || command.ends_with(b"runc\0init\0")
+    let command = command_of(pid);
+    if !is_init(&command) {
+        return precedes_program(&command);
+    }
+    // The engine's init process keeps its command line, and runs the gate as its child.
+    let Ok(children) = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")) else { return false };
+    let mut children = children.split_whitespace().filter_map(|child| child.parse::<u32>().ok()).peekable();
+    children.peek().is_none() || children.any(|child| precedes_program(&command_of(child)))
 }
 
-/// Lets the program start, and waits until it has replaced the gate. Refuses if the container has no interface.
-pub(super) async fn open(pid: u32) -> Result<(), Fault> {
-    if !network_table(pid, "dev")?.is_some_and(|devices| has_interface(&devices)) {
-        return Err(Fault::unavailable("waiting for the network: the container has no interface"));
+fn command_of(pid: u32) -> Vec<u8> {
+    fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default()
+}
+
+/// Whether this is `docker-init -- GATE ...`.
+fn is_init(command: &[u8]) -> bool {
+    let arguments = command.split(|byte| *byte == 0).skip(1).take(2);
+    arguments.eq(["--".as_bytes(), TARGET.as_bytes()])
+}
+
+/// A child of the init process has its parent's command line until it executes the gate.
+fn precedes_program(command: &[u8]) -> bool {
+    command.starts_with(TARGET.as_bytes()) || command.ends_with(b"runc\0init\0") || is_init(command)
+}
+
+/// Refuses a container that has no interface, whose gate must stay shut.
+pub(super) fn check_attached(pid: u32) -> Result<(), Fault> {
+    if network_table(pid, "dev")?.is_some_and(|devices| has_interface(&devices)) {
+        return Ok(());
     }
+    Err(Fault::unavailable("waiting for the network: the container has no interface"))
+}
+
+/// Lets the program start, and waits until it has replaced the gate.
+pub(super) async fn open(pid: u32) -> Result<(), Fault> {
     let opened = async {
         let mut connection = socket_beside(pid).await?.connect(format!("\0{SOCKET_NAME}")).await?;
         // The gate sends nothing. The kernel closes its end when it executes the program.
@@ -128,6 +155,20 @@ mod tests {
         ] {
             let line = format!("0000000012345678: 00000002 00000000 {flags} 0001 01  4711 {path}\n");
             assert_eq!(has_listener(&line), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn the_init_process_and_the_gate_precede_the_program() {
+        for (command, init, precedes) in [
+            ("/sbin/docker-init -- /dev/quorate-gate sh ", true, true),
+            ("/dev/quorate-gate sh ", false, true),
+            ("runc init ", false, true),
+            ("/usr/bin/tini -- sh ", false, false),
+            ("", false, false),
+        ] {
+            let line = command.replace(' ', "\0").into_bytes();
+            assert_eq!((is_init(&line), precedes_program(&line)), (init, precedes), "{command}");
         }
     }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use bollard::errors::Error;
-use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageConfig, SystemInfo};
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageConfig, ImageInspect, SystemInfo};
 
 use crate::runtime::Work;
 use crate::runtime::docker::{create, holder};
@@ -43,6 +43,11 @@ pub(super) fn suits(work: &Work) -> bool {
         && !is_unusual
         && !replaces_dev
         && !options.sysctls.keys().any(|name| must_follow_attachment(name))
+}
+
+/// Whether the engine has reported the image's configuration. The containerd store omits that of a foreign platform.
+pub(super) fn is_described(image: &ImageInspect) -> bool {
+    image.config.is_some() && image.architecture.as_ref().is_some_and(|name| !name.is_empty())
 }
 
 /// Whether a sysctl may need the task's interface, or override what attaching it sets.
@@ -140,6 +145,17 @@ mod tests {
         ] {
             let info = json!({"DefaultRuntime": runtime, "SecurityOptions": ["name=apparmor", security]});
             assert_eq!(suits_engine(&from_value(info).unwrap()), expected, "{runtime} {security}");
+        }
+    }
+
+    #[test]
+    fn an_image_without_a_configuration_keeps_the_holder() {
+        for (image, expected) in [
+            (json!({"Architecture": "amd64", "Config": {}}), true),
+            (json!({"Architecture": "", "Config": {}}), false),
+            (json!({"Architecture": "amd64"}), false),
+        ] {
+            assert_eq!(is_described(&from_value(image.clone()).unwrap()), expected, "{image}");
         }
     }
 

@@ -132,13 +132,32 @@ async fn a_waiting_container_is_stopped_without_running_its_program() {
     let work = node.task(1, "echo ran");
     create(&runtime, &work).await;
     hold(&runtime, &work).await;
-    assert_eq!(exit(runtime.stop(&work.unit, None).await.unwrap()).code, Some(143));
+    assert_eq!(runtime.stop(&work.unit, None).await, Ok(Observed::Created));
+    assert_eq!(docker(&["inspect", "--format={{.State.ExitCode}}", &work.unit.to_string()]), "143");
     docker(&["start", &work.unit.to_string()]);
     assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Created));
     runtime.remove_holder(&work.unit).await.unwrap();
     assert_eq!(output(&work), "");
     runtime.remove(&work.unit).await.unwrap();
     assert_eq!(node.containers(), 0);
+}
+
+#[tokio::test]
+async fn only_a_container_whose_gate_was_opened_has_run() {
+    let node = Node::new();
+    let runtime = node.agent().await;
+    let work = node.task(1, "echo ran; exit 137");
+    create(&runtime, &work).await;
+    hold(&runtime, &work).await;
+    docker(&["stop", &work.unit.to_string()]);
+    assert_eq!(runtime.start(&work).await.unwrap_err().class, FaultClass::Unavailable);
+    let successor = node.agent().await;
+    assert_eq!(successor.inspect(&work.unit).await, Ok(Observed::Created));
+    if open(&successor, &work, hold(&successor, &work).await).await {
+        soon("the exit", successor.wait(&work.unit)).await.unwrap();
+        assert_eq!(exit(node.agent().await.inspect(&work.unit).await.unwrap()).code, Some(137));
+        assert_eq!(output(&work), "ran");
+    }
 }
 
 #[tokio::test]
@@ -182,4 +201,8 @@ async fn a_container_from_before_the_end_of_an_upgrade_has_a_holder_and_keeps_it
     upgraded.start(&work).await.unwrap();
     until("its output", || (output(&work) == "ran").then_some(())).await;
     assert_eq!(node.containers(), 2);
+    upgraded.stop(&work.unit, None).await.unwrap();
+    upgraded.remove(&work.unit).await.unwrap();
+    create(&upgraded, &work).await;
+    assert_eq!(hold(&upgraded, &work).await, pid);
 }

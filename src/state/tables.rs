@@ -47,6 +47,8 @@ pub struct State {
     pub(crate) jobs: OrdMap<JobId, Arc<Job>>,
     pub(crate) job_names: OrdMap<(Name, Name), JobId>,
     pub(crate) rules: crate::neighbors::RuleIndex,
+    /// The namespace and name that each job's newest version depends on, with that job.
+    pub(crate) dependents: OrdSet<(Name, String, JobId)>,
     pub(crate) tasks: OrdMap<TaskId, Arc<Task>>,
     /// Holds the tasks themselves: a reconciler walks through all of them at every pass.
     pub(crate) tasks_of_job: OrdMap<(JobId, Slot, TaskId), Arc<Task>>,
@@ -318,9 +320,11 @@ impl State {
         let old = self.jobs.insert(job.id, job.clone());
         if let Some(old) = &old {
             self.index_rules(old, false);
+            self.index_dependencies(old, false);
         }
         self.count_job(old.as_deref(), Some(&job));
         self.index_rules(&job, true);
+        self.index_dependencies(&job, true);
         self.charge_quota(&job);
         job
     }
@@ -329,6 +333,7 @@ impl State {
         self.job_names.remove(&(job.namespace.clone(), job.name.clone()));
         self.jobs.remove(&job.id);
         self.index_rules(job, false);
+        self.index_dependencies(job, false);
         self.count_job(Some(job), None);
         self.release_quota(job);
     }

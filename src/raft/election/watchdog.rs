@@ -174,7 +174,8 @@ fn vitals(node: &Node) -> Vitals {
         leads: node.leadership().borrow().me,
         flushing_for: node.log_stats().flushing_for,
         committed: index(&metrics.local_committed),
-        applied: index(&metrics.last_applied),
+        // openraft reports only whole batches. A long one that advances is slow, and would be on any other manager too.
+        applied: index(&metrics.last_applied).max(node.view().applied().index.0),
         pulse: node.core.pulse(),
     }
 }

@@ -56,16 +56,14 @@ pub(crate) fn record_purge(state: &mut State, purged: &Job) {
     let name = purged.name.to_string();
     let mut changed = Vec::new();
     if purged.status == JobStatus::Complete {
-        for job in state.jobs_by_name(Some(&purged.namespace), None) {
+        for job in state.dependents_of(purged) {
             let Some(spec) = job.spec() else { continue };
             let depends_on = |name: &String| spec.job_options.depends_on.iter().any(|one| one.job == *name);
-            if depends_on(&name) {
-                let mut progress = progress_of(state, job);
-                progress.completed.retain(|other| *other != name && depends_on(other));
-                progress.completed.push(name.clone());
-                progress.completed.sort_unstable();
-                changed.push(progress);
-            }
+            let mut progress = progress_of(state, job);
+            progress.completed.retain(|other| *other != name && depends_on(other));
+            progress.completed.push(name.clone());
+            progress.completed.sort_unstable();
+            changed.push(progress);
         }
     } else {
         let records = state.list::<DependencyProgress>(&key(purged.namespace.as_str(), ""));
@@ -81,6 +79,24 @@ pub(crate) fn forget(state: &mut State, job: &Job) {
 }
 
 impl State {
+    /// Adds the dependencies of a job's newest version to the index, or removes them.
+    pub(crate) fn index_dependencies(&mut self, job: &Job, add: bool) {
+        for dependency in job.spec().into_iter().flat_map(|spec| &spec.job_options.depends_on) {
+            let entry = (job.namespace.clone(), dependency.job.clone(), job.id);
+            if add {
+                self.dependents.insert(entry);
+            } else {
+                self.dependents.remove(&entry);
+            }
+        }
+    }
+
+    /// The jobs whose newest version depends on `job`.
+    fn dependents_of(&self, job: &Job) -> impl Iterator<Item = &Arc<Job>> {
+        let entry = |id| (job.namespace.clone(), job.name.to_string(), JobId(id));
+        self.dependents.range(entry(0)..=entry(u32::MAX)).filter_map(|(.., id)| self.job(*id))
+    }
+
     /// What the job waits for, such as `db to be healthy`. Dependencies delay only the first task of a run or an update.
     #[must_use]
     pub fn unmet_dependencies(&self, job: &Job) -> Vec<String> {

@@ -4,7 +4,7 @@ import argparse
 import re
 from statistics import median
 
-from testbed import BED, address, document, expect, quorate, run, spawn, until
+from testbed import BED, address, document, expect, quorate, run, self_signed, spawn, until
 
 JOB = """
 apiVersion: quorate/v1
@@ -12,7 +12,7 @@ name: web
 image: quorate-test/nginx:1
 imagePull: never
 ports: {http: {container: 8080}}
-routes: [{path: /}]
+routes: [{path: /, tls: {secret: site, allowHttp: true}}]
 health: {readiness: {tcp: {port: 8080}, interval: 1s}}
 update: {minHealthy: 1s}
 """
@@ -25,6 +25,8 @@ http {
   upstream web { server TASK:8080; keepalive 1024; keepalive_requests 100000000; }
   server {
     listen 81 reuseport;
+    listen 444 ssl reuseport;
+    ssl_protocols TLSv1.3; ssl_certificate SITE.pem; ssl_certificate_key SITE.key;
     location / {
       proxy_pass http://web; proxy_http_version 1.1;
       proxy_set_header Connection ""; proxy_set_header Host $http_host;
@@ -34,33 +36,43 @@ http {
   }
 }
 """
+# The gateway's port and nginx's.
+PORTS = {"http": (80, 81), "https": (443, 444)}
 
 
-def rate(port: int, connections: int, seconds: int) -> float:
-    printed = run("wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"http://{address('m1')}:{port}/")
+def rate(scheme: str, port: int, connections: int, seconds: int) -> float:
+    printed = run("wrk", "-t1", f"-c{connections}", f"-d{seconds}s", f"{scheme}://{address('m1')}:{port}/")
     expect("Non-2xx" not in printed and "Socket errors" not in printed, f"requests failed:\n{printed}")
     return float(re.findall(r"Requests/sec:\s+(\S+)", printed)[0])
+
+
+def compare(scheme: str, connections: int, count: int, seconds: int) -> None:
+    rounds = [[rate(scheme, port, connections, seconds) for port in PORTS[scheme]] for _ in range(count)]
+    gateway, nginx = (median(rates) for rates in zip(*rounds, strict=True))
+    ratios = [ours / theirs for ours, theirs in rounds]
+    print(
+        f"{scheme}, {connections} connections: gateway {gateway:.0f} requests/s, nginx {nginx:.0f}, "
+        f"ratio {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})",
+        flush=True,
+    )
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=2)
+    parser.add_argument("--connections", type=int, nargs="+", default=[16, 64, 256])
     options = parser.parse_args()
+    quorate("secret", "create", "site", stdin=self_signed("site", "DNS:site.test"))
     quorate("run", "-", stdin=JOB)
-    (BED / "nginx.conf").write_text(NGINX.replace("TASK", document("ps", "web")["tasks"][0]["address"]))
+    task = document("ps", "web")["tasks"][0]["address"]
+    (BED / "nginx.conf").write_text(NGINX.replace("TASK", task).replace("SITE", str(BED / "site")))
     run("on", "m1", "mkdir", "/var/lib/nginx")
     spawn("m1", "nginx", "nginx", "-c", BED / "nginx.conf")
     until("nginx to start", lambda: "start worker process" in (BED / "nginx.log").read_text())
-    for connections in [16, 64, 256]:
-        rounds = [[rate(port, connections, options.seconds) for port in (80, 81)] for _ in range(options.rounds)]
-        gateway, nginx = (median(rates) for rates in zip(*rounds, strict=True))
-        ratios = [ours / theirs for ours, theirs in rounds]
-        print(
-            f"{connections} connections: gateway {gateway:.0f} requests/s, nginx {nginx:.0f}, "
-            f"ratio {median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})",
-            flush=True,
-        )
+    for scheme in PORTS:
+        for connections in options.connections:
+            compare(scheme, connections, options.rounds, options.seconds)
 
 
 if __name__ == "__main__":

@@ -6,7 +6,22 @@ import ssl
 import time
 from typing import Any
 
-from testbed import BED, MANAGERS, address, document, expect, kill, leader, passed, quorate, run, spawn, start, until
+from testbed import (
+    BED,
+    MANAGERS,
+    address,
+    document,
+    expect,
+    kill,
+    leader,
+    passed,
+    quorate,
+    run,
+    self_signed,
+    spawn,
+    start,
+    until,
+)
 
 GATEWAY = address("n1")
 PEBBLE = address("m1")
@@ -25,13 +40,6 @@ routes:
   - {host: shop.test, tls: {acme: true}}
   - {host: late.test, tls: {acme: true}}
 """
-
-
-def self_signed(file: str, name: str) -> str:
-    """Writes FILE.pem and FILE.key, and returns both."""
-    options = f"-subj /CN={file} -addext subjectAltName={name} -addext basicConstraints=CA:FALSE"
-    run(*f"openssl req -x509 -newkey rsa:2048 -nodes -out {file}.pem -keyout {file}.key {options}".split())
-    return (BED / f"{file}.pem").read_text() + (BED / f"{file}.key").read_text()
 
 
 def served(host: str, root: str, at: tuple[str, int] = (GATEWAY, 443)) -> bytes | None:

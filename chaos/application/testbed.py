@@ -60,6 +60,13 @@ def leader() -> str:
     return str(document("node", "ls")["meta"]["leader"])
 
 
+def self_signed(file: str, name: str) -> str:
+    """Writes FILE.pem and FILE.key, and returns both."""
+    options = f"-subj /CN={file} -addext subjectAltName={name} -addext basicConstraints=CA:FALSE"
+    run(*f"openssl req -x509 -newkey rsa:2048 -nodes -out {file}.pem -keyout {file}.key {options}".split())
+    return (BED / f"{file}.pem").read_text() + (BED / f"{file}.key").read_text()
+
+
 def until(what: str, condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + TIMEOUT / 2
     while not condition():

@@ -12,10 +12,11 @@ use std::{
 use hyper::header::HeaderValue;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::{Namespace, Share, Shared};
+use crate::{Namespace, Share, Shared, workers::Worker};
 
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
+    pub(crate) worker: Arc<Worker>,
     pub(crate) address: HeaderValue,
     pub(crate) tls: bool,
     /// Whether it is a trusted proxy.
@@ -33,6 +34,7 @@ impl Client {
     /// Returns `None` if the address has its share of the connections.
     pub(crate) fn admit(
         shared: Arc<Shared>,
+        worker: Arc<Worker>,
         address: IpAddr,
         tls: bool,
         permit: OwnedSemaphorePermit,
@@ -47,6 +49,7 @@ impl Client {
         let address = address.to_string().try_into().unwrap_or(HeaderValue::from_static("unknown"));
         Some(Self {
             shared,
+            worker,
             address,
             tls,
             trusted,

@@ -18,12 +18,13 @@ mod table;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard},
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard},
     time::Duration,
 };
 
@@ -32,7 +33,7 @@ use quorate_proto::agent::GatewayTls;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use self::{certificates::Certificates, pool::Pool, table::Table, tasks::Tasks};
+use self::{certificates::Certificates, pool::Pool, table::Table, tasks::Tasks, workers::Workers};
 pub use self::{
     config::{Backend, Config, Limits, Namespace, Route},
     shares::{Share, Shares},
@@ -53,6 +54,8 @@ struct Shared {
     config: Config,
     inherited: Inherited,
     tasks: Tasks,
+    /// Started with the first listener, so that a cluster without routes has no idle threads.
+    workers: OnceLock<Workers>,
     table: RwLock<Table>,
     certificates: Arc<Certificates>,
     connections: Arc<Semaphore>,
@@ -98,6 +101,7 @@ impl Gateway {
             config,
             inherited,
             tasks: Tasks(group.clone()),
+            workers: OnceLock::new(),
             table: RwLock::default(),
             certificates: Arc::default(),
             listeners: Mutex::default(),

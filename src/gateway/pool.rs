@@ -23,7 +23,7 @@ use quorate_base::{Clock, Mono, sync::lock};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use crate::{Backend, Namespace, Shared, body::Upload, socket::BackendStream};
+use crate::{Backend, Namespace, body::Upload, client::Client, socket::BackendStream, workers::WorkerId};
 
 const MAX_IDLE: usize = 1024;
 const MAX_IDLE_TIME: Duration = Duration::from_secs(30);
@@ -37,6 +37,14 @@ const PENALTY: u8 = 5;
 /// The requests on an HTTP/2 connection each hold a reference.
 type Multiplexed = Arc<http2::SendRequest<Upload>>;
 
+/// An HTTP/1 connection.
+#[derive(Debug)]
+struct Exclusive {
+    sender: http1::SendRequest<Upload>,
+    /// Where its task runs.
+    worker: WorkerId,
+}
+
 #[derive(Debug)]
 pub(crate) struct Pool {
     pub(crate) backend: Backend,
@@ -44,7 +52,7 @@ pub(crate) struct Pool {
     requests: AtomicUsize,
     penalty: AtomicU8,
     /// With the end of their last response, oldest first.
-    idle: Mutex<VecDeque<(http1::SendRequest<Upload>, Mono)>>,
+    idle: Mutex<VecDeque<(Exclusive, Mono)>>,
     multiplexed: Mutex<Vec<Multiplexed>>,
 }
 
@@ -66,32 +74,41 @@ impl Pool {
     pub(crate) fn sweep(&self, now: Mono, is_scarce: bool) {
         let idle_time = if is_scarce { SAFE_IDLE_TIME } else { MAX_IDLE_TIME };
         self.penalty.store(self.penalty.load(Relaxed).saturating_sub(1), Relaxed);
-        lock(&self.idle).retain(|(sender, since)| !sender.is_closed() && now.since(*since) < idle_time);
+        lock(&self.idle).retain(|(idle, since)| !idle.sender.is_closed() && now.since(*since) < idle_time);
         let mut first = !is_scarce;
         lock(&self.multiplexed).retain(|sender| {
             !sender.is_closed() && (std::mem::take(&mut first) || Arc::strong_count(sender) > 1)
         });
     }
 
-    fn reuse(&self, version: Version, repeatable: bool) -> Option<Connection> {
+    fn reuse(&self, client: &Client, version: Version, repeatable: bool) -> Option<Connection> {
         if version == Version::HTTP_2 {
             let has_room =
                 |sender: &&Multiplexed| sender.is_ready() && Arc::strong_count(sender) <= MAX_STREAMS;
             return lock(&self.multiplexed).iter().find(has_room).cloned().map(Connection::Http2);
         }
         let mut idle = lock(&self.idle);
-        let newest = idle.iter().rposition(|(sender, _)| sender.is_ready())?;
-        let (sender, since) = idle.remove(newest)?;
+        let newest_own =
+            idle.iter().rposition(|(idle, _)| idle.worker == client.worker.id && idle.sender.is_ready());
+        let newest_foreign = || {
+            // Under load, each worker opens its own. Sequential requests share one, since some servers accept no second.
+            let is_sole_request = self.requests.load(Relaxed) == 1;
+            let may_borrow = is_sole_request || client.shared.backend_connections.is_scarce();
+            idle.iter().rposition(|(idle, _)| may_borrow && idle.sender.is_ready())
+        };
+        let newest = newest_own.or_else(newest_foreign)?;
+        let (connection, since) = idle.remove(newest)?;
         (repeatable || Clock::system().monotonic().since(since) < SAFE_IDLE_TIME)
-            .then_some(Connection::Http1(sender))
+            .then_some(Connection::Http1(connection))
     }
 
     async fn connect(
         &self,
-        shared: &Shared,
+        client: &Client,
         namespace: &Namespace,
         version: Version,
     ) -> io::Result<Connection> {
+        let shared = &client.shared;
         let share = shared.backend_connections.take(namespace, 1).ok_or(io::ErrorKind::QuotaExceeded)?;
         let address = self.backend.address;
         let stream = BackendStream::connect(address, &self.down, shared.config.limits.connect, share).await;
@@ -111,12 +128,12 @@ impl Pool {
         }
         let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
         tasks.spawn(connection.with_upgrades());
-        Ok(Connection::Http1(sender))
+        Ok(Connection::Http1(Exclusive { sender, worker: client.worker.id }))
     }
 }
 
 enum Connection {
-    Http1(http1::SendRequest<Upload>),
+    Http1(Exclusive),
     Http2(Multiplexed),
 }
 
@@ -152,19 +169,19 @@ impl Lease {
 
     pub(crate) async fn send(
         &mut self,
-        shared: &Shared,
+        client: &Client,
         request: Request<Upload>,
         repeatable: bool,
     ) -> Result<Response<Incoming>, Failure> {
-        let mut connection = match self.pool.reuse(request.version(), repeatable) {
+        let mut connection = match self.pool.reuse(client, request.version(), repeatable) {
             Some(connection) => connection,
-            None => match Box::pin(self.pool.connect(shared, &self.namespace, request.version())).await {
+            None => match Box::pin(self.pool.connect(client, &self.namespace, request.version())).await {
                 Ok(connection) => connection,
                 Err(error) => return Err(Failure { error, unsent: Some(Box::new(request)) }),
             },
         };
         let response = match &mut connection {
-            Connection::Http1(sender) => sender.try_send_request(request).await?,
+            Connection::Http1(connection) => connection.sender.try_send_request(request).await?,
             Connection::Http2(sender) => (**sender).clone().try_send_request(request).await?,
         };
         self.connection = Some(connection);
@@ -175,14 +192,14 @@ impl Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         // A connection with an unfinished exchange is not ready, and so is not reused.
-        if let Some(Connection::Http1(sender)) = self.connection.take()
-            && !sender.is_closed()
+        if let Some(Connection::Http1(connection)) = self.connection.take()
+            && !connection.sender.is_closed()
         {
             let mut idle = lock(&self.pool.idle);
             if idle.len() == MAX_IDLE {
                 idle.pop_front();
             }
-            idle.push_back((sender, Clock::system().monotonic()));
+            idle.push_back((connection, Clock::system().monotonic()));
         }
         self.pool.requests.fetch_sub(1, SeqCst);
     }

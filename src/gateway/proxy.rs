@@ -16,7 +16,7 @@ use tracing::debug;
 use crate::{
     Shared,
     body::{Download, Progress, Upload},
-    client::{Active, Exhausted},
+    client::{Active, Client, Exhausted},
     path,
     pool::Lease,
     rewrite, stall,
@@ -134,7 +134,7 @@ async fn route(
         let timeout = pin!(stalled(limit, request.body().progress()));
         tokio::select! {
             biased;
-            forwarded = forward(shared, (&host, path), lease, request) => forwarded?,
+            forwarded = forward(&client, (&host, path), lease, request) => forwarded?,
             () = timeout => return Err(TIMED_OUT),
         }
     };
@@ -151,7 +151,7 @@ async fn route(
 
 /// Tries other backends as long as the request was not sent, or is idempotent and has no body.
 async fn forward(
-    shared: &Shared,
+    client: &Client,
     (host, path): (&str, &str),
     mut lease: Lease,
     mut request: Request<Upload>,
@@ -161,7 +161,7 @@ async fn forward(
     loop {
         let (head, body) = request.into_parts();
         let copy = repeatable.then(|| head.clone());
-        let failure = match lease.send(shared, Request::from_parts(head, body), repeatable).await {
+        let failure = match lease.send(client, Request::from_parts(head, body), repeatable).await {
             Ok(response) => return Ok((response, lease)),
             Err(failure) if failure.error.kind() == io::ErrorKind::QuotaExceeded => {
                 return Err(NAMESPACE_BUSY);
@@ -177,7 +177,8 @@ async fn forward(
             .or(copy)
             .filter(|_| failed.len() < MAX_ATTEMPTS)
             .ok_or(NO_RESPONSE)?;
-        lease = shared.table().find(host, path).and_then(|entry| entry.lease(&failed)).ok_or(NO_TASK)?;
+        let next = client.shared.table().find(host, path).and_then(|entry| entry.lease(&failed));
+        lease = next.ok_or(NO_TASK)?;
     }
 }
 

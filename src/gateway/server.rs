@@ -11,7 +11,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{either::Either, sync::CancellationToken};
 use tracing::{info, warn};
 
-use crate::{Shared, client::Client, proxy, socket, stall::Streams, tasks::Tasks};
+use crate::{Shared, client::Client, proxy, socket, stall::Streams, tasks::Tasks, workers::Workers};
 
 const BACKLOG: u32 = 4096;
 const BIND_RETRY: Duration = Duration::from_millis(200);
@@ -62,6 +62,9 @@ impl Listener {
     }
 
     fn bind(shared: &Shared, address: SocketAddr, tls: bool) -> io::Result<Self> {
+        if shared.workers.get().is_none() {
+            let _the_other_listener_was_first = shared.workers.set(Workers::start()?);
+        }
         let socket = match (shared.inherited)(address) {
             Some(socket) => TcpListener::from_std(socket)?,
             None => new_socket(address)?,
@@ -79,13 +82,20 @@ impl Listener {
                 continue;
             };
             let Ok(permit) = shared.connections.clone().acquire_owned().await else { return };
+            let Some(worker) = shared.workers.get().and_then(Workers::least_busy) else { return };
             // Waiting for the address's share would keep everyone else waiting too.
-            let Some(client) = Client::admit(shared.clone(), peer.ip(), self.tls.is_some(), permit) else {
+            let Some(client) =
+                Client::admit(shared.clone(), worker.clone(), peer.ip(), self.tls.is_some(), permit)
+            else {
                 continue;
             };
-            let client = Arc::new(client);
+            // The socket leaves this runtime for the worker's.
+            let Ok(stream) = stream.into_std() else { continue };
             let tasks = shared.tasks.child();
-            tasks.spawn(serve(stream, self.tls.clone(), client, tasks.clone(), closed.child_token()));
+            let serving =
+                serve(stream, self.tls.clone(), Arc::new(client), tasks.clone(), closed.child_token());
+            let _on_worker = worker.runtime.enter();
+            tasks.spawn(serving);
         }
     }
 }
@@ -98,12 +108,13 @@ fn new_socket(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 async fn serve(
-    stream: TcpStream,
+    stream: std::net::TcpStream,
     tls: Option<TlsAcceptor>,
     client: Arc<Client>,
     tasks: Tasks,
     closed: CancellationToken,
 ) -> io::Result<()> {
+    let stream = TcpStream::from_std(stream)?;
     socket::tune(&stream)?;
     let stream = match tls {
         Some(tls) => Either::Left(Box::new(

@@ -131,3 +131,22 @@ async fn the_server_name_selects_the_latest_usable_certificate() {
     gateway.set_tls(&GatewayTls::default());
     assert!(!verifies("a.test", &second).await);
 }
+
+#[tokio::test]
+async fn clients_that_take_turns_share_one_backend_connection() {
+    let task = Task::on(1).await;
+    let gateway = start(Config::default(), vec![route(&[&task])]);
+    let mut first = send(&gateway, GET).await;
+    let (mut backend, _) = task.accept().await;
+    write(&mut backend, NO_CONTENT).await;
+    assert_eq!(status(&mut first).await, 204);
+    while gateway.0.table().pools()[0].is_busy() {
+        tokio::task::yield_now().await;
+    }
+
+    // The first stays connected, so the second gets another worker.
+    let mut second = send(&gateway, GET).await;
+    assert!(head(&mut backend).await.starts_with("GET / "));
+    write(&mut backend, NO_CONTENT).await;
+    assert_eq!(status(&mut second).await, 204);
+}

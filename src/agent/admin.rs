@@ -105,7 +105,10 @@ pub(crate) fn settings(config: &AgentConfig) -> Value {
     let mut network_settings = json!(network.node);
     network_settings["enabled"] = network.enabled.into();
     network_settings["proxy"] = network.proxy.into();
-    network_settings["full_map"] = (network.scope == quorate_wire::agent::MapScope::Unspecified).into();
+    // Unless it is set, it depends on whether the node was upgraded.
+    let is_set = network.upgraded_scope.is_none();
+    network_settings["full_map"] =
+        is_set.then_some(network.scope == quorate_wire::agent::MapScope::Unspecified).into();
     let docker = runtimes.docker.as_ref();
     json!({
         "node": {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_base::{Clock, TaskGroup};
@@ -11,13 +12,14 @@ use quorate_wire::agent::MapScope;
 use thiserror::Error;
 
 use crate::agent::{Agent, AgentStatus, StartError};
-use crate::config::{
-    AgentConfig, MAX_TASKS, NetworkConfig, ORPHAN_GRACE, RuntimeConfig, STANDBY_AFTER, Storage,
-};
+use crate::config::{AgentConfig, MAX_TASKS, NetworkConfig, ORPHAN_GRACE, RuntimeConfig, Storage};
 use crate::runtime::fake::FakeStore;
 
 /// Agents announce the addresses that follow this one, in the range that is reserved for benchmarks.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 0);
+
+/// Sooner than a real agent's, so that a benchmark soon has the managers' steady state.
+const STANDBY_AFTER: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(30)];
 
 /// The configuration of a fleet.
 #[derive(Debug, Clone)]

@@ -81,9 +81,7 @@ pub enum WriteError {
         limit: usize,
     },
     /// The caller has submitted more than the cluster can take; nothing was done.
-    #[error(
-        "the cluster is overloaded, and takes no more of this caller's writes for now; nothing was written"
-    )]
+    #[error("the cluster is overloaded, and refused this write; it takes no more of this caller's for now")]
     Overloaded,
     /// This manager is stopping; nothing was done.
     #[error("this manager is stopping")]

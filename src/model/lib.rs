@@ -58,6 +58,8 @@ pub use policy::{ReschedulePolicy, RestartCondition, RestartPolicy};
 pub use port::Port;
 pub use quantity::{Limits, Resources};
 pub use selector::Selector;
-pub use task::{HealthState, Task, TaskEdit, TaskEvent, TaskEventKind, TaskHealth, TaskState, TaskStatus};
+pub use task::{
+    EventDetail, HealthState, Task, TaskEdit, TaskEvent, TaskEventKind, TaskHealth, TaskState, TaskStatus,
+};
 pub use trace::TraceContext;
 pub use tracking::{CrashStreak, PROVEN_RUN, PlacementHints, SlotRole, Tracking};

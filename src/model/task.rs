@@ -218,7 +218,25 @@ pub struct TaskEvent {
     /// Exit code or number of a signal.
     pub code: Option<i32>,
     /// An optional description of at most [`MAX_DETAIL`] bytes.
-    pub detail: Option<Arc<str>>,
+    pub detail: Option<EventDetail>,
+}
+
+/// Shared text behind one thin pointer. Every task has several events, and few have a detail.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EventDetail(Arc<String>);
+
+impl<T: Into<String>> From<T> for EventDetail {
+    fn from(text: T) -> Self {
+        Self(Arc::new(text.into()))
+    }
+}
+
+impl std::ops::Deref for EventDetail {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
 }
 
 /// The result of a task's health checks. The numbers are stored and sent.
@@ -368,7 +386,7 @@ impl TaskStatus {
     /// Appends an event, dropping the oldest at the limit.
     #[must_use]
     pub fn with_event(mut self, event: TaskEvent) -> Self {
-        let detail = event.detail.map(|text| Arc::from(cut(&text, MAX_DETAIL)));
+        let detail = event.detail.map(|text| EventDetail::from(cut(&text, MAX_DETAIL)));
         let from = (self.events.len() + 1).saturating_sub(MAX_EVENTS);
         let kept = self.events.iter().skip(from).cloned();
         self.events = kept.chain([TaskEvent { detail, ..event }]).collect();

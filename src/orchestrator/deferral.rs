@@ -24,7 +24,8 @@ pub(crate) fn allowance(
     let mut waiting = 0;
     let mut nominated = 0;
     let mut is_blocked = false;
-    for task in view.tasks_of(job.id).filter(|task| stands_for_new_replica(view, tick, task, spec)) {
+    let pending = view.unplaced().filter(|task| task.job == job.id);
+    for task in pending.filter(|task| stands_for_new_replica(view, tick, task, spec)) {
         if task.tracking.nominated().is_some() {
             nominated += 1;
         } else {

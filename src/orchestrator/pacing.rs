@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use quorate_base::time::Timestamp;
 use quorate_model::{JobId, JobKind, SlotRole, Task, TaskState};
 use quorate_state::State;
 
@@ -38,6 +39,15 @@ pub(crate) fn deferrable(
         }
     }
     jobs
+}
+
+/// When a timer that a pass at `now` asked for is to fire. While a large service first starts, one of its tasks is always about
+/// to have been healthy for long enough, so its timers are deferred like its changes. A pass that is to continue at once is not.
+pub(crate) fn deferred_timer(view: &State, id: JobId, at: Timestamp, now: Timestamp) -> Timestamp {
+    let deployment = view.job(id).and_then(|job| view.deployment(job));
+    let is_starting = deployment.is_some_and(|deployment| deployment.initial && deployment.is_open());
+    let delay = delay(view, view, id).filter(|_| is_starting && at > now);
+    delay.map_or(at, |delay| at.max(now.saturating_add(delay)))
 }
 
 /// `None` unless the job is a large service that is unchanged and not being updated.

@@ -21,6 +21,8 @@ use crate::{
 
 /// The interval between sweeps, which visit all jobs in turn as a safeguard against a missed change.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// The least time between two sweeps that visit a job of the bulk track. A pass over one can take a second.
+const BULK_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// A sweep takes no further job after this many tasks.
 const SWEEP_TASKS: usize = 2_000;
 /// Up to this many pending tasks are placed again after every change. More wait for new capacity or a sweep.
@@ -37,6 +39,8 @@ pub struct Passes {
     /// See [`Tick::vacated`].
     vacated: Vec<TaskId>,
     last: Option<Last>,
+    /// Whether the suspected nodes have changed since the last pass.
+    has_new_suspects: bool,
     timers: BTreeMap<JobId, Timestamp>,
     timers_by_time: BTreeSet<(Timestamp, JobId)>,
     /// The jobs that any change of a node concerns.
@@ -44,6 +48,7 @@ pub struct Passes {
     /// The jobs that depend on each namespace and name.
     dependents: BTreeMap<(Name, String), BTreeSet<JobId>>,
     sweep_at: Timestamp,
+    bulk_sweep_at: Timestamp,
     swept: Option<(Name, Name)>,
     /// Whether anything changed since all pending tasks were last placed.
     backlog_stale: bool,
@@ -94,6 +99,13 @@ impl Passes {
         for job in &selection.jobs {
             self.take_timer(*job);
         }
+        if self.track == Track::Bulk {
+            // This track has no timers but those of its jobs.
+            outcome.wake_at = None;
+            for (job, at) in &mut outcome.timers {
+                *at = crate::pacing::deferred_timer(view, *job, *at, moment);
+            }
+        }
         for (job, at) in &outcome.timers {
             self.set_timer(*job, *at);
         }
@@ -118,7 +130,7 @@ impl Passes {
         nodes.sort_unstable();
         if nodes != self.suspected {
             self.suspected = nodes;
-            self.last = None;
+            self.has_new_suspects = true;
         }
     }
 
@@ -145,6 +157,11 @@ impl Passes {
                 .extend(view.tasks_changed_since(&last.view).filter(|task| vacated::includes(view, *task)));
             self.vacated.sort_unstable();
             self.vacated.dedup();
+        }
+        // Only now, so that the vacated tasks are not missed.
+        if self.has_new_suspects {
+            self.restart(view, now);
+            return true;
         }
         if nodes {
             jobs.append(&mut self.global);
@@ -190,6 +207,7 @@ impl Passes {
             takeover: self.takeover,
             suspected: std::mem::take(&mut self.suspected),
             sweep_at: now.saturating_add(SWEEP_INTERVAL),
+            bulk_sweep_at: now.saturating_add(BULK_SWEEP_INTERVAL),
             ..Self::default()
         };
         self.enqueue(view, view.jobs().map(|job| job.id), Visit::Full, now);
@@ -205,12 +223,18 @@ impl Passes {
     fn sweep(&mut self, view: &State, now: Timestamp, jobs: &mut BTreeSet<JobId>) {
         self.sweep_at = now.saturating_add(SWEEP_INTERVAL);
         self.unsubscribe_purged(view);
+        if self.track == Track::Bulk && now < self.bulk_sweep_at {
+            return;
+        }
         let mut tasks = 0;
         for job in view.jobs_by_name(None, self.swept.take()) {
             let size = view.tasks_of(job.id).take(SWEEP_TASKS).count();
             // A large job would delay whatever is waiting, such as a rollout.
             if size < SWEEP_TASKS || self.timers.is_empty() {
                 jobs.insert(job.id);
+                if self.track == Track::Bulk && self.track.owns(view, job.id) {
+                    self.bulk_sweep_at = now.saturating_add(BULK_SWEEP_INTERVAL);
+                }
             }
             tasks += size.max(1);
             if tasks >= SWEEP_TASKS {

@@ -36,7 +36,7 @@ impl Reconciler for Placement {
             return outcome;
         }
         let vacated = vacated::in_pass(view, tick);
-        let mut plan = quorate_scheduler::schedule_around(view, &due, now, &vacated, tick.suspected);
+        let mut plan = crate::precedence::schedule_in_turn(view, tick, due, &vacated);
         crate::precedence::give_way(view, tick, &mut plan, &mut outcome);
         let limit = tick.track.limit();
         plan.placed.truncate(limit);

@@ -1,21 +1,56 @@
-//! Keeps freed capacity for large jobs of higher priority.
+//! Keeps freed capacity for jobs of higher priority that a pass does not place.
 //!
-//! The scheduler orders the tasks that it is given. A large job's replicas may be missing from those, because they are on the
+//! The scheduler orders the tasks that it is given. A job's replicas may be missing from those, because they are on the
 //! other track or have no task yet.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorate_model::{Job, JobId, JobSpec, NodeId, Task, TaskId};
 use quorate_scheduler::{Scheduled, room, schedule_around};
 use quorate_state::State;
 
-use crate::{BULK_TASKS, Outcome, Tick, deferral::has_deferred_replicas, successors::could_ever_hold};
+use crate::{BULK_TASKS, Outcome, Tick, Track, deferral::has_deferred_replicas, successors::could_ever_hold};
 
 /// How soon a task that gave way is placed again.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Others give way unless there is room for this many replicas more, since they may take a whole pass's worth.
 const MARGIN: usize = crate::MAX_TASKS;
+
+/// Schedules `due`. The bulk track leaves the room that pending tasks of higher priority on the prompt track are about to take.
+pub(crate) fn schedule_in_turn(
+    view: &State,
+    tick: &Tick<'_>,
+    mut due: Vec<TaskId>,
+    vacated: &[TaskId],
+) -> Scheduled {
+    let ahead =
+        if tick.track == Track::Bulk { prompt_tasks_ahead(view, tick, &due) } else { BTreeSet::new() };
+    due.extend(&ahead);
+    let mut plan = schedule_around(view, &due, tick.moment(view), vacated, tick.suspected);
+    plan.placed.retain(|(task, _)| !ahead.contains(task));
+    plan.unplaced.retain_mut(|(_, tasks)| {
+        tasks.retain(|task| !ahead.contains(task));
+        !tasks.is_empty()
+    });
+    plan
+}
+
+/// The pending tasks of the prompt track that outrank one of `due`, and that no quota holds back.
+fn prompt_tasks_ahead(view: &State, tick: &Tick<'_>, due: &[TaskId]) -> BTreeSet<TaskId> {
+    let lowest = due.iter().filter_map(|id| view.task(*id)).map(|task| view.priority_of(task)).min();
+    let mut tracks = BTreeMap::<JobId, bool>::new();
+    let mut is_prompt = |job| *tracks.entry(job).or_insert_with(|| Track::Prompt.owns(view, job));
+    let outranks =
+        |task: &Task| task.not_before <= tick.moment(view) && Some(view.priority_of(task)) > lowest;
+    let ahead = view.unplaced().filter(|task| outranks(task) && is_prompt(task.job));
+    let mut ahead: Vec<TaskId> = ahead.map(|task| task.id).collect();
+    crate::quota::hold_back(view, &mut ahead);
+    ahead.into_iter().collect()
+}
 
 /// Takes a task that had fitted nowhere out of `plan`, if a large job of higher priority is short of room and could use that
 /// node. Tasks that have not had to wait are unaffected.
@@ -54,7 +89,7 @@ fn takes_freed_room(task: &Task) -> bool {
 /// Whether the job is about to use room that the `planned` placements do not account for.
 fn needs_more_room(view: &State, tick: &Tick<'_>, job: &Job, planned: &BTreeSet<TaskId>) -> bool {
     let mut pending: Vec<TaskId> =
-        view.tasks_of(job.id).filter(|task| task.is_unplaced()).map(|task| task.id).collect();
+        view.unplaced().filter(|task| task.job == job.id).map(|task| task.id).collect();
     let is_over_quota = !crate::quota::hold_back(view, &mut pending).is_empty();
     let trial = schedule_around(view, &pending, tick.moment(view), &[], tick.suspected);
     let has_unplanned_task = trial.placed.iter().any(|(id, _)| !planned.contains(id));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_base::{id::ClusterId, time::Timestamp};
 use quorate_model::{ClusterVersion, Epoch, Job, Manager, Node, Settings, Task};
 
-use crate::{Halt, Position, RequestRecord, State};
+use crate::{Halt, Position, RequestRecord, Resource as _, State, Stored, pb::NetworkAttachment};
 
 /// The state's scalar fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -46,7 +46,7 @@ pub enum Record {
     /// A completed request, in order of arrival.
     Request(Arc<RequestRecord>),
     /// A resource, by kind and key.
-    Resource(crate::Stored),
+    Resource(Stored),
 }
 
 impl State {
@@ -62,7 +62,14 @@ impl State {
                     .values()
                     .filter_map(|k| self.requests.get(k).cloned().map(Record::Request)),
             )
-            .chain(self.resources.values().flat_map(|table| table.values().cloned().map(Record::Resource)))
+            .chain(self.stored_resources().map(Record::Resource))
+    }
+
+    /// All resources by kind and key. Attachments have a table of their own, and take their place among the others.
+    fn stored_resources(&self) -> impl Iterator<Item = Stored> + '_ {
+        let before = self.resources.range(..NetworkAttachment::KIND).flat_map(|(_, table)| table.values());
+        let after = self.resources.range(NetworkAttachment::KIND..).flat_map(|(_, table)| table.values());
+        before.cloned().chain(self.attachments.stored()).chain(after.cloned())
     }
 }
 
@@ -118,7 +125,10 @@ impl Builder {
                 }
                 state.put_task(Arc::unwrap_or_clone(task));
             }
-            Record::Resource(stored) => drop(state.put_stored(stored)),
+            Record::Resource(stored) => match stored.downcast::<NetworkAttachment>() {
+                Some(attachment) => state.attachments.insert(attachment.clone(), stored.changed),
+                None => drop(state.put_stored(stored)),
+            },
             Record::Request(request) => state.put_request(Arc::unwrap_or_clone(request)),
         }
         Ok(())

@@ -86,6 +86,10 @@ impl PartialEq for Stored {
 impl Eq for Stored {}
 
 impl Stored {
+    pub(crate) fn new<T: Resource>(changed: Revision, value: T) -> Self {
+        Self { changed, value: Arc::new(value) }
+    }
+
     /// Its [`Resource::KIND`].
     #[must_use]
     pub fn kind(&self) -> u32 {

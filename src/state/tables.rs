@@ -70,6 +70,7 @@ pub struct State {
     pub(crate) requests: OrdMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) request_order: OrdMap<u64, RequestKey>,
     pub(crate) resources: OrdMap<u32, crate::resource::Table>,
+    pub(crate) attachments: crate::network::Attachments,
     /// An upper bound of what each namespace uses of its caps.
     pub(crate) cap_bounds: OrdMap<Arc<str>, Arc<quorate_model::caps::Usage>>,
     /// What the placed tasks of each namespace hold.

@@ -23,7 +23,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const SNAPSHOTS: &str = "images";
 pub(crate) const QUARANTINE: &str = "quarantine";
 /// sled's page cache: the log's tail is in memory anyway.
-pub(crate) const SLED_CACHE_BYTES: u64 = 64 << 20;
+pub(crate) const SLED_CACHE_BYTES: u64 = 16 << 20;
 
 /// Why a data directory can't be used. Each message says what to do.
 #[derive(Debug, thiserror::Error)]

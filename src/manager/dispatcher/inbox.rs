@@ -9,6 +9,10 @@ use tokio::sync::Notify;
 
 use super::{pace::Pace, urgency::Urgency};
 
+/// The most tasks in a message of bulk work. The buffers of a session keep the size of their largest message, and the agent's
+/// reports and the network map's changes follow the size of this one.
+const MAX_BULK_TASKS: usize = 32;
+
 /// Why the agent needs the whole set again.
 #[derive(Debug, PartialEq)]
 pub(super) enum Resync {
@@ -97,9 +101,16 @@ impl Inbox {
         }
     }
 
-    /// Takes the work. Call it before reading the state, so that no change falls between the two.
+    /// Takes the work for one message. Call it before reading the state, so that no change falls between the two.
     pub(super) fn take(&self) -> Work {
-        std::mem::take(&mut *lock(&self.work))
+        let mut left = lock(&self.work);
+        let mut work = std::mem::take(&mut *left);
+        let is_bulk = work.urgency.is_some_and(|urgency| !urgency.is_prompt());
+        if let Some(first_left) = work.tasks.iter().nth(MAX_BULK_TASKS).copied().filter(|_| is_bulk) {
+            left.tasks = work.tasks.split_off(&first_left);
+            left.urgency = work.urgency;
+        }
+        work
     }
 }
 
@@ -108,6 +119,21 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn bulk_changes_leave_in_small_messages_oldest_first() {
+        let inbox = Inbox::default();
+        let tasks: Vec<_> = (0..=MAX_BULK_TASKS as u64).map(TaskId).collect();
+        tasks.iter().for_each(|task| inbox.add_task(*task, Urgency::bulk(50)));
+        for expected in tasks.chunks(MAX_BULK_TASKS) {
+            let work = inbox.take();
+            assert_eq!(
+                (Vec::from_iter(work.tasks), work.urgency),
+                (expected.to_vec(), Some(Urgency::bulk(50)))
+            );
+        }
+        assert_eq!(inbox.take().urgency, None);
+    }
 
     #[test]
     fn bulk_changes_accumulate_and_leave_with_a_repair() {

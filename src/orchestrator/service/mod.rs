@@ -54,11 +54,13 @@ impl Reconciler for Service {
 
 fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
     let tasks = slot::tasks(cx.view, cx.job.id);
-    let slots: Vec<_> = slot::slots(&tasks).collect();
+    // Growing the list would hold two copies of it for a moment.
+    let mut slots = Vec::with_capacity(tasks.len());
+    slots.extend(slot::slots(&tasks));
     let roster = scale::roster(cx, &slots);
     let mut replicas = replica::survey(cx, &roster.kept);
     for replica in &mut replicas {
-        replica.change = repair::repair(cx, replica);
+        replica.change = repair::repair(cx, replica).map(Box::new);
     }
     let obstacle = turns::take(cx, &mut replicas);
     // Closing any of them changes the job, so the next pass continues.
@@ -67,13 +69,13 @@ fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
     changes.extend(scale::close(removals::due(cx, &replicas, &roster.leaving)));
     // This has the least claim to a slot's one change.
     for replica in replicas.iter_mut().filter(|replica| replica.change.is_none()) {
-        replica.change = repair::confirm_stable(cx, replica);
+        replica.change = repair::confirm_stable(cx, replica).map(Box::new);
     }
     let assessment = assess::assess(cx, &replicas, &roster, obstacle);
     let mut commands = Vec::new();
     // A change of status overrules what was planned under the old one.
     if assessment.as_ref().zip(cx.deployment).is_none_or(|(new, old)| new.status == old.status) {
-        changes.extend(replicas.iter().filter_map(|replica| replica.change));
+        changes.extend(replicas.iter().filter_map(|replica| replica.change.as_deref().copied()));
         let (job, seen) = (cx.job.id.0, cx.view.applied().index.0);
         let steps =
             changes.chunks(MAX_TASKS).map(|some| pb::RolloutStep { job, seen, changes: some.to_vec() });

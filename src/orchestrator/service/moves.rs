@@ -23,7 +23,7 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
             continue;
         }
         if !is_single(cx, replica) {
-            replica.change = Some(replica.start(SlotAction::Surge, version));
+            replica.change = Some(Box::new(replica.start(SlotAction::Surge, version)));
             openings -= 1;
         } else if let Err(why) = relocation.reserve(task) {
             turns.no_room(format!("task {} cannot move: {why}", task.id));
@@ -31,7 +31,7 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
             // The other replicas need the same room.
             openings = 0;
         } else {
-            replica.change = turns.stop_first(replica, version);
+            replica.change = turns.stop_first(replica, version).map(Box::new);
             openings -= usize::from(replica.change.is_some());
         }
     }

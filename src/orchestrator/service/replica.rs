@@ -9,7 +9,7 @@ use super::Context;
 use crate::slot::{SlotTasks, is_pinned};
 
 pub(super) struct Replica<'a> {
-    pub(super) slot: SlotTasks<'a>,
+    pub(super) slot: &'a SlotTasks<'a>,
     pub(super) primary: &'a Task,
     pub(super) surge: Option<&'a Task>,
     pub(super) displaced: Option<&'a Task>,
@@ -19,8 +19,8 @@ pub(super) struct Replica<'a> {
     pub(super) draining: bool,
     /// Whether the primary task breaks a placement rule.
     pub(super) misplaced: bool,
-    /// What this pass does with it.
-    pub(super) change: Option<SlotChange>,
+    /// What this pass does with it. Boxed, because a large job has a million replicas and changes few.
+    pub(super) change: Option<Box<SlotChange>>,
 }
 
 /// Why a slot counts against the deployment.
@@ -31,11 +31,11 @@ pub(super) enum Failure<'a> {
     Overdue(&'a Task),
 }
 
-pub(super) fn survey<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Vec<Replica<'a>> {
+pub(super) fn survey<'a>(cx: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> Vec<Replica<'a>> {
     let limit = cx.spec.placement.max_per_node;
     let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut neighbors = cx.spec.required_rules().next().map(|_| quorate_state::Neighbors::default());
-    let replica = |slot: &SlotTasks<'a>| {
+    let replica = |slot: &'a SlotTasks<'a>| {
         let heads = slot.heads();
         let (primary, surge) = (heads.primary, heads.surge);
         let node = cx.view.node_of(primary).filter(|_| primary.is_live());
@@ -48,7 +48,7 @@ pub(super) fn survey<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Vec<Repli
                 || rules.is_some_and(|all| all.must_leave(cx.view, primary, cx.spec, node))
         };
         Replica {
-            slot: *slot,
+            slot,
             primary,
             surge,
             displaced: heads.displaced,

@@ -39,7 +39,8 @@ fn is_open(slot: &SlotTasks<'_>) -> bool {
 }
 
 pub(super) fn roster<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'a> {
-    let mut open: Vec<SlotTasks<'a>> = slots.iter().copied().filter(is_open).collect();
+    let mut open = slots.to_vec();
+    open.retain(is_open);
     if !cx.spec.kind.is_global() {
         let count = open.len().saturating_sub(cx.desired as usize);
         let chosen = victims(cx.view, cx.tick, &open, count, cx.update.checks);

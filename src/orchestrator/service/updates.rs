@@ -26,7 +26,7 @@ pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
         if misfits.is_empty() {
             *turns = attempt;
             for (at, change) in choices {
-                replicas[at].change = Some(change);
+                replicas[at].change = Some(Box::new(change));
             }
             return;
         }
@@ -57,7 +57,7 @@ fn openings(cx: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
             cx.is_ready_for(replica.primary, cx.min_healthy + cx.update.delay)
                 && !replica.slot.is_stopping(cx.view)
         };
-        let replaced = replica.change.is_some_and(|change| change.action() == SlotAction::Replace);
+        let replaced = replica.change.as_ref().is_some_and(|change| change.action() == SlotAction::Replace);
         let begun = replaced || replica.incoming(cx).is_some() || (cx.is_new(replica.primary) && !settled());
         // A tolerated failure gives up its turn, but still counts against the budget.
         begun && replica.failure(cx).is_none() && !replica.is_excused(cx)
@@ -94,7 +94,7 @@ fn choose(turns: &mut Turns<'_>, replicas: &[Replica<'_>], queue: &[usize], open
         // A stop-first update can stand in for a repair, because that also creates a new primary task.
         let is_repair =
             |change: &SlotChange| matches!(change.action(), SlotAction::Refill | SlotAction::Displace);
-        let busy = replica.change.is_some_and(|change| overlaps || !is_repair(&change));
+        let busy = replica.change.as_ref().is_some_and(|change| overlaps || !is_repair(change));
         let moving = replica.surge.is_some_and(|surge| surge.holds_resources());
         if busy || moving || (replica.draining && !cx.advances()) || turns.is_stranded(replica, spec) {
             continue;

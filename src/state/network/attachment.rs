@@ -6,7 +6,7 @@ use quorate_model::{JobId, JobSpec, NodeId, Port, RuntimeKind, Task};
 use quorate_proto::common::TaskPort;
 
 use super::{
-    claims, networks,
+    Attachment, claims, networks,
     peers::{address_pool, node_key},
     replicas,
     settings::port_pool,
@@ -20,12 +20,8 @@ impl Resource for NetworkAttachment {
     const KIND: u32 = 44;
 
     fn key(&self) -> String {
-        key(self.node, self.task)
+        format!("{}{:016x}", node_key(self.node), self.task)
     }
-}
-
-fn key(node: u32, task: u64) -> String {
-    format!("{}{task:016x}", node_key(node))
 }
 
 fn dynamic_key(number: u32, node: NodeId) -> String {
@@ -84,19 +80,29 @@ fn is_proxied(port: &Port) -> bool {
 impl State {
     /// What a task holds, if anything.
     #[must_use]
-    pub fn attachment(&self, task: &Task) -> Option<&NetworkAttachment> {
-        let node = task.node.filter(|_| self.count::<NetworkAttachment>() > 0)?;
-        self.get(&key(node.0, task.id.0))
+    pub fn attachment(&self, task: &Task) -> Option<&Attachment> {
+        self.attachments.get(task.node?, task.id)
+    }
+
+    /// The same in its stored form.
+    #[must_use]
+    pub fn attachment_record(&self, task: &Task) -> Option<NetworkAttachment> {
+        Some(self.attachment(task)?.record(task.node?))
+    }
+
+    /// The attachments of all tasks.
+    pub fn attachments(&self) -> impl Iterator<Item = &Attachment> {
+        self.attachments.all().map(|(_, attachment)| attachment)
     }
 
     /// The attachments of a node's tasks.
-    pub fn attachments_on(&self, node: NodeId) -> impl Iterator<Item = &NetworkAttachment> {
-        (self.count::<NetworkAttachment>() > 0).then(|| self.list(&node_key(node.0))).into_iter().flatten()
+    pub fn attachments_on(&self, node: NodeId) -> impl Iterator<Item = &Attachment> {
+        self.attachments.on(node).iter()
     }
 
     /// The dynamic host ports on a node, each with whether it is UDP.
     pub(crate) fn dynamic_ports_on(&self, node: NodeId) -> impl Iterator<Item = (u16, bool)> {
-        let ports = self.attachments_on(node).flat_map(|attachment| &attachment.ports);
+        let ports = self.attachments_on(node).flat_map(Attachment::ports);
         ports
             .filter(move |port| port.host != 0 && claims::is_claimed(self, &dynamic_key(port.host, node)))
             .flat_map(|port| (port.host..port.host + port.count).map(|number| (number as u16, port.udp)))
@@ -232,22 +238,20 @@ impl State {
         for number in dynamic {
             self.put_unwatched(NetworkClaim { key: dynamic_key(number, node), job: job.0 });
         }
-        self.put_unwatched(attachment);
+        let revision = self.applied().index;
+        self.attachments.insert(attachment, revision);
     }
 
     /// Releases what a task holds.
     pub(crate) fn detach_network(&mut self, task: &Task) {
-        let (Some(attachment), Some(spec)) = (self.attachment(task).cloned(), self.spec_of(task).cloned())
-        else {
-            return;
-        };
-        for (held, port) in attachment.ports.iter().zip(spec.ports.values()) {
+        let (Some(node), Some(spec)) = (task.node, self.spec_of(task).cloned()) else { return };
+        let Some(attachment) = self.attachments.remove(node, task.id) else { return };
+        for (held, port) in attachment.ports().iter().zip(spec.ports.values()) {
             if held.host != 0 && self.gets_host_port(port, !spec.shares_node_network()) {
                 for number in held.host..held.host + held.count {
-                    self.delete_unwatched::<NetworkClaim>(&dynamic_key(number, NodeId(attachment.node)));
+                    self.delete_unwatched::<NetworkClaim>(&dynamic_key(number, node));
                 }
             }
         }
-        self.delete_unwatched::<NetworkAttachment>(&attachment.key());
     }
 }

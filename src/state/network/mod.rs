@@ -2,6 +2,7 @@
 
 mod announcement;
 mod attachment;
+mod attachment_table;
 mod claims;
 mod networks;
 mod peers;
@@ -16,6 +17,7 @@ use quorate_model::ClusterVersion;
 
 pub use self::{
     attachment::{NetworkNeed, declared_ports},
+    attachment_table::Attachment,
     settings::merge_settings,
 };
 use crate::{
@@ -27,6 +29,7 @@ use crate::{
     },
     resource::Kind,
 };
+pub(crate) use attachment_table::Attachments;
 pub(crate) use peers::forget_node;
 
 /// The stored kinds of this module.

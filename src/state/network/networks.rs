@@ -45,7 +45,7 @@ impl State {
         for service in self.list::<ServiceRecord>(&format!("{namespace}/")) {
             let tasks =
                 self.tasks_of(quorate_model::JobId(service.job)).filter_map(|task| self.attachment(task));
-            for network in service.networks.iter().chain(tasks.flat_map(|attachment| &attachment.networks)) {
+            for network in service.networks.iter().chain(tasks.flat_map(super::Attachment::networks)) {
                 users.entry(network.id).or_default().insert(service.name.clone());
             }
         }

@@ -10,7 +10,7 @@ use super::{claims, networks, peers, pool::Pool, receipt, service};
 use crate::{
     ErrorKind, Receipt, Rejection, Resource, State,
     apply::Transaction,
-    pb::{NetworkAttachment, NetworkConfig, NetworkPeer, ServiceRecord},
+    pb::{NetworkConfig, NetworkPeer, ServiceRecord},
 };
 
 /// This network, loopback, link-local, and multicast with everything above it.
@@ -289,9 +289,8 @@ fn check_users(state: &State, new: &NetworkSettings) -> Result<(), String> {
         && new.node_prefix == old.node_prefix
         && range(&new.task_range).contains(&range(&old.task_range))
         && range(&new.service_range).contains(&range(&old.service_range));
-    let attached = state.list::<NetworkAttachment>("").find(|attachment| !attachment.networks.is_empty());
-    let user =
-        attached.and_then(|attachment| state.job(state.task(quorate_model::TaskId(attachment.task))?.job));
+    let attached = state.attachments().find(|attachment| !attachment.networks().is_empty());
+    let user = attached.and_then(|attachment| state.job(state.task(attachment.task)?.job));
     if let Some(job) = user.filter(|_| !keeps_addresses) {
         return Err(format!(
             "job {} has tasks on a network, so the mode and node prefix are fixed and ranges can only be widened: stop such jobs first",

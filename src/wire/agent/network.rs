@@ -38,7 +38,7 @@ pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb:
     }
     let (Some(attachment), Some(source)) = (state.attachment(task), state.spec_of(task)) else { return spec };
     let shared = source.shares_node_network();
-    for held in &attachment.ports {
+    for held in attachment.ports() {
         let Some(port) = spec.ports.get_mut(&held.name) else { continue };
         let mut options = port.options.take().unwrap_or_default();
         let unpublished = shared && port.host == 0 && options.publish.is_none();
@@ -52,12 +52,12 @@ pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb:
         (port.container, port.options) = (held.container, if_set(&options));
     }
     let connected = attachment.address != 0 || (state.network_settings().is_bridge() && !shared);
-    if connected && !attachment.networks.is_empty() {
-        let peer = state.network_peer(NodeId(attachment.node)).filter(|peer| peer.subnet != 0);
+    if connected && !attachment.networks().is_empty() {
+        let peer = task.node.and_then(|node| state.network_peer(node)).filter(|peer| peer.subnet != 0);
         spec.network = Some(pb::TaskNetwork {
             address: address_text(attachment.address),
             gateway: address_text(peer.map_or(0, |peer| peer.subnet + 1)),
-            networks: attachment.networks.clone(),
+            networks: attachment.networks().to_vec(),
             replica_address: address_text(attachment.replica_address),
             replica_name: source
                 .replica_name()
@@ -114,7 +114,7 @@ fn service(state: &State, id: u32) -> Option<pb::MapService> {
 
 /// A container from before its job joined a network cannot be reached at its node's address.
 fn is_reachable(state: &State, task: &Task) -> bool {
-    state.attachment(task).is_some_and(|attachment| !attachment.networks.is_empty())
+    state.attachment(task).is_some_and(|attachment| !attachment.networks().is_empty())
         || state.spec_of(task).is_some_and(|spec| spec.shares_node_network())
 }
 
@@ -130,7 +130,7 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     let task = state.task(TaskId(id)).filter(|task| task.holds_resources())?;
     let (service, node) = (state.service(state.job(task.job)?)?, state.node(task.node?)?);
     let attachment = state.attachment(task);
-    let networks = attachment.map_or(&[][..], |attachment| &attachment.networks);
+    let networks = attachment.map_or(&[][..], quorate_state::network::Attachment::networks);
     let (spec, address) = (state.spec_of(task)?, attachment.map_or(0, |attachment| attachment.address));
     let context = template::Context {
         namespace: &spec.namespace,
@@ -154,7 +154,7 @@ pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
         networks: networks.iter().map(|network| network.id).collect(),
         internal: !networks.is_empty() && networks.iter().all(|network| network.internal),
         ready: node.status == NodeStatus::Ready && was_serving(state, task),
-        ports: attachment.map_or_else(|| declared_ports(spec), |attachment| attachment.ports.clone()),
+        ports: attachment.map_or_else(|| declared_ports(spec), |attachment| attachment.ports().to_vec()),
         primary: is_reachable(state, task) && task.is_live() && task.tracking.role == SlotRole::Primary,
     })
 }

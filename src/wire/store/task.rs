@@ -47,14 +47,19 @@ impl TryFrom<pb::TaskStatus> for TaskStatus {
             running_since: value.running_since_ms.map(moment),
             exit_code: value.exit_code,
             restarts: value.restarts,
-            instance: value.instance.into(),
-            reason: value.reason.into(),
+            instance: shared(value.instance),
+            reason: shared(value.reason),
             events: all(value.events)?.into(),
             health: value.health.map(|health| health.try_into().map(Arc::new)).transpose()?,
             unknown: value.unknown,
             containers: value.containers.into(),
         })
     }
+}
+
+/// Empty text, which most statuses have, takes no allocation.
+fn shared(text: String) -> Arc<str> {
+    if text.is_empty() { Arc::default() } else { text.into() }
 }
 
 impl From<&TaskEvent> for pb::TaskEvent {

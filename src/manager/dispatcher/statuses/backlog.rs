@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Reverse,
-    collections::{BTreeMap, VecDeque, btree_map},
+    collections::{BTreeMap, BTreeSet, VecDeque, btree_map},
     sync::Arc,
 };
 
@@ -41,11 +41,17 @@ type Rank = (Reverse<Urgency>, u64);
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     nodes: BTreeMap<NodeId, Waiting>,
-    /// Each key of `nodes` once, with the time since which it has had statuses waiting.
-    by_arrival: VecDeque<(NodeId, Mono)>,
-    /// The nodes that have prompt statuses.
-    by_urgency: BTreeMap<Rank, NodeId>,
+    /// Each key of `nodes` once.
+    by_arrival: VecDeque<NodeId>,
+    prompt: PromptNodes,
     arrivals: u64,
+}
+
+/// The nodes that have prompt statuses.
+#[derive(Debug, Default)]
+struct PromptNodes {
+    by_urgency: BTreeMap<Rank, NodeId>,
+    by_age: BTreeSet<(Mono, NodeId)>,
 }
 
 /// The statuses of one node.
@@ -56,14 +62,16 @@ struct Waiting {
     entries: BTreeMap<TaskId, (u64, Entry)>,
     /// Its key in `by_urgency`.
     rank: Option<Rank>,
+    /// Its time in `by_age`: since when it has had prompt statuses.
+    prompt_since: Option<Mono>,
 }
 
 impl Backlog {
     /// Adds statuses, and returns how many of their tasks had none waiting.
     pub(super) fn add(&mut self, source: &Arc<Source>, entries: Vec<Entry>, now: Mono) -> usize {
         let waiting = self.nodes.entry(source.node).or_insert_with(|| {
-            self.by_arrival.push_back((source.node, now));
-            Waiting { source: source.clone(), entries: BTreeMap::new(), rank: None }
+            self.by_arrival.push_back(source.node);
+            Waiting { source: source.clone(), entries: BTreeMap::new(), rank: None, prompt_since: None }
         });
         waiting.source = source.clone();
         let before = waiting.entries.len();
@@ -82,31 +90,35 @@ impl Backlog {
             };
             rank = rank.into_iter().chain(prompt_rank(kept)).min();
         }
-        waiting.set_rank(rank, &mut self.by_urgency);
+        waiting.set_rank(rank, &mut self.prompt);
+        if rank.is_some() && waiting.prompt_since.is_none() {
+            waiting.prompt_since = Some(now);
+            self.prompt.by_age.insert((now, source.node));
+        }
         waiting.entries.len() - before
     }
 
-    /// When the node that is next began to wait.
+    /// Since when prompt statuses have been waiting. Those of large jobs are expected to wait, and ration no other work.
     pub(super) fn waiting_since(&self) -> Option<Mono> {
-        self.by_arrival.front().map(|(_, since)| *since)
+        self.prompt.by_age.first().map(|(since, _)| *since)
     }
 
     /// Drops the node's statuses.
     pub(super) fn forget(&mut self, node: NodeId) {
         if let Some(waiting) = self.nodes.get_mut(&node) {
             waiting.entries.clear();
-            waiting.set_rank(None, &mut self.by_urgency);
+            waiting.set_rank(None, &mut self.prompt);
         }
     }
 
     /// Takes statuses of the node that has waited longest.
     pub(super) fn take_oldest(&mut self) -> Option<Batch> {
         loop {
-            let (node, since) = self.by_arrival.pop_front()?;
+            let node = self.by_arrival.pop_front()?;
             let mut waiting = self.nodes.remove(&node)?;
-            let batch = waiting.take(|(arrival, _)| Some(*arrival), &mut self.by_urgency);
+            let batch = waiting.take(|(arrival, _)| Some(*arrival), &mut self.prompt);
             if !waiting.entries.is_empty() {
-                self.by_arrival.push_back((node, since));
+                self.by_arrival.push_back(node);
                 self.nodes.insert(node, waiting);
             }
             if !batch.reports.is_empty() {
@@ -117,9 +129,9 @@ impl Backlog {
 
     /// Takes the prompt statuses of the node that has the most urgent one.
     pub(super) fn take_most_urgent(&mut self) -> Option<Batch> {
-        let (_, node) = self.by_urgency.first_key_value()?;
+        let (_, node) = self.prompt.by_urgency.first_key_value()?;
         let waiting = self.nodes.get_mut(node)?;
-        Some(waiting.take(prompt_rank, &mut self.by_urgency))
+        Some(waiting.take(prompt_rank, &mut self.prompt))
     }
 }
 
@@ -128,7 +140,7 @@ impl Waiting {
     fn take<K: Ord>(
         &mut self,
         order: impl Fn(&(u64, Entry)) -> Option<K>,
-        by_urgency: &mut BTreeMap<Rank, NodeId>,
+        prompt: &mut PromptNodes,
     ) -> Batch {
         let mut chosen: Vec<(K, TaskId)> =
             self.entries.iter().filter_map(|(task, entry)| Some((order(entry)?, *task))).collect();
@@ -142,15 +154,18 @@ impl Waiting {
                 break;
             }
         }
-        self.set_rank(self.entries.values().filter_map(prompt_rank).min(), by_urgency);
+        self.set_rank(self.entries.values().filter_map(prompt_rank).min(), prompt);
         Batch { source: self.source.clone(), reports }
     }
 
-    fn set_rank(&mut self, rank: Option<Rank>, by_urgency: &mut BTreeMap<Rank, NodeId>) {
+    fn set_rank(&mut self, rank: Option<Rank>, prompt: &mut PromptNodes) {
         if let Some(old) = std::mem::replace(&mut self.rank, rank) {
-            by_urgency.remove(&old);
+            prompt.by_urgency.remove(&old);
         }
-        by_urgency.extend(rank.map(|rank| (rank, self.source.node)));
+        prompt.by_urgency.extend(rank.map(|rank| (rank, self.source.node)));
+        if let Some(since) = self.prompt_since.take_if(|_| rank.is_none()) {
+            prompt.by_age.remove(&(since, self.source.node));
+        }
     }
 }
 

@@ -55,6 +55,18 @@ fn a_failure_passes_a_backlog_of_routine_statuses() {
 }
 
 #[test]
+fn the_statuses_of_large_jobs_ration_no_other_work() {
+    let mut backlog = Backlog::default();
+    backlog.add(&source(1), routine(0..10), now());
+    assert_eq!(backlog.waiting_since(), None);
+    let later = now();
+    backlog.add(&source(1), vec![entry(10, 1, Urgency::SESSION)], later);
+    assert_eq!(backlog.waiting_since(), Some(later));
+    backlog.take_most_urgent();
+    assert_eq!(backlog.waiting_since(), None);
+}
+
+#[test]
 fn the_newest_status_of_a_task_waits_in_the_place_of_its_first() {
     let mut backlog = Backlog::default();
     let first = source(1);

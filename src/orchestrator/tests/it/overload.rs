@@ -356,3 +356,20 @@ fn a_crashed_successors_room_is_kept_from_the_other_track() {
     leader.pass(Track::Bulk);
     assert_eq!(leader.census(big), (BULK_TASKS, 1));
 }
+
+#[test]
+fn a_large_job_leaves_freed_room_to_a_small_one_of_higher_priority() {
+    let mut leader = Leader::new();
+    leader.node_for(BULK_TASKS as u64);
+    let huge = leader.service("huge", MILLION, 1);
+    leader.settle();
+    let api = leader.service("api", 3, 100);
+    leader.settle();
+
+    leader.node_for(5);
+    for _ in 0..3 {
+        leader.pass(Track::Bulk);
+    }
+    leader.settle();
+    assert_eq!((leader.census(api), leader.census(huge)), ((3, 0), (BULK_TASKS + 2, 1)));
+}

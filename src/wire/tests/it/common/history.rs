@@ -1,7 +1,5 @@
 //! Random events, traces and outcomes.
 
-use std::sync::Arc;
-
 use proptest::{collection::vec, option, prelude::*};
 use quorate_model::{
     Invalid, InvalidList, JobId, JobStatus, JobVersion, NodeId, Revision, TaskEvent, TaskEventKind,
@@ -22,7 +20,7 @@ pub(crate) fn trace() -> impl Strategy<Value = Option<TraceContext>> {
 }
 
 pub(crate) fn task_event() -> impl Strategy<Value = TaskEvent> {
-    let detail = option::of("[a-z]{1,20}".prop_map(Arc::from));
+    let detail = option::of("[a-z]{1,20}".prop_map(Into::into));
     (of(&TaskEventKind::ALL), moment(), option::of(any::<i32>()), detail)
         .prop_map(|(kind, at, code, detail)| TaskEvent { kind, at, code, detail })
 }

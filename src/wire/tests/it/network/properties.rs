@@ -138,7 +138,7 @@ fn nothing_is_held_twice_or_leaked_and_updates_add_up_to_the_map() {
         let state = &lab.state;
         let left = [
             state.count::<pb::NetworkClaim>(),
-            state.count::<pb::NetworkAttachment>(),
+            state.attachments().count(),
             state.count::<pb::ServiceRecord>(),
         ];
         assert_eq!(left, [0; 3], "seed {seed}");

@@ -49,7 +49,7 @@ apt_install() {
     rm -f "$log"
 }
 
-# Every build needs Rust, and a C compiler for the C parts of two dependencies.
+# Every build needs Rust, and a C compiler and make for the dependencies with C parts.
 need_toolchain() {
     have cargo || fail "Rust is missing: install it (version in Cargo.toml, rust-version) and run this again"
     if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
@@ -57,6 +57,7 @@ need_toolchain() {
             fail "rustfmt or clippy is missing and could not be added: install these Rust components"
     fi
     have cc || apt_install gcc libc6-dev || fail "a C compiler (cc) is missing and could not be installed"
+    have make || apt_install make || fail "make is missing and could not be installed"
 }
 
 need_nextest() {

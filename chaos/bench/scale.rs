@@ -10,13 +10,24 @@ use crate::bench::comparison::Median;
 use crate::bench::fleet::{Bench, FleetMap, SETTLE};
 use crate::bench::machine::{cores, load_average, version};
 use crate::bench::{LIMIT, Plan, rate};
+use crate::cluster::Cluster;
 use crate::cluster::usage::Usage;
 use crate::drills::Run;
 use crate::report::columns;
 use crate::term::Term;
 
-const HEAD: [&str; 9] =
-    ["", "TASKS", "TIME", "RATE", "CPU µs PER TASK", "PEAK MB", "STEADY MB", "ENTRIES", "NEW TERMS"];
+const HEAD: [&str; 10] = [
+    "",
+    "TASKS",
+    "TIME",
+    "RATE",
+    "CPU µs PER TASK",
+    "PEAK MB",
+    "STEADY MB",
+    "ENTRIES",
+    "NEW TERMS",
+    "LOST LEASES",
+];
 
 /// Measures and prints.
 ///
@@ -91,12 +102,26 @@ async fn round(plan: &Plan, rows: &mut Vec<Vec<String>>, term: &Term) -> Result<
         each(steady.iter().map(|usage| usage.memory / 1_000_000)),
         last.last_log.saturating_sub(first.last_log).to_string(),
         (last.term - first.term).to_string(),
+        lost_leases(&bench.cluster)?.to_string(),
     ]);
     // The fleet stores nothing, and stopping its tasks one by one is slow.
     bench.fleet.signal(Signal::SIGKILL)?;
     bench.fleet.stopped(LIMIT).await?;
     bench.cluster.stop().await?;
     Ok(took)
+}
+
+/// How many nodes the managers' logs say were marked down. Such a node is soon ready again, so its status would not tell.
+fn lost_leases(cluster: &Cluster) -> Result<u64> {
+    let mut lost = 0;
+    for manager in &cluster.managers {
+        let log = std::fs::read_to_string(cluster.directory().join(format!("{}.log", manager.api.name)))?;
+        for line in log.lines().filter(|line| line.contains("marking nodes down")) {
+            let verdict: serde_json::Value = serde_json::from_str(line)?;
+            lost += verdict["count"].as_u64().context("a verdict in a manager's log has no count")?;
+        }
+    }
+    Ok(lost)
 }
 
 fn each<T: ToString>(values: impl Iterator<Item = T>) -> String {

@@ -46,7 +46,7 @@ mod world;
 /// As in the product; it is also the faster one.
 #[cfg(quorate_sim)]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 #[cfg(quorate_sim)]
 fn main() -> std::process::ExitCode {

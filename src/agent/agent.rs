@@ -8,6 +8,7 @@ use quorate_base::{Clock, Rng, ShutdownReport, TaskGroup, TaskKind};
 use quorate_model::{Name, TaskId, TaskStatus};
 use quorate_wire::agent::Fence;
 use thiserror::Error;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::config::{AgentConfig, ConfigError, Storage};
@@ -100,6 +101,17 @@ impl Agent {
         config: AgentConfig,
         clock: Clock,
         tasks: TaskGroup,
+        rng: Rng,
+    ) -> Result<Self, StartError> {
+        Self::start_with_session_on(&Handle::current(), config, clock, tasks, rng).await
+    }
+
+    /// [`Agent::start_seeded`], with the session and its connections on `session_runtime`.
+    pub(crate) async fn start_with_session_on(
+        session_runtime: &Handle,
+        config: AgentConfig,
+        clock: Clock,
+        tasks: TaskGroup,
         mut rng: Rng,
     ) -> Result<Self, StartError> {
         let machine = Arc::new(Machine::new(&config));
@@ -153,7 +165,8 @@ impl Agent {
         core.network.start(&config, &identity.agent_id, session.state(), session.channel(), &tasks);
         spawn_volumes(&tasks, &core, storage, &session);
         worker.resume();
-        spawn_loops(&tasks, &core, Arc::clone(&worker), machine, session);
+        spawn_loops(&tasks, &core, Arc::clone(&worker), machine);
+        spawn_session(&tasks, &core, session, session_runtime);
         tracing::info!(%node, agent = identity.agent_id, incarnation = identity.incarnation, "agent started");
         Ok(Self { node, identity, core, security, worker, session: state, tasks, data_dir, settings })
     }
@@ -304,13 +317,7 @@ fn spawn_volumes(tasks: &TaskGroup, core: &Arc<Core>, storage: Arc<StorageClient
     }
 }
 
-fn spawn_loops(
-    tasks: &TaskGroup,
-    core: &Arc<Core>,
-    worker: Arc<Worker>,
-    machine: Arc<Machine>,
-    session: Session,
-) {
+fn spawn_loops(tasks: &TaskGroup, core: &Arc<Core>, worker: Arc<Worker>, machine: Arc<Machine>) {
     let (owned, rng) = (Arc::clone(core), core.fork("ledger"));
     tasks.spawn(TaskKind::critical("ledger"), async move {
         owned.ledger.write(&owned.clock, rng).await;
@@ -325,12 +332,26 @@ fn spawn_loops(
         worker.sweep_when_needed().await;
         Ok::<_, Infallible>(())
     });
-    let owned = Arc::clone(core);
-    tasks.spawn(TaskKind::critical("session"), async move {
+}
+
+fn spawn_session(tasks: &TaskGroup, core: &Arc<Core>, session: Session, session_runtime: &Handle) {
+    let core = Arc::clone(core);
+    let group = tasks.clone();
+    let session_runtime = session_runtime.clone();
+    let session = Arc::new(session);
+    tasks.spawn(TaskKind::critical("assignments"), async move {
         // Probe first, so that the first session reports every available runtime.
-        owned.runtimes.probe_once().await;
-        let monitor = owned.runtimes.monitor(owned.fork("runtimes"));
-        tokio::join!(monitor, session.run());
+        core.runtimes.probe_once().await;
+        {
+            let session = Arc::clone(&session);
+            let _entered = session_runtime.enter();
+            group.spawn(TaskKind::critical("session"), async move {
+                session.maintain().await;
+                Ok::<_, Infallible>(())
+            });
+        }
+        let monitor = core.runtimes.monitor(core.fork("runtimes"));
+        tokio::join!(monitor, session.apply_assignments());
         Ok::<_, Infallible>(())
     });
 }

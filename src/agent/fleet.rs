@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_base::{Clock, TaskGroup};
+use quorate_base::{Clock, Lane, Rng, TaskGroup};
 use quorate_model::{Invalid, Name, Resources, TaskState};
 use quorate_pki::Security;
 use quorate_wire::agent::MapScope;
@@ -46,6 +46,9 @@ pub enum FleetError {
     /// The prefix does not form valid node names.
     #[error("fleet prefix: {0}")]
     Name(#[from] Invalid),
+    /// The operating system refused a thread.
+    #[error("cannot start the fleet's threads: {0}")]
+    Threads(#[from] std::io::Error),
     /// An agent failed to start.
     #[error("cannot start fleet agent {node}: {source}")]
     Start {
@@ -60,6 +63,8 @@ pub enum FleetError {
 #[derive(Debug)]
 pub struct FakeFleet {
     agents: Vec<(Agent, FakeStore)>,
+    /// On the runtime of the simulated tasks, each heartbeat would wait for the tasks of all agents.
+    _sessions: Lane,
 }
 
 impl FakeFleet {
@@ -68,17 +73,26 @@ impl FakeFleet {
     /// # Errors
     /// [`FleetError`]. Agents already started stop with `tasks`.
     pub async fn start(config: &FleetConfig, clock: &Clock, tasks: &TaskGroup) -> Result<Self, FleetError> {
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        let sessions = Lane::start_ordinary("sessions", workers)?;
         let mut agents = Vec::new();
         for number in 1..=config.count {
             let node = Name::parse("prefix", &format!("{}{number}", config.prefix))?;
             let store = FakeStore::new();
             let group = tasks.child(node.as_str());
-            let agent =
-                Agent::start(member(config, node.clone(), number, &store), clock.clone(), group).await;
+            let member = member(config, node.clone(), number, &store);
+            let agent = Agent::start_with_session_on(
+                sessions.handle(),
+                member,
+                clock.clone(),
+                group,
+                Rng::from_entropy(),
+            )
+            .await;
             let agent = agent.map_err(|source| FleetError::Start { node, source })?;
             agents.push((agent, store));
         }
-        Ok(Self { agents })
+        Ok(Self { agents, _sessions: sessions })
     }
 
     /// Waits until each agent has a session and its complete set.

@@ -167,12 +167,13 @@ impl Session {
         self.channel.subscribe()
     }
 
-    /// Maintains a session and applies its assignments until cancelled.
-    pub(crate) async fn run(&self) {
-        tokio::join!(self.maintain(), self.applier.run(&self.core.ledger, &self.worker));
+    /// Applies the assignments that [`Self::maintain`] receives, until cancelled.
+    pub(crate) async fn apply_assignments(&self) {
+        self.applier.run(&self.core.ledger, &self.worker).await;
     }
 
-    async fn maintain(&self) {
+    /// Maintains a session until cancelled.
+    pub(crate) async fn maintain(&self) {
         let mut retry = Redial::new(self.core.fork("retry"));
         let mut refused = REFUSED.delays(self.core.fork("refused"));
         let (mut redirects, mut known) = (0, BTreeSet::new());

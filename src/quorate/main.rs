@@ -24,10 +24,10 @@ mod render;
 use std::process::ExitCode;
 
 /// glibc's allocator grows thread heaps a few kilobytes at a time, which nearly doubles a manager's CPU time
-/// when thousands of agents reconnect at once.
+/// when thousands of agents reconnect at once. mimalloc takes a tenth more memory than this one for a million tasks.
 #[cfg(feature = "server")]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The internal subcommand that supervises a process task.
 #[cfg(feature = "server")]

@@ -13,6 +13,9 @@ use super::Runner;
 use crate::runtime::{HolderState, Sandbox, Work};
 use crate::step::{Fault, Halt};
 
+/// How long a single container's start waits for the node's network, before it waits at its gate instead.
+const EARLY_NETWORK_WAIT: Duration = Duration::from_secs(2);
+
 /// How long the stop signal waits for other nodes. It exceeds the time that a gateway gives its open requests.
 pub(crate) const WITHDRAWAL: Duration = Duration::from_secs(12);
 
@@ -64,10 +67,13 @@ impl Runner {
         let Some(main) = self.holder_work() else { return Connection::Ready };
         // A single container may be its own holder. It then needs its secrets now, and should not run long before its program.
         let work = if group.is_some() { &*main } else { own };
-        if let Some(address) = work.sandbox.address().filter(|_| group.is_none())
-            && !self.await_network(core.network.ready(address, self.dns_servers())).await
-        {
-            return Connection::Postponed;
+        if let Some(address) = work.sandbox.address().filter(|_| group.is_none()) {
+            // A failure counts only when attaching, since a holder that is attached already needs nothing more.
+            let ready =
+                tokio::time::timeout(EARLY_NETWORK_WAIT, core.network.ready(address, self.dns_servers()));
+            if !self.await_network(ready.map(Ok)).await {
+                return Connection::Postponed;
+            }
         }
         let _turn = match &group {
             Some(group) => Some(group.holder.lock().await),

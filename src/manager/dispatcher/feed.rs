@@ -30,6 +30,9 @@ const SMALL_BYTES: usize = 16 << 10;
 /// The specs in any message. With the list of tasks, it must stay below the 64 MiB that agents accept.
 const MAX_BYTES: usize = 52 << 20;
 
+/// Finding the unused specs reads all of a node's tasks. It waits until that is at most this many for each removed one.
+const TASKS_READ_PER_REMOVAL: usize = 16;
+
 /// The bytes of the specs in a message.
 #[derive(Debug, Default)]
 struct Shares {
@@ -65,6 +68,7 @@ pub(super) struct Feed {
     /// The tasks whose specs did not fit. Those that a complete set named are in `assigned` too.
     backlog: BTreeSet<TaskId>,
     specs: Specs,
+    removals_since_release: usize,
     /// Whether the agent's set is that of an earlier session, as far as the leader knows.
     may_resume: bool,
 }
@@ -78,6 +82,7 @@ impl Feed {
             hash: 0,
             backlog: BTreeSet::new(),
             specs: Specs::new(hello),
+            removals_since_release: 0,
             may_resume: false,
         }
     }
@@ -226,7 +231,11 @@ impl Feed {
     }
 
     fn finish(&mut self, view: &State, mut message: pb::AssignmentSet, complete: bool) -> pb::AssignmentSet {
-        if complete || !message.removals.is_empty() {
+        self.removals_since_release += message.removals.len();
+        let is_release_due = !message.removals.is_empty()
+            && self.removals_since_release * TASKS_READ_PER_REMOVAL >= self.assigned.len();
+        if complete || is_release_due {
+            self.removals_since_release = 0;
             self.specs.release_unused(view, self.node, &mut message);
         }
         pb::AssignmentSet { set_hash: self.hash, ..message }

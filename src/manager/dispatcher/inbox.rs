@@ -11,7 +11,7 @@ use super::{pace::Pace, urgency::Urgency};
 
 /// The most tasks in a message of bulk work. The buffers of a session keep the size of their largest message, and the agent's
 /// reports and the network map's changes follow the size of this one.
-const MAX_BULK_TASKS: usize = 32;
+const MAX_BULK_TASKS: usize = 20;
 
 /// Why the agent needs the whole set again.
 #[derive(Debug, PartialEq)]

@@ -1,5 +1,6 @@
 //! Closes surplus slots and opens missing ones.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::time::Timestamp;
@@ -25,7 +26,7 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Roster<'a> {
     /// The replicas.
-    pub(super) kept: Vec<SlotTasks<'a>>,
+    pub(super) kept: Cow<'a, [SlotTasks<'a>]>,
     /// To be closed now.
     pub(super) surplus: Vec<SlotTasks<'a>>,
     /// Slots of a global job that only the constraints of its open deployment exclude. They are closed in turns.
@@ -38,19 +39,24 @@ fn is_open(slot: &SlotTasks<'_>) -> bool {
     slot.heads().primary.desired < TaskState::Remove
 }
 
-pub(super) fn roster<'a>(cx: &Context<'_>, slots: &[SlotTasks<'a>]) -> Roster<'a> {
+pub(super) fn roster<'a>(cx: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> Roster<'a> {
+    let keeps_all =
+        !cx.spec.kind.is_global() && slots.len() <= cx.desired as usize && slots.iter().all(is_open);
+    if keeps_all {
+        return Roster { kept: slots.into(), ..Roster::default() };
+    }
     let mut open = slots.to_vec();
     open.retain(is_open);
     if !cx.spec.kind.is_global() {
         let count = open.len().saturating_sub(cx.desired as usize);
         let chosen = victims(cx.view, cx.tick, &open, count, cx.update.checks);
         let surplus = open.extract_if(.., |slot| chosen.contains(&slot.id)).collect();
-        return Roster { kept: open, surplus, ..Roster::default() };
+        return Roster { kept: open.into(), surplus, ..Roster::default() };
     }
     let mut roster = Roster::default();
     for slot in open {
         match cx.view.node(NodeId(slot.id.0)) {
-            Some(node) if cx.view.hosts(cx.job, node) => roster.kept.push(slot),
+            Some(node) if cx.view.hosts(cx.job, node) => roster.kept.to_mut().push(slot),
             // The task can run nowhere else, so closing its slot would only restart it when the node returns.
             Some(node)
                 if node.status == NodeStatus::Down && node.drain.is_none() && slot.live().is_some() =>

@@ -1,6 +1,7 @@
 """Throughput through a virtual address beside Swarm's overlay, and the time an endpoint change takes to reach all nodes."""
 
 import argparse
+import contextlib
 import ctypes
 import http.client
 import json
@@ -15,6 +16,8 @@ from tasks import BORROWED, IMAGE, enter, job, tasks
 from testbed import BED, HOSTS, address, expect, quorate, run, until
 
 LIBC = ctypes.CDLL(None)
+# A simulated task has no interface, so its own node refuses the datagrams that it draws. Each one draws a backend.
+PROBES = 16
 SERVER = ["/usr/bin/iperf3", "--server"]
 
 
@@ -63,19 +66,18 @@ class Api:
 
 
 def has_backend(host: str, vip: str) -> bool:
-    """Asks the host's kernel: its rules refuse a datagram to a virtual address without backends."""
+    """Asks the host's kernel: its rules refuse a datagram to a virtual address without backends on other hosts."""
     pid = (BED / f"{host}.pid").read_text()
     with Path("/proc/self/ns/net").open() as own, Path(f"/proc/{pid}/ns/net").open() as other:
         expect(LIBC.setns(other.fileno(), 0) == 0, f"cannot enter {host}")
         probe = socket.socket(type=socket.SOCK_DGRAM)
         expect(LIBC.setns(own.fileno(), 0) == 0, f"cannot leave {host}")
     with probe:
-        try:
-            probe.sendto(b"", (vip, 9))
-        except OSError as error:
-            # A simulated task has no route on its own node, which is another error.
-            return not isinstance(error, PermissionError)
-    return True
+        for _ in range(PROBES):
+            with contextlib.suppress(PermissionError):
+                probe.sendto(b"", (vip, 9))
+                return True
+    return False
 
 
 def change(api: Api, name: str, replicas: int) -> float:

@@ -40,8 +40,7 @@ def cpu_seconds() -> float:
 def join(api: Api, network: str) -> None:
     """Runs a task of the network on the node."""
     submit(api, f"local-{network}", network, f"node.name == {NODE}")
-    vip = vip_of(api, f"local-{network}")
-    until(f"{NODE} to join {network}", lambda: has_backend(NODE, vip))
+    quorate("job", "wait", f"local-{network}")
 
 
 def measure(api: Api, network: str, changes: int) -> float:
@@ -96,7 +95,8 @@ def main() -> None:
     api.connection.close()
     report("a network that the node does not use", measure(api, "own", arguments.changes))
     join(api, "default")
-    expect(has_backend(NODE, vip_of(api, "s0")), f"{NODE} lacks the services of its network")
+    vip = vip_of(api, "s0")
+    until(f"{NODE} to have the services of its network", lambda: has_backend(NODE, vip))
     report("the network of its task", measure(api, "default", arguments.changes))
 
 

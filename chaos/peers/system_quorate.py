@@ -22,6 +22,8 @@ class Quorate(Orchestrator):
         agents, managers = eventually("the join tokens", lambda: pattern.search((BED / "m1.log").read_text())).groups()
         for host in HOSTS[1:]:
             self.enrol(host, "join", "--token", managers if host in MANAGERS else agents, address("m1"))
+        # Every submitted job declares a port.
+        quorate("quota", "set", "default", "--cap", "ports=unlimited")
         token = quorate("auth", "token", "create", "bench", "--policy", "operator", "--rate-limit", "1000000", "-q")
         ca, headers = BED / "hosts/m1/var/lib/quorate/node/tls/ca.pem", {"Authorization": f"Bearer {token.strip()}"}
         self.endpoints = {host: Endpoint(address(host), 7420, ca, headers=headers) for host in MANAGERS}

@@ -193,8 +193,8 @@ pub(crate) struct WatchArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct OverloadArgs {
-    /// Tasks of each submitted job.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Tasks of each submitted job. With few, the rate is more than the harness can offer beside the cluster on two cores.
+    #[arg(long, default_value_t = 40, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) tasks_per_job: u32,
     /// Seconds for which the excessive rate is offered.
     #[arg(long, default_value_t = 120, value_parser = clap::value_parser!(u64).range(30..))]

@@ -80,7 +80,9 @@ def main() -> None:
     parser.add_argument("--services", type=int, default=4000)
     parser.add_argument("--changes", type=int, default=100)
     arguments = parser.parse_args()
-    expect(arguments.services >= 1 and arguments.changes >= 2, "--services must be at least 1, and --changes at least 2")
+    expect(
+        arguments.services >= 1 and arguments.changes >= 2, "--services must be at least 1, and --changes at least 2"
+    )
     quorate("network", "create", "own")
     api = Api()
     join(api, "own")

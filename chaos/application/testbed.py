@@ -93,11 +93,19 @@ def spawn(host: str, log: str, *words: str | Path) -> int:
         return subprocess.Popen(["on", host, *words], stdin=subprocess.DEVNULL, stdout=file, stderr=file).pid
 
 
+def has_exited(pid: int) -> bool:
+    """A process keeps its locks and ports until its last thread has ended, which may be after its first."""
+    try:
+        return len(os.listdir(f"/proc/{pid}/task")) <= 1 and not os.path.exists(f"/proc/{pid}/exe")
+    except (FileNotFoundError, ProcessLookupError):
+        return True
+
+
 def kill(host: str, how: signal.Signals = signal.SIGKILL) -> None:
     """Ends a host's node process."""
     pid = int((BED / f"{host}.pid").read_text())
     os.kill(pid, how)
-    until(f"{host} to exit", lambda: not os.path.exists(f"/proc/{pid}/exe"))
+    until(f"{host} to exit", lambda: has_exited(pid))
 
 
 def start(*hosts: str, environment: dict[str, str] | None = None) -> None:

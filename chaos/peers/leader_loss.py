@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, closing, contextmanager, suppress
 
 from endpoints import FAILURES, exchange
 from systems import Orchestrator
-from testbed import MANAGERS, TIMEOUT, expect, run, until
+from testbed import MANAGERS, TIMEOUT, expect, has_exited, run, until
 
 # Opened to each survivor beforehand, to keep TLS handshakes out of a short failover.
 CONNECTIONS = 24
@@ -35,7 +35,7 @@ def frozen(host: str, pid: int) -> Iterator[None]:
         yield
     finally:
         os.kill(pid, signal.SIGKILL)
-        until(f"{host} to exit", lambda: not os.path.exists(f"/proc/{pid}/exe"))
+        until(f"{host} to exit", lambda: has_exited(pid))
         run("ip", "link", "set", f"to-{host}", "up")
 
 

@@ -440,9 +440,10 @@ impl Node {
         let mut fatal = self.core.fatal.subscribe();
         loop {
             if let Some(e) = fatal.borrow_and_update().clone() {
-                // Prefer the storage error to openraft's description of it.
-                let cause = self.storage.log.failed().now_or_never();
-                return cause.map_or(e, FatalError::Storage);
+                // Prefer the cause to openraft's description of it, which may be reported first.
+                let storage = self.storage.log.failed().now_or_never().map(FatalError::Storage);
+                let halt = self.core.published.halted().now_or_never().map(FatalError::Halt);
+                return storage.or(halt).unwrap_or(e);
             }
             // The sender lives in `core`, which we hold: this can't end early.
             let _ = fatal.changed().await;

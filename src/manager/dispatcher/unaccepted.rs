@@ -84,8 +84,8 @@ impl Unaccepted {
         }
         let majority = MIN_NODES.max(connected.len() / 2 + 1);
         let many_tasks = nth_oldest(tasks, MIN_TASKS)?;
-        let most_nodes = nth_oldest(nodes.into_values().collect(), majority)?;
-        Some(many_tasks.max(most_nodes))
+        let on_majority = nth_oldest(nodes.into_values().collect(), majority)?;
+        Some(many_tasks.max(on_majority))
     }
 }
 

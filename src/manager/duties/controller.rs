@@ -73,7 +73,7 @@ struct Driver {
 enum Nodes {
     /// The prompt track checks their leases.
     Judged(Box<Leases>),
-    /// The bulk track is told the suspected ones, from the first check on.
+    /// The bulk track receives the suspected ones, from the first check on.
     Followed(watch::Receiver<Option<Vec<NodeId>>>),
 }
 

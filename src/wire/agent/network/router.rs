@@ -1,7 +1,7 @@
 //! Decides which part of the map, and of each change, a node gets.
 //!
 //! A change costs time in proportion to its size and to the nodes that it concerns. When a service enters or leaves a
-//! node's scope, the node is told to clear it, and gets whatever it now needs of it in the same message.
+//! node's scope, the node gets an order to clear it, and whatever it now needs of it in the same message.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

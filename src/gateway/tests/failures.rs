@@ -44,13 +44,20 @@ async fn a_withdrawn_task_finishes_its_response_unless_its_node_is_down() {
         read(&mut client, "!\n").await;
         let drained =
             gateway.set_routes(vec![route(&[&second])], &node_lives.then_some(1).into_iter().collect());
-        assert!(!drained.is_done());
+        // If the node is down, a gateway thread may have ended the request already.
         if node_lives {
+            assert!(!drained.is_done());
             backend.shutdown().await.unwrap();
         }
         // A truncated response must not look complete.
         assert_eq!(head(&mut client).await, if node_lives { "0\n\n" } else { "" });
-        assert!(drained.is_done());
+        // The client can see the end before the gateway's thread has released the backend.
+        soon(async {
+            while !drained.is_done() {
+                tokio::task::yield_now().await;
+            }
+        })
+        .await;
     }
 }
 
@@ -62,7 +69,7 @@ async fn a_silent_backend_times_out_and_a_silent_client_frees_its_permit() {
     let mut silent = send(&gateway, "GET / HT").await;
     let mut client = send(&gateway, POST).await;
     let (mut backend, _) = task.accept().await;
-    assert_eq!(silent.read(&mut [0]).now_or_never().unwrap().unwrap(), 0);
+    assert_eq!(soon(silent.read(&mut [0])).await.unwrap(), 0);
     assert_eq!(status(&mut client).await, 504);
     assert_eq!(head(&mut backend).await, "x");
 }

@@ -272,7 +272,8 @@ impl DockerRuntime {
             Some(main) => {
                 match gate {
                     Some(file) => {
-                        gate::request::apply(&mut body, work, image.config.unwrap_or_default(), file)?
+                        gate::request::apply(&mut body, work, image.config.unwrap_or_default(), file)?;
+                        self.provide_names(&mut body, work).await;
                     }
                     None => drop(holder::join(&mut body, &main)),
                 }
@@ -392,7 +393,7 @@ impl DockerRuntime {
             Err(error) if !is_status(&error, 404) => return Err(Operation::Remove.fault(&error)),
             _ => {}
         }
-        self.gates.forget_run(unit).await;
+        self.gates.forget_container(unit).await;
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 //! from the kernel, so a new agent continues wherever the last one stopped. A [`marker`] covers a container that has exited.
 
 mod marker;
+mod names;
 mod process;
 pub(super) mod request;
 
@@ -16,10 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use std::{fs, io};
 
-use bollard::models::{ContainerInspectResponse, ImageInspect};
+use bollard::models::{ContainerCreateBody, ContainerInspectResponse, ImageInspect};
 use quorate_base::sync::lock;
 use quorate_model::{ClusterVersion, StopPolicy};
 
+use self::names::NameFiles;
 use self::process::Stage;
 use super::fault::Operation;
 use super::{DockerRuntime, holder, inspect};
@@ -105,6 +107,28 @@ impl Gates {
         Some(self.file.as_ref()?.with_file_name(marker::DIRECTORY).join(unit.to_string()))
     }
 
+    fn name_files(&self, unit: &Unit) -> Option<NameFiles> {
+        self.marker(unit).as_deref().map(NameFiles::beside)
+    }
+
+    /// Restores the name files of a container that is about to start, if the agent provides them.
+    async fn renew_names(&self, unit: &Unit, container: &ContainerInspectResponse) -> Result<(), Fault> {
+        let Some((files, settings)) = self.name_files(unit).zip(names::settings_of(container)) else {
+            return Ok(());
+        };
+        files.write(settings).await.map_err(|error| {
+            Fault::unavailable(format!("cannot write the container's /etc/hosts: {}", durable::text(&error)))
+        })
+    }
+
+    /// Drops the files of a container that has been removed. The engine needs them until then, for `docker cp`.
+    pub(super) async fn forget_container(&self, unit: &Unit) {
+        self.forget_run(unit).await;
+        if let Some(files) = self.name_files(unit) {
+            files.remove().await;
+        }
+    }
+
     /// A failure does not prevent the start. Without the marker, a stop at the gate counts as a run.
     async fn mark_unopened(&self, work: &Work) {
         if let Some(path) = self.marker(&work.unit)
@@ -124,7 +148,7 @@ impl Gates {
     }
 
     /// Drops what is known about the run of a container that will not start again.
-    pub(super) async fn forget_run(&self, unit: &Unit) {
+    async fn forget_run(&self, unit: &Unit) {
         self.take_arrival(unit);
         if let Some(path) = self.marker(unit) {
             let _best_effort = marker::clear(path, false).await;
@@ -183,6 +207,20 @@ impl DockerRuntime {
             self.make_holder(work).await?;
         }
         Ok(gate)
+    }
+
+    /// Takes over the [`names`] of a new container with a gate, where that makes it start faster.
+    pub(super) async fn provide_names(&self, body: &mut ContainerCreateBody, work: &Work) {
+        let engine = self.host();
+        let settings = body.host_config.get_or_insert_default();
+        let Some(files) = self.gates.name_files(&work.unit) else { return };
+        if !names::suit(settings, work, &engine) {
+            return;
+        }
+        match files.write(settings).await {
+            Ok(()) => files.apply(body, &engine),
+            Err(error) => tracing::warn!(unit = %work.unit, %error, "leaving /etc/hosts to the engine"),
+        }
     }
 
     async fn provide_gate(&self) -> Option<&Path> {
@@ -247,6 +285,7 @@ impl DockerRuntime {
             let _file = self.provide_gate().await;
             let engine = self.engine().await?;
             self.prepare_run(&engine, work, container).await?;
+            self.gates.renew_names(unit, container).await?;
             self.gates.mark_unopened(work).await;
             match engine.start_container(&unit.to_string(), None).await {
                 Ok(()) => {}

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use bollard::models::{SystemInfo, SystemInfoCgroupVersionEnum};
 
+const ENGINE_CONFIG: &str = "/etc/docker/daemon.json";
 const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 const CONTAINERD_ROOT: &str = "/var/lib/containerd";
 const CONTAINERD_SOCKET: &str = "/run/containerd/containerd.sock";
@@ -15,6 +16,10 @@ pub(super) struct Host {
     pub(super) roots: Vec<PathBuf>,
     /// The key under which credentials for the default registry are stored.
     pub(super) index: String,
+    /// The first part of the engine's version.
+    major_version: Option<u32>,
+    /// Whether the engine is configured with a DNS search list for its containers.
+    pub(super) has_own_search_list: bool,
     /// The number of processors.
     pub(super) cpus: Option<i64>,
     /// The architecture, as images name it.
@@ -30,7 +35,12 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn new(info: SystemInfo, architecture: String) -> Self {
-        let cgroup_parent = super::slice::default_parent(&info);
+        // The engine's API does not report these settings.
+        let config = std::fs::read(ENGINE_CONFIG).unwrap_or_default();
+        let config: serde_json::Value = serde_json::from_slice(&config).unwrap_or_default();
+        let has_own_search_list = config["dns-search"].as_array().is_some_and(|list| !list.is_empty());
+        let cgroup_parent = super::slice::default_parent(&info, &config);
+        let major_version = info.server_version.as_deref().and_then(major_version);
         let supports_gate = super::gate::request::suits_engine(&info);
         let mut driver = info.driver_status.iter().flatten().flatten();
         let has_containerd_store = driver.any(|value| value.starts_with("io.containerd.snapshotter"));
@@ -44,6 +54,8 @@ impl Host {
         Self {
             roots,
             index: info.index_server_address.unwrap_or_default(),
+            major_version,
+            has_own_search_list,
             cpus: info.ncpu,
             architecture,
             has_containerd_store,
@@ -52,6 +64,15 @@ impl Host {
             has_cgroup_v2: info.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2),
         }
     }
+
+    /// An engine with an unknown version, such as a development build, counts as new.
+    pub(super) fn is_older_than(&self, major_version: u32) -> bool {
+        self.major_version.is_some_and(|own| own < major_version)
+    }
+}
+
+fn major_version(version: &str) -> Option<u32> {
+    version.split('.').next()?.parse().ok()
 }
 
 /// The top-level `root` in containerd's configuration. The engine's API does not report it.

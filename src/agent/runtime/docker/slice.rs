@@ -4,19 +4,15 @@ use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum};
 
 use crate::systemd;
 
-const ENGINE_CONFIG: &str = "/etc/docker/daemon.json";
-
 /// The cgroup parent of containers whose job names none. In the tasks' slice they share one CPU weight and one limit of
 /// process IDs, however many they are.
-pub(super) fn default_parent(info: &SystemInfo) -> Option<&'static str> {
+pub(super) fn default_parent(info: &SystemInfo, config: &serde_json::Value) -> Option<&'static str> {
     systemd::service()?;
-    let config = std::fs::read(ENGINE_CONFIG).unwrap_or_default();
-    accepts_slice(info, &config).then_some(systemd::TASK_SLICE)
+    accepts_slice(info, config).then_some(systemd::TASK_SLICE)
 }
 
-/// A parent that the operator has configured stays. The engine's API does not report it.
-fn accepts_slice(info: &SystemInfo, config: &[u8]) -> bool {
-    let config: serde_json::Value = serde_json::from_slice(config).unwrap_or_default();
+/// A parent that the operator has configured stays.
+fn accepts_slice(info: &SystemInfo, config: &serde_json::Value) -> bool {
     let has_parent = config["cgroup-parent"].as_str().is_some_and(|parent| !parent.is_empty());
     let is_rootless = info.security_options.iter().flatten().any(|option| option.contains("rootless"));
     info.cgroup_driver == Some(SystemInfoCgroupDriverEnum::SYSTEMD) && !is_rootless && !has_parent
@@ -38,7 +34,8 @@ mod tests {
             ("cgroupfs", "name=seccomp", "", false),
         ] {
             let info = from_value(json!({"CgroupDriver": driver, "SecurityOptions": [security]})).unwrap();
-            assert_eq!(accepts_slice(&info, config.as_bytes()), expected, "{driver} {security} {config}");
+            let config = serde_json::from_str(config).unwrap_or_default();
+            assert_eq!(accepts_slice(&info, &config), expected, "{driver} {security} {config}");
         }
     }
 }

@@ -206,3 +206,37 @@ async fn a_container_from_before_the_end_of_an_upgrade_has_a_holder_and_keeps_it
     create(&upgraded, &work).await;
     assert_eq!(hold(&upgraded, &work).await, pid);
 }
+
+#[tokio::test]
+async fn a_container_sees_the_same_names_with_a_gate_as_with_a_holder_in_every_run() {
+    // The engine's spelling of the multicast addresses varies with its version.
+    let script = "grep -hv '^#\\|^$\\|^f' /etc/hosts /etc/resolv.conf /etc/hostname | sort; \
+                  cat /proc/sys/net/ipv6/conf/lo/disable_ipv6; echo 192.0.2.9 added >>/etc/hosts";
+    for extra_host in ["db:192.0.2.1", "node:host-gateway"] {
+        let options =
+            json!({"extraHosts": [extra_host], "dns": {"search": ["shop.test"], "options": ["attempts:3"]}});
+        let held = Node::new();
+        let mut work = held.task(1, script);
+        work.spec.options = from_value(options.clone()).unwrap();
+        let runtime = held.agent_at(ClusterVersion::V2).await;
+        create(&runtime, &work).await;
+        hold(&runtime, &work).await;
+        runtime.start(&work).await.unwrap();
+        soon("the exit", runtime.wait(&work.unit)).await.unwrap();
+        let expected = output(&work);
+        assert!(expected.contains("search shop.test"), "{expected}");
+
+        let gated = Node::new();
+        let mut work = gated.task(1, script);
+        work.spec.options = from_value(options).unwrap();
+        let runtime = gated.agent().await;
+        create(&runtime, &work).await;
+        for _run in 0..2 {
+            assert!(open(&runtime, &work, hold(&runtime, &work).await).await, "this test needs root");
+            soon("the exit", runtime.wait(&work.unit)).await.unwrap();
+        }
+        assert_eq!(output(&work), format!("{expected}\n{expected}"));
+        runtime.remove(&work.unit).await.unwrap();
+        assert_eq!(std::fs::read_dir(gated.directory.path().join("gates")).unwrap().count(), 0);
+    }
+}

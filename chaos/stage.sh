@@ -26,9 +26,9 @@ seeded_tests() {
     printf 'test(/seed/)'
     grep -rlE --include='*.rs' 'proptest|FRESH_SEEDS' src raft-tests | while read -r file; do
         crate=${file#src/}
-        module=$(sed -E 's,(/tests|_tests|/mod)?\.rs$,,; s,.*/,,' <<<"$file")
+        module=$(sed -E 's,(/tests)?\.rs$,,; s,.*/,,' <<<"$file")
         printf ' | package(/^(quorate-)?%s$/)' "${crate%%/*}"
-        [[ $module == lib || $module == main ]] || printf ' & test(/(^|::)%s(_tests)?::/)' "$module"
+        [[ $module == lib || $module == main ]] || printf ' & test(/(^|::)%s::/)' "$module"
     done
 }
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = "docs/compose-differences.md"
+PAGE = "docs/jobs/compose-differences.md"
 
 
 @dataclass(frozen=True)

@@ -19,9 +19,9 @@ use crate::wait::{Poll, until};
 use crate::workload::{Plan as WritePlan, TaskRuntime, Writers, idle_service};
 
 /// The runbook for the loss of a majority.
-pub(super) const QUORUM_LOST: &str = "docs/runbooks/quorum-lost.md";
+pub(super) const QUORUM_LOST: &str = "docs/operate/quorum-lost.md";
 /// The runbook for backup and restore.
-pub(super) const RESTORE: &str = "docs/runbooks/restore.md";
+pub(super) const RESTORE: &str = "docs/operate/restore.md";
 /// The section of each runbook for clusters without TLS. The rest is for the [secure drill](super::secure).
 pub(super) const PLAINTEXT: &str = "Plaintext clusters";
 /// The data directory in the runbooks.

@@ -21,7 +21,7 @@ use crate::term::Term;
 use crate::workload::{Plan as WritePlan, TaskRuntime};
 
 /// The page whose section with the first `cluster init` forms the cluster.
-const MANUAL: &str = "docs/cluster.md";
+const MANUAL: &str = "docs/operate/cluster.md";
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(90);
 

@@ -1,4 +1,4 @@
-"""Follows docs/install.md on three empty hosts, then upgrades, monitors and removes the package."""
+"""Follows docs/start/install.md on three empty hosts, then upgrades, monitors and removes the package."""
 
 import os
 import re
@@ -10,7 +10,7 @@ from contextlib import closing
 import monitoring
 from hosts import ADDRESSES, BED, ROOT, Failed, Nodes, home, prepare, quorate, require, run, until
 
-PAGE = (ROOT / "docs/install.md").read_text()
+PAGE = (ROOT / "docs/start/install.md").read_text()
 INSTALLED = [
     "/lib/systemd/system/quorate-agent.service",
     "/usr/share/man/man1/quorate-compose-up.1.gz",

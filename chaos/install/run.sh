@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The install drill: packages, docs/install.md, and the dashboard and alerts in a real Prometheus.
+# The install drill: packages, docs/start/install.md, and the dashboard and alerts in a real Prometheus.
 set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/../lib.sh"

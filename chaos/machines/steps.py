@@ -13,7 +13,7 @@ from lab import HOME, Lab
 from machine import HERE, Failure
 
 T = TypeVar("T")
-INSTALL_PAGE = HERE.parents[1] / "docs/install.md"
+INSTALL_PAGE = HERE.parents[1] / "docs/start/install.md"
 
 
 def expect(holds: object, failure: str) -> None:

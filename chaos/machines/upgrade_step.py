@@ -1,4 +1,4 @@
-"""The commands of docs/install.md with the last release's package, and a rolling upgrade to this one."""
+"""The commands of docs/start/install.md with the last release's package, and a rolling upgrade to this one."""
 
 import re
 from pathlib import Path

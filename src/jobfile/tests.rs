@@ -117,7 +117,7 @@ fn every_field_of_a_full_job_is_read() {
     assert_eq!((app.stop.signal.as_str(), app.stop.grace), ("SIGINT", Duration::from_secs(20)));
 }
 
-const ALL_FIELDS: &str = include_str!("released.yaml");
+const ALL_FIELDS: &str = include_str!("tests/released.yaml");
 
 #[test]
 fn released_defaults_are_unchanged() {

@@ -75,7 +75,7 @@ fn require_tls(core: &Core, feature: &str) -> Result<(), ApiError> {
     }
     let text = format!(
         "this cluster runs in plain text and does not authenticate callers, so it has no {feature}: move it to \
-         mTLS first (docs/security.md)"
+         mTLS first (docs/operate/security.md)"
     );
     Err(ApiError::new(Reason::WrongState, text))
 }

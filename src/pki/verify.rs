@@ -22,7 +22,10 @@ use rustls::{
 
 use crate::{Certificate, MANAGER_NAME, PkiError, certificate::parse_pem};
 
-#[allow(deprecated, reason = "ring lacks post-quantum key exchange, a limit that docs/security.md states")]
+#[allow(
+    deprecated,
+    reason = "ring lacks post-quantum key exchange, a limit that docs/operate/security.md states"
+)]
 pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     use rustls::crypto::ring::{default_provider, kx_group};
     // The default prefers P-384, which ring computes slowly enough to delay a failover.

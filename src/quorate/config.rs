@@ -1,17 +1,17 @@
 //! Daemon configuration. Flags override environment variables, which override TOML files.
 //!
-//! `docs/configuration.md` describes the keys and their syntax in each source.
+//! `docs/reference/configuration.md` describes the keys and their syntax in each source.
 
 pub(crate) mod agent;
 mod backup;
 mod devices;
-#[cfg(test)]
-mod environment_tests;
 pub(crate) mod flags;
 mod layers;
 pub(crate) mod manager;
 pub(crate) mod network;
 mod storage;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tls;
 
 use std::net::SocketAddr;

@@ -72,7 +72,7 @@ fn rows(supports: &[Support], heading: &str) -> String {
 
 #[test]
 fn the_migration_page_lists_every_key() {
-    let path = here("../../../docs/migrating.md");
+    let path = here("../../../docs/start/migrating.md");
     let page = fs::read_to_string(&path).unwrap();
     let current = format!(
         "{}### Honoured\n\n{}\n### Accepted without effect\n\n{}\n### Reported as unsupported\n\n{}",
@@ -86,6 +86,6 @@ fn the_migration_page_lists_every_key() {
     }
     assert!(
         page == current,
-        "docs/migrating.md is stale: run QUORATE_UPDATE_DOCS=1 cargo test -p quorate-compose migration_page"
+        "docs/start/migrating.md is stale: run QUORATE_UPDATE_DOCS=1 cargo test -p quorate-compose migration_page"
     );
 }

@@ -9,7 +9,7 @@ const PAGE_INTRO: &str = "\
 
 # Job file reference
 
-Every field of a `quorate/v1` job. [Job files](../job-files.md) explains the types, short forms, variables and limits.
+Every field of a `quorate/v1` job. [Job files](../jobs/job-files.md) explains the types, short forms, variables and limits.
 A dot means nesting: `stop.grace` is `stop: {grace: …}`. \"Since\" is the cluster version that a field needs.
 ";
 

@@ -152,7 +152,7 @@ fn the_schema_and_the_help_cover_every_key() {
 
 #[test]
 fn the_examples_of_the_guide_and_the_help_are_valid() {
-    let (guide, help) = (std::fs::read_to_string(format!("{DOCS}/job-files.md")).unwrap(), help());
+    let (guide, help) = (std::fs::read_to_string(format!("{DOCS}/jobs/job-files.md")).unwrap(), help());
     let blocks = guide.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
     let examples: Vec<&str> = blocks.chain(help.split("\n\n").nth(1)).collect();
     assert!(examples.len() >= 3);

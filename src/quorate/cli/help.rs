@@ -12,14 +12,14 @@ type Topic = (&'static str, fn() -> String);
 
 const TOPICS: [Topic; 6] = [
     ("global-options", global_options),
-    ("exit-codes", || include_str!("exit-codes.txt").to_owned()),
-    ("environment", || include_str!("environment.txt").to_owned()),
+    ("exit-codes", || include_str!("help/exit-codes.txt").to_owned()),
+    ("environment", || include_str!("help/environment.txt").to_owned()),
     ("filters", || FILTERS.to_owned()),
-    ("output", || include_str!("output.txt").to_owned()),
+    ("output", || include_str!("help/output.txt").to_owned()),
     ("spec", quorate_jobfile::help),
 ];
 
-const FILTERS: &str = include_str!("filters.txt");
+const FILTERS: &str = include_str!("help/filters.txt");
 
 /// The text of the topic, if the arguments are `help TOPIC`.
 pub(crate) fn topic(words: &[String]) -> Option<String> {

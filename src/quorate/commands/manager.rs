@@ -13,7 +13,7 @@ const RUN_EXAMPLES: &str = "\
 Examples:
   # Run a single-manager cluster
   quorate manager run --name m1 --data-dir ./m1
-  # Read the settings from a file (see docs/configuration.md)
+  # Read the settings from a file (see docs/reference/configuration.md)
   quorate manager run -c manager.toml";
 
 #[derive(Debug, Subcommand)]

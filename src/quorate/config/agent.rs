@@ -216,5 +216,4 @@ fn runtimes(layers: &mut Layers, shim: ShimCommand) -> RuntimeConfig {
 }
 
 #[cfg(test)]
-#[path = "agent_tests.rs"]
 mod tests;

@@ -127,7 +127,7 @@ impl Layers {
         };
         match did_you_mean(path, self.paths().map(cut)) {
             Some(word) => format!("unknown setting {path:?}; did you mean {word:?}?"),
-            None => format!("unknown setting {path:?}; see docs/configuration.md"),
+            None => format!("unknown setting {path:?}; see docs/reference/configuration.md"),
         }
     }
 

@@ -286,5 +286,4 @@ fn settings(layers: &mut Layers) -> Settings {
 }
 
 #[cfg(test)]
-#[path = "manager_tests.rs"]
 mod tests;

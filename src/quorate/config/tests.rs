@@ -24,7 +24,7 @@ fn check_every_key(schema: Schema, base: &str, samples: &str, load: Load) {
     untested.remove("storage");
     for key in &untested {
         assert!(
-            include_str!("../../../docs/configuration.md").contains(&format!("| `{key}` |")),
+            include_str!("../../../docs/reference/configuration.md").contains(&format!("| `{key}` |")),
             "{key} is undocumented"
         );
     }

@@ -78,8 +78,9 @@ impl NodeOptions {
                 }
             }
         }
-        Ok([manager, agent]
-            .map(|table| format!("# Restart the node after editing. See docs/configuration.md.\n{table}")))
+        Ok([manager, agent].map(|table| {
+            format!("# Restart the node after editing. See docs/reference/configuration.md.\n{table}")
+        }))
     }
 
     fn render_network(&self, agent: &mut Table) -> Result<(), Failure> {

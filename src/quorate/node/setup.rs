@@ -275,7 +275,7 @@ fn require_empty(dir: &Path) -> Result<(), Failure> {
     let failure = Failure::new(7, format!("{} is not empty: it contains {name:?}", dir.display()))
         .hint("choose an empty --data-dir");
     if is_of_a_node(&name) {
-        return Err(failure.hint("to move a plaintext cluster to mutual TLS, see docs/security.md"));
+        return Err(failure.hint("to move a plaintext cluster to mutual TLS, see docs/operate/security.md"));
     }
     Err(failure)
 }

@@ -413,5 +413,4 @@ fn row(manager: &Manager, role: String, state: &str) -> Row {
 }
 
 #[cfg(test)]
-#[path = "cluster_tests.rs"]
 mod tests;

@@ -383,5 +383,4 @@ impl Comparison {
 }
 
 #[cfg(test)]
-#[path = "raft_tests.rs"]
 mod tests;

@@ -300,5 +300,4 @@ fn fit(columns: &mut Vec<Drawn>, width: usize) {
 }
 
 #[cfg(test)]
-#[path = "table_tests.rs"]
 mod tests;

@@ -482,5 +482,4 @@ fn voter_changes(
 }
 
 #[cfg(test)]
-#[path = "roster_tests.rs"]
 mod tests;

@@ -400,5 +400,4 @@ pub(crate) async fn run(node: Node) -> Result<(), Infallible> {
 }
 
 #[cfg(test)]
-#[path = "peer_status_tests.rs"]
 mod tests;

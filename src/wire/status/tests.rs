@@ -192,7 +192,7 @@ fn refused(rejection: Rejection, reason: Reason, detail: Option<(&str, &str)>) {
 
 /// The gRPC code, HTTP status and exit code that errors.md lists for a reason.
 fn documented(reason: Reason) -> Option<(String, String, String)> {
-    let book = include_str!("../../../docs/errors.md");
+    let book = include_str!("../../../docs/reference/errors.md");
     let row = book.lines().find(|line| line.starts_with(&format!("| {reason} |")))?;
     let cells: Vec<&str> = row.split('|').map(str::trim).collect();
     assert!(cells.len() == 10 && !cells[7].is_empty() && !cells[8].is_empty(), "{row}");
@@ -209,7 +209,7 @@ fn every_reason_is_documented_as_it_is() {
         assert_eq!(http, crate::json::http_status(reason.code()).to_string(), "{reason}");
         assert_eq!(exit, reason.exit_code().to_string(), "{reason}");
     }
-    let book = include_str!("../../../docs/errors.md");
+    let book = include_str!("../../../docs/reference/errors.md");
     let rows = book.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| reason"));
     assert_eq!(rows.count(), Reason::ALL.len(), "errors.md has a row that is no reason");
 }

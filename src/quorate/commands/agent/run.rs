@@ -12,7 +12,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   # Connect to a manager on this machine
   quorate agent run --name n1 --data-dir ./n1 --label zone=a
-  # Read the settings from a file (see docs/configuration.md)
+  # Read the settings from a file (see docs/reference/configuration.md)
   quorate agent run -c agent.toml";
 
 /// Runs an agent until a signal or a fatal error. Its tasks outlive it.

@@ -16,7 +16,7 @@ const INIT_EXAMPLES: &str = "\
 Examples:
   # On one manager. Then restart it with tls.mode = \"mtls-permissive\"
   quorate ca init --name m1 --dir /var/lib/quorate/manager/tls
-  # It stores the CA once it leads. docs/security.md has the next steps
+  # It stores the CA once it leads. docs/operate/security.md has the next steps
   quorate cluster transfer-leader m1";
 
 const ENROLL_EXAMPLES: &str = "\

@@ -21,7 +21,7 @@ use crate::failure::Failure;
 use crate::render::recovery::{Findings, founded, founded_json};
 
 const EXAMPLES: &str = "\
-Use this only if a majority of managers is permanently lost; see docs/runbooks/quorum-lost.md.
+Use this only if a majority of managers is permanently lost; see docs/operate/quorum-lost.md.
 Nothing is changed until you confirm. TMPDIR needs enough space for a copy of the logs.
 
 Examples:

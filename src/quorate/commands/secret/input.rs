@@ -68,7 +68,7 @@ pub(crate) fn require_private(context: &Context) -> Result<(), Failure> {
         {
             let text =
                 format!("refusing to send a secret or key over the network in the security mode {mode}");
-            Err(Failure::new(5, text).hint("move the cluster to mTLS: see docs/security.md"))
+            Err(Failure::new(5, text).hint("move the cluster to mTLS: see docs/operate/security.md"))
         }
         _ => Ok(()),
     }

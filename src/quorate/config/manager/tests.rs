@@ -162,7 +162,7 @@ fn errors_name_their_origin_and_a_fix() {
             "[raft]\nheartbaet = \"1s\"",
             "3:1: unknown setting \"raft.heartbaet\"; did you mean \"raft.heartbeat\"?",
         ),
-        ("zzz = 1", "2:1: unknown setting \"zzz\"; see docs/configuration.md"),
+        ("zzz = 1", "2:1: unknown setting \"zzz\"; see docs/reference/configuration.md"),
         ("raft = 5", "2:8: raft: expected a table, found 5"),
         (
             "api = {listen = \"7420\"}",

@@ -1,4 +1,4 @@
-//! The scheduler, its verdicts and the state machine against a brute-force reading of docs/placement.md.
+//! The scheduler, its verdicts and the state machine against a brute-force reading of docs/scheduling/placement.md.
 
 use std::collections::BTreeSet;
 

@@ -66,7 +66,8 @@ impl Turn {
 /// # Errors
 /// When one cannot be started.
 pub async fn run(plan: &Plan, term: &Term, asked: impl Future<Output = Result<()>>) -> Result<bool> {
-    let (clock, mut rng) = (Clock::system(), Rng::seeded(plan.seed));
+    let clock = Clock::system();
+    let mut rng = Rng::seeded(plan.seed);
     let end = clock.monotonic().saturating_add(plan.time);
     let first = usize::try_from(rng.below(DRILLS.len() as u64))?;
     let mut turns = Vec::new();

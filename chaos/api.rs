@@ -329,7 +329,8 @@ impl Api {
     }
 
     async fn tasks_that(&self, namespace: &str, include_ended: bool) -> Result<Vec<Task>> {
-        let (mut all, mut token) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut token = String::new();
         loop {
             let (page, next) = self.page_of_tasks(namespace, include_ended, token).await?;
             all.extend(page);
@@ -379,8 +380,8 @@ impl Api {
     /// # Errors
     /// The call times out or is rejected.
     pub async fn watch_encoded(&self, request: &WatchRequest) -> Result<Streaming<Bytes>, Status> {
-        let (mut client, request) =
-            (Grpc::new(self.channel.clone()), Request::new(request.encode_to_vec().into()));
+        let mut client = Grpc::new(self.channel.clone());
+        let request = Request::new(request.encode_to_vec().into());
         let opening = async {
             client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
             client.server_streaming(request, PathAndQuery::from_static(WATCH), Encoded).await
@@ -443,7 +444,8 @@ pub struct ManagerStatus {
 
 impl From<GetClusterStatusResponse> for ManagerStatus {
     fn from(response: GetClusterStatusResponse) -> Self {
-        let (meta, raft) = (response.meta.unwrap_or_default(), response.raft.unwrap_or_default());
+        let meta = response.meta.unwrap_or_default();
+        let raft = response.raft.unwrap_or_default();
         Self {
             cluster_id: meta.cluster_id,
             leads: raft.state == i32::from(ManagerState::Leader),

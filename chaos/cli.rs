@@ -67,7 +67,8 @@ impl Cli {
     /// Runs a command that must succeed and returns its standard output.
     pub(crate) async fn run(&self, args: &[&str]) -> Result<String> {
         let Output { status, stdout, stderr } = self.output(&self.path, args).await?;
-        let (stdout, stderr) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+        let stdout = String::from_utf8_lossy(&stdout);
+        let stderr = String::from_utf8_lossy(&stderr);
         ensure!(status.success(), "{} failed ({status}):\n{stdout}{stderr}", describe(&self.path, args));
         Ok(stdout.into_owned())
     }

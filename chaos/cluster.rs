@@ -192,7 +192,8 @@ impl Cluster {
     }
 
     fn add_daemons(&mut self, hosts: &Hosts) -> Result<()> {
-        let (plan, scratch) = (&self.plan, &self.scratch);
+        let plan = &self.plan;
+        let scratch = &self.scratch;
         let files = config::managers(plan, hosts, scratch.path())?;
         let agents = config::agents(plan, hosts, scratch.path(), &files)?;
         self.proxies = plan.proxied.then(|| proxied(&files, &agents)).transpose()?;

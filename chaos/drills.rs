@@ -119,7 +119,8 @@ pub async fn submit_and_settle(
     limit: Duration,
     note: &Note,
 ) -> Result<()> {
-    let (namespace, name) = (spec.namespace.clone(), spec.name.clone());
+    let namespace = spec.namespace.clone();
+    let name = spec.name.clone();
     api.create(spec, &run.ids.generate(), Duration::from_secs(10))
         .await
         .map_err(|refused| anyhow::anyhow!("{}", refused.error))

@@ -186,7 +186,9 @@ async fn run_kill_leader(quorate: PathBuf, args: KillLeaderArgs, term: &Term) ->
 async fn run_kill_agents(quorate: PathBuf, args: KillAgentsArgs, term: &Term) -> Result<Verdict> {
     let chosen = choose(args.runtime).await?;
     let seed = seed(args.seed);
-    let (rounds, standing, faults) = (args.rounds, args.standing, args.faults);
+    let rounds = args.rounds;
+    let standing = args.standing;
+    let faults = args.faults;
     let plan = kill_agents::Plan { rounds, on: chosen.on, standing, faults, seed };
     term.say(&format!("Runtime: {} ({}) · seed {seed}", chosen.on.name(), chosen.why));
     let mut cluster =

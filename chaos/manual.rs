@@ -19,7 +19,8 @@ pub(crate) fn steps(root: &Path, page: &str) -> Result<Vec<Step>> {
 }
 
 fn parse(text: &str) -> Vec<Step> {
-    let (mut section, mut steps) = ("", Vec::new());
+    let mut section = "";
+    let mut steps = Vec::new();
     for line in text.lines() {
         section = line.strip_prefix("## ").unwrap_or(section);
         if let Some((host, command)) = line.split_once("$ ")

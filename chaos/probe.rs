@@ -120,8 +120,10 @@ impl<M: Writes> Prober<'_, M> {
         limit: Duration,
         work: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<Duration> {
-        let (heard, count) = (Arc::new(Mutex::new(Vec::new())), watch::Sender::new(0_usize));
-        let (book, counter) = (Arc::clone(&heard), count.clone());
+        let heard = Arc::new(Mutex::new(Vec::new()));
+        let count = watch::Sender::new(0_usize);
+        let book = Arc::clone(&heard);
+        let counter = count.clone();
         let group = self.start(label, move |_, at| {
             lock(&book).push(at);
             counter.send_modify(|count| *count += 1);
@@ -156,10 +158,12 @@ async fn stream<M: Writes>(
     heard: impl Fn(M::Ack, Mono) + Clone + Send + Sync + 'static,
     group: TaskGroup,
 ) -> Result<(), std::convert::Infallible> {
-    let (clock, room) = (Clock::system(), Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
+    let clock = Clock::system();
+    let room = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
     for number in 0_u64.. {
         let Ok(permit) = Arc::clone(&room).acquire_owned().await else { break };
-        let (member, heard) = (member.clone(), heard.clone());
+        let member = member.clone();
+        let heard = heard.clone();
         let key = format!("{prefix}-{number}");
         group.spawn(TaskKind::best_effort("write").drains(), async move {
             let response = member.write(&key, TRY).await;
@@ -233,7 +237,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn writes_that_hang_do_not_hide_the_first_one_that_is_taken() {
-        let (door, group) = (FakeMember(watch::Sender::new(false)), group());
+        let door = FakeMember(watch::Sender::new(false));
+        let group = group();
         let opens = door.clone();
         group.spawn(TaskKind::best_effort("opens"), async move {
             Clock::system().sleep(Duration::from_millis(1_502)).await;
@@ -248,7 +253,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_longest_gap_is_that_of_the_fault() {
-        let (door, group) = (FakeMember(watch::Sender::new(true)), group());
+        let door = FakeMember(watch::Sender::new(true));
+        let group = group();
         let prober = Prober { members: std::slice::from_ref(&door), group: &group };
         let gap = prober
             .longest_gap("x", LIMIT, async || {
@@ -264,7 +270,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn nobody_who_takes_writes_is_an_error() {
-        let (door, group) = (FakeMember(watch::Sender::new(false)), group());
+        let door = FakeMember(watch::Sender::new(false));
+        let group = group();
         let prober = Prober { members: &[door], group: &group };
         let error = prober.next_acknowledged("x", Clock::system().monotonic(), LIMIT).await.unwrap_err();
         assert_eq!(error.to_string(), "no write was acknowledged within 10 s after the fault");

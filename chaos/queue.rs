@@ -41,7 +41,8 @@ impl Impairment {
 /// # Errors
 /// The queue cannot be opened or read.
 pub fn serve(impairment: Impairment) -> Result<()> {
-    let (clock, mut rng) = (Clock::system(), Rng::from_entropy());
+    let clock = Clock::system();
+    let mut rng = Rng::from_entropy();
     let mut queue = Queue::open().context("cannot open NFQUEUE; root is required")?;
     queue.bind(NUMBER)?;
     queue.set_fail_open(NUMBER, true)?;
@@ -76,7 +77,8 @@ mod tests {
 
     #[test]
     fn packets_are_late_and_lost_as_often_as_asked() {
-        let (impairment, mut rng) = (Impairment { delay: 10, jitter: 5, lost: 100 }, Rng::seeded(1));
+        let impairment = Impairment { delay: 10, jitter: 5, lost: 100 };
+        let mut rng = Rng::seeded(1);
         let drawn: Vec<_> = (0..10_000).map(|_| impairment.draw(&mut rng)).collect();
         let lost = drawn.iter().filter(|late| late.is_none()).count();
         assert!((900..1_100).contains(&lost), "{lost}");

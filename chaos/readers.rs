@@ -67,7 +67,9 @@ impl Readers {
         let Ok(_) = known.wait_for(|newest| !newest.is_empty()).await else { return Ok(()) };
         loop {
             let Ok(permit) = Arc::clone(&room).acquire_owned().await else { return Ok(()) };
-            let (newest, seen, reader) = (known.borrow().clone(), Arc::clone(&self.0), api.clone());
+            let newest = known.borrow().clone();
+            let seen = Arc::clone(&self.0);
+            let reader = api.clone();
             group.spawn(TaskKind::best_effort("read"), async move {
                 let sees = reader.sees(NAMESPACE, &newest, READ).await;
                 drop(permit);

@@ -212,7 +212,8 @@ mod tests {
             let command = command.arg("1000");
             if mark { command.envs(&container.env) } else { command }.spawn().unwrap()
         };
-        let (mut ours, mut other) = (start(true), start(false));
+        let mut ours = start(true);
+        let mut other = start(false);
         let expected = format!("{}:{}", ours.id(), began(ours.id()).unwrap());
         let found = running(directory.path(), None).await.unwrap();
         for child in [&mut ours, &mut other] {

@@ -35,7 +35,9 @@ impl Watcher {
         let (reach, reached) = watch::channel(0);
         let broken = Arc::default();
         let mut progress = Progress { seen: Arc::clone(&seen), reach, whole: false, pending: Vec::new() };
-        let (managers, asked, breaks) = (managers.to_vec(), asked(namespace), Arc::clone(&broken));
+        let managers = managers.to_vec();
+        let asked = asked(namespace);
+        let breaks = Arc::clone(&broken);
         group.spawn(TaskKind::critical("watcher"), async move {
             for index in first.. {
                 let Some(api) = managers.get(index % managers.len()) else { break };
@@ -59,7 +61,8 @@ impl Watcher {
         let (reach, reached) = watch::channel(0);
         let broken = Arc::default();
         let mut watch = client.watch(asked(namespace));
-        let (progress, breaks) = (Arc::clone(&seen), Arc::clone(&broken));
+        let progress = Arc::clone(&seen);
+        let breaks = Arc::clone(&broken);
         group.spawn(TaskKind::critical("watcher"), async move {
             loop {
                 let event = watch.next().await.map_err(|error| error.to_string())?;
@@ -67,7 +70,8 @@ impl Watcher {
                 let at = match event {
                     WatchEvent::Snapshot { revision, changes } => {
                         let objects = changes.iter().map(described).collect::<Result<_, _>>()?;
-                        (seen.since, seen.snapshot) = (revision, objects);
+                        seen.since = revision;
+                        seen.snapshot = objects;
                         revision
                     }
                     WatchEvent::Changes { revision, changes, .. } => {
@@ -98,7 +102,8 @@ impl Watcher {
     pub async fn reached(&mut self, revision: u64, limit: Duration) -> Result<()> {
         let waited = self.reached.wait_for(|at| *at >= revision);
         let ended = tokio::time::timeout(limit, waited).await.map(|ended| ended.is_ok());
-        let (at, name) = (*self.reached.borrow(), self.seen().name);
+        let at = *self.reached.borrow();
+        let name = self.seen().name;
         match ended {
             Ok(true) => Ok(()),
             Ok(false) => bail!("{name} failed"),
@@ -177,7 +182,8 @@ impl Progress {
             }
         }
         if bookmark && !self.whole {
-            (self.whole, lock(&self.seen).since) = (true, revision);
+            self.whole = true;
+            lock(&self.seen).since = revision;
         } else if !self.whole {
             return Ok(());
         }

@@ -170,7 +170,8 @@ impl Client {
         }
         // Separate connections, so that another client's call cannot reconnect a dead one.
         let managers = managers.iter().map(Api::again).collect::<Result<_>>()?;
-        let (history, ids) = (Arc::clone(history), Arc::clone(ids));
+        let history = Arc::clone(history);
+        let ids = Arc::clone(ids);
         Ok(Self { name: name.to_owned(), client, managers, history, ids })
     }
 

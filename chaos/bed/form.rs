@@ -38,11 +38,13 @@ impl Formation {
         }
         term.step("Forming the cluster", async |note| {
             let first = cluster.bed()?.host("m1")?;
-            let (admin, first) = (Cli::on(first).await?, first.address);
+            let admin = Cli::on(first).await?;
+            let first = first.address;
             let mut tokens: Vec<String> = Vec::new();
             for index in 0..cluster.bed()?.hosts.len() {
                 let host = cluster.bed()?.hosts.get(index).context("a host is gone")?;
-                let (site, manager) = (Site::on(host).await?, host.name.starts_with('m'));
+                let site = Site::on(host).await?;
+                let manager = host.name.starts_with('m');
                 let (verb, extra) = match tokens.get(usize::from(manager)) {
                     Some(token) => (format!("join --token {token} {first}"), [].as_slice()),
                     None => ("init".to_owned(), self.init_args.as_slice()),

@@ -121,7 +121,8 @@ async fn beside<T>(
 
 /// How long each call took, until `done`.
 async fn calls(done: &AtomicBool, call: impl AsyncFn(usize) -> Result<()>) -> Result<Spans> {
-    let (clock, mut spans) = (Clock::system(), Vec::new());
+    let clock = Clock::system();
+    let mut spans = Vec::new();
     while !done.load(Ordering::Relaxed) {
         let begun = clock.monotonic();
         call(spans.len()).await?;

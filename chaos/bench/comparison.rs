@@ -29,8 +29,12 @@ impl Sample {
     /// # Errors
     /// `work` fails, or a member is not running.
     pub async fn of<T: Target>(target: &T, work: impl Future<Output = Result<Spans>>) -> Result<Self> {
-        let (clock, pids, own) = (Clock::system(), target.pids(), [std::process::id()]);
-        let (servers, clients, start) = (processor(&pids)?, processor(&own)?, clock.monotonic());
+        let clock = Clock::system();
+        let pids = target.pids();
+        let own = [std::process::id()];
+        let servers = processor(&pids)?;
+        let clients = processor(&own)?;
+        let start = clock.monotonic();
         let spans = work.await?;
         Ok(Self {
             spans,
@@ -95,7 +99,8 @@ impl Comparison {
     }
 
     fn rows(&self) -> [Vec<String>; 2] {
-        let (ratio, none) = (self.ratio(), String::new());
+        let ratio = self.ratio();
+        let none = String::new();
         [
             row(self.label.clone(), "etcd", &self.etcd, none.clone()),
             row(none, "quorate", &self.ours, format!("{} {}", ratio.fine(), ratio.spread(2))),
@@ -145,7 +150,8 @@ impl Median {
         let mut all: Vec<f64> = values.collect();
         all.sort_by(f64::total_cmp);
         let at = |index: usize| all.get(index).copied().unwrap_or_default();
-        let (low, high) = (all.len().saturating_sub(1) / 2, all.len() / 2);
+        let low = all.len().saturating_sub(1) / 2;
+        let high = all.len() / 2;
         Self { median: f64::midpoint(at(low), at(high)), least: at(0), most: at(all.len().saturating_sub(1)) }
     }
 
@@ -172,7 +178,8 @@ mod tests {
 
     fn sample(calls: usize, millis: u64) -> Sample {
         let spans = (0..calls).map(|_| Duration::from_millis(millis)).collect();
-        let (servers, clients) = (Duration::from_millis(20), Duration::from_millis(500));
+        let servers = Duration::from_millis(20);
+        let clients = Duration::from_millis(500);
         Sample { spans, took: Duration::from_secs(1), servers, clients }
     }
 

@@ -32,7 +32,8 @@ struct Times {
 /// # Errors
 /// A command fails.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
-    let (scratch, port) = (Scratch::create()?, ports::any()?);
+    let scratch = Scratch::create()?;
+    let port = ports::any()?;
     let cli = Cli::local(&plan.quorate, scratch.path()).await?;
     let docker = Cli { path: docker_compose()?, ..cli.clone() };
     let (mut process, quorate) = Box::pin(dev::start(&cli, scratch.path(), port)).await?;
@@ -50,7 +51,8 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         ("1 service with 20,000 files", with_files),
     ] {
         std::fs::write(scratch.path().join("compose.yaml"), project.to_string())?;
-        let (mut ours, mut theirs) = (Times::default(), Times::default());
+        let mut ours = Times::default();
+        let mut theirs = Times::default();
         term.step(what, async |_| {
             for _ in 0..plan.rounds {
                 Box::pin(round(&docker, &[], &api, &mut theirs)).await?;
@@ -63,7 +65,8 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
             ("first up", &ours.first, &theirs.first, String::new()),
             ("unchanged up", &ours.unchanged, &theirs.unchanged, ours.entries.to_string()),
         ] {
-            let (ours, theirs) = (ours.percentile(50), theirs.percentile(50));
+            let ours = ours.percentile(50);
+            let theirs = theirs.percentile(50);
             let ratio = format!("{:.2}×", ours.div_duration_f64(theirs));
             rows.push(vec![format!("{what}: {run}"), millis(ours), millis(theirs), ratio, entries]);
         }
@@ -100,13 +103,14 @@ fn project(services: usize, chained: usize) -> Value {
         }
         (format!("s{number}"), service)
     };
-    let (name, services) =
-        (format!("bench{}", std::process::id()), (0..services).map(service).collect::<Value>());
+    let name = format!("bench{}", std::process::id());
+    let services = (0..services).map(service).collect::<Value>();
     json!({"name": name, "services": services, "configs": {"site": {"file": "compose.yaml"}}})
 }
 
 async fn round(cli: &Cli, command: &[&str], api: &Api, times: &mut Times) -> Result<()> {
-    let (up, clock) = ([command, &["up", "--wait"]].concat(), Clock::system());
+    let up = [command, &["up", "--wait"]].concat();
+    let clock = Clock::system();
     let timed = async || -> Result<Duration> {
         let start = clock.monotonic();
         cli.run(&up).await?;

@@ -30,7 +30,8 @@ struct Observed {
 /// # Errors
 /// When a cluster has no leader, or threads cannot be started.
 pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
-    let (busy, cores) = (pair.ours.group.child("busy"), cores());
+    let busy = pair.ours.group.child("busy");
+    let cores = cores();
     let title = format!("{cores} busy threads for {} s", plan.busy.as_secs());
     let rows = term
         .step(&title, async |note| {
@@ -71,7 +72,8 @@ fn keep_busy(group: &TaskGroup) -> Result<()> {
 async fn write<M: Member>(leader: &M, span: Duration) -> Observed {
     let clock = Clock::system();
     let end = clock.monotonic().saturating_add(span);
-    let (mut writes, mut failed) = (Vec::new(), 0);
+    let mut writes = Vec::new();
+    let mut failed = 0;
     while clock.monotonic() < end {
         let begun = clock.monotonic();
         let written = leader.write(&format!("busy/w-{}", writes.len()), TRY).await;

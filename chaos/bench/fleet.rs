@@ -112,7 +112,8 @@ pub(super) fn program(agents: u32, cluster: &Cluster) -> Program {
     let managers: Vec<&str> = cluster.managers.iter().map(|m| m.files.agents.as_str()).collect();
     let words = ["agent", "fleet", "--count", &agents.to_string(), "--managers", &managers.join(",")]
         .map(std::ffi::OsString::from);
-    let (name, log) = ("fleet".to_owned(), cluster.directory().join("fleet.log"));
+    let name = "fleet".to_owned();
+    let log = cluster.directory().join("fleet.log");
     Program { name, path: cluster.plan.quorate.clone(), args: words.to_vec(), log }
 }
 
@@ -158,16 +159,20 @@ impl Bench {
 
     /// Measures the idle leader and returns its final resource usage.
     async fn heartbeats(&mut self, plan: &Plan, with: &str, term: &Term) -> Result<Usage> {
-        let (clock, api) = (Clock::system(), self.api()?);
+        let clock = Clock::system();
+        let api = self.api()?;
         let title = format!("{with}: idle heartbeats for {} s", plan.window.as_secs());
         let (summary, last) = term
             .step(&title, async |note| {
                 note.set("settling");
                 clock.sleep(SETTLE).await;
-                let (log, before, start) = (api.status().await?.last_log, self.usage()?, clock.monotonic());
+                let log = api.status().await?.last_log;
+                let before = self.usage()?;
+                let start = clock.monotonic();
                 let fleet = self.fleet.pid().map(Usage::of).transpose()?;
                 clock.sleep(plan.window).await;
-                let (after, span) = (self.usage()?, clock.monotonic().since(start));
+                let after = self.usage()?;
+                let span = clock.monotonic().since(start);
                 let entries = api.status().await?.last_log - log;
                 let mut summary = format!(
                     "leader {:.1} % of a core, {} log entries, {} bytes written to its disk, {:.1} MiB of memory",
@@ -190,7 +195,8 @@ impl Bench {
     /// Starts the fleet.
     pub(super) async fn connect(&mut self, term: &Term) -> Result<()> {
         let title = format!("Starting {} fake agents", self.agents);
-        let (clock, api) = (Clock::system(), self.api()?);
+        let clock = Clock::system();
+        let api = self.api()?;
         let took = term
             .step(&title, async |note| {
                 let start = clock.monotonic();
@@ -254,7 +260,8 @@ impl Bench {
 
     /// Submits one service, and returns the time until all its tasks run.
     pub(super) async fn place(&mut self, plan: &Plan, run: &Run, term: &Term) -> Result<Duration> {
-        let (clock, api) = (Clock::system(), self.api()?);
+        let clock = Clock::system();
+        let api = self.api()?;
         let title = format!("Running {} fake tasks on the fleet", plan.tasks);
         let took = term
             .step(&title, async |note| {
@@ -347,7 +354,9 @@ async fn facts(api: &Api) -> Result<Vec<TaskFact>> {
 
 async fn list(api: &Api, tasks: u32) -> Result<String> {
     let clock = Clock::system();
-    let (start, mut spans, mut listed) = (clock.monotonic(), Vec::new(), 0);
+    let start = clock.monotonic();
+    let mut spans = Vec::new();
+    let mut listed = 0;
     let mut token = String::new();
     loop {
         let asked = clock.monotonic();

@@ -81,7 +81,8 @@ impl Load {
     /// The clock starts once every client is connected.
     async fn measure(&self) -> Result<(Duration, Spans)> {
         let connector = self.connector().context("cannot load the certificates")?;
-        let (clock, next) = (Clock::system(), AtomicU64::new(0));
+        let clock = Clock::system();
+        let next = AtomicU64::new(0);
         let clients = FuturesUnordered::new();
         for _ in 0..self.clients {
             let stream = TcpStream::connect(self.address).await?;
@@ -102,7 +103,8 @@ impl Load {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await?;
         let requests = async {
-            let (clock, mut spans) = (Clock::system(), Vec::new());
+            let clock = Clock::system();
+            let mut spans = Vec::new();
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
                 if number >= self.requests {
@@ -144,7 +146,8 @@ mod tests {
             "address": "127.0.0.1:1", "ca": "", "path": "/", "headers": {}, "body": "job-{n};",
             "clients": 1, "requests": 2,
         });
-        let (load, next) = (serde_json::from_value::<Load>(load).unwrap(), AtomicU64::new(0));
+        let load = serde_json::from_value::<Load>(load).unwrap();
+        let next = AtomicU64::new(0);
         let (near, mut far) = tokio::io::duplex(1024);
         let server = async {
             for (number, status) in statuses.into_iter().enumerate() {

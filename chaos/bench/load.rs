@@ -54,16 +54,19 @@ pub async fn run<M: Member, R: Served + Send, F: Future<Output = Result<R, Strin
     group: &TaskGroup,
     call: impl Fn(Arc<M>, usize, usize) -> F + Clone + Send + 'static,
 ) -> Result<Spans> {
-    let (clock, group) = (Clock::system(), group.child("clients"));
+    let clock = Clock::system();
+    let group = group.child("clients");
     let measured = Arc::new(Mutex::new(Vec::new()));
     let connections: Vec<Arc<M>> = connections(members, clients)?.into_iter().map(Arc::new).collect();
     let end = clock.monotonic().saturating_add(span);
     for number in 0..clients {
-        let (members, call) = (share(&connections, clients, number), call.clone());
+        let members = share(&connections, clients, number);
+        let call = call.clone();
         let measured = Arc::clone(&measured);
         let clock = clock.clone();
         group.spawn(TaskKind::critical("client").drains(), async move {
-            let (mut own, mut now) = (Vec::new(), clock.monotonic());
+            let mut own = Vec::new();
+            let mut now = clock.monotonic();
             for member in members.iter().cycle() {
                 if now >= end {
                     break;

@@ -43,7 +43,8 @@ pub fn flushes(directory: &Path, writers: usize) -> Result<Spans> {
     let begin = Arc::new(std::sync::Barrier::new(writers));
     let threads: Vec<_> = (0..writers)
         .map(|number| {
-            let (path, begin) = (directory.join(format!("flush-probe-{number}")), Arc::clone(&begin));
+            let path = directory.join(format!("flush-probe-{number}"));
+            let begin = Arc::clone(&begin);
             spawn_thread("flush-probe", move || {
                 begin.wait();
                 flush(&path)
@@ -89,7 +90,8 @@ pub fn round_trips() -> Result<Spans> {
         }
         Ok::<(), std::io::Error>(())
     })?;
-    let (clock, mut stream) = (Clock::system(), TcpStream::connect(address)?);
+    let clock = Clock::system();
+    let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     let mut spans = Vec::new();
     for _ in 0..MESSAGES {

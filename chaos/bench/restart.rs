@@ -40,7 +40,8 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
         Ok(((), format!("tasks in {}, keys in {}", millis(ours), millis(etcd))))
     })
     .await?;
-    let (mut ours, mut etcd) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut etcd = Vec::new();
     let title = format!("SIGKILL of a follower, and a new start, {} rounds of each", plan.rounds);
     term.step(&title, async |note| {
         for _ in 0..plan.rounds {
@@ -57,7 +58,8 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
         let most = most.collect::<Result<Vec<_>>>()?.into_iter().max().unwrap_or_default();
         Ok(format!("{} MiB", most >> 20))
     };
-    let (ours, etcd): (Spans, Spans) = (ours.into_iter().collect(), etcd.into_iter().collect());
+    let ours: Spans = ours.into_iter().collect();
+    let etcd: Spans = etcd.into_iter().collect();
     let ratio = ours.percentile(50).as_secs_f64() / etcd.percentile(50).as_secs_f64();
     term.heading(&format!("Start of a member with {} objects → it serves a linearizable read", plan.objects));
     let rows = [
@@ -83,7 +85,8 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
 
 /// Creates pending tasks and waits for a snapshot of them, as a long-running manager would have.
 async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duration> {
-    let (clock, index) = (Clock::system(), pair.ours.leader(note).await?);
+    let clock = Clock::system();
+    let index = pair.ours.leader(note).await?;
     let api = pair.ours.cluster.apis().into_iter().nth(index).context("the leader is not a known manager")?;
     let start = clock.monotonic();
     let names = (0..objects.div_ceil(REPLICAS)).map(|number| format!("full-{number}"));
@@ -116,7 +119,8 @@ async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duratio
 
 async fn fill_etcd(pair: &mut Pair, objects: u32) -> Result<Duration> {
     let clock = Clock::system();
-    let (start, members) = (clock.monotonic(), pair.etcd.members());
+    let start = clock.monotonic();
+    let members = pair.etcd.members();
     let group = pair.ours.group.child("fill");
     let connections = load::connections(&members, CLIENTS)?;
     let each = objects as usize / CLIENTS + 1;
@@ -140,7 +144,8 @@ async fn fill_etcd(pair: &mut Pair, objects: u32) -> Result<Duration> {
 
 /// Kills and restarts a follower, and measures the time to its first linearizable read.
 async fn round<T: Target>(target: &mut T, note: &Note) -> Result<Duration> {
-    let (clock, leader) = (Clock::system(), target.leader(note).await?);
+    let clock = Clock::system();
+    let leader = target.leader(note).await?;
     let follower = (leader + 1) % target.members().len().max(1);
     let process = target.process(follower)?;
     process.signal(Signal::SIGKILL)?;

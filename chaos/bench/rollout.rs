@@ -64,7 +64,8 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
             let pairs = slots.iter().zip(slots.iter().skip(1));
             pairs.map(|(slot, next)| until(next).since(slot.ready).saturating_sub(MIN_HEALTHY)).collect()
         };
-        let (step, cycle) = (beyond(|next| next.begun), beyond(|next| next.ready));
+        let step = beyond(|next| next.begun);
+        let cycle = beyond(|next| next.ready);
         Ok(((), format!("{}; → next task ready: {}", step.summary_of("steps"), cycle.summary_of("steps"))))
     })
     .await?;
@@ -128,7 +129,8 @@ impl Bench {
             Ok(if running >= tasks + STEPS { Poll::Done(()) } else { Poll::NotYet(format!("{running} run")) })
         })
         .await?;
-        let (mut cpu, mut wall) = (Spans::default(), Spans::default());
+        let mut cpu = Spans::default();
+        let mut wall = Spans::default();
         for _ in 0..rounds {
             let (slots, used) = Box::pin(self.roll(Duration::ZERO, note)).await?;
             let (first, last) = slots.first().zip(slots.last()).context("no slot was updated")?;
@@ -153,13 +155,15 @@ impl Bench {
         let leader = self.cluster.ready(LIMIT, note).await?.index;
         let leader = &self.cluster.managers[leader];
         let pids = [leader.process.pid().context("the leader does not run")?];
-        let (namespace, job) = ("default".to_owned(), JOB.to_owned());
+        let namespace = "default".to_owned();
+        let job = JOB.to_owned();
         let request =
             WatchRequest { kinds: vec![ObjectKind::Task.into()], namespace, job, ..WatchRequest::default() };
         let mut stream = leader.api.watch(request).await?;
         while !next(&mut stream).await?.bookmark {}
         self.version += 1;
-        let (file, before) = (self.job_file(min_healthy)?, processor(&pids)?);
+        let file = self.job_file(min_healthy)?;
+        let before = processor(&pids)?;
         let run = ["run", "-d", file.as_str()];
         let (_, slots) = tokio::try_join!(self.cli.run(&run), follow(&mut stream, self.version))?;
         let used = processor(&pids)?.saturating_sub(before);
@@ -174,10 +178,13 @@ async fn next(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse> {
 
 /// Reads task changes until every slot is ready at `version`.
 async fn follow(stream: &mut Streaming<WatchResponse>, version: u32) -> Result<Vec<Slot>> {
-    let (clock, mut begun, mut slots) = (Clock::system(), BTreeMap::new(), BTreeMap::new());
+    let clock = Clock::system();
+    let mut begun = BTreeMap::new();
+    let mut slots = BTreeMap::new();
     let start = clock.monotonic();
     while slots.len() < STEPS as usize {
-        let (message, now) = (next(stream).await?, clock.monotonic());
+        let message = next(stream).await?;
+        let now = clock.monotonic();
         ensure!(now.since(start) < LIMIT, "the rollout is stuck after {} steps", slots.len());
         for change in message.changes {
             let Some(Object::Task(task)) = change.object else { continue };

@@ -38,7 +38,8 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     // The fake agents of the last release cannot receive the network map.
     let baseline =
         plan.baseline.clone().map(|quorate| Plan { quorate, fleet_map: FleetMap::None, ..plan.clone() });
-    let (mut rows, mut ratios) = (vec![HEAD.map(ToOwned::to_owned).to_vec()], Vec::new());
+    let mut rows = vec![HEAD.map(ToOwned::to_owned).to_vec()];
+    let mut ratios = Vec::new();
     for _ in 0..plan.rounds {
         let ours = Box::pin(round(plan, &mut rows, term)).await?;
         if let Some(baseline) = &baseline {
@@ -74,10 +75,12 @@ fn print_rows(plan: &Plan, rows: &[Vec<String>], ratios: Vec<f64>, term: &Term) 
 
 /// Measures a new cluster, adds its row and returns the time until all tasks ran.
 async fn round(plan: &Plan, rows: &mut Vec<Vec<String>>, term: &Term) -> Result<Duration> {
-    let (clock, version) = (Clock::system(), version(&plan.quorate)?);
+    let clock = Clock::system();
+    let version = version(&plan.quorate)?;
     term.say(&version);
     let mut bench = Bench::start(plan, term).await?;
-    let (run, api) = (Run::begin(&bench.cluster)?, bench.api()?);
+    let run = Run::begin(&bench.cluster)?;
+    let api = bench.api()?;
     bench.connect(term).await?;
     clock.sleep(SETTLE).await;
     let processes = bench.cluster.managers.iter().map(|manager| &manager.process).chain([&bench.fleet]);
@@ -85,11 +88,13 @@ async fn round(plan: &Plan, rows: &mut Vec<Vec<String>>, term: &Term) -> Result<
         processes.map(|process| process.pid().context("a process has exited")).collect::<Result<_>>()?;
     pids.swap(0, bench.leader);
     let usage = || pids.iter().map(|pid| Usage::of(*pid)).collect::<Result<Vec<_>>>();
-    let (first, before) = (api.status().await?, usage()?);
+    let first = api.status().await?;
+    let before = usage()?;
     let took = bench.place(plan, &run, term).await?;
     let after = usage()?;
     clock.sleep(plan.window).await;
-    let (steady, last) = (usage()?, api.status().await?);
+    let steady = usage()?;
+    let last = api.status().await?;
     let peaks = pids.iter().map(|pid| Usage::peak_memory(*pid)).collect::<Result<Vec<_>>>()?;
     let cpu = after.iter().zip(&before).map(|(after, before)| after.cpu.saturating_sub(before.cpu));
     rows.push(vec![

@@ -132,7 +132,8 @@ fn now() -> Result<Moment> {
 
 /// Parses the start and end of each successful call from the output of `strace -f -ttt -T`.
 fn read(trace: &str) -> Result<Vec<Span>> {
-    let (mut calls, mut open) = (Vec::new(), BTreeMap::new());
+    let mut calls = Vec::new();
+    let mut open = BTreeMap::new();
     for line in trace.lines() {
         let mut words = line.split_whitespace();
         let (Some(thread), Some(at), Some(call)) = (words.next(), words.next(), words.next()) else {

@@ -83,7 +83,8 @@ async fn failovers(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()
         term.step(fault.summary(), async |note| {
             for number in 0..plan.kills {
                 for (side, spans) in sides.iter_mut().zip(&mut spans) {
-                    let (label, group) = (format!("{kind}-{number}"), side.group.clone());
+                    let label = format!("{kind}-{number}");
+                    let group = side.group.clone();
                     spans.push(Box::pin(failover::round(side, fault, &label, &group, &note)).await?);
                 }
             }
@@ -113,7 +114,8 @@ async fn writes(plan: &Plan, sides: &mut [Ours; 2], names: [&str; 2], term: &Ter
             for round in 0..=plan.rounds {
                 let span = if round == 0 { WARM_UP } else { plan.span };
                 for (side, samples) in sides.iter_mut().zip(&mut samples) {
-                    let (leader, label) = (leader(side, &note).await?, format!("r{round}"));
+                    let leader = leader(side, &note).await?;
+                    let label = format!("r{round}");
                     let sample = Box::pin(write(&*side, &leader, clients, span, &label, &side.group)).await?;
                     samples.extend((round > 0).then_some(sample));
                 }

@@ -134,7 +134,8 @@ async fn measure<T: Target>(
     let (tell, mut received) = mpsc::channel(plan.watchers.max(1));
     let shared =
         Shared { start: Clock::system().monotonic(), ready: watch::Sender::default(), received: tell };
-    let (group, shared) = (group.child("watches"), Arc::new(shared));
+    let group = group.child("watches");
+    let shared = Arc::new(shared);
     let scope = format!("watched-{label}");
     // Never polled: it takes in what the connection's window holds, and no more.
     let idle = if shape.stalled { Some(open(&leader.narrow()?, &scope).await?) } else { None };
@@ -152,7 +153,9 @@ async fn measure<T: Target>(
     // The writer has its own thread so that the watchers cannot delay it.
     let writer = Lane::start("writer", 1)?;
     let sample = Sample::of(target, async {
-        let (leader, span, shared) = (leader.clone(), plan.span, Arc::clone(&shared));
+        let leader = leader.clone();
+        let span = plan.span;
+        let shared = Arc::clone(&shared);
         let writes = async move { write(&leader.again()?, &scope, shape.pace, span, &shared).await };
         let writes = writer.run(writes).await??;
         let mut spans = Vec::with_capacity(writes * plan.watchers);
@@ -185,7 +188,9 @@ async fn write<M: Member>(
         written.map_err(|error| anyhow!("a write was refused: {error}"))
     };
     let mut now = clock.monotonic();
-    let (end, mut next, mut writes) = (now.saturating_add(span), now, 0);
+    let end = now.saturating_add(span);
+    let mut next = now;
+    let mut writes = 0;
     while now < end {
         write(&shared.name(now)).await?;
         writes += 1;
@@ -230,7 +235,8 @@ async fn event_bytes<M: Member>(leader: &M) -> Result<usize> {
 async fn follow<M: Member>(member: M, scope: String, shared: Arc<Shared>) -> Result<(), String> {
     let clock = Clock::system();
     let mut events = Box::pin(member.watch(&scope)).await?;
-    let (mut whole, mut spans) = (false, Vec::new());
+    let mut whole = false;
+    let mut spans = Vec::new();
     loop {
         let received = events.next().await?;
         if received.on && !whole {

@@ -62,13 +62,15 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
 
 /// Compares one client's write latency with the lower bound: two concurrent flushes and a round trip.
 fn compare_with_lower_bound(alone: &Comparison, directory: &Path) -> Result<String> {
-    let (flush, trip) = (flushes(directory, 2)?.percentile(50), round_trips()?.percentile(50));
+    let flush = flushes(directory, 2)?.percentile(50);
+    let trip = round_trips()?.percentile(50);
     let least = flush + trip;
     let times = |samples: &[Sample]| {
         let medians: Spans = samples.iter().map(|sample| sample.spans.percentile(50)).collect();
         medians.percentile(50).as_secs_f64() / least.as_secs_f64().max(f64::EPSILON)
     };
-    let (etcd, ours) = (times(&alone.etcd), times(&alone.ours));
+    let etcd = times(&alone.etcd);
+    let ours = times(&alone.ours);
     let parts =
         format!("two flushes at once on this disk ({}) and a round trip ({})", millis(flush), millis(trip));
     Ok(format!("a single client waits {ours:.1} × as long as {parts}; with etcd, {etcd:.1} ×"))

@@ -18,7 +18,8 @@ pub struct Sample {
 pub fn check(samples: &[Sample], budget: usize) -> Vec<Violation> {
     let violation = |period: &[Sample]| {
         let lowest = &period.iter().min_by_key(|sample| sample.replicas.len())?.replicas;
-        let (from, to) = (millis(period.first()?.at), millis(period.last()?.at));
+        let from = millis(period.first()?.at);
+        let to = millis(period.last()?.at);
         let detail =
             format!("from {from} to {to}, as few as {} of {budget} responded: {lowest:?}", lowest.len());
         Some(Violation { rule: Rule::BudgetIsKept, detail })

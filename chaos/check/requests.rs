@@ -21,7 +21,9 @@ pub fn merged(calls: &[Call]) -> Vec<Call> {
         if let (Some(_), Some(_)) = (one.revision, call.revision) {
             one.returned = one.returned.min(call.returned);
         } else if call.revision.is_some() {
-            (one.returned, one.revision, one.manager) = (call.returned, call.revision, call.manager.clone());
+            one.returned = call.returned;
+            one.revision = call.revision;
+            one.manager = call.manager.clone();
             one.error = None;
         } else if one.revision.is_none() {
             one.returned = one.returned.max(call.returned);

@@ -62,15 +62,18 @@ pub fn check(watchers: &[Watched], list: &Objects) -> Vec<Violation> {
 
 /// Replays the changes, and reports each that is inconsistent with the state before it.
 fn rebuild(watched: &Watched) -> (Objects, Vec<Violation>) {
-    let (mut state, mut found) = (watched.snapshot.clone(), Vec::new());
-    let (mut last, mut changed) = (watched.since, BTreeSet::new());
+    let mut state = watched.snapshot.clone();
+    let mut found = Vec::new();
+    let mut last = watched.since;
+    let mut changed = BTreeSet::new();
     for event in &watched.events {
         let Event { revision, kind, key, content } = event;
         let mut report = |text: &str| {
             found.push(violation(format!("{}: {key} {kind:?} at revision {revision} {text}", watched.name)));
         };
         if *revision > last {
-            (last, changed) = (*revision, BTreeSet::new());
+            last = *revision;
+            changed = BTreeSet::new();
         } else if *revision < last || *revision == watched.since {
             report(&format!("came after revision {last}"));
         }
@@ -224,7 +227,8 @@ mod tests {
         }
         // Both must report the same order within a revision.
         let shown = |watchers: &mut [Watched], _: &mut Objects| {
-            (watchers[1].since, watchers[1].snapshot) = (0, Objects::new());
+            watchers[1].since = 0;
+            watchers[1].snapshot = Objects::new();
             watchers[1].events = watchers[0].events.clone();
             watchers[1].events.swap(1, 2);
         };

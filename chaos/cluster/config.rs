@@ -90,7 +90,9 @@ pub fn managers(plan: &Plan, hosts: &Hosts, directory: &Path) -> Result<Vec<Mana
             let port = if plan.documented_ports { ports::prefer(wanted) } else { ports::any() }?;
             Ok::<String, anyhow::Error>(format!("127.0.0.1:{port}"))
         };
-        let (name, wire, agents) = (format!("m{number}"), agents + 5, at(agents)?);
+        let name = format!("m{number}");
+        let wire = agents + 5;
+        let agents = at(agents)?;
         all.push(ManagerFiles {
             api: at(api)?,
             raft: at(raft)?,

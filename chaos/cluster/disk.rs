@@ -247,7 +247,9 @@ mod tests {
 
     #[test]
     fn a_power_cut_takes_only_what_was_not_synced() {
-        let (mut lost, mut kept, mut torn) = (0, 0, 0);
+        let mut lost = 0;
+        let mut kept = 0;
+        let mut torn = 0;
         for seed in 0..200 {
             let mut disk = Contents::new();
             let id = file(&mut disk, "a");

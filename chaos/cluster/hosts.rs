@@ -33,7 +33,8 @@ impl Hosts {
         let mut draw = || u8::try_from(rng.between(1, 254)).unwrap_or(1);
         let all = (0..TRIES)
             .map(|_| {
-                let (x, y) = (draw(), draw());
+                let x = draw();
+                let y = draw();
                 (1..=managers.saturating_add(guests)).map(|n| Ipv4Addr::new(127, x, y, n)).collect::<Vec<_>>()
             })
             .find(|all| all.iter().all(|&address| is_free(address)))

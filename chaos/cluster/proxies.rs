@@ -62,7 +62,9 @@ impl Proxies {
             TcpListener::from_std(listener)
         };
         let listener = listen().with_context(|| format!("cannot listen at {from} for agents"))?;
-        let (to, group, agents) = (to.to_owned(), self.group.clone(), self.agents.clone());
+        let to = to.to_owned();
+        let group = self.group.clone();
+        let agents = self.agents.clone();
         let cuts = self.cuts.subscribe();
         self.group.spawn(TaskKind::critical("wire"), async move {
             while let Ok((near, _)) = listener.accept().await {
@@ -109,7 +111,8 @@ impl Connection {
         for end in [&near, &far] {
             end.set_nodelay(true)?;
         }
-        let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
+        let (near_in, near_out) = near.into_split();
+        let (far_in, far_out) = far.into_split();
         let up = Connection { agent: self.agent.clone(), cuts: self.cuts.clone() };
         let down = Connection { agent: self.agent.clone(), cuts: self.cuts.clone() };
         tokio::select! {
@@ -145,7 +148,8 @@ impl Connection {
 
 /// Finds the agent that owns the peer socket, through `/proc`.
 fn owner(near: &TcpStream, agents: &[End]) -> Option<String> {
-    let (own, peer) = (near.local_addr().ok()?.port(), near.peer_addr().ok()?.port());
+    let own = near.local_addr().ok()?.port();
+    let peer = near.peer_addr().ok()?.port();
     let socket = format!("socket:[{}]", inode(&fs::read_to_string("/proc/net/tcp").ok()?, peer, own)?);
     let pids = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
         entry

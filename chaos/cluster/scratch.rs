@@ -29,7 +29,8 @@ impl Scratch {
     /// When it cannot be created.
     pub fn create() -> Result<Self> {
         static CREATED: AtomicU32 = AtomicU32::new(0);
-        let (pid, number) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let pid = std::process::id();
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
         // Clean-up searches for the path, so none may be a prefix of another.
         let path = std::env::temp_dir().join(format!("{PREFIX}{pid}-{number:02}"));
         // Only an earlier process of the same id can have left it.
@@ -85,7 +86,8 @@ pub fn sweep_leftovers() -> usize {
 fn sweep_one(path: &Path) -> bool {
     let Ok(owner) = fs::read_to_string(path.join(OWNER)) else { return false };
     let mut words = owner.split_whitespace();
-    let (pid, then) = (words.next().and_then(|pid| pid.parse::<u32>().ok()), words.next());
+    let pid = words.next().and_then(|pid| pid.parse::<u32>().ok());
+    let then = words.next();
     let lives = pid.is_some_and(|pid| began(pid).as_deref() == Some(then.unwrap_or_default()));
     if lives {
         return false;

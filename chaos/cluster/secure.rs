@@ -40,7 +40,8 @@ pub(crate) struct Site {
 impl Site {
     /// A test-bed host, on which a node uses the default paths.
     pub(crate) async fn on(host: &Host) -> Result<Self> {
-        let (name, cli) = (host.name.clone(), Cli::on(host).await?);
+        let name = host.name.clone();
+        let cli = Cli::on(host).await?;
         let restart = vec!["node".to_owned(), "run".to_owned()];
         Ok(Self { name, address: host.address, data: host.path(DATA), cli, restart })
     }
@@ -86,12 +87,14 @@ impl Site {
         let name = self.name.clone();
         if name.starts_with('m') {
             let [api, agents, raft, admin] = DOCUMENTED.map(|port| format!("{}:{port}", self.address));
-            let (config, data) = (self.data.join("manager.toml"), self.data.join("manager"));
+            let config = self.data.join("manager.toml");
+            let data = self.data.join("manager");
             let agents_advertised = agents.clone();
             let files = ManagerFiles { name, api, agents, agents_advertised, raft, admin, config, data, log };
             cluster.managers.push(Manager { api: Api::new(&files.name, &files.api)?, files, process });
         } else {
-            let (config, data) = (self.data.join("agent.toml"), self.data.join("agent"));
+            let config = self.data.join("agent.toml");
+            let data = self.data.join("agent");
             cluster.agents.push(Agent { files: AgentFiles { name, config, data, log }, process });
         }
         Ok(())
@@ -137,7 +140,8 @@ pub(crate) async fn authorize(cluster: &mut Cluster, admin: &Cli, note: &Note) -
 
 /// Starts the planned nodes of an [empty](Cluster::empty) cluster on loopback addresses. The managers run no tasks.
 pub(crate) async fn form_on_loopback(cluster: &mut Cluster, note: &Note) -> Result<()> {
-    let (managers, agents) = (u8::try_from(cluster.plan.managers)?, u8::try_from(cluster.plan.agents)?);
+    let managers = u8::try_from(cluster.plan.managers)?;
+    let agents = u8::try_from(cluster.plan.agents)?;
     let (hosts, agents) = Hosts::apart(managers, agents, &mut Rng::from_entropy())?;
     let first = hosts.addresses.first().context("the cluster has no manager")?.to_string();
     let managers = (1_u8..).zip(hosts.addresses).map(|(number, address)| (format!("m{number}"), address));

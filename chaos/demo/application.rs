@@ -23,11 +23,12 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Deploys the application and returns its address.
 pub(super) async fn deploy(cluster: &Cluster, root: &Path, term: &Term) -> Result<String> {
-    let (http, https) = (ports::prefer(7480)?.to_string(), ports::prefer(7483)?.to_string());
+    let http = ports::prefer(7480)?.to_string();
+    let https = ports::prefer(7483)?.to_string();
     let bridge = ["network", "configure", "--mode", "bridge", "--http-port", &http, "--https-port", &https];
     cli::quorate(cluster, root, &bridge, term).await?;
-    let (port, variables) =
-        (ports::prefer(PORT)?, cluster.directory().join("hello.env").display().to_string());
+    let port = ports::prefer(PORT)?;
+    let variables = cluster.directory().join("hello.env").display().to_string();
     let mut up = vec!["compose", "-f", FILE, "up", "--progress", "none"];
     if port != PORT {
         std::fs::write(&variables, format!("HELLO_PORT={port}\n"))?;
@@ -59,8 +60,10 @@ pub(super) async fn serving<T>(
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let Some(address) = address else { return work.await };
-    let (clock, done) = (Clock::system(), Cell::new(false));
-    let (mut served, mut errors) = (Spans::default(), Vec::new());
+    let clock = Clock::system();
+    let done = Cell::new(false);
+    let mut served = Spans::default();
+    let mut errors = Vec::new();
     let requests = async {
         while !done.get() {
             let start = clock.monotonic();

@@ -33,7 +33,8 @@ pub async fn quorate(cluster: &Cluster, root: &Path, args: &[&str], term: &Term)
     let mut out = BufReader::new(child.stdout.take().context("no output")?).lines();
     let mut err = BufReader::new(child.stderr.take().context("no output")?).lines();
     let echo = async {
-        let (mut out_open, mut err_open) = (true, true);
+        let mut out_open = true;
+        let mut err_open = true;
         while out_open || err_open {
             tokio::select! {
                 line = out.next_line(), if out_open => match line? {

@@ -113,7 +113,8 @@ pub async fn drill(
     run: &Run,
     term: &Term,
 ) -> Result<Vec<Violation>> {
-    let (mut rounds, mut violations) = (Vec::new(), Vec::new());
+    let mut rounds = Vec::new();
+    let mut violations = Vec::new();
     let batches = Arc::default();
     for (number, fault) in FAULTS.into_iter().cycle().take(plan.rounds).enumerate() {
         let load = Load { seed: plan.seed, number, on: plan.on, batches: Arc::clone(&batches) };
@@ -177,9 +178,11 @@ async fn round(
 
 /// Injects the fault, waits, and heals it.
 async fn suffer(cluster: &mut Cluster, index: usize, fault: Fault, run: &Run) -> Result<()> {
-    let (clock, span) = (Clock::system(), fault.span(cluster.plan.lease));
+    let clock = Clock::system();
+    let span = fault.span(cluster.plan.lease);
     let agent = cluster.agents.get_mut(index).context("no such agent")?;
-    let (name, summary) = (agent.files.name.clone(), fault.summary());
+    let name = agent.files.name.clone();
+    let summary = fault.summary();
     run.history.fault(&summary, &name);
     match fault.what {
         What::Kill => {
@@ -260,7 +263,8 @@ impl Load {
             let name = format!("l{}-{number}", self.number);
             let client = Client::new(&name, &cluster.apis(), rng.fork("client"), &run.history, &run.ids)?;
             let (load, directory, rng) = (self.clone(), cluster.directory().to_owned(), rng.fork("load"));
-            let (stop, work) = (group.clone(), Churn { load, name, client, directory, rng });
+            let stop = group.clone();
+            let work = Churn { load, name, client, directory, rng };
             group.spawn(TaskKind::critical("client").drains(), work.run(stop));
         }
         Ok(group)
@@ -299,7 +303,8 @@ struct Churn {
 
 impl Churn {
     async fn run(mut self, group: TaskGroup) -> Result<(), String> {
-        let (clock, mut kept) = (Clock::system(), Vec::new());
+        let clock = Clock::system();
+        let mut kept = Vec::new();
         for number in 0_u64.. {
             let name = format!("{}-{number}", self.name);
             if number % 3 == 0 {
@@ -339,7 +344,8 @@ impl Churn {
     /// Runs of up to a second, each of which leaves a line at its end.
     fn batch(&mut self, name: &str) -> JobSpec {
         let mut spec = idle_service(NAMESPACE, name, TaskRuntime::Process, 0);
-        let (length, end) = (self.rng.below(10), marks(&self.directory, name));
+        let length = self.rng.below(10);
+        let end = marks(&self.directory, name);
         for container in spec.containers.values_mut() {
             let script = format!("sleep 0.{length}; echo end >> {}", end.display());
             container.command = vec!["/bin/sh".to_owned(), "-c".to_owned(), script];

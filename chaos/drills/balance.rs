@@ -79,7 +79,8 @@ pub struct Balancers {
 pub fn configure(plan: ClusterPlan, drill: &Plan) -> Result<(Cluster, Balancers)> {
     let (hosts, guests) = Hosts::apart(3, 2, &mut Rng::from_entropy())?;
     let cluster = Cluster::configure_on(plan, &Hosts { drain: DRAIN, ..hosts.clone() })?;
-    let (mut processes, mut frontends) = (Vec::new(), Vec::new());
+    let mut processes = Vec::new();
+    let mut frontends = Vec::new();
     let mut leader = None;
     for (kind, own) in [Kind::Haproxy, Kind::Nginx].into_iter().zip(guests) {
         let directories = (drill.root.as_path(), cluster.directory());
@@ -120,8 +121,10 @@ pub async fn drill(
     .await?;
     let mut violations = count_reads(balancers, term).await?;
 
-    let (calling, watching) = (run.group.child("callers"), run.group.child("watchers"));
-    let (failures, answers) = (Arc::default(), Arc::default());
+    let calling = run.group.child("callers");
+    let watching = run.group.child("watchers");
+    let failures = Arc::default();
+    let answers = Arc::default();
     balancers.callers(plan, &run, &calling, &failures)?;
     let mut watchers = balancers.watchers(&watching)?;
     let leader = ask_for_leader(balancers.leader.clone(), Arc::clone(&answers), calling.clone());
@@ -239,7 +242,8 @@ impl Balancers {
         let mut rng = Rng::seeded(plan.seed);
         for (number, frontend) in self.frontends.iter().enumerate() {
             let own = Api::new(&frontend.api.name, &frontend.api.address)?;
-            let (name, rng) = (format!("crate-{number}"), rng.fork("crate"));
+            let name = format!("crate-{number}");
+            let rng = rng.fork("crate");
             let client =
                 Client::with(&name, std::slice::from_ref(&own), behind(), rng, &run.history, &run.ids)?;
             let writer = through_crate(client, name, Arc::clone(failures), group.clone());
@@ -306,8 +310,8 @@ async fn count_reads(balancers: &Balancers, term: &Term) -> Result<Vec<Violation
 
 /// Alternates gRPC and JSON, to check that a balancer reuses a backend connection only for the same protocol.
 async fn read_by_turns(balancers: &Balancers) -> Vec<Violation> {
-    let (path, question) =
-        ("/api/quorate.api.v1.JobService/GetJob", json!({"namespace": READ.0, "name": READ.1}));
+    let path = "/api/quorate.api.v1.JobService/GetJob";
+    let question = json!({"namespace": READ.0, "name": READ.1});
     let mut found = Vec::new();
     for Frontend { api, json, .. } in balancers.frontends.iter().filter(|frontend| !frontend.by_connection) {
         for _ in 0..READS {
@@ -334,7 +338,8 @@ async fn through_crate(
     failures: Arc<Mutex<Vec<String>>>,
     group: TaskGroup,
 ) -> Result<(), std::convert::Infallible> {
-    let (clock, mut rng) = (Clock::system(), Rng::seeded(0));
+    let clock = Clock::system();
+    let mut rng = Rng::seeded(0);
     for number in 0_u64.. {
         if group.is_cancelled() {
             break;
@@ -359,7 +364,8 @@ async fn plainly(api: Api, name: String, run: Run, group: TaskGroup) -> Result<(
         if group.is_cancelled() {
             break;
         }
-        let (job, id) = (format!("{name}-{number}"), run.ids.generate());
+        let job = format!("{name}-{number}");
+        let id = run.ids.generate();
         let give_up = clock.monotonic().saturating_add(PLAIN.0);
         loop {
             let begun = PendingCall::now(&run.history, &name, Op::Create, &job, id.clone());
@@ -461,7 +467,8 @@ fn broken_watches(watchers: &[Watcher], restarts: u32) -> Vec<Violation> {
     let often = watchers.iter().filter(|watcher| watcher.broken() > u64::from(restarts));
     often
         .map(|watcher| {
-            let (name, broken) = (watcher.seen().name, watcher.broken());
+            let name = watcher.seen().name;
+            let broken = watcher.broken();
             let detail = format!("{name} broke {broken} times over {restarts} restarts");
             Violation { rule: Rule::WatchesAreComplete, detail }
         })

@@ -150,7 +150,8 @@ async fn rotate(cli: &Cli) -> Result<()> {
     expected.insert("proxy".to_owned(), 2);
     edit(cli, "proxy.conf", "Welcome", "Goodbye")?;
     cli.run(&["compose", "up"]).await?;
-    let (now, message) = (versions(cli).await?, curl(cli, "/motd").await?);
+    let now = versions(cli).await?;
+    let message = curl(cli, "/motd").await?;
     ensure!(
         now == expected && message == "Goodbye\n",
         "the versions are {now:?}, and the message is {message}"
@@ -159,7 +160,8 @@ async fn rotate(cli: &Cli) -> Result<()> {
 }
 
 async fn bad_update(cli: &Cli) -> Result<()> {
-    let (good, bad) = ("USER nobody", "CMD echo cannot start; exit 3");
+    let good = "USER nobody";
+    let bad = "CMD echo cannot start; exit 3";
     edit(cli, "web/Dockerfile", good, bad)?;
     let requests = async {
         loop {

@@ -85,10 +85,13 @@ async fn drill<T: Target>(
     term: &Term,
 ) -> Result<Vec<Violation>> {
     term.heading(&target.title());
-    let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(Vec::new())));
+    let stop = Arc::new(AtomicBool::new(false));
+    let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let writers = group.child("writers");
     for number in 0..WRITERS {
-        let (members, stop, acknowledged) = (target.members(), stop.clone(), acknowledged.clone());
+        let members = target.members();
+        let stop = stop.clone();
+        let acknowledged = acknowledged.clone();
         writers.spawn(TaskKind::critical("writer").drains(), async move {
             for (count, member) in members.iter().cycle().skip(number).enumerate() {
                 if stop.load(Ordering::Relaxed) {

@@ -62,7 +62,8 @@ fn changes() -> [Change; 7] {
         kill_within: Duration::from_secs(seconds),
         result: &[("v3", REPLICAS)],
     };
-    let (quick, impatient) = ("minHealthy: 2s", "minHealthy: 2s, healthyDeadline: 8s");
+    let quick = "minHealthy: 2s";
+    let impatient = "minHealthy: 2s, healthyDeadline: 8s";
     let crash = "httpd -p 8080 -h /www; sleep 3; exit 1";
     let unready = "exec httpd -f -p 8080 -h /tmp";
     [
@@ -112,7 +113,9 @@ pub async fn drill(cluster: &mut Cluster, seed: u64, term: &Term) -> Result<Vec<
             Ok((cli, String::new()))
         })
         .await?;
-    let (engines, mut rng, mut violations) = (cluster.engines(), Rng::seeded(seed), Vec::new());
+    let engines = cluster.engines();
+    let mut rng = Rng::seeded(seed);
+    let mut violations = Vec::new();
     for change in changes() {
         let delay = change.kill_within * u32::try_from(rng.below(1_000))? / 1_000;
         let mut samples = Vec::new();

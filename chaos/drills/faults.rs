@@ -186,7 +186,8 @@ pub async fn drill(
     });
     let standing = standing.await?;
     let load = Load::start(cluster, &run, &mut rng)?;
-    let (mut rounds, mut violations) = (Vec::new(), Vec::new());
+    let mut rounds = Vec::new();
+    let mut violations = Vec::new();
     for number in 0..plan.rounds {
         let title = format!("Round {} of {}", number + 1, plan.rounds);
         let found = term
@@ -236,7 +237,8 @@ impl Load {
         let rest = Duration::from_millis(20);
         let writes = WritePlan { writers: 4, rest, seed: rng.next_u64(), task_every: 16, again: 0.3 };
         let writers = Writers::start(&writes, &apis, &run.history, &run.ids, &run.group)?;
-        let (reading, watching) = (run.group.child("readers"), run.group.child("watchers"));
+        let reading = run.group.child("readers");
+        let watching = run.group.child("watchers");
         let pen = Client::new("pen", &apis, rng.fork("pen"), &run.history, &run.ids)?;
         let readers = Readers::start(pen, &apis, &reading);
         let addresses: Vec<String> = apis.iter().map(|api| api.address.clone()).collect();

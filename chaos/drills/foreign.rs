@@ -105,7 +105,9 @@ fn program(cluster: &Cluster, plan: &Plan, log: &Path) -> Result<Child> {
 async fn listen(cluster: &mut Cluster, child: &mut Child, term: &Term) -> Result<Option<Vec<Violation>>> {
     let mut orders = child.stdin.take().context("no input")?;
     let mut words = BufReader::new(child.stdout.take().context("no output")?).lines();
-    let (mut violations, mut passed, mut done) = (Vec::new(), 0, false);
+    let mut violations = Vec::new();
+    let mut passed = 0;
+    let mut done = false;
     let mut doing = "Starting the client".to_owned();
     loop {
         // The last progress message describes the current step.

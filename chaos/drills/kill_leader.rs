@@ -59,7 +59,8 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         })
         .await?;
     let api = cluster.apis().get(leader.index).cloned().context("the leader is not a known manager")?;
-    let (count, runtime) = (plan.standing, plan.on.name());
+    let count = plan.standing;
+    let runtime = plan.on.name();
     let title = format!("Starting {count} long-running tasks on the {runtime} runtime");
     let standing = term
         .step(&title, async |note| {

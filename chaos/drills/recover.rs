@@ -61,7 +61,8 @@ struct Step {
 /// # Errors
 /// A runbook command fails, or the cluster does not recover in time.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
-    let (quorum_lost, restore) = (steps(&plan.root, QUORUM_LOST)?, steps(&plan.root, RESTORE)?);
+    let quorum_lost = steps(&plan.root, QUORUM_LOST)?;
+    let restore = steps(&plan.root, RESTORE)?;
     let run = Run::begin(cluster)?;
     let standing = begin(cluster, plan, &run, term).await?;
     let kept = lose(cluster, &run, term).await?;
@@ -127,7 +128,8 @@ async fn lose(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<PathBuf> 
             run.history.fault("destroy", &lost.files.name);
         }
         fs::remove_dir_all(&cluster.managers[1].files.data)?;
-        let (data, kept) = (&cluster.managers[2].files.data, cluster.directory().join("old-disk-of-m3"));
+        let data = &cluster.managers[2].files.data;
+        let kept = cluster.directory().join("old-disk-of-m3");
         fs::rename(data, &kept)?;
         Ok((kept, "m1 is left without a quorum".to_owned()))
     })

@@ -65,7 +65,8 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         .await?;
     let writes =
         WritePlan { writers: 4, rest: Duration::from_millis(20), seed: plan.seed, task_every: 0, again: 0.3 };
-    let (on, standing) = (TaskRuntime::Docker, 5);
+    let on = TaskRuntime::Docker;
+    let standing = 5;
     let mut violations = match plan.scenario {
         Scenario::KillLeader => {
             let plan = kill_leader::Plan { rounds: plan.rounds, writes, on, standing };

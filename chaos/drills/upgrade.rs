@@ -49,9 +49,11 @@ struct Upgrade<'a> {
 /// # Errors
 /// A compatibility check fails, or a wait times out.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
-    let (old, new) = (Cli::new(&cluster.plan.quorate, cluster).await?, Cli::new(&plan.new, cluster).await?);
+    let old = Cli::new(&cluster.plan.quorate, cluster).await?;
+    let new = Cli::new(&plan.new, cluster).await?;
     ensure!(old.version != new.version, "both executables are version {}", old.version);
-    let (run, apis) = (Run::begin(cluster)?, cluster.apis());
+    let run = Run::begin(cluster)?;
+    let apis = cluster.apis();
     let api = apis.first().cloned().context("the cluster has no manager")?;
     let mut upgrade = Upgrade { cluster, term, run: run.clone(), old, new, api };
 
@@ -131,7 +133,8 @@ impl Upgrade<'_> {
 
     /// Checks the cluster under manager `leader` while only the first `upgraded` managers are new.
     async fn check_mixed(&mut self, leader: usize, upgraded: usize) -> Result<()> {
-        let (term, apis) = (self.term, self.cluster.apis());
+        let term = self.term;
+        let apis = self.cluster.apis();
         let (new, old) = apis.split_at(upgraded);
         let name = &apis[leader].name;
         let age = if leader < upgraded { "new" } else { "old" };

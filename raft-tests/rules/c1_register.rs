@@ -73,7 +73,9 @@ pub fn linearizable(calls: &[Call]) -> Verdict {
 
 /// All outcomes in which the call in `place` has taken effect, with its place free again.
 fn with_effect_of(place: usize, places: &[Option<&Call>], before: BTreeSet<Outcome>) -> BTreeSet<Outcome> {
-    let (mut known, mut next, mut after) = (before.clone(), Vec::from_iter(before), BTreeSet::new());
+    let mut known = before.clone();
+    let mut next = Vec::from_iter(before);
+    let mut after = BTreeSet::new();
     while let Some((done, held)) = next.pop() {
         if done & (1 << place) != 0 {
             after.insert((done & !(1 << place), held));

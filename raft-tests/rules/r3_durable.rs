@@ -36,7 +36,8 @@ impl Durable {
             [("term", &mut before.term, now.term), ("snapshot", &mut before.snapshot, now.snapshot)];
         for (what, before, now) in watermarks {
             if now.is_some() && now < *before {
-                let (from, to) = (before.unwrap_or(0), now.unwrap_or(0));
+                let from = before.unwrap_or(0);
+                let to = now.unwrap_or(0);
                 return Err(format!("R3: the {what} of {id:016x} went back from {from} to {to}"));
             }
             *before = now.or(*before);

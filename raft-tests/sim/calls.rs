@@ -103,7 +103,8 @@ impl Calls {
 
     /// A write is sent for the first time.
     pub(crate) fn sends(&self, world: &World, value: u32, request: ApplyJobRequest, replaces: Option<u32>) {
-        let (min_index, begins) = (self.min_index(), world.moment());
+        let min_index = self.min_index();
+        let begins = world.moment();
         let write = Write { request, replaces, min_index, begins, ends: 0, fate: Fate::Unknown };
         self.writes.borrow_mut().insert(value, write);
     }
@@ -140,7 +141,8 @@ impl Calls {
             let first = write.fate;
             world.judge(Err(format!("C3: the write of {value} was answered {first:?}, then {fate:?}")));
         }
-        (write.fate, write.ends) = (fate, world.moment());
+        write.fate = fate;
+        write.ends = world.moment();
     }
 
     /// A linearizable read that began at `min_index` and `begins` saw `value` in a job, and the state at `index` unless there
@@ -177,7 +179,8 @@ impl Calls {
         let not_done = writes.iter().filter(|(_, write)| matches!(write.fate, Fate::Refused | Fate::Differs));
         refused(not_done.map(|(value, _)| *value), effects)?;
         let indexes = effects.indexes();
-        let (watches, ended) = (self.watches.borrow(), self.ended_watches.borrow());
+        let watches = self.watches.borrow();
+        let ended = self.ended_watches.borrow();
         watches.iter().chain(&*ended).try_for_each(|watched| watched.complete(&indexes))?;
         (0..JOBS).try_for_each(|job| linearizable(&self.on(job, effects)))
     }

@@ -58,7 +58,8 @@ pub(crate) async fn run(world: &World, node: &Node, mut rng: Rng) {
 /// Re-adds a member that knows it was removed, and leaves it with the newest log, so that only it can be
 /// elected.
 async fn abandon(world: &World, node: &Node, member: usize) {
-    let (me, ids) = (node.identity().id, world.ids.borrow().clone());
+    let me = node.identity().id;
+    let ids = world.ids.borrow().clone();
     let (Some(id), Some(own)) = (ids.get(member).copied().map(RaftId), ids.iter().position(|id| *id == me.0))
     else {
         return;

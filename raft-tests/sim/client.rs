@@ -103,7 +103,8 @@ async fn read_on(world: &World, replica: &Replica, job: u64) {
 
 /// A bounded-staleness read.
 async fn read_old(world: &World, replica: &Replica, rng: &mut Rng) {
-    let (job, most) = (rng.below(4), rng.duration_between(Duration::ZERO, Duration::from_secs(3)));
+    let job = rng.below(4);
+    let most = rng.duration_between(Duration::ZERO, Duration::from_secs(3));
     let min_index = world.calls.min_index_as_of(most);
     let consistency = Consistency::Bounded.into();
     let options = ReadOptions { consistency, max_staleness: Some(duration(most)), ..ReadOptions::default() };

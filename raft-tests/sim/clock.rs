@@ -39,7 +39,8 @@ impl Leap {
     pub(crate) async fn happen(self) {
         match self {
             Self::Wall(seconds) => {
-                let (here, mut skews) = (Handle::current().id(), lock(&SKEWS));
+                let here = Handle::current().id();
+                let mut skews = lock(&SKEWS);
                 skews.retain(|(machine, _)| *machine != here);
                 skews.push((here, seconds));
             }

@@ -36,8 +36,8 @@ pub(crate) enum Comeback {
 impl Comeback {
     /// Goes on with it once all members are the same; true when it is over.
     pub(crate) fn act(&mut self, sim: &mut Sim<'_>, world: &World, now: Duration, same: bool) -> bool {
-        let (leader, newest) =
-            (world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads)), world.newest_led());
+        let leader = world.members().iter().position(|seen| seen.is_some_and(|seen| seen.leads));
+        let newest = world.newest_led();
         match *self {
             Self::None => {
                 if let Some(leader) = leader.filter(|_| same) {

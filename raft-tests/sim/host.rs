@@ -78,7 +78,8 @@ pub(crate) async fn run(world: Rc<World>, member: usize) -> Result<(), Box<dyn E
         world.count("torn tails");
     }
     world.starts(member, opened.storage.header.get().raft_id);
-    let (log, security) = (opened.storage.log.clone(), Security::PlaintextAnywhere);
+    let log = opened.storage.log.clone();
+    let security = Security::PlaintextAnywhere;
     let api_addr = format!("{}:{API}", name(member));
     let setup = Setup {
         opened,
@@ -154,7 +155,9 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
     let Baseline { state, mut updates, .. } = beginning;
     world.has(member, &state, true);
     let node = &replica.core.node;
-    let (mut leadership, mut applied, mut compared) = (node.leadership(), state.applied().index.0, None);
+    let mut leadership = node.leadership();
+    let mut applied = state.applied().index.0;
+    let mut compared = None;
     // The last entry reported, unless there was a gap.
     let mut last = Some(applied);
     loop {
@@ -162,7 +165,9 @@ async fn observe(world: &World, member: usize, replica: &Replica, beginning: Bas
         if let Some(leap) = leap {
             leap.happen().await;
         }
-        let (status, leads, view) = (node.status(), leadership.borrow_and_update().me, node.view());
+        let status = node.status();
+        let leads = leadership.borrow_and_update().me;
+        let view = node.view();
         world.says(&status);
         if leads {
             world.orders(Fence { epoch: view.epoch().0, term: status.term.0 });

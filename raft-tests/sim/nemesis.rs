@@ -107,7 +107,8 @@ impl Nemesis {
         rng.shuffle(&mut mix);
         mix.truncate(usize::try_from(rng.between(3, 10)).unwrap_or(5));
         let pause = rng.duration_between(Duration::from_millis(400), Duration::from_millis(2000));
-        let (next, down) = (Duration::from_millis(600), vec![false; world.disks.len()]);
+        let next = Duration::from_millis(600);
+        let down = vec![false; world.disks.len()];
         Self { world, rng, mix, pause, next, ends: BTreeMap::new(), order: 0, down }
     }
 

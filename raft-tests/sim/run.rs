@@ -34,7 +34,8 @@ pub(crate) fn seed(seed: u64) -> Rc<World> {
         });
     }
     let mut nemesis = Nemesis::new(world.clone());
-    let (mut comeback, mut waits_since) = (Comeback::default(), Duration::ZERO);
+    let mut comeback = Comeback::default();
+    let mut waits_since = Duration::ZERO;
     let mut slow_disks = SlowDisks::new(&world);
     while world.broken().is_none() {
         if let Err(error) = sim.step() {

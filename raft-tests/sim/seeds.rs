@@ -160,7 +160,9 @@ impl Runner {
         seeds: impl Iterator<Item = u64>,
         mut judge: impl FnMut(Ended) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        let (clock, mut seeds, mut running) = (Clock::system(), seeds, VecDeque::new());
+        let clock = Clock::system();
+        let mut seeds = seeds;
+        let mut running = VecDeque::new();
         let in_time = || self.until.is_none_or(|until| clock.monotonic() < until);
         loop {
             while running.len() < usize::try_from(self.jobs).unwrap_or(1) && in_time() {
@@ -189,7 +191,10 @@ fn many(first: u64, count: u64, seconds: u64, jobs: u64, minimum: u64) -> Result
     let began = clock.monotonic();
     let until = began.saturating_add(Duration::from_secs(seconds));
     let runner = Runner { jobs, bug: None, until: Some(until) };
-    let (mut sums, mut done, mut twice, mut before) = (BTreeMap::<String, u64>::new(), 0_u64, None, failed());
+    let mut sums = BTreeMap::<String, u64>::new();
+    let mut done = 0_u64;
+    let mut twice = None;
+    let mut before = failed();
     // The first seed runs twice: both runs have to be the same.
     let old: BTreeSet<u64> = before.union(&known(None)).copied().collect();
     let fresh = first..first.saturating_add(count);

@@ -45,7 +45,8 @@ impl Watching<'_> {
     }
 
     fn hears(&mut self, message: WatchResponse) {
-        let (world, index) = (self.world, message.revision);
+        let world = self.world;
+        let index = message.revision;
         match &mut self.watched {
             _ if message.snapshot => {}
             None => self.watched = Some(Watched::from(index)),

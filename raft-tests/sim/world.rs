@@ -206,7 +206,8 @@ impl World {
     /// R1, R3 and R5: what a member says of itself.
     pub(crate) fn says(&self, status: &RaftStatus) {
         let index = |mark: Option<quorate_model::Revision>| mark.map_or(0, |revision| revision.0);
-        let (term, id) = (status.term.0, status.id.0);
+        let term = status.term.0;
+        let id = status.id.0;
         let rules = &mut *self.rules.borrow_mut();
         if status.role == Role::Leader {
             match rules.leaders.leads(term, id) {
@@ -255,7 +256,8 @@ impl World {
 
     /// R2, C3 and O2: what an entry did.
     pub(crate) fn applied(&self, member: usize, events: Arc<[Event]>, state: &State) {
-        let (index, term) = (state.applied().index.0, state.applied().term.0);
+        let index = state.applied().index.0;
+        let term = state.applied().term.0;
         self.note(index ^ term << 24 ^ (member as u64) << 56);
         self.note(turmoil::sim_elapsed().unwrap_or_default().as_nanos() as u64);
         let edited = |event: &Event| match &event.object {

@@ -140,7 +140,8 @@ impl Agent {
             admin: std::sync::OnceLock::new(),
             admin_routes: std::sync::OnceLock::new(),
         });
-        let (node, settings) = (config.node.clone(), crate::admin::settings(&config));
+        let node = config.node.clone();
+        let settings = crate::admin::settings(&config);
         let security = config.security.clone();
         let group = tasks.child("tasks");
         let worker = Arc::new(Worker::new(Arc::clone(&core), node.clone(), group));
@@ -151,7 +152,8 @@ impl Agent {
             node.clone(),
             tasks.child("relays"),
         ));
-        let (session_worker, identified) = (Arc::clone(&worker), identity.clone());
+        let session_worker = Arc::clone(&worker);
+        let identified = identity.clone();
         let session = Session::new(
             Arc::clone(&core),
             session_worker,
@@ -294,7 +296,8 @@ fn build_runtimes(
     }
     if let (Some(process), Some(data_dir)) = (&config.runtimes.process, data_dir) {
         let group = tasks.child("shims");
-        let (shim, logs) = (process.shim.clone(), process.logs);
+        let shim = process.shim.clone();
+        let logs = process.logs;
         all.push(Arc::new(ProcessRuntime::new(data_dir.tasks(), shim, logs, clock.clone(), group)));
     }
     if let Some(store) = &config.runtimes.fake {
@@ -318,7 +321,8 @@ fn spawn_volumes(tasks: &TaskGroup, core: &Arc<Core>, storage: Arc<StorageClient
 }
 
 fn spawn_loops(tasks: &TaskGroup, core: &Arc<Core>, worker: Arc<Worker>, machine: Arc<Machine>) {
-    let (owned, rng) = (Arc::clone(core), core.fork("ledger"));
+    let owned = Arc::clone(core);
+    let rng = core.fork("ledger");
     tasks.spawn(TaskKind::critical("ledger"), async move {
         owned.ledger.write(&owned.clock, rng).await;
         Ok::<_, Infallible>(())

@@ -204,7 +204,8 @@ impl DataDir {
         if let Err(error) = fs::set_permissions(path, fs::Permissions::from_mode(0o700)) {
             tracing::warn!(path = %path.display(), %error, "cannot make the data directory private");
         }
-        let (first, identity) = (identity.starts == 0, identity.next(clock, rng));
+        let first = identity.starts == 0;
+        let identity = identity.next(clock, rng);
         let bytes = serde_json::to_vec_pretty(&identity).map_err(|error| damaged(error.to_string()))?;
         match durable::replace(&file, &bytes) {
             Err(error) if first => {

@@ -147,13 +147,15 @@ impl Monitor {
     }
 
     fn schedule(&mut self) {
-        let (age, starting) = (self.age(), self.trackers.iter().any(Tracker::delays_others));
+        let age = self.age();
+        let starting = self.trackers.iter().any(Tracker::delays_others);
         for (index, tracker) in self.trackers.iter().enumerate() {
             if (!starting || tracker.delays_others())
                 && let Some(pause) = tracker.pause(age)
                 && let Some(probe) = self.idle[index].take()
             {
-                let (target, timeout) = (Arc::clone(&self.target), tracker.timing.timeout);
+                let target = Arc::clone(&self.target);
+                let timeout = tracker.timing.timeout;
                 self.attempts.push(Box::pin(async move {
                     target.clock.sleep(pause).await;
                     let result = Box::pin(target.attempt(&probe, timeout)).await;

@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_restart_keeps_the_deadline_and_a_reboot_ends_the_lease() {
-        let (dir, clock) = (tempfile::tempdir().unwrap(), Clock::manual(Timestamp::EPOCH));
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Clock::manual(Timestamp::EPOCH);
         let file = dir.path().join("lease");
         let open = || Lease::open(Some(file.clone()), clock.clone());
         assert!(open().is_lapsed());

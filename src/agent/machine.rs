@@ -142,7 +142,8 @@ impl Machine {
                 usage.memory_bytes =
                     proc::memory().map_or(0, |memory| memory.total.saturating_sub(memory.available));
                 if let Some(disk) = proc::disk(dir) {
-                    (usage.disk_bytes, usage.disk_capacity_bytes) = (disk.used, disk.capacity);
+                    usage.disk_bytes = disk.used;
+                    usage.disk_capacity_bytes = disk.capacity;
                 }
             }
         }

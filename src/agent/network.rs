@@ -105,7 +105,8 @@ impl Network {
         }
         let mut desired = resume(supervisor.as_ref().and_then(|own| daemon::load(&own.dir)));
         let scope = upgraded_scope.filter(|_| !desired.node.began_with_scopes).unwrap_or(scope);
-        (desired.node.name, desired.node.config) = (config.node.to_string(), node);
+        desired.node.name = config.node.to_string();
+        desired.node.config = node;
         if let Ok(executable) = std::fs::metadata("/proc/self/exe") {
             desired.node.build =
                 format!("{}-{}-{}", env!("CARGO_PKG_VERSION"), executable.len(), executable.mtime());
@@ -193,7 +194,8 @@ impl Network {
             return;
         }
         self.withdrawing.send_if_modified(|tasks| tasks.insert(task.0));
-        let (mut pending, mut following) = (self.withdrawing.subscribe(), self.following.subscribe());
+        let mut pending = self.withdrawing.subscribe();
+        let mut following = self.following.subscribe();
         let leaderless = async {
             while timeout(LEADERLESS_WAIT, following.wait_for(|now| *now)).await.is_ok() {
                 let _lost = following.wait_for(|now| !*now).await.is_ok();

@@ -115,7 +115,8 @@ impl Relays {
         node: Name,
         tasks: TaskGroup,
     ) -> Self {
-        let (permits, refusals) = (Arc::new(Semaphore::new(CAPACITY)), Arc::new(Semaphore::new(MAX_REFUSED)));
+        let permits = Arc::new(Semaphore::new(CAPACITY));
+        let refusals = Arc::new(Semaphore::new(MAX_REFUSED));
         let log_permits = Semaphore::new(MAX_LOGS);
         Self { core, worker, security, node, tasks, permits, log_permits, refusals, dedup: Arc::default() }
     }
@@ -130,7 +131,8 @@ impl Relays {
             tracing::warn!(address, "too many relays; dropping the request");
             return;
         }
-        let (relays, address) = (Arc::clone(self), address.to_owned());
+        let relays = Arc::clone(self);
+        let address = address.to_owned();
         self.tasks.spawn(TaskKind::best_effort("relay"), async move {
             relays.relay(&address, relay_id, permit).await?;
             drop(refusal);
@@ -281,9 +283,11 @@ impl Relays {
     }
 
     async fn signal(&self, order: &SignalOrder) -> Result<(), ApiError> {
-        let (found, signal) = (self.task(order.task_id, ""), signal(&order.signal)?);
-        let (dedup, worker, request) =
-            (Arc::clone(&self.dedup), Arc::clone(&self.worker), order.request_id.clone());
+        let found = self.task(order.task_id, "");
+        let signal = signal(&order.signal)?;
+        let dedup = Arc::clone(&self.dedup);
+        let worker = Arc::clone(&self.worker);
+        let request = order.request_id.clone();
         let (sender, received) = oneshot::channel();
         // Use a separate task, so that a disconnect cannot cancel it between sending and recording the signal.
         self.tasks.spawn(TaskKind::best_effort("signal"), async move {
@@ -291,7 +295,8 @@ impl Relays {
                 // Check after deduplication: an earlier attempt of this request may have ended the task.
                 let (work, runtime) = found?;
                 runtime.signal(&work.unit, signal).await?;
-                let (number, name) = (Some(signal as i32), signal.as_str());
+                let number = Some(signal as i32);
+                let name = signal.as_str();
                 worker.record_event(work.unit.task, TaskEventKind::Signaled, number, name);
                 Ok(())
             };

@@ -79,7 +79,8 @@ impl Reporter {
     /// Waits until a status is to be sent. Safe to cancel.
     pub(crate) async fn ready(&self) {
         self.waiting.ready().await;
-        let (clock, mut starting) = (Clock::system(), self.starting.subscribe());
+        let clock = Clock::system();
+        let mut starting = self.starting.subscribe();
         let due = *lock(&self.due).get_or_insert_with(|| clock.monotonic().saturating_add(LINGER));
         let _either = tokio::time::timeout_at(due.instant(), starting.wait_for(BTreeSet::is_empty)).await;
     }

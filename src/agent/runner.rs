@@ -209,7 +209,8 @@ impl Runner {
             if let Some(since) = disowned {
                 return Box::pin(self.give_up(since)).await;
             }
-            (self.goal.desired, self.goal.removed) = (desired, removed);
+            self.goal.desired = desired;
+            self.goal.removed = removed;
             self.goal.restarts_asked = restarts_asked;
             self.view.halt = halt;
             self.view.unconfirmed = unconfirmed;
@@ -240,8 +241,8 @@ impl Runner {
     /// The outage behind the last fault, if it was more than a brief failure.
     fn outage(&self) -> Option<Outage> {
         self.view.fault.as_ref()?;
-        let (lasted, grace) =
-            (self.core.clock.monotonic().since(self.unavailable?), self.runtime.outage_grace());
+        let lasted = self.core.clock.monotonic().since(self.unavailable?);
+        let grace = self.runtime.outage_grace();
         let confirmed = lasted >= UNKNOWN_AFTER || self.core.runtimes.is_down(self.runtime.kind());
         confirmed.then_some(if lasted >= grace { Outage::Exceeded(grace) } else { Outage::Recent })
     }
@@ -292,7 +293,9 @@ impl Runner {
         {
             start.over(state, &reason);
         }
-        (self.view.fault, self.view.started, self.view.done) = (None, false, None);
+        self.view.fault = None;
+        self.view.started = false;
+        self.view.done = None;
         self.view.adopting &= self.view.seen.is_none();
         Some(Decision { action, durable, over, change })
     }

@@ -176,9 +176,12 @@ impl Session {
     pub(crate) async fn maintain(&self) {
         let mut retry = Redial::new(self.core.fork("retry"));
         let mut refused = REFUSED.delays(self.core.fork("refused"));
-        let (mut redirects, mut known) = (0, BTreeSet::new());
-        let (mut standbys, mut handover) = (Standbys::new(self), None);
-        let (mut wait, mut lost) = (Duration::ZERO, None);
+        let mut redirects = 0;
+        let mut known = BTreeSet::new();
+        let mut standbys = Standbys::new(self);
+        let mut handover = None;
+        let mut wait = Duration::ZERO;
+        let mut lost = None;
         loop {
             let (address, opened) = match handover.take() {
                 Some((address, opened)) => (address, Ok(opened)),
@@ -327,7 +330,8 @@ impl Session {
 
     /// Dials managers until one responds or all attempts have failed.
     async fn connect(&self, known: &mut BTreeSet<String>) -> (String, Result<Opened, End>) {
-        let (mut tries, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut tries = FuturesUnordered::new();
+        let mut dialled = BTreeSet::new();
         let mut timeout = PARALLEL_DIAL_DELAY;
         loop {
             let address = self.next_target();
@@ -401,7 +405,8 @@ impl Session {
 
     /// The current node facts.
     fn facts(&self) -> NodeFacts {
-        let (offer, shape) = (self.core.runtimes.offer(), self.machine.shape());
+        let offer = self.core.runtimes.offer();
+        let shape = self.machine.shape();
         let mut facts = facts::gather(&self.config, offer.borrow().clone(), shape.borrow().clone());
         if let Some(problem) = self.core.runtimes.problem(|kind| self.worker.uses(kind)) {
             facts

@@ -22,7 +22,8 @@ pub(crate) struct Operation {
 impl Start {
     /// Starts timing a newly accepted task.
     pub(crate) fn new(clock: Clock, task: TaskId, node: &str, trace: Option<TraceContext>) -> Self {
-        let (taken, now) = (clock.monotonic(), clock.now());
+        let taken = clock.monotonic();
+        let now = clock.now();
         let span = Span::begin("agent.start", trace, now);
         let span = span.map(|span| span.with("quorate.node", node).with("quorate.task", task));
         Self { clock, taken, span }

@@ -344,7 +344,8 @@ impl Transition<'_> {
             self.exited(exit);
         }
         let status = &mut self.record.status;
-        (status.running_since, status.restarts) = (None, status.restarts.saturating_add(1));
+        status.running_since = None;
+        status.restarts = status.restarts.saturating_add(1);
         self.reason("restart requested");
         self.event(TaskEventKind::Restarting, None, "as requested");
         self.record.retry_at = Some(self.now);

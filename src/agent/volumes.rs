@@ -241,16 +241,19 @@ impl Volumes {
         if held.dir.is_empty() {
             held.path = mount_point;
         }
-        (held.created, held.error) = (true, String::new());
+        held.created = true;
+        held.error = String::new();
         if self.get(&name).as_ref() != Some(&*held) {
-            let (held, root) = (held.clone(), self.root.clone());
+            let held = held.clone();
+            let root = self.root.clone();
             blocking(turn, move || held.save(&root)).await?;
         }
         Ok(())
     }
 
     async fn delete(&self, volume: &NodeVolume) -> Result<(), Fault> {
-        let (name, root) = (volume.engine_name(), self.root.clone());
+        let name = volume.engine_name();
+        let root = self.root.clone();
         let turn = self.turn(&name).await;
         self.engine.remove_volume(&name).await?;
         if let Some(held) = self.get(&name).or_else(|| self.classes.plan(volume).ok()) {

@@ -309,7 +309,8 @@ impl Worker {
     /// Reconciles the local status with the managers': the state is the greater of the two, and the next report is
     /// numbered above theirs.
     fn reconcile(&self, entry: &mut TaskEntry, observed: TaskState, observed_seq: u64, complete: bool) {
-        let (id, status) = (entry.assigned.id, &mut entry.record.status);
+        let id = entry.assigned.id;
+        let status = &mut entry.record.status;
         if observed.may_be_reported() || observed == TaskState::Orphaned {
             status.state = status.state.max(observed);
         }
@@ -363,7 +364,8 @@ impl Worker {
         let own = intent.clone();
         intents.insert(id, sender);
         drop(intents);
-        let (core, unit) = (Arc::clone(&self.core), work.unit);
+        let core = Arc::clone(&self.core);
+        let unit = work.unit;
         let run = if workload.spec.containers.len() > 1 {
             GroupRunner { core, unit, workload, runtime, intent }.run(trace).boxed()
         } else {

@@ -125,7 +125,8 @@ mod tests {
     proptest! {
         #[test]
         fn stays_between_the_jittered_floor_and_the_nominal_wait(seed: u64, attempt in 0_u32..64) {
-            let (delay, nominal) = (POLICY.delay(attempt, &mut Rng::seeded(seed)), POLICY.nominal(attempt));
+            let delay = POLICY.delay(attempt, &mut Rng::seeded(seed));
+            let nominal = POLICY.nominal(attempt);
             prop_assert!(nominal / 2 <= delay + Duration::from_micros(1) && delay <= nominal);
         }
     }

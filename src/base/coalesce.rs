@@ -158,7 +158,8 @@ mod tests {
         fn what_is_taken_is_the_last_value_pushed_for_each_key(
             pushes in prop::collection::vec((0_u8..6, any::<u32>()), 0..60), capacity in 1_usize..8, max in 1_usize..5,
         ) {
-            let (queue, mut model) = (CoalescingQueue::new(capacity), BTreeMap::new());
+            let queue = CoalescingQueue::new(capacity);
+            let mut model = BTreeMap::new();
             for (key, value) in pushes {
                 if queue.push(key, value).is_ok() {
                     model.insert(key, value);

@@ -198,7 +198,8 @@ mod tests {
     #[test]
     fn request_ids_sort_by_time_and_differ_within_a_millisecond() {
         let mut rng = Rng::seeded(1);
-        let (a, b) = (RequestId::generate(NOW, &mut rng), RequestId::generate(NOW, &mut rng));
+        let a = RequestId::generate(NOW, &mut rng);
+        let b = RequestId::generate(NOW, &mut rng);
         assert_ne!(a, b);
         let later = RequestId::generate(Timestamp::from_millis(NOW.as_millis() + 1), &mut rng);
         assert!(later > a && later > b);

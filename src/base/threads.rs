@@ -133,7 +133,8 @@ mod tests {
         let all = Arc::new(AtomicUsize::new(0));
         // Each wakes itself again, as a connection does that always has something to read.
         let task = |number: usize| {
-            let (turns, all) = (turns.clone(), all.clone());
+            let turns = turns.clone();
+            let all = all.clone();
             std::future::poll_fn(move |context| {
                 turns[number].fetch_add(1, Ordering::Relaxed);
                 if all.fetch_add(1, Ordering::Relaxed) >= TASKS * TURNS {
@@ -175,7 +176,8 @@ mod tests {
     #[tokio::test]
     async fn threads_with_deadlines_go_first_and_those_that_they_start_do_not() {
         let nice = || getpriority_process(None).unwrap();
-        let (lane, outside) = (Lane::start("lane", 1).unwrap(), nice());
+        let lane = Lane::start("lane", 1).unwrap();
+        let outside = nice();
         let started = move || crate::tasks::spawn_thread("ordinary", nice).unwrap().join().unwrap();
         let (urgent, started) = lane.run(async move { (nice(), started()) }).await.unwrap();
         assert_eq!((started, nice()), (outside, outside));

@@ -54,10 +54,14 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, millis) = (self.0 / 1_000, self.0 % 1_000);
-        let (days, second_of_day) = (seconds / 86_400, seconds % 86_400);
+        let seconds = self.0 / 1_000;
+        let millis = self.0 % 1_000;
+        let days = seconds / 86_400;
+        let second_of_day = seconds % 86_400;
         let (year, month, day) = civil_from_days(days);
-        let (hour, minute, second) = (second_of_day / 3_600, second_of_day / 60 % 60, second_of_day % 60);
+        let hour = second_of_day / 3_600;
+        let minute = second_of_day / 60 % 60;
+        let second = second_of_day % 60;
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
     }
 }
@@ -68,7 +72,8 @@ impl fmt::Display for Timestamp {
 /// split into 400-year eras of 146,097 days.
 const fn civil_from_days(days: u64) -> (u64, u64, u64) {
     let shifted = days + 719_468;
-    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
+    let era = shifted / 146_097;
+    let day_of_era = shifted % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;
@@ -247,7 +252,8 @@ mod tests {
     #[test]
     fn manual_clock_moves_only_when_told_and_clones_share_it() {
         let clock = Clock::manual(Timestamp::from_millis(1_000));
-        let (other, before) = (clock.clone(), clock.monotonic());
+        let other = clock.clone();
+        let before = clock.monotonic();
         assert!(other.advance(Duration::from_millis(250)));
         assert_eq!(clock.now(), Timestamp::from_millis(1_250));
         assert_eq!(clock.monotonic().since(before), Duration::from_millis(250));
@@ -282,7 +288,8 @@ mod tests {
     proptest! {
         #[test]
         fn text_order_is_time_order(a in 0_u64..253_402_300_800_000, b in 0_u64..253_402_300_800_000) {
-            let (x, y) = (Timestamp::from_millis(a), Timestamp::from_millis(b));
+            let x = Timestamp::from_millis(a);
+            let y = Timestamp::from_millis(b);
             prop_assert_eq!(x.cmp(&y), x.to_string().cmp(&y.to_string()));
         }
     }

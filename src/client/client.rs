@@ -252,7 +252,8 @@ impl Client {
         let mut progress = Progress::default();
         while let Some(next) = attempts.next(self.shared.set.candidates(kind.is_for_the_leader())) {
             clock.sleep_until(next.at).await;
-            let (address, began) = (next.candidate.address, clock.monotonic());
+            let address = next.candidate.address;
+            let began = clock.monotonic();
             let budget = attempts.budget(&address, began);
             let message = self.message(request.clone());
             let left = deadline.since(began).saturating_sub(budget);

@@ -154,7 +154,8 @@ impl Failure {
             return Self::NotConnected(description);
         }
         let mut cause = status.source();
-        let (mut innermost, mut connecting) = (None, false);
+        let mut innermost = None;
+        let mut connecting = false;
         while let Some(error) = cause {
             if error.is::<tonic::TimeoutExpired>() {
                 return Self::Lost("request timed out".to_owned());

@@ -101,7 +101,8 @@ impl Logs {
             }
             if self.stream.is_none() {
                 self.stream = Some(self.open().await?);
-                (self.silence, self.listens) = (Some(self.client.options().deadline), None);
+                self.silence = Some(self.client.options().deadline);
+                self.listens = None;
             }
             match self.receive().await {
                 Ok(Some(reply)) => self.take(reply),
@@ -172,7 +173,8 @@ impl Logs {
         reply.positions.iter().for_each(|position| self.positions.reach(&position.task, &position.cursor));
         reply.lines.iter().for_each(|line| self.positions.reach(&line.task, &line.cursor));
         if !reply.lines.is_empty() {
-            (self.empty_streams, self.away) = (0, None);
+            self.empty_streams = 0;
+            self.away = None;
             self.waiting.push_back(LogEvent::Lines(reply.lines));
         }
         for notice in reply.notices {

@@ -133,7 +133,8 @@ impl ManagerSet {
 
     /// The endpoints; for a write the leader ranks first, else the nearest.
     pub(crate) fn candidates(&self, write: bool) -> Vec<Candidate> {
-        let (now, inner) = (self.clock.monotonic(), lock(&self.inner));
+        let now = self.clock.monotonic();
+        let inner = lock(&self.inner);
         let young = |(latency, at): (Duration, Mono)| (now.since(at) < LATENCY_AGE).then_some(latency);
         let rank = |member: &Member| Rank {
             cooling: member.failed_at.is_some_and(|at| now.since(at) < COOLING),

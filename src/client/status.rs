@@ -82,7 +82,8 @@ impl Client {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (body, ask) = (&body, &ask);
+        let body = &body;
+        let ask = &ask;
         let one = |Candidate { address, channel, .. }: Candidate| async move {
             let mut request = self.message(body.clone());
             request.set_timeout(limit);
@@ -96,7 +97,8 @@ impl Client {
             let failed = Try { endpoint: address.clone(), times: 1, failure: failure.description() };
             ManagerResponse { endpoint: address, answer: Err(failed) }
         };
-        let (mut responses, mut asked) = (Vec::new(), BTreeSet::new());
+        let mut responses = Vec::new();
+        let mut asked = BTreeSet::new();
         loop {
             let mut fresh = self.set().candidates(false);
             fresh.retain(|candidate| asked.insert(candidate.address.clone()));

@@ -46,7 +46,9 @@ fn ids(fake: &Fake) -> Vec<String> {
 #[tokio::test]
 async fn a_leader_change_in_the_middle_of_a_write_keeps_its_request_id() {
     let group = group();
-    let (a, b, c) = (Fake::start(&group).await, Fake::start(&group).await, Fake::start(&group).await);
+    let a = Fake::start(&group).await;
+    let b = Fake::start(&group).await;
+    let c = Fake::start(&group).await;
     a.script([not_leader(&b.address)]);
     b.script([Act::Refuse(ApiError::new(Reason::CommitTimeout, "outcome unknown")), not_leader(&c.address)]);
     let client = client(&[&a.address], options());
@@ -62,7 +64,8 @@ async fn a_leader_change_in_the_middle_of_a_write_keeps_its_request_id() {
 #[tokio::test]
 async fn writes_go_to_the_leader_once_an_answer_named_it_and_reads_stay_where_they_are() {
     let group = group();
-    let (a, b) = (Fake::start(&group).await, Fake::start(&group).await);
+    let a = Fake::start(&group).await;
+    let b = Fake::start(&group).await;
     a.follows(&b.address);
     b.follows(&b.address);
     let client = client(&[&a.address], options());
@@ -77,7 +80,8 @@ async fn writes_go_to_the_leader_once_an_answer_named_it_and_reads_stay_where_th
 #[tokio::test]
 async fn behind_a_balancer_only_the_given_address_is_called() {
     let group = group();
-    let (balancer, leader) = (Fake::start(&group).await, Fake::start(&group).await);
+    let balancer = Fake::start(&group).await;
+    let leader = Fake::start(&group).await;
     balancer.follows(&leader.address);
     balancer.script([Act::Answer, not_leader(&leader.address)]);
     let client = client(&[&balancer.address], Options { learns: false, ..options() });
@@ -91,7 +95,8 @@ async fn behind_a_balancer_only_the_given_address_is_called() {
 #[tokio::test]
 async fn a_dead_endpoint_is_passed_over_and_then_left_alone() {
     let group = group();
-    let (dead, alive) = (dead_address(), Fake::start(&group).await);
+    let dead = dead_address();
+    let alive = Fake::start(&group).await;
     let client = client(&[&dead, &alive.address], options());
     for _ in 0..5 {
         client.get_job(GetJobRequest::default()).await.unwrap();
@@ -103,7 +108,8 @@ async fn a_dead_endpoint_is_passed_over_and_then_left_alone() {
 #[tokio::test]
 async fn a_frozen_endpoint_is_left_with_the_same_request_id() {
     let group = group();
-    let (frozen, alive) = (Fake::start(&group).await, Fake::start(&group).await);
+    let frozen = Fake::start(&group).await;
+    let alive = Fake::start(&group).await;
     frozen.script(vec![Act::Hang; 10]);
     let client = client(
         &[&frozen.address, &alive.address],
@@ -120,7 +126,8 @@ async fn a_frozen_endpoint_is_left_with_the_same_request_id() {
 #[tokio::test]
 async fn a_manager_that_waits_for_a_registry_is_waited_for_unless_it_is_frozen() {
     let group = group();
-    let (a, b) = (Fake::start(&group).await, Fake::start(&group).await);
+    let a = Fake::start(&group).await;
+    let b = Fake::start(&group).await;
     let options = Options { try_limit: Duration::from_millis(50), ..options() };
     let fresh = || client(&[&a.address, &b.address], options.clone());
     let image = ContainerSpec { image: "web:1".to_owned(), ..ContainerSpec::default() };
@@ -218,7 +225,8 @@ async fn a_refusal_for_good_is_not_repeated() {
 
 #[tokio::test]
 async fn where_nobody_listens_the_call_ends_before_its_deadline() {
-    let (one, two) = (dead_address(), dead_address());
+    let one = dead_address();
+    let two = dead_address();
     let options = Options {
         deadline: Duration::from_secs(60),
         unreachable_after: Duration::from_millis(1),
@@ -250,7 +258,9 @@ async fn a_server_of_something_else_is_named_as_such() {
 #[tokio::test]
 async fn every_manager_is_asked_also_those_that_only_the_others_know() {
     let group = group();
-    let (a, b, dead) = (Fake::start(&group).await, Fake::start(&group).await, dead_address());
+    let a = Fake::start(&group).await;
+    let b = Fake::start(&group).await;
+    let dead = dead_address();
     a.knows(&[&a.address, &b.address]);
     b.knows(&[&dead, "192.0.2.1:7420"]);
     let client = client(&[&a.address], options());

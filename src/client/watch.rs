@@ -150,7 +150,9 @@ impl Client {
             wait: Duration::ZERO,
         };
         let assembly = Assembly::resuming(request.start_revision);
-        let (connection, waiting, manager) = (Connection::Closed, VecDeque::new(), String::new());
+        let connection = Connection::Closed;
+        let waiting = VecDeque::new();
+        let manager = String::new();
         Watch { client: self.clone(), request, connection, probe: None, assembly, waiting, manager, history }
     }
 }
@@ -308,13 +310,15 @@ impl Watch {
 
     fn take(&mut self, message: WatchResponse) -> Result<(), ClientError> {
         let Connection::Open(link) = &self.connection else { return Ok(()) };
-        let (address, settled) = (link.address.clone(), link.messages > 1);
+        let address = link.address.clone();
+        let settled = link.messages > 1;
         if let Some(meta) = &message.meta {
             self.client.set().learn_leader(&meta.leader_address);
             if self.manager != meta.manager {
                 let from = std::mem::replace(&mut self.manager, meta.manager.clone());
                 if !from.is_empty() {
-                    let (to, meta) = (self.manager.clone(), meta.clone());
+                    let to = self.manager.clone();
+                    let meta = meta.clone();
                     self.waiting.push_back(WatchEvent::Moved { from, to, meta });
                 }
             }
@@ -387,9 +391,11 @@ impl Watch {
 
     /// Fails if no manager has responded yet and the time allowed for that is up.
     fn gives_up(&mut self) -> Result<(), ClientError> {
-        let (now, options) = (self.client.clock().monotonic(), self.client.options());
+        let now = self.client.clock().monotonic();
+        let options = self.client.options();
         let Some(since) = self.history.since else { return Ok(()) };
-        let (waited, after) = (now.since(since), options.deadline);
+        let waited = now.since(since);
+        let after = options.deadline;
         let unreachable =
             matches!(self.history.last, Some(Failure::NotConnected(_))) && self.untried().is_none();
         if waited < after && !(unreachable && waited >= options.unreachable_after) {

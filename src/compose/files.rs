@@ -141,7 +141,8 @@ impl Files {
 }
 
 fn read(path: &Path) -> io::Result<LocalFile> {
-    let (metadata, mut content) = (fs::metadata(path)?, Vec::new());
+    let metadata = fs::metadata(path)?;
+    let mut content = Vec::new();
     // Opening a pipe could block.
     if !metadata.is_file() {
         return Err(io::Error::other("not a regular file"));
@@ -159,7 +160,10 @@ fn read(path: &Path) -> io::Result<LocalFile> {
 }
 
 fn walk(root: &Path) -> io::Result<Vec<LocalFile>> {
-    let (mut files, mut pending, mut entries, mut bytes) = (Vec::new(), vec![root.to_owned()], 0, 0);
+    let mut files = Vec::new();
+    let mut pending = vec![root.to_owned()];
+    let mut entries = 0;
+    let mut bytes = 0;
     let real_root = root.canonicalize()?;
     while let Some(directory) = pending.pop() {
         for entry in fs::read_dir(directory)? {

@@ -58,7 +58,8 @@ pub(crate) const TABLE: &str = include_str!("keys.txt");
 pub(crate) const SERVICE: &str = "services.*.";
 
 pub(crate) static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
-    let (mut keys, mut section) = (Vec::new(), "");
+    let mut keys = Vec::new();
+    let mut section = "";
     for line in TABLE.lines().filter(|line| !line.starts_with('#')) {
         match line.strip_prefix('[') {
             Some(rest) => section = rest.trim_end_matches(']'),

@@ -27,9 +27,11 @@ pub(crate) struct Certificates {
 impl Certificates {
     /// A host keeps its certificate if the new one is withheld or unusable.
     pub(crate) fn replace(&self, tls: &GatewayTls) {
-        let (old, mut new) = (lock(&self.hosts).clone(), BTreeMap::new());
+        let old = lock(&self.hosts).clone();
+        let mut new = BTreeMap::new();
         for certificate in &tls.certificates {
-            let (hosts, pem) = (&certificate.hosts, &certificate.pem);
+            let hosts = &certificate.hosts;
+            let pem = &certificate.pem;
             let parse = || {
                 let parsed = (!pem.is_empty()).then(|| SiteCertificate::from_pem(pem))?;
                 let parsed =

@@ -82,7 +82,8 @@ impl Shared {
 
     async fn sweep(self: Arc<Self>) {
         while self.closed.run_until_cancelled(tokio::time::sleep(SWEEP_INTERVAL)).await.is_some() {
-            let (pools, now) = (self.table().pools(), Clock::system().monotonic());
+            let pools = self.table().pools();
+            let now = Clock::system().monotonic();
             let is_scarce = self.backend_connections.is_scarce();
             pools.iter().for_each(|pool| pool.sweep(now, is_scarce));
         }

@@ -103,8 +103,10 @@ async fn route(
 ) -> Result<Response<Download>, Refusal> {
     let shared = &*client.shared;
     rewrite::normalize_path(&mut request).map_err(|_| MALFORMED)?;
-    let (authority, uri) = (rewrite::authority(&request).ok_or(BAD_HOST)?, request.uri().clone());
-    let (host, path) = (rewrite::host(&authority).ok_or(BAD_HOST)?, uri.path());
+    let authority = rewrite::authority(&request).ok_or(BAD_HOST)?;
+    let uri = request.uri().clone();
+    let host = rewrite::host(&authority).ok_or(BAD_HOST)?;
+    let path = uri.path();
     if !path::is_routable(path) || request.method() == Method::CONNECT {
         return Err(BAD_PATH);
     }

@@ -118,7 +118,8 @@ pub(crate) fn request(
 ) -> Result<(), http::Error> {
     let upgrade = is_upgrade(request).then(|| request.headers().get(UPGRADE).cloned()).flatten();
     let http2 = upgrade.is_none() && (route.h2c || is_grpc(request));
-    let (has_body, from_http2) = (!request.body().is_end_stream(), request.version() == Version::HTTP_2);
+    let has_body = !request.body().is_end_stream();
+    let from_http2 = request.version() == Version::HTTP_2;
     let prefix = if route.strip_prefix { route.path.as_str() } else { "" };
     if http2 || !prefix.is_empty() || request.uri().authority().is_some() {
         *request.uri_mut() = target(request.uri(), prefix, http2.then_some(authority))?;

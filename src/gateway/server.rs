@@ -23,7 +23,9 @@ const MAX_HEADER_BYTES: u32 = 64 << 10;
 
 /// Serves an address until `closed` is cancelled. The first attempt to bind it precedes the return.
 pub(crate) fn listen(shared: &Arc<Shared>, address: SocketAddr, tls: bool, closed: CancellationToken) {
-    let (mut bound, tasks, shared) = (Listener::open(shared, address, tls), &shared.tasks, shared.clone());
+    let mut bound = Listener::open(shared, address, tls);
+    let tasks = &shared.tasks;
+    let shared = shared.clone();
     tasks.spawn(async move {
         let serve = async {
             loop {

@@ -87,7 +87,9 @@ pub fn load_sources(
     sources: impl IntoIterator<Item = Result<Source, Problems>>,
     options: &LoadOptions,
 ) -> Result<JobFiles, Problems> {
-    let (mut all, mut problems, mut used) = (JobFiles::default(), Vec::new(), BTreeSet::new());
+    let mut all = JobFiles::default();
+    let mut problems = Vec::new();
+    let mut used = BTreeSet::new();
     for source in sources {
         match source.and_then(|source| read(&Arc::new(source), options, &mut used)) {
             Ok(file) => {

@@ -128,7 +128,8 @@ fn released_defaults_are_unchanged() {
         (&plain.namespace, plain.kind, plain.priority)
     );
     assert_eq!((&explicit.restart, &explicit.reschedule), (&plain.restart, &plain.reschedule));
-    let (explicit, plain) = (&explicit.containers["app"], &plain.containers["app"]);
+    let explicit = &explicit.containers["app"];
+    let plain = &plain.containers["app"];
     assert_eq!(
         (explicit.runtime, explicit.pull, explicit.stop.grace),
         (plain.runtime, plain.pull, plain.stop.grace)

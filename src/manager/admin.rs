@@ -47,7 +47,8 @@ pub struct Sources {
 /// The routes.
 pub fn routes(core: Core, sources: Sources, group: TaskGroup) -> Router {
     let Sources { metrics, process, snapshots, hub, log, settings } = sources;
-    let (measured, stored) = (core.clone(), snapshots.clone());
+    let measured = core.clone();
+    let stored = snapshots.clone();
     let measure = move || {
         metrics::api_watch_lag_revisions(hub.lag());
         if gauges::set(&measured, &snapshots) { &[] } else { metrics::LEADER_ONLY }
@@ -91,8 +92,10 @@ impl Admin {
     fn respond(&self, headers: &HeaderMap, ok: bool, reason: &str) -> Response {
         admin::probe(headers, ok, reason, || {
             let meta = self.core.meta(&self.core.node.view());
-            let (manager, leader) = (meta.manager, meta.leader);
-            let (term, applied_revision) = (meta.term, meta.applied_revision);
+            let manager = meta.manager;
+            let leader = meta.leader;
+            let term = meta.term;
+            let applied_revision = meta.applied_revision;
             serde_json::json!(Detail { ok, reason, manager, leader, term, applied_revision })
         })
     }
@@ -119,7 +122,8 @@ async fn readyz(
         Ok(Query(ready)) => ready.max_lag.unwrap_or(u64::MAX),
         Err(why) => return (StatusCode::BAD_REQUEST, format!("{}\n", why.body_text())).into_response(),
     };
-    let (readiness, status) = (admin.readiness(), admin.core.node.status());
+    let readiness = admin.readiness();
+    let status = admin.core.node.status();
     let revision = |known: Option<Revision>| known.map_or(0, |revision| revision.0);
     let lag = revision(status.quorum_committed).saturating_sub(revision(status.applied));
     if readiness.ready() && lag > max_lag {

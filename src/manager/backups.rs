@@ -71,7 +71,8 @@ async fn run(core: Core, schedule: Schedule, group: TaskGroup) -> Result<(), Inf
     let mut since = core.clock.now();
     report(since, None);
     let directory = Directory::new(&dir, &catch_up(&core).await, core.name.as_str());
-    let (files, now) = (directory.clone(), core.clock.now());
+    let files = directory.clone();
+    let now = core.clock.now();
     if let Ok(Some(newest)) = on_thread(&group, move || Ok(files.newest(now))).await {
         // A restart keeps the schedule. Otherwise a restart loop would push out every older backup.
         since = newest;
@@ -80,7 +81,9 @@ async fn run(core: Core, schedule: Schedule, group: TaskGroup) -> Result<(), Inf
     }
     loop {
         catch_up(&core).await;
-        let (backup, files, now) = (core.node.backup(), directory.clone(), core.clock.now());
+        let backup = core.node.backup();
+        let files = directory.clone();
+        let now = core.clock.now();
         let saved = on_thread(&group, move || {
             files.add(
                 now,

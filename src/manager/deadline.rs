@@ -75,7 +75,8 @@ mod tests {
 
     #[tokio::test]
     async fn request_deadline_caps_timeouts() {
-        let (clock, limit) = (Clock::system(), Duration::from_secs(5));
+        let clock = Clock::system();
+        let limit = Duration::from_secs(5);
         assert_eq!(at_most(&clock, limit), limit, "nobody asks");
         let now = clock.monotonic();
         let late = now.saturating_add(Duration::from_secs(9));

@@ -114,10 +114,13 @@ impl Dispatcher {
     #[must_use]
     pub fn new(core: Core, leading: watch::Receiver<Option<Leading>>, resync: Duration) -> Self {
         let ids = RequestIds::new(core.clock.clone(), Rng::from_entropy());
-        let (sessions, heartbeats, entered) = (Arc::default(), Arc::default(), watch::Sender::default());
+        let sessions = Arc::default();
+        let heartbeats = Arc::default();
+        let entered = watch::Sender::default();
         let relays = Arc::new(relay::Relays::new(ids));
         let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let (sets, standbys) = (Arc::new(Semaphore::new(threads.div_ceil(2))), Arc::default());
+        let sets = Arc::new(Semaphore::new(threads.div_ceil(2)));
+        let standbys = Arc::default();
         Self {
             core,
             leading,
@@ -228,7 +231,8 @@ impl Dispatcher {
 
     /// Keeps the stream on standby and starts the session once this manager leads.
     fn stand_by(&self, hello: pb::Hello, inbound: Streaming<pb::SessionRequest>) -> ResponseStream {
-        let (dispatcher, guard) = (self.clone(), StandbyGuard::new(&self.standbys));
+        let dispatcher = self.clone();
+        let guard = StandbyGuard::new(&self.standbys);
         let begun = async move {
             let mut leading = dispatcher.leading.clone();
             // An error means that the manager stops.

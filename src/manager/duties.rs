@@ -218,7 +218,8 @@ impl LeaderLog {
         if status.removed {
             return;
         }
-        let (me, voters) = (status.id, status.members.iter().filter(|member| member.voter));
+        let me = status.id;
+        let voters = status.members.iter().filter(|member| member.voter);
         // Only a former leader knows which peers stopped responding.
         let lost = voters.clone().filter(|m| m.id != me && m.last_answer.is_some_and(|ago| ago >= GRACE));
         let mut silent: Vec<&str> = lost.map(|member| member.name.as_str()).collect();

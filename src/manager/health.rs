@@ -67,7 +67,8 @@ pub async fn not_serving(reporter: &HealthReporter) {
 /// Spawns a task that keeps the reporter up to date.
 pub fn follow(core: &Core, reporter: HealthReporter, group: &TaskGroup) {
     let node = core.node.clone();
-    let (leaving, stop) = (core.leaving.clone(), group.clone());
+    let leaving = core.leaving.clone();
+    let stop = group.clone();
     group.spawn(TaskKind::critical("health").drains(), async move {
         let mut leadership = node.leadership();
         let mut applied = node.applied();

@@ -57,10 +57,12 @@ impl Hub {
         let base = state.applied().index;
         let bounds = Bounds { entries: limits.revisions, bytes: limits.bytes };
         let ring = Arc::new(Mutex::new(Ring::new(base, bounds)));
-        let (head, registry) = (watch::Sender::new(base), Registry::default());
+        let head = watch::Sender::new(base);
+        let registry = Registry::default();
         let throttle = Throttle::new(Clock::system(), base, registry.clone());
         let hub = Self { ring, head, registry };
-        let (tallies, lost) = (Tallies::default(), false);
+        let tallies = Tallies::default();
+        let lost = false;
         let feed = Feed { hub: hub.clone(), updates, applied, before: state, tallies, lost, throttle };
         group.spawn(TaskKind::critical("watch hub"), feed.run());
         hub
@@ -223,7 +225,8 @@ mod tests {
     #[tokio::test]
     async fn history_restarts_after_dropped_updates() {
         let group = TaskGroup::new("test", |failure| eprintln!("{failure}"));
-        let (mut lab, (tell, updates)) = (lab::Lab::new(), broadcast::channel(4));
+        let mut lab = lab::Lab::new();
+        let (tell, updates) = broadcast::channel(4);
         let (reach, applied) = watch::channel(Revision(0));
         let hub = Hub::start(
             Baseline { state: lab.state.clone(), updates, applied },

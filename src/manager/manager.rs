@@ -213,7 +213,9 @@ impl Manager {
         let threads = Threads::start().map_err(no_threads)?;
         let tasks = consensus.clone();
         // The hub also sees entries replayed at startup, so that watches from other managers can resume here.
-        let (api, watches, watching) = (threads.api.handle().clone(), config.watches, group.clone());
+        let api = threads.api.handle().clone();
+        let watches = config.watches;
+        let watching = group.clone();
         let watch = move |baseline| {
             let _api = api.enter();
             Hub::start(baseline, &watches, &watching)
@@ -248,7 +250,8 @@ impl Manager {
         Duties::start(core.clone(), dispatcher, duties, leading, &group);
         info!(manager = %core.name, api = %addresses.api, agents = %addresses.agents, raft = %addresses.raft,
               admin = %addresses.admin, "manager started");
-        let (data_dir, drain) = (config.data_dir, config.drain);
+        let data_dir = config.data_dir;
+        let drain = config.drain;
         Ok(Self { core, group, calls, consensus, threads, connections, addresses, data_dir, drain })
     }
 
@@ -330,7 +333,8 @@ fn prepare_tls(config: &ManagerConfig, bound: Addresses) -> Result<(), PkiError>
             config.name
         )));
     }
-    let (api, agents) = (config.api.advertised(bound.api), config.agents.advertised(bound.agents));
+    let api = config.api.advertised(bound.api);
+    let agents = config.agents.advertised(bound.agents);
     let hosts =
         [&api, &agents].into_iter().filter_map(|address| address.rsplit_once(':')?.0.rsplit('/').next());
     tls.add_names(&hosts.chain(["localhost", "127.0.0.1", "::1"]).map(str::to_owned).collect::<Vec<_>>())?;
@@ -340,7 +344,8 @@ fn prepare_tls(config: &ManagerConfig, bound: Addresses) -> Result<(), PkiError>
 
 /// Opens the data directory on a blocking thread and logs any damage.
 async fn open_store(config: &ManagerConfig, mut rng: Rng) -> Result<Opened, StartError> {
-    let (path, name) = (config.data_dir.clone(), config.name.to_string());
+    let path = config.data_dir.clone();
+    let name = config.name.to_string();
     let options = LogOptions {
         on_flush: |took| metrics::store_fsync_duration("log", took),
         reserve_bytes: config.disk_reserve,
@@ -396,7 +401,8 @@ async fn serve(
     let raft = RaftApi::new(core.clone(), router.clone(), config.version.clone());
     let jobs = JobApi::new(core.clone(), router.clone(), relays);
     let scheduling = jobs.scheduling().max_decoding_message_size(MAX_API_MESSAGE);
-    let (stacks, jobs) = (StackServiceServer::new(jobs.clone()), JobServiceServer::new(jobs));
+    let stacks = StackServiceServer::new(jobs.clone());
+    let jobs = JobServiceServer::new(jobs);
     let nodes = NodeApi::new(core.clone(), router.clone(), dispatcher.clone());
     let deployments = DeploymentApi::new(core.clone(), router.clone());
     let snapshots = SnapshotApi::new(core.clone(), calls.clone());
@@ -476,7 +482,8 @@ fn node_routes(
 
 /// Serves the API until `calls` is cancelled, then sends GOAWAY and finishes in-flight requests.
 fn spawn_api(config: &ManagerConfig, routes: Routes, listener: Listener, calls: &TaskGroup) {
-    let (mut server, over) = (config.security.server(Profile::Api), calls.clone());
+    let mut server = config.security.server(Profile::Api);
+    let over = calls.clone();
     calls.spawn(TaskKind::critical("api server").drains(), async move {
         let over = async move { over.cancelled().await };
         log_exit(

@@ -90,7 +90,8 @@ impl Router {
         let Some(after) = page.after.as_ref().filter(|after| after.manager != self.core.name.as_str()) else {
             return Ok(None);
         };
-        let (name, address) = (after.manager.clone(), self.core.api_address(&after.manager));
+        let name = after.manager.clone();
+        let address = self.core.api_address(&after.manager);
         if address.is_empty() || request.metadata().contains_key(FORWARDED_BY) {
             return Err(expired(&name));
         }
@@ -122,7 +123,8 @@ impl Router {
             _ if ApiError::is_ours(&status) => status,
             // A short client deadline does not mean that the other manager is down.
             Code::DeadlineExceeded | Code::Cancelled if wait < FORWARD_DEADLINE => {
-                let (name, wait) = (&owner.name, format_duration(wait));
+                let name = &owner.name;
+                let wait = format_duration(wait);
                 let text = format!("manager {name}, which holds this listing, did not respond within {wait}");
                 ApiError::new(Reason::ReadTimeout, text).into()
             }

@@ -81,7 +81,8 @@ pub(crate) fn measured(routes: Routes, manager: Name, clock: Clock) -> Routes {
 
 async fn serve(State(server): State<Server>, request: Request, next: Next) -> Response {
     let Server { manager, clock, failures } = server;
-    let (started, uri) = (clock.monotonic(), request.uri().clone());
+    let started = clock.monotonic();
+    let uri = request.uri().clone();
     let method = method(uri.path());
     let from = context(request.headers());
     let span = Span::begin(method, from, clock.now());

@@ -38,7 +38,9 @@ impl Replica {
     /// # Errors
     /// As [`Node::start`].
     pub async fn start(name: Name, setup: Setup, group: &TaskGroup) -> Result<(Self, Baseline), StartError> {
-        let (clock, security, watching) = (Clock::system(), setup.security.clone(), group.clone());
+        let clock = Clock::system();
+        let security = setup.security.clone();
+        let watching = group.clone();
         let watch = move |baseline: Baseline| {
             let Baseline { state, updates, applied } = &baseline;
             let same =

@@ -65,7 +65,8 @@ impl Rule {
 /// Describes a violation.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (job, place) = (&self.job, self.place());
+        let job = &self.job;
+        let place = self.place();
         match self.relation {
             Relation::Distinct(1) => write!(f, "another replica runs {place} (distinct)"),
             Relation::Distinct(limit) => write!(f, "{limit} other replicas run {place} (distinct)"),
@@ -224,7 +225,8 @@ fn check_job_rules(spec: &JobSpec, options: &PlacementOptions, out: &mut Invalid
         ("jobAntiAffinities", &options.job_anti_affinities, "distinct_hosts, distinct or placement.spread"),
     ] {
         for (index, entry) in entries.iter().enumerate() {
-            let (path, job) = (format!("placement.{list}[{index}]"), &entry.job);
+            let path = format!("placement.{list}[{index}]");
+            let job = &entry.job;
             match topology(entry) {
                 Err(why) => out.push(format!("{path}.topology"), why),
                 Ok(_) if job == spec.name.as_str() => {

@@ -317,7 +317,8 @@ mod tests {
         let signal = |replicas, image: &str, stored: Option<&JobSpec>, version| {
             let mut spec = service(replicas);
             let app = spec.containers.values_mut().next().unwrap();
-            (app.stop.signal, app.image) = (String::new(), Some(image.to_owned()));
+            app.stop.signal = String::new();
+            app.image = Some(image.to_owned());
             spec.settle_stop_signals(stored, version);
             assert_eq!(spec.validate(), Ok(()));
             spec.containers.pop_first().unwrap().1.stop.signal

@@ -111,7 +111,8 @@ pub(crate) fn check(containers: &Containers, out: &mut InvalidList) {
                 out.push(format!("containers.{name}.{field}"), reason);
             }
         };
-        let (options, runs_once) = (&spec.options, matches!(spec.role(), Role::Prestart | Role::Poststop));
+        let options = &spec.options;
+        let runs_once = matches!(spec.role(), Role::Prestart | Role::Poststop);
         let timed = !options.hook_timeout.is_empty();
         refuse(
             timed && !runs_once,
@@ -170,7 +171,8 @@ mod tests {
     fn containers(all: &[(&str, &str, u32)]) -> Containers {
         let one = |(name, hook, order): &(&str, &str, u32)| {
             let mut spec = Box::<ContainerSpec>::default();
-            (spec.options.hook, spec.options.order) = ((*hook).to_owned(), *order);
+            spec.options.hook = (*hook).to_owned();
+            spec.options.order = *order;
             (name.parse().unwrap(), spec)
         };
         all.iter().map(one).collect()
@@ -202,7 +204,8 @@ mod tests {
         let mut all = containers(&[("a", "", 1), ("b", "sidecar", 0)]);
         let sidecar = all.get_mut("b").unwrap();
         sidecar.runtime = crate::RuntimeKind::Process;
-        (sidecar.options.hostname, sidecar.options.hook_timeout) = ("b".into(), "1s".into());
+        sidecar.options.hostname = "b".into();
+        sidecar.options.hook_timeout = "1s".into();
         let expected = ["a.order", "b.hookTimeout", "b.runtime", "b.hostname"];
         assert_eq!(paths(&all), expected.map(|path| format!("containers.{path}")));
     }

@@ -127,7 +127,8 @@ pub(crate) fn sort(networks: &mut [NetworkReference]) {
 
 /// Checks the rules that relate networks and routes to other fields.
 pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
-    let (networks, routes) = (&spec.task_options.networks, &spec.job_options.routes);
+    let networks = &spec.task_options.networks;
+    let routes = &spec.job_options.routes;
     for (path, set) in [("networks", !networks.is_empty()), ("routes", !routes.is_empty())] {
         if set && spec.is_disconnected() {
             out.push(path, "cannot be combined with network mode none: remove one of them");

@@ -70,7 +70,8 @@ impl Port {
 
     /// The first node port that both would bind.
     fn conflict(&self, other: &Self) -> Option<u16> {
-        let (ours, theirs) = (self.range(self.host?), other.range(other.host?));
+        let ours = self.range(self.host?);
+        let theirs = other.range(other.host?);
         let first = *ours.start().max(theirs.start());
         if self.udp != other.udp || !ours.contains(&first) || !theirs.contains(&first) {
             return None;

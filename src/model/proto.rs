@@ -14,7 +14,8 @@ pub use container::{containers, ports, restart, volumes};
 /// Encodes a timestamp.
 #[must_use]
 pub fn timestamp(at: Timestamp) -> pbjson_types::Timestamp {
-    let (seconds, millis) = (at.as_millis() / 1000, at.as_millis() % 1000);
+    let seconds = at.as_millis() / 1000;
+    let millis = at.as_millis() % 1000;
     // Both fit: u64::MAX / 1000 is below i64::MAX, and a thousand millions is below i32::MAX.
     pbjson_types::Timestamp {
         seconds: seconds.cast_signed(),

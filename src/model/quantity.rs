@@ -165,7 +165,8 @@ pub fn parse_memory(path: &str, text: &str) -> Result<u64, Invalid> {
 /// Formats millicores as cores: `1.5`, `0.25`.
 #[must_use]
 pub fn cpu(millis: u64) -> String {
-    let (whole, part) = (millis / 1000, millis % 1000);
+    let whole = millis / 1000;
+    let part = millis % 1000;
     if part == 0 {
         return whole.to_string();
     }

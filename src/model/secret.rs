@@ -204,7 +204,8 @@ pub(crate) fn check(path: &str, container: &ContainerSpec, out: &mut InvalidList
         let reason = format!("too many secrets and configs: {count}, at most {MAX_REFERENCES}");
         return out.push(format!("{path}.secrets"), reason);
     }
-    let (mut variables, mut files) = (BTreeSet::new(), Vec::<String>::new());
+    let mut variables = BTreeSet::new();
+    let mut files = Vec::<String>::new();
     // The field rules report a missing name.
     for reference in container.references().filter(|reference| !reference.source.is_empty()) {
         let at = format!("{path}.{}", reference.field());

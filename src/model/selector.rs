@@ -210,7 +210,8 @@ impl<'a> Reader<'a> {
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, one) in self.0.iter().enumerate() {
-            let (comma, key) = (if i > 0 { "," } else { "" }, &one.key);
+            let comma = if i > 0 { "," } else { "" };
+            let key = &one.key;
             match &one.test {
                 Test::Equal(value) => write!(f, "{comma}{key}={}", quoted(value))?,
                 Test::NotEqual(value) => write!(f, "{comma}{key}!={}", quoted(value))?,

@@ -515,7 +515,8 @@ mod tests {
         assert_eq!(TaskEventKind::from_number(99), None);
         let mut status = TaskStatus::by_manager(TaskState::Running, Timestamp::EPOCH);
         for i in 0..15 {
-            let (kind, at) = (TaskEventKind::Exited, Timestamp::from_millis(i));
+            let kind = TaskEventKind::Exited;
+            let at = Timestamp::from_millis(i);
             status = status.with_event(TaskEvent { kind, at, code: Some(1), detail: None });
         }
         let times: Vec<u64> = status.events.iter().map(|e| e.at.as_millis()).collect();

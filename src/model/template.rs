@@ -135,7 +135,8 @@ fn rewrite<E>(
     dollar: &str,
     mut value: impl FnMut(&str) -> Result<String, E>,
 ) -> Result<String, E> {
-    let (mut out, mut rest) = (String::new(), text);
+    let mut out = String::new();
+    let mut rest = text;
     while let Some((literal, after)) = rest.split_once('$') {
         out += literal;
         if let Some((name, tail)) = leading_variable(after) {
@@ -194,7 +195,8 @@ fn expand_with(
     container: &ContainerSpec,
     mut value: impl FnMut(&str, &str) -> Result<String, String>,
 ) -> Result<ContainerSpec, InvalidList> {
-    let (mut container, mut errors) = (container.clone(), InvalidList::default());
+    let mut container = container.clone();
+    let mut errors = InvalidList::default();
     if std::mem::take(&mut container.options.expand_variables) {
         for_each_template(&mut container, |path, text| match rewrite(text, "$", |name| value(path, name)) {
             Ok(expanded) => *text = expanded,

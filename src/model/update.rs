@@ -221,7 +221,8 @@ fn read<T>(text: &str, parse: fn(&str) -> Option<T>) -> Option<T> {
 }
 
 pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
-    let (options, kind) = (&spec.job_options, spec.kind.as_str());
+    let options = &spec.job_options;
+    let kind = spec.kind.as_str();
     let replicated = matches!(spec.kind, JobKind::Service { .. });
     if !spec.kind.is_batch() {
         check_update(spec, out);
@@ -241,7 +242,8 @@ pub(crate) fn check(spec: &JobSpec, out: &mut InvalidList) {
     }
     let mut seen = BTreeSet::new();
     for (i, dependency) in options.depends_on.iter().enumerate() {
-        let (path, name) = (format!("dependsOn[{i}].job"), &dependency.job);
+        let path = format!("dependsOn[{i}].job");
+        let name = &dependency.job;
         if name == spec.name.as_str() {
             out.push(path, format!("dependency cycle: {name} depends on itself"));
         } else if !seen.insert(name) {

@@ -89,8 +89,9 @@ impl Resolver {
                 Some(Answer::Respond(response)) => drop(socket.send_to(&response, client).await),
                 Some(Answer::Forward(failure)) => {
                     let Some(permit) = self.permit(client.ip(), Pending::ForwardedQuery) else { continue };
-                    let (resolver, socket, query) =
-                        (Arc::clone(&self), Arc::clone(&socket), buffer[..length].to_vec());
+                    let resolver = Arc::clone(&self);
+                    let socket = Arc::clone(&socket);
+                    let query = buffer[..length].to_vec();
                     let probes = tasks.clone();
                     spawn(&tasks, "dns-forward", async move {
                         let response = match resolver.forward(client.ip(), &query, false, &probes).await {

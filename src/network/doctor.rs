@@ -110,7 +110,8 @@ pub(crate) async fn kernel(settings: &NetworkSettings) -> Result<String, String>
     let [task_range, service_range] = plan::ranges(settings)?;
     let local = task_range.addr().into();
     let uplink = Uplink { name: String::new(), exclusive: None, local, announced: local, mtu: 0 };
-    let (subnet, peers) = (task_range, Vec::new());
+    let subnet = task_range;
+    let peers = Vec::new();
     let topology = Topology {
         node: 0,
         subnet,
@@ -180,7 +181,8 @@ pub async fn running(dir: &Path, desired: &Desired, restart: &str) -> Vec<Check>
 }
 
 async fn tunnel(peer: &MapPeer, port: u32, mtu: u32) -> Check {
-    let (name, address) = (format!("tunnel to {}", peer.name), &peer.address);
+    let name = format!("tunnel to {}", peer.name);
+    let address = &peer.address;
     let Ok(subnet) = peer.subnet.parse() else {
         return Check::new(&name, Err("it has no subnet: run quorate doctor there".to_owned())).optional();
     };

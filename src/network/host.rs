@@ -41,7 +41,8 @@ pub(crate) fn prerequisites(settings: &NetworkSettings) -> Result<(), String> {
 pub(crate) async fn on_new_thread(
     work: impl Future<Output = Result<(), String>> + Send + 'static,
 ) -> Result<(), String> {
-    let (runtime, (done, result)) = (tokio::runtime::Handle::current(), tokio::sync::oneshot::channel());
+    let runtime = tokio::runtime::Handle::current();
+    let (done, result) = tokio::sync::oneshot::channel();
     let work = Box::pin(work);
     quorate_base::tasks::spawn_thread("netns", move || drop(done.send(runtime.block_on(work))))
         .map_err(|error| format!("cannot start a thread: {error}"))?;

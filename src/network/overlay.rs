@@ -166,7 +166,8 @@ impl Overlay {
         for (address, _) in plan::members(desired.map.tasks_on(topology.node)) {
             status.tasks.entry(address).or_default();
         }
-        (status.gateway, status.mtu) = (Some(gateway), topology.mtu);
+        status.gateway = Some(gateway);
+        status.mtu = topology.mtu;
         status.warnings.extend(self.warnings.iter().cloned());
         Ok(())
     }

@@ -72,7 +72,8 @@ impl DataPlane {
     /// Follows `desired` until its sender is dropped. Maps that arrive during an update are coalesced.
     pub async fn run(&mut self, mut desired: watch::Receiver<Desired>) {
         let clock = Clock::system();
-        let (mut audited, mut changed) = (clock.monotonic(), true);
+        let mut audited = clock.monotonic();
+        let mut changed = true;
         loop {
             // An audit waits for a pause between updates, but not forever.
             let audit = clock.monotonic().since(audited) >= AUDIT_INTERVAL * (1 + u32::from(changed));

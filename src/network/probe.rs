@@ -28,7 +28,8 @@ pub(crate) async fn respond(socket: UdpSocket) {
 /// The largest packet up to `mtu` that makes the round trip, if any does.
 pub(crate) async fn path_mtu(peer: SocketAddr, mtu: u32) -> Option<u32> {
     // WireGuard repeats a lost handshake after five seconds.
-    let (mut good, mut bad) = (passes(peer, SMALLEST, 20).await.then_some(SMALLEST)?, mtu);
+    let mut good = passes(peer, SMALLEST, 20).await.then_some(SMALLEST)?;
+    let mut bad = mtu;
     if passes(peer, mtu, 5).await {
         return Some(mtu);
     }

@@ -137,7 +137,8 @@ fn candidates(backends: &Backends, turn: &mut usize) -> Vec<SocketAddr> {
 }
 
 async fn serve_tcp(listener: TcpListener, backends: Backends, tasks: TaskGroup) {
-    let (permits, mut turn) = (Arc::new(Semaphore::new(MAX_CLIENTS)), 0);
+    let permits = Arc::new(Semaphore::new(MAX_CLIENTS));
+    let mut turn = 0;
     while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let (client, _) = socket::accept(&listener).await;
         let Some(share) = backends.take_descriptors(2) else { continue };
@@ -163,7 +164,8 @@ async fn serve_udp(socket: Arc<UdpSocket>, backends: Backends, tasks: TaskGroup)
     let mut sessions = Sessions::new();
     // One busy port leaves descriptors to the namespace's other ports.
     let max_sessions = MAX_CLIENTS.min(backends.descriptors.total() / 4);
-    let (mut buffer, mut turn) = (Vec::with_capacity(MAX_DATAGRAM), 0);
+    let mut buffer = Vec::with_capacity(MAX_DATAGRAM);
+    let mut turn = 0;
     loop {
         buffer.clear();
         let Ok((_, client)) = socket.recv_buf_from(&mut buffer).await else { continue };
@@ -204,7 +206,8 @@ async fn relay_udp(
     backend: SocketAddr,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> io::Result<()> {
-    let (server, mut reply) = (socket::connect_udp(backend).await?, Vec::with_capacity(MAX_DATAGRAM));
+    let server = socket::connect_udp(backend).await?;
+    let mut reply = Vec::with_capacity(MAX_DATAGRAM);
     loop {
         reply.clear();
         tokio::select! {

@@ -52,7 +52,8 @@ fn sample(change: impl FnOnce(&mut NetworkMap)) -> Desired {
         ..NetworkMap::default()
     };
     for (id, name) in [(1, "web"), (2, "db")] {
-        let (address, subnet) = (format!("10.0.0.{id}"), format!("10.210.{id}.0/24"));
+        let address = format!("10.0.0.{id}");
+        let subnet = format!("10.210.{id}.0/24");
         map.peers.insert(id, MapPeer { name: format!("n{id}"), address, subnet, ..MapPeer::default() });
         let aliases = vec![format!("Old_{name}")];
         let networks = vec![NetworkMembership { id, name: format!("net{id}"), aliases, internal: false }];

@@ -47,7 +47,8 @@ impl<'a> Balancer<'a> {
         let view = self.view;
         let planned = self.planned.get_or_insert_with(|| without_leaving_tasks(view));
         let limit = job.spec().map_or(0, |spec| view.rebalance_batch(job, spec));
-        let (cost, mut moves) = (view.nodes().count() + view.desired_count(job) as usize, Vec::new());
+        let cost = view.nodes().count() + view.desired_count(job) as usize;
+        let mut moves = Vec::new();
         while moves.len() < limit && (moves.is_empty() || self.effort > 0) {
             self.effort = self.effort.saturating_sub(cost);
             let Some(found) = next_move(planned, tasks, accept) else { break };
@@ -93,7 +94,8 @@ impl Suggestion {
 #[must_use]
 pub fn suggest_moves(view: &State, jobs: &[JobId]) -> Suggestion {
     let mut balancer = Balancer::new(view, SUGGESTION_EFFORT);
-    let (mut suggestion, mut queue) = (Suggestion::default(), VecDeque::new());
+    let mut suggestion = Suggestion::default();
+    let mut queue = VecDeque::new();
     for job in jobs.iter().filter_map(|id| view.job(*id)) {
         let running = view.running_rebalance(job.id).map(|_| "it is being rebalanced");
         match running.or_else(|| view.rebalance_obstacle(job)) {

@@ -173,7 +173,8 @@ impl Simulation {
         if !self.moved
             && let Some(job) = self.state.job(job)
         {
-            let (namespace, job) = (job.namespace.to_string(), job.name.to_string());
+            let namespace = job.namespace.to_string();
+            let job = job.name.to_string();
             let promote =
                 pb::RolloutControl { namespace, job, version: 0, verb: pb::RolloutVerb::Promote.into() };
             let _refused = self.run(Kind::Control(promote).into());

@@ -15,7 +15,8 @@ impl Reconciler for Ended {
 
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
         let mut outcome = Outcome::default();
-        let (mut stop, mut purge) = (Vec::<TaskId>::new(), Vec::<TaskId>::new());
+        let mut stop = Vec::<TaskId>::new();
+        let mut purge = Vec::<TaskId>::new();
         for job in tick.jobs(view) {
             match job.status {
                 JobStatus::Active => {}

@@ -91,7 +91,8 @@ fn summary(view: &State, task: &Task, verdicts: &[Verdict], feasible: usize) -> 
     else {
         return format!("is pending: {}", pending_reason(view, task));
     };
-    let (node, best) = (name(view, own.node), name(view, verdicts[0].node));
+    let node = name(view, own.node);
+    let best = name(view, verdicts[0].node);
     let global = view.spec_of(task).is_some_and(|spec| spec.kind.is_global());
     let pinned =
         view.spec_of(task).is_some_and(|spec| spec.stays_on_node()) || view.has_undeclared_data(task);

@@ -43,11 +43,15 @@ impl Reconciler for GlobalBatch {
 
 fn plan(view: &State, job: &Job, spec: &JobSpec, now: Timestamp) -> Vec<Command> {
     let mut unvisited: BTreeSet<NodeId> = view.nodes().filter(|n| view.hosts(job, n)).map(|n| n.id).collect();
-    let (mut stop, mut close, mut new_tasks) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut busy, mut failed) = (false, false);
+    let mut stop = Vec::new();
+    let mut close = Vec::new();
+    let mut new_tasks = Vec::new();
+    let mut busy = false;
+    let mut failed = false;
     let tasks = slot::tasks(view, job.id);
     for slot in slot::slots(&tasks) {
-        let (task, wanted) = (slot.newest, unvisited.remove(&NodeId(slot.id.0)));
+        let task = slot.newest;
+        let wanted = unvisited.remove(&NodeId(slot.id.0));
         let current = job.is_current(task.version);
         let Some(node) = view.node(NodeId(slot.id.0)) else {
             close.extend(slot.tasks.iter().filter(|t| t.desired < TaskState::Remove).map(|t| t.id));

@@ -24,7 +24,8 @@ pub(crate) fn reorder<'a, T, V: Ord>(
         let unlisted: BTreeSet<_> =
             domains.iter().flatten().filter(|one| target(one.as_deref()).is_none()).collect();
         let rest = 100_u32.saturating_sub(rule.targets.iter().map(|(_, share)| share).sum());
-        let (mut kept, mut ranked) = (BTreeMap::new(), Vec::new());
+        let mut kept = BTreeMap::new();
+        let mut ranked = Vec::new();
         for (replica, domain) in replicas.drain(..).zip(&domains).rev() {
             let halves: u64 = *kept.entry(domain).and_modify(|halves| *halves += 2).or_insert(1_u64);
             let listed = domain.as_ref().and_then(|value| target(value.as_deref()));

@@ -67,7 +67,8 @@ impl Reconciler for Nodes {
 
 /// Returns the tasks of a node that has been down too long, or else schedules a wakeup for that time.
 fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId> {
-    let (now, due) = (tick.moment(view), node.status_since.saturating_add(view.settings().orphan_after));
+    let now = tick.moment(view);
+    let due = node.status_since.saturating_add(view.settings().orphan_after);
     let mut found = Vec::new();
     if due > now {
         if view.active_task_count(node.id) > 0 {

@@ -29,7 +29,8 @@ pub(crate) fn deferrable(
         return BTreeMap::new();
     }
     for id in view.tasks_changed_since(before) {
-        let (old, new) = (before.task(id), view.task(id));
+        let old = before.task(id);
+        let new = view.task(id);
         if !old.zip(new).is_some_and(|(old, new)| is_startup_step(old, new))
             && let Some(task) = new.or(old)
             && jobs.remove(&task.job).is_some()
@@ -54,7 +55,8 @@ pub(crate) fn deferred_timer(view: &State, id: JobId, at: Timestamp, now: Timest
 fn delay(before: &State, view: &State, id: JobId) -> Option<Duration> {
     let job = view.job(id)?;
     let JobKind::Service { replicas: replicas @ MIN_REPLICAS.. } = job.spec()?.kind else { return None };
-    let (old, new) = (before.deployment(job)?, view.deployment(job)?);
+    let old = before.deployment(job)?;
+    let new = view.deployment(job)?;
     let unchanged = Arc::ptr_eq(before.job(id)?, job) && old.status == new.status;
     (unchanged && (new.initial || !new.is_open())).then_some((DELAY_PER_REPLICA * replicas).min(MAX_DELAY))
 }

@@ -297,12 +297,14 @@ mod tests {
 
     #[test]
     fn a_sweep_drops_the_subscriptions_of_purged_jobs() {
-        let (mut lab, mut passes) = (Lab::newest(), Passes::default());
+        let mut lab = Lab::newest();
+        let mut passes = Passes::default();
         let mut spec = lab::spec("monitor", JobKind::Global).unwrap();
         spec.job_options
             .depends_on
             .push(Dependency { job: "db".to_owned(), condition: "healthy".to_owned() });
-        let (namespace, name) = (spec.namespace.clone(), spec.name.clone());
+        let namespace = spec.namespace.clone();
+        let name = spec.name.clone();
         lab.job(spec).unwrap();
         let mut subscriptions = |lab: &mut Lab| {
             for _ in 0..4 {

@@ -58,13 +58,15 @@ struct Plan<'a> {
 impl Plan<'_> {
     /// Plans the ticks that are due, and returns when to look again.
     fn make(&mut self, view: &State, now: Timestamp, takeover: Timestamp) -> Option<Timestamp> {
-        let (job, policy) = (self.job, self.spec.run_policy());
+        let job = self.job;
+        let policy = self.spec.run_policy();
         let start_of = |tick: Timestamp| tick.saturating_add(jitter(job, tick, policy.jitter));
         let first = start_of(self.schedule.ticks(self.cursor).next()?);
         if first > now {
             return Some(first);
         }
-        let (exclusive, tenure) = (policy.overlap != Overlap::Allow, now.since(takeover));
+        let exclusive = policy.overlap != Overlap::Allow;
+        let tenure = now.since(takeover);
         if exclusive && tenure < REPORT_GRACE && view.unfinished_runs(job.id).next().is_some() {
             return Some(now.saturating_add(RECHECK));
         }
@@ -112,8 +114,10 @@ impl Plan<'_> {
     }
 
     fn advance(&mut self, to: Timestamp, tick: BatchTick) {
-        let (job, version) = (self.job.id.0, self.job.version.0);
-        let (cursor_ms, time_ms) = (self.cursor.as_millis(), to.as_millis());
+        let job = self.job.id.0;
+        let version = self.job.version.0;
+        let cursor_ms = self.cursor.as_millis();
+        let time_ms = to.as_millis();
         self.commands.push(Action::Tick(BatchTick { job, version, cursor_ms, time_ms, ..tick }).into());
         self.cursor = to;
     }

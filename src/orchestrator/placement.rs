@@ -70,7 +70,8 @@ fn pending<'a>(view: &'a State, tick: &Tick<'_>) -> Vec<&'a Arc<Task>> {
 /// Emits only changed explanations, so that a pending task does not write to the log on every pass.
 fn explain(view: &State, unplaced: Vec<(Arc<Explanation>, Vec<TaskId>)>) -> Vec<Command> {
     let mut commands = Vec::new();
-    let (mut groups, mut listed) = (Vec::new(), 0);
+    let mut groups = Vec::new();
+    let mut listed = 0;
     for (why, tasks) in unplaced {
         let changed = to_explain(view, &why, tasks);
         for part in changed.chunks(MAX_TASKS) {

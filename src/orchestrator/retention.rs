@@ -25,7 +25,8 @@ impl Reconciler for Retention {
     }
 
     fn reconcile(&self, view: &State, tick: &Tick<'_>) -> Outcome {
-        let (mut expiring, mut templates) = (BTreeMap::new(), BTreeSet::new());
+        let mut expiring = BTreeMap::new();
+        let mut templates = BTreeSet::new();
         for job in tick.jobs(view) {
             let Some(spec) = job.spec().filter(|spec| spec.kind.is_batch()) else { continue };
             if spec.is_template() {
@@ -42,13 +43,16 @@ impl Reconciler for Retention {
             let scheduled = view.run(job.id).is_some_and(|run| run.scheduled);
             expiring.insert(job.id, (job, if scheduled { Duration::ZERO } else { MIN_RETENTION }));
         }
-        let (mut outcome, now) = (Outcome::default(), tick.moment(view));
+        let mut outcome = Outcome::default();
+        let now = tick.moment(view);
         for (job, keep) in expiring.into_values() {
             let at = job.changed_at.saturating_add(keep);
             if at > now || outcome.commands.len() >= MAX_PURGES {
                 outcome.wake_job(job.id, at.max(now));
             } else {
-                let (namespace, name, expect) = (job.namespace.clone(), job.name.clone(), Some(job.edited));
+                let namespace = job.namespace.clone();
+                let name = job.name.clone();
+                let expect = Some(job.edited);
                 outcome.commands.push(Command::DeleteJob { namespace, name, purge: true, expect });
             }
         }
@@ -64,7 +68,8 @@ fn has_ended(job: &Job) -> bool {
 fn surplus(view: &State, template: JobId) -> Vec<&Arc<Job>> {
     let Some(spec) = view.job(template).and_then(|job| job.spec()) else { return Vec::new() };
     let policy = spec.run_policy();
-    let (successful, failed) = (policy.keep_successful, policy.keep_failed);
+    let successful = policy.keep_successful;
+    let failed = policy.keep_failed;
     if view.template(template).is_none_or(|known| known.retained <= successful.min(failed)) {
         return Vec::new();
     }

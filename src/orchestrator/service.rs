@@ -76,7 +76,8 @@ fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
     // A change of status overrules what was planned under the old one.
     if assessment.as_ref().zip(cx.deployment).is_none_or(|(new, old)| new.status == old.status) {
         changes.extend(replicas.iter().filter_map(|replica| replica.change.as_deref().copied()));
-        let (job, seen) = (cx.job.id.0, cx.view.applied().index.0);
+        let job = cx.job.id.0;
+        let seen = cx.view.applied().index.0;
         let steps =
             changes.chunks(MAX_TASKS).map(|some| pb::RolloutStep { job, seen, changes: some.to_vec() });
         commands.extend(steps.map(|step| Command::from(Kind::Step(step))));

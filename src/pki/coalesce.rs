@@ -66,7 +66,8 @@ impl<T: AsyncWrite + Unpin> Coalesced<T> {
             }
             self.written += written;
         }
-        (self.waiting, self.written) = (Vec::new(), 0);
+        self.waiting = Vec::new();
+        self.written = 0;
         // TLS keeps what the socket did not take.
         Pin::new(&mut self.inner).poll_flush(cx)
     }

@@ -123,7 +123,8 @@ impl Connections {
             waker: AtomicWaker::new(),
             attached: OnceLock::new(),
         };
-        let (id, connection) = (table.next, Connection(Arc::new(client)));
+        let id = table.next;
+        let connection = Connection(Arc::new(client));
         table.next += 1;
         table.handshakes.insert(address.ip(), handshakes + 1);
         table.open.insert(id, connection.clone());
@@ -168,7 +169,8 @@ impl Slot {
 
     fn end_handshake(&mut self) {
         if std::mem::take(&mut self.handshaking) {
-            let (mut table, ip) = (lock(&self.all.0), self.connection.address().ip());
+            let mut table = lock(&self.all.0);
+            let ip = self.connection.address().ip();
             if let Some(count @ 2..) = table.handshakes.remove(&ip) {
                 table.handshakes.insert(ip, count - 1);
             }

@@ -56,7 +56,8 @@ pub fn init(dir: &Path, name: &str, lifetime: Duration) -> Result<Credentials, P
     }
     crate::certificate::check_name(name)?;
     let now = Clock::system().now();
-    let (authority, key) = (Authority::generate(now)?, PrivateKey::generate()?);
+    let authority = Authority::generate(now)?;
+    let key = PrivateKey::generate()?;
     let admin = Subject { name: "admin", role: Role::User, key: &key.public(), hosts: &[], revision: None };
     let certificate = authority.issue(admin, now, *LIFETIMES.end())?;
     write(dir, BOOTSTRAP, &Zeroizing::new(format!("{}{certificate}", *authority.key().to_pem())))?;

@@ -24,7 +24,8 @@ pub struct JoinToken {
 
 impl JoinToken {
     pub(crate) fn new(role: Role, id: &str, root: &Certificate, secret: &[u8]) -> Self {
-        let (mut pin, mut secret) = (root.fingerprint(), hex(secret));
+        let mut pin = root.fingerprint();
+        let mut secret = hex(secret);
         pin.truncate(PIN_DIGITS);
         secret.truncate(SECRET_DIGITS);
         Self { role, id: id.to_owned(), pin, secret }

@@ -298,7 +298,8 @@ mod tests {
 
     #[test]
     fn only_the_matching_unlock_key_opens_the_data_key() {
-        let (wrapped, text) = (key(1).wrap(1).unwrap(), key(1).unlock_key(1).unwrap().expose());
+        let wrapped = key(1).wrap(1).unwrap();
+        let text = key(1).unlock_key(1).unwrap().expose();
         let typed: UnlockKey = format!("\u{feff} {text}\r\n").parse().unwrap();
         assert_eq!(typed.open(&wrapped).unwrap().id(), key(1).id());
         for other in [key(1).unlock_key(0), key(2).unlock_key(1)] {

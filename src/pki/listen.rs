@@ -131,7 +131,8 @@ impl Listener {
             accepted.ok()
         });
         let handshakes = sockets.map(move |tcp| {
-            let (tls, connections) = (tls.clone(), connections.clone());
+            let tls = tls.clone();
+            let connections = connections.clone();
             async move {
                 let client = tcp.peer_addr().ok()?;
                 let accepted = match connections.admit(client, profile.max_connections()) {

@@ -47,7 +47,8 @@ impl Tls {
     async fn follow(&self, seeds: &[String]) -> Infallible {
         let mut rng = Rng::from_entropy();
         let mut turn = usize::from(rng.bytes::<1>()[0]);
-        let (mut delays, mut local) = (RETRY.delays(rng), self.shared.local.subscribe());
+        let mut delays = RETRY.delays(rng);
+        let mut local = self.shared.local.subscribe();
         let mut revision = self.certificate().and_then(|own| own.revision).unwrap_or(0);
         let mut next = None;
         loop {
@@ -166,7 +167,8 @@ impl Tls {
         }
         {
             let mut material = lock(&self.shared.material);
-            (material.own, material.roots) = (Some(own), Some(roots));
+            material.own = Some(own);
+            material.roots = Some(roots);
         }
         self.shared.membership.send_if_modified(|now| std::mem::replace(now, membership) != *now);
         Ok(())

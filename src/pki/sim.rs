@@ -12,7 +12,8 @@ pub(crate) fn connector()
 -> impl Service<Uri, Response = TokioIo<TcpStream>, Error = io::Error, Future: Send> + Clone + Send + 'static
 {
     tower::service_fn(|uri: Uri| async move {
-        let (host, port) = (uri.host().unwrap_or_default().to_owned(), uri.port_u16().unwrap_or_default());
+        let host = uri.host().unwrap_or_default().to_owned();
+        let port = uri.port_u16().unwrap_or_default();
         TcpStream::connect((host, port)).await.map(TokioIo::new)
     })
 }

@@ -27,7 +27,8 @@ use crate::failure::Failure;
 
 /// Prints the error, if any, and returns the exit code (see `quorate help exit-codes`).
 pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCode {
-    let (output, style) = (global.output.clone(), global.style());
+    let output = global.output.clone();
+    let style = global.style();
     let stale = global.consistency == Consistency::Stale;
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -109,12 +109,15 @@ async fn upload(
     archive: &Archive,
     progress: &mut (dyn FnMut(u64, u64) + Send),
 ) -> Result<(), Failure> {
-    let (total, mut done) = (archive.blobs.iter().map(|(_, blob)| blob.size_bytes).sum(), 0);
+    let total = archive.blobs.iter().map(|(_, blob)| blob.size_bytes).sum();
+    let mut done = 0;
     for (start, blob) in &archive.blobs {
         // The first request has no data, and asks where to continue.
-        let (mut offset, mut data) = (0, Vec::new());
+        let mut offset = 0;
+        let mut data = Vec::new();
         while offset < blob.size_bytes {
-            let (namespace, chunk) = (namespace.to_owned(), data.into());
+            let namespace = namespace.to_owned();
+            let chunk = data.into();
             let request = UploadImageBlobRequest { namespace, blob: Some(blob.clone()), offset, data: chunk };
             offset = client.upload_image_blob(request).await?.received_bytes.min(blob.size_bytes);
             data = archive

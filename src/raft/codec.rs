@@ -154,7 +154,8 @@ pub(crate) fn put_entry(entry: &Entry) -> pb::LogEntry {
 
 pub(crate) fn get_entry(entry: pb::LogEntry) -> Result<Entry, Malformed> {
     use pb::log_entry::Payload;
-    let (needs, newest) = (ClusterVersion(entry.needs), ClusterVersion::NEWEST);
+    let needs = ClusterVersion(entry.needs);
+    let newest = ClusterVersion::NEWEST;
     if needs > newest {
         // An unknown payload kind would otherwise decode as a blank entry.
         return Err(malformed(
@@ -315,11 +316,13 @@ pub(crate) fn get_transfer_response(
     response: pb::TransferLeaderResponse,
 ) -> Result<TransferLeaderResponse<TypeConfig>, Malformed> {
     if let Some(vote) = response.changed {
-        let (expected, actual) = (*request.from_leader(), get_vote(Some(vote))?);
+        let expected = *request.from_leader();
+        let actual = get_vote(Some(vote))?;
         return Ok(Err(TransferLeaderError::VoteChanged { expected, actual }));
     }
     if response.lagging {
-        let (expected, actual) = (request.last_log_id().copied(), response.last.map(get_log_id));
+        let expected = request.last_log_id().copied();
+        let actual = response.last.map(get_log_id);
         return Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }));
     }
     Ok(Ok(()))

@@ -202,7 +202,8 @@ impl Core {
 
     /// Persists that a later epoch has superseded this manager's data.
     pub(crate) async fn retire(&self, by: u64) -> FatalError {
-        let (header, epoch) = (self.header.clone(), self.header.epoch());
+        let header = self.header.clone();
+        let epoch = self.header.epoch();
         match blocking("quorate-header", move || header.retire(by)).await {
             Ok(()) => FatalError::Superseded { epoch, by },
             Err(e) => FatalError::Storage(e),
@@ -309,7 +310,8 @@ impl Core {
         let mut leadership = status::leadership(metrics);
         let quiet = if leadership.me {
             if self.is_forming() {
-                (leadership.leader, leadership.me) = (None, false);
+                leadership.leader = None;
+                leadership.me = false;
                 return (leadership, None);
             }
             if metrics.membership_config.voter_ids().count() < 2 {
@@ -326,7 +328,8 @@ impl Core {
         };
         let left = quiet.and_then(|quiet| self.silence().checked_sub(quiet)).filter(|left| !left.is_zero());
         if left.is_none() {
-            (leadership.leader, leadership.me) = (None, false);
+            leadership.leader = None;
+            leadership.me = false;
         }
         (leadership, left)
     }
@@ -343,7 +346,8 @@ impl Core {
 
     /// How long this node has led `term`, which it leads now.
     fn leading_for(&self, term: u64) -> Duration {
-        let (now, mut leading) = (self.clock.monotonic(), lock(&self.leading));
+        let now = self.clock.monotonic();
+        let mut leading = lock(&self.leading);
         let since = leading.filter(|(led, _)| *led == term).map_or(now, |(_, since)| since);
         *leading = Some((term, since));
         now.since(since)

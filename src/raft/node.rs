@@ -173,7 +173,8 @@ impl Node {
         let election = Arc::new(Mutex::new(ElectionTimer::new(header.raft_id, clock.monotonic())));
         let log = log.reporting_to(election.clone(), clock.clone());
         let timing = Arc::new(Timing::new(&config));
-        let (snapshots, queue) = (storage.snapshots.clone(), config.update_queue);
+        let snapshots = storage.snapshots.clone();
+        let queue = config.update_queue;
         let machine = blocking("quorate-snap", move || StateMachine::open(snapshots, queue)).await?;
         let published = machine.published();
         let watching = watch(published.baseline());
@@ -240,7 +241,8 @@ impl Node {
             batch::serve(&core.clock, queue, round).await;
             Ok::<(), FatalError>(())
         });
-        let (core, log) = (self.core.clone(), self.storage.log.clone());
+        let core = self.core.clone();
+        let log = self.storage.log.clone();
         group.spawn(TaskKind::critical("raft-fatal"), async move {
             let error = tokio::select! {
                 e = log.failed() => FatalError::Storage(e),
@@ -250,8 +252,9 @@ impl Node {
             core.fail(error);
             Ok::<(), FatalError>(())
         });
-        let (core, log, snapshots) =
-            (self.core.clone(), self.storage.log.clone(), self.storage.snapshots.clone());
+        let core = self.core.clone();
+        let log = self.storage.log.clone();
+        let snapshots = self.storage.snapshots.clone();
         group.spawn(TaskKind::critical("raft-retention"), retention::watch(core, log, snapshots));
         group.spawn(TaskKind::best_effort("raft-digests"), digests::run(self.core.clone()));
         let core = self.core.clone();
@@ -332,7 +335,8 @@ impl Node {
     /// A bounded-staleness barrier: reuses a read index confirmed within `most`. Recent leader contact would
     /// not suffice, as the leader may be partitioned or this node lagging.
     pub async fn read_within(&self, most: Duration) -> Result<Revision, ReadError> {
-        let (now, confirmed) = (self.core.clock.monotonic(), *lock(&self.core.confirmed));
+        let now = self.core.clock.monotonic();
+        let confirmed = *lock(&self.core.confirmed);
         match confirmed.filter(|(begun, _)| now.since(*begun) <= most) {
             Some((_, index)) => self.reach(index).await,
             None => self.read_index().await,

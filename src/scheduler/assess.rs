@@ -47,7 +47,8 @@ pub fn assess(view: &State, task: &Task) -> Vec<Verdict> {
     let affinity = Affinity::of(view, task);
     let group = Group { job: task.job, spec, priority: spec.priority, affinity, tasks: vec![task.id] };
     let state = view.with_task_on(task, None);
-    let (mut ledger, mut claims) = (Ledger::new(&state), Claims::new(&state));
+    let mut ledger = Ledger::new(&state);
+    let mut claims = Claims::new(&state);
     claims.hold_nominated(&mut ledger, view.nominees().map(|other| other.id));
     claims.hold(&mut ledger, &view.claimants().map(|other| other.id).collect::<Vec<_>>());
     claims.release(&mut ledger, &group.tasks);
@@ -56,11 +57,13 @@ pub fn assess(view: &State, task: &Task) -> Vec<Verdict> {
 }
 
 fn verdicts(ledger: &mut Ledger<'_>, group: &Group<'_>, need: &Need) -> Vec<Verdict> {
-    let (placer, preferences) = (Placer::new(ledger, group, need), score::preferences(ledger, group));
+    let placer = Placer::new(ledger, group, need);
+    let preferences = score::preferences(ledger, group);
     let mut ranks: Vec<Rank> =
         placer.fitting(ledger).into_iter().map(|key| spread::rank(&placer.levels, key)).collect();
     ranks.sort_unstable();
-    let (mut verdicts, mut fits) = (Vec::new(), vec![false; ledger.nodes.len()]);
+    let mut verdicts = Vec::new();
+    let mut fits = vec![false; ledger.nodes.len()];
     for rank in ranks {
         let at = rank.rest.position();
         let mut terms = Vec::from_iter(history(&group.affinity, rank));
@@ -100,7 +103,8 @@ fn preference_term(Preference { name, condition, weight, applies }: &Preference,
 }
 
 fn spread_term(ledger: &Ledger<'_>, level: &Level, at: u32) -> Term {
-    let (attribute, tasks) = (&level.rule.attribute, level.tasks(at));
+    let attribute = &level.rule.attribute;
+    let tasks = level.tasks(at);
     let value = attribute.of(ledger.nodes[at as usize]);
     let target = value.as_deref().and_then(|value| level.rule.target(value));
     let detail = format!(
@@ -116,7 +120,8 @@ fn spread_term(ledger: &Ledger<'_>, level: &Level, at: u32) -> Term {
 }
 
 fn strategy_terms(ledger: &Ledger<'_>, placer: &Placer<'_>, need: &Need, index: usize) -> Vec<Term> {
-    let (copies, tasks) = (placer.scores.wanted[index], ledger.tasks[index]);
+    let copies = placer.scores.wanted[index];
+    let tasks = ledger.tasks[index];
     let load = f64::from(ledger.load[index]) * 100.0 / FULL as f64;
     let mut terms = Vec::new();
     if need.strategy == Strategy::Spread {

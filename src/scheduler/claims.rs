@@ -52,7 +52,8 @@ fn hold(view: &State, ledger: &mut Ledger<'_>, task: &Task) -> Option<Hold> {
 
 /// A task claims what the previous version needs, so that a rollback still fits after the new one has failed.
 pub(crate) fn claimed<'a>(view: &'a State, task: &Task) -> Option<(NodeId, &'a JobSpec)> {
-    let (node, job) = (task.node.or(task.tracking.claim())?, view.job(task.job)?);
+    let node = task.node.or(task.tracking.claim())?;
+    let job = view.job(task.job)?;
     let deployment =
         view.deployment(job).filter(|one| one.is_open() && task.tracking.preempted_by().is_none())?;
     Some((node, job.specs.get(&JobVersion(deployment.from_version))?.as_ref()))

@@ -120,7 +120,8 @@ fn judge(ledger: &mut Ledger<'_>, need: &Need, rules: &Rules, at: u32, tally: &m
 }
 
 fn judge_room(ledger: &mut Ledger<'_>, need: &Need, at: u32, tally: &mut Tally) {
-    let (free, reserve) = (ledger.free[at as usize], need.reserve());
+    let free = ledger.free[at as usize];
+    let reserve = need.reserve();
     let node = ledger.nodes[at as usize];
     if let Some(shortage) = ledger.devices.shortage(at, node, &need.devices) {
         tally.devices.add(node, shortage);

@@ -76,10 +76,12 @@ impl<'a> Ledger<'a> {
             limit => limit.saturating_sub(*tasks),
         });
         let free_slots = free_slots.collect();
-        let (classes, copies) = (BTreeMap::new(), BTreeMap::new());
+        let classes = BTreeMap::new();
+        let copies = BTreeMap::new();
         let volumes = quorate_state::volume::Trial(view.clone());
         let ids = nodes.iter().map(|node| node.id).collect();
-        let (topology, occupants) = (Topology::default(), Occupants::default());
+        let topology = Topology::default();
+        let occupants = Occupants::default();
         Self {
             view,
             ids,
@@ -194,8 +196,10 @@ impl<'a> Ledger<'a> {
     /// Sets aside as much of what `spec` needs as a node has free.
     pub(crate) fn hold(&mut self, node: NodeId, spec: &JobSpec) -> Option<Hold> {
         let at = self.position(node)?;
-        let (free, slots) = (&mut self.free[at as usize], &mut self.free_slots[at as usize]);
-        let (resources, slot) = (free.minus(free.minus(spec.reserve())), u32::from(*slots > 0));
+        let free = &mut self.free[at as usize];
+        let slots = &mut self.free_slots[at as usize];
+        let resources = free.minus(free.minus(spec.reserve()));
+        let slot = u32::from(*slots > 0);
         *free = free.minus(resources);
         *slots -= slot;
         let ports =

@@ -78,7 +78,8 @@ pub fn schedule_around(
     }
     let mut ledger = Ledger::new(view);
     ledger.suspected.extend(suspected);
-    let (mut placed, mut unplaced) = (Vec::new(), Vec::new());
+    let mut placed = Vec::new();
+    let mut unplaced = Vec::new();
     let mut claims = Claims::new(view);
     claims.hold_nominated(&mut ledger, view.nominees().map(|task| task.id));
     claims.hold(&mut ledger, &view.claimants().map(|task| task.id).collect::<Vec<_>>());

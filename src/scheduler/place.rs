@@ -98,7 +98,8 @@ impl<'a> Placer<'a> {
         let cells = ledger.topology.domains(&ledger.nodes, &attributes);
         let mut leaders = vec![Key::NONE; cells.count()];
         for at in self.candidates.iter().copied() {
-            let (key, leader) = (self.key(ledger, at), &mut leaders[cells.of(at)]);
+            let key = self.key(ledger, at);
+            let leader = &mut leaders[cells.of(at)];
             if key < *leader && self.is_open(ledger, at) {
                 *leader = key;
             }
@@ -107,7 +108,8 @@ impl<'a> Placer<'a> {
     }
 
     fn take(&mut self, ledger: &mut Ledger<'_>, at: u32) -> NodeId {
-        let (group, index) = (self.group, at as usize);
+        let group = self.group;
+        let index = at as usize;
         ledger.take(group.job, self.need, at);
         ledger.occupants.record(group, at);
         crate::volumes::take(ledger, group, at);

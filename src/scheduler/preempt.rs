@@ -56,10 +56,12 @@ pub fn preempt(
         return plan;
     }
     groups.sort_by_key(|group| Reverse(group.priority));
-    let (forecast, survey) = (Forecast::new(view, &scheduled.placed), Survey::new(view, vacated));
+    let forecast = Forecast::new(view, &scheduled.placed);
+    let survey = Survey::new(view, vacated);
     let mut planner = Planner { view, ledger: Ledger::new(view), forecast, survey };
     groups.iter().for_each(|group| planner.replay(group));
-    let (mut queues, mut size) = (BTreeMap::new(), 0);
+    let mut queues = BTreeMap::new();
+    let mut size = 0;
     for group in &groups {
         let need = Need::of(view, &planner.ledger, group);
         let queue = queues.entry((group.priority, need.clone())).or_default();
@@ -110,7 +112,8 @@ impl Planner<'_> {
     /// Admits the nominees of a group that need no further victim.
     fn replay(&mut self, group: &Group<'_>) {
         let Some(at) = group.affinity.nominated.and_then(|node| self.ledger.position(node)) else { return };
-        let (view, need) = (self.view, Need::of(self.view, &self.ledger, group));
+        let view = self.view;
+        let need = Need::of(self.view, &self.ledger, group);
         for task in group.tasks.iter().filter_map(|id| view.task(*id)) {
             if let Some(room) = self.room(task, &need, at).filter(|room| room.victims.is_empty()) {
                 self.admit(task, at, &room);

@@ -109,10 +109,12 @@ impl Search<'_, '_> {
 
     /// The scheduler's first choice among the nodes that are worth the move. The spread levels must not count `task`.
     fn destination(&self, at: u32, task: &Task, accept: &dyn Fn(&Node) -> bool) -> Option<Move> {
-        let (from, mut own) = (at as usize, self.balance(self.rank(at)));
+        let from = at as usize;
+        let mut own = self.balance(self.rank(at));
         own.copies = own.copies.saturating_sub(1);
         let worthwhile = |rank: &Rank| {
-            let (to, other) = (rank.rest.position() as usize, self.balance(*rank));
+            let to = rank.rest.position() as usize;
+            let other = self.balance(*rank);
             (other < own || (other == own && self.relieves(from, to)))
                 && self.attraction[to] >= self.attraction[from]
                 && !task.tracking.failed_on().contains(&self.ledger.nodes[to].id)

@@ -93,7 +93,8 @@ impl Scores {
     #[inline]
     pub(crate) fn key(&self, ledger: &Ledger<'_>, affinity: &Affinity<'_>, at: u32) -> Key {
         let index = at as usize;
-        let (load, tasks) = (ledger.load[index], ledger.tasks[index]);
+        let load = ledger.load[index];
+        let tasks = ledger.tasks[index];
         let fields = match self.strategy {
             Strategy::Spread => [self.wanted[index], load, tasks, at],
             Strategy::Binpack => [FIELD_MAX - load, FIELD_MAX - tasks, 0, at],

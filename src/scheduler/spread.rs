@@ -32,7 +32,8 @@ enum Kind {
 
 /// The levels of a group, coarsest first.
 pub(crate) fn levels(ledger: &mut Ledger<'_>, group: &Group<'_>, candidates: &[u32]) -> Vec<Level> {
-    let (mut levels, mut plain) = (Vec::new(), Vec::new());
+    let mut levels = Vec::new();
+    let mut plain = Vec::new();
     for rule in group.spec.spread_rules() {
         let (kind, domains) = if let Some(weight) = rule.weight {
             let domains = ledger.topology.domains(&ledger.nodes, slice::from_ref(&rule.attribute));

@@ -14,7 +14,9 @@ pub(crate) struct Domains {
 
 impl Domains {
     fn by<K: Ord>(keys: impl Iterator<Item = K>) -> Self {
-        let (mut known, mut of, mut samples) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut known = BTreeMap::new();
+        let mut of = Vec::new();
+        let mut samples = Vec::new();
         for (at, key) in (0_u32..).zip(keys) {
             of.push(*known.entry(key).or_insert_with(|| {
                 samples.push(at);
@@ -54,8 +56,8 @@ impl Topology {
             }
             [attribute] => Domains::by(nodes.iter().map(|node| attribute.of(node))),
             _ => {
-                let (first, rest) =
-                    (self.domains(nodes, &attributes[..1]), self.domains(nodes, &attributes[1..]));
+                let first = self.domains(nodes, &attributes[..1]);
+                let rest = self.domains(nodes, &attributes[1..]);
                 Domains::by(first.of.iter().zip(&rest.of))
             }
         });

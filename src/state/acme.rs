@@ -122,12 +122,15 @@ fn record(tx: &mut Transaction<'_>, progress: &AcmeProgress) -> Result<(), Rejec
             check_key(tx.state, &issued.key_id)?;
             let last_third = issued.not_after_ms.saturating_sub(issued.not_before_ms) / 3;
             stored.due_ms = (issued.not_after_ms - last_third).max(now.saturating_add(MIN_RENEWAL_MS));
-            (stored.issued, stored.failures, stored.error) = (Some(issued.clone()), 0, String::new());
+            stored.issued = Some(issued.clone());
+            stored.failures = 0;
+            stored.error = String::new();
         }
         Some(Step::Failed(error)) => {
             let delay = FIRST_RETRY_MS.saturating_mul(3_u64.saturating_pow(stored.failures));
             stored.due_ms = now.saturating_add(delay.min(MAX_RETRY_MS).max(progress.retry_after_ms));
-            (stored.failures, stored.error) = (stored.failures.saturating_add(1), error.clone());
+            stored.failures = stored.failures.saturating_add(1);
+            stored.error = error.clone();
         }
         None => return Err(Rejection::new(ErrorKind::Invalid, "the order has no step")),
     }

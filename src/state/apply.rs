@@ -93,7 +93,8 @@ impl Edit {
 
     /// Records this edit on the job.
     fn stamp(&self, state: &State, job: Job) -> Job {
-        let (edited_by, edited_at) = (self.by.clone(), state.now());
+        let edited_by = self.by.clone();
+        let edited_at = state.now();
         Job { edited: self.at, edited_by, edited_at, trace: self.trace, ..job }
     }
 

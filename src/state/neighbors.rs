@@ -47,7 +47,8 @@ impl State {
 
     /// Whether a chain of required affinities leads from one job to another.
     fn follows(&self, namespace: &Name, follower: &Name, target: &Name) -> bool {
-        let (mut found, mut open) = (BTreeSet::new(), vec![target]);
+        let mut found = BTreeSet::new();
+        let mut open = vec![target];
         while let Some(name) = open.pop() {
             for rule in self.rules_naming(namespace, name).into_iter().flatten() {
                 if rule.relation == Relation::With && found.insert(&rule.job) {
@@ -113,7 +114,8 @@ impl Neighbors {
     pub fn must_leave(&mut self, state: &State, task: &Task, spec: &JobSpec, node: &Node) -> bool {
         let mut occupied = Vec::new();
         for rule in spec.required_rules() {
-            let (relation, domain) = (rule.relation, rule.topology.of(node).map(Cow::into_owned));
+            let relation = rule.relation;
+            let domain = rule.topology.of(node).map(Cow::into_owned);
             let replicas = if let Relation::Distinct(_) = relation {
                 let key = (task.job, rule.clone(), domain.unwrap_or_default());
                 let replicas = self.staying.get(&key).copied().unwrap_or(0);

@@ -276,7 +276,8 @@ fn task_moved(stored: SeenTask, sent: SeenTask, by: &str) -> String {
     if stored.task != sent.task {
         return format!("has replaced {}, which the write expects", sent.task);
     }
-    let (at, expected) = (stored.edited, sent.edited);
+    let at = stored.edited;
+    let expected = sent.edited;
     format!("was stopped or restarted by {by} at revision {at}, but the write expects revision {expected}")
 }
 

@@ -96,7 +96,8 @@ pub(crate) fn apply(tx: &mut Transaction<'_>, operation: &PreemptionOperation) -
             Ok(Receipt::Done)
         }
         Some(Action::Preempt(plan)) => {
-            let (mut changed, mut refused) = (0, Vec::new());
+            let mut changed = 0;
+            let mut refused = Vec::new();
             for nomination in &plan.nominations {
                 match nominate(tx, nomination) {
                     Some(()) => changed += 1,
@@ -149,7 +150,8 @@ fn nominate(tx: &mut Transaction<'_>, nomination: &Nomination) -> Option<()> {
             .cloned()
     };
     let victims: Vec<_> = nomination.victims.iter().map(victim).collect::<Option<_>>()?;
-    let (edit, by) = (tx.edit.of_tasks(state), Arc::new(by));
+    let edit = tx.edit.of_tasks(state);
+    let by = Arc::new(by);
     for victim in victims {
         let tracking = victim.tracking.clone().with_hints(|hints| hints.preempted_by = Some(by.clone()));
         write(tx, Task { tracking, ..with_desired(&victim, TaskState::Shutdown, &edit) });

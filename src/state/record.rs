@@ -94,7 +94,8 @@ impl Builder {
         }
         match record {
             Record::Meta(meta) => {
-                let (version, known) = (meta.settings.version, ClusterVersion::NEWEST);
+                let version = meta.settings.version;
+                let known = ClusterVersion::NEWEST;
                 if version > known {
                     return Err(Halt::NewerState { version, known });
                 }

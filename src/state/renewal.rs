@@ -71,7 +71,8 @@ mod tests {
             let new = old.clone().renewed(ClusterId::from_u128(5), Epoch(second), Term(1));
             (new.applied().index.0, new.meta.next_task, new.meta.next_job, new.meta.next_node)
         };
-        let (first, second) = (began(100), began(160));
+        let first = began(100);
+        let second = began(160);
         assert_eq!((second.0 - first.0, second.1 - first.1), (600_000, 60_000));
         assert_eq!((second.2 - first.2, second.3 - first.3), (600, 600));
     }

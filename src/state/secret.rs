@@ -50,7 +50,8 @@ impl<'a> DataId<'a> {
     /// The stored form.
     #[must_use]
     pub fn stored(self) -> SecretName {
-        let (namespace, name) = (self.namespace.to_owned(), self.name.to_owned());
+        let namespace = self.namespace.to_owned();
+        let name = self.name.to_owned();
         SecretName { config: self.kind == DataKind::Config, namespace, name }
     }
 

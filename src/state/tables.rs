@@ -119,7 +119,8 @@ impl State {
     /// # Errors
     /// [`Rejection::NeedsVersion`]
     pub fn allows(&self, command: &Command) -> Result<(), Rejection> {
-        let (needs, version) = (command.since(), self.meta.settings.version);
+        let needs = command.since();
+        let version = self.meta.settings.version;
         if needs <= version { Ok(()) } else { Err(Rejection::NeedsVersion { needs, version }) }
     }
 

@@ -39,7 +39,8 @@ pub(crate) fn position(store: &SledReader) -> io::Result<Position> {
 
 /// Durably writes `layer` to sled, then records that sled has everything up to `end`.
 pub(crate) fn write(store: &mut SledStore, layer: &Layer, end: Position) -> io::Result<()> {
-    let (mut step, mut bytes) = (Batch::default(), 0);
+    let mut step = Batch::default();
+    let mut bytes = 0;
     for (map, is_log) in [(&layer.meta, false), (&layer.log, true)] {
         for (key, value) in map {
             let tree = if is_log { &mut step.log } else { &mut step.meta };

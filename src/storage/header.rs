@@ -170,7 +170,8 @@ mod tests {
 
     fn header() -> Header {
         let cluster = Some(ClusterId::from_u128(7));
-        let (node, raft_id) = ("m 1".to_owned(), u64::MAX);
+        let node = "m 1".to_owned();
+        let raft_id = u64::MAX;
         Header { version: 1, node, raft_id, cluster, epoch: 3, ready: true, retired: None }
     }
 

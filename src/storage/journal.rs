@@ -99,7 +99,8 @@ impl Journal {
         let mut before = (from.segment - 1, None);
         for segment in segments {
             if segment.number != before.0 + 1 || before.1.is_some_and(|frames| frames != segment.before) {
-                let (lost, next) = (segment.number - 1, segment.number);
+                let lost = segment.number - 1;
+                let next = segment.number;
                 written.gap = Some(format!("WAL segment {lost} is incomplete but segment {next} follows it"));
                 break;
             }
@@ -109,7 +110,8 @@ impl Journal {
             written.batches.extend(segment.batches.into_iter().skip(skip));
         }
         let lengths = [files[0].metadata()?.len(), files[1].metadata()?.len()];
-        let (segment, frame) = (last + 1, vec![0; HEAD]);
+        let segment = last + 1;
+        let frame = vec![0; HEAD];
         let reserve = Reserve::default();
         let journal = Journal { files, lengths, segment, frames: 0, before: 0, offset: 0, frame, reserve };
         Ok((journal, written))
@@ -195,8 +197,10 @@ impl Journal {
 
     /// Starts the next segment. It overwrites the previous one, which must be fully checkpointed.
     pub(crate) fn rotate(&mut self) {
-        (self.segment, self.before) = (self.segment + 1, self.frames);
-        (self.frames, self.offset) = (0, 0);
+        self.segment = self.segment + 1;
+        self.before = self.frames;
+        self.frames = 0;
+        self.offset = 0;
     }
 
     /// Bytes that its files take.
@@ -218,13 +222,15 @@ fn read(file: &mut File) -> io::Result<Option<Segment>> {
     let mut bytes = Vec::new();
     file.rewind()?;
     file.read_to_end(&mut bytes)?;
-    let (mut segment, mut at) = (Segment::default(), 0);
+    let mut segment = Segment::default();
+    let mut at = 0;
     while let Some((number, place, before, content)) = frame(&bytes[at..]) {
         if place != segment.frames || (place > 0 && number != segment.number) {
             break;
         }
         let Some(batch) = changes(content) else { break };
-        (segment.number, segment.before) = (number, before);
+        segment.number = number;
+        segment.before = before;
         segment.frames += 1;
         segment.batches.push(batch);
         at += HEAD + content.len();
@@ -236,7 +242,10 @@ fn read(file: &mut File) -> io::Result<Option<Segment>> {
 fn frame(bytes: &[u8]) -> Option<(u64, u32, u32, &[u8])> {
     let number = |at: usize| bytes.get(at..)?.first_chunk().map(|b| u32::from_le_bytes(*b));
     let segment = bytes.get(8..)?.first_chunk().map(|b| u64::from_le_bytes(*b))?;
-    let (len, place, before, crc) = (number(4)? as usize, number(16)?, number(20)?, number(24)?);
+    let len = number(4)? as usize;
+    let place = number(16)?;
+    let before = number(20)?;
+    let crc = number(24)?;
     let content = bytes.get(HEAD..HEAD.checked_add(len)?)?;
     let whole = bytes.starts_with(&MAGIC) && checksum(&bytes[..HEAD - 4], content) == crc;
     (whole && SEGMENTS.contains(&segment)).then_some((segment, place, before, content))
@@ -248,7 +257,8 @@ fn changes(mut content: &[u8]) -> Option<Batch> {
     while let Some((tree, rest)) = content.split_first() {
         let (key, rest) = rest.split_first_chunk()?;
         let (value, rest) = rest.split_first_chunk()?;
-        let (key, value) = (u32::from_le_bytes(*key) as usize, u32::from_le_bytes(*value));
+        let key = u32::from_le_bytes(*key) as usize;
+        let value = u32::from_le_bytes(*value);
         let (key, rest) = rest.split_at_checked(key)?;
         let (value, rest) = match value {
             REMOVED => (None, rest),

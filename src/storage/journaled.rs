@@ -172,7 +172,8 @@ mod tests {
             prop_assert_eq!(reader.floor(&key).unwrap(), floor);
         }
         for limit in [1, 40, 100, usize::MAX] {
-            let (mut all, mut from) = (Vec::new(), Vec::new());
+            let mut all = Vec::new();
+            let mut from = Vec::new();
             loop {
                 let page = reader.scan(&from, limit).unwrap();
                 let Some((last, _)) = page.last() else { break };

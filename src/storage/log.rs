@@ -302,7 +302,9 @@ impl LogStore {
     /// at least one entry. Returns the index of the first one with them: it lies
     /// above `range.start` if that is purged.
     pub async fn read(&self, range: Range<u64>, limit: usize) -> Result<(u64, Vec<Bytes>), StorageError> {
-        let (mut first, mut out, mut bytes) = (range.start, Vec::new(), 0);
+        let mut first = range.start;
+        let mut out = Vec::new();
+        let mut bytes = 0;
         loop {
             let next = first + out.len() as u64;
             let left = limit.saturating_sub(bytes);
@@ -323,7 +325,9 @@ impl LogStore {
                 }
             };
             if at != next {
-                (first, out, bytes) = (at, Vec::new(), 0);
+                first = at;
+                out = Vec::new();
+                bytes = 0;
             }
             if entries.is_empty() || (bytes > 0 && entries[0].len() > left) {
                 return Ok((first, out));

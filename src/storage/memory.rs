@@ -114,7 +114,8 @@ impl MemoryDisk {
         let mut rng = Rng::seeded(seed);
         let state = &mut *lock(&self.0.state);
         state.boot += 1;
-        (state.in_use, state.faults) = (false, Faults::default());
+        state.in_use = false;
+        state.faults = Faults::default();
         let pending = std::mem::take(&mut state.pending);
         let keep = rng.below(pending.len() as u64 + 1) as usize;
         pending[..keep].iter().for_each(|b| state.durable.apply(b));
@@ -390,7 +391,9 @@ impl Reader for Access {
     }
 
     fn scan(&self, from: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (mut state, mut out, mut bytes) = (self.state()?, Vec::new(), 0);
+        let mut state = self.state()?;
+        let mut out = Vec::new();
+        let mut bytes = 0;
         state.held_reads += 1;
         while state.faults.hold_reads && state.boot == self.boot {
             state = wait(&self.disk.0.changed, state);

@@ -415,7 +415,8 @@ fn open_parts(
     options: &LogOptions,
     reserve: &Reserve,
 ) -> Result<Parts, StorageError> {
-    let (log_dir, ready) = (path.join(LOG), header.get().ready);
+    let log_dir = path.join(LOG);
+    let ready = header.get().ready;
     if ready && !log_dir.join("db").exists() {
         return Err(StorageError::damaged("the log store", "it is missing"));
     }

@@ -57,7 +57,8 @@ impl Overlay {
 
     /// Changes of the log from `from` on; stops after the value that reaches `limit` bytes in all.
     fn log(&self, from: &[u8], limit: usize) -> Map {
-        let (mut found, mut bytes) = (Map::new(), 0);
+        let mut found = Map::new();
+        let mut bytes = 0;
         let range = || (Bound::Included(from), Bound::Unbounded);
         let mut newest = self.newest.log.range::<[u8], _>(range()).peekable();
         let older = self.frozen.iter().flat_map(|layer| layer.log.range::<[u8], _>(range()));
@@ -151,7 +152,8 @@ impl Reader for Merged {
 
 /// The values up to key `last`; stops after the one that reaches `limit` bytes in all.
 fn page(all: Map, last: Option<&[u8]>, limit: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut page = Vec::new();
+    let mut bytes = 0;
     for (key, value) in all.into_iter().filter_map(|(key, value): Change| Some((key, value?))) {
         if bytes >= limit || last.is_some_and(|last| key.as_slice() > last) {
             break;

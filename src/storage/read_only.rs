@@ -168,7 +168,8 @@ struct Scratch(PathBuf);
 impl Scratch {
     fn copy(directory: &Path) -> io::Result<Scratch> {
         static COPIES: AtomicU32 = AtomicU32::new(0);
-        let (process, number) = (std::process::id(), COPIES.fetch_add(1, Ordering::Relaxed));
+        let process = std::process::id();
+        let number = COPIES.fetch_add(1, Ordering::Relaxed);
         let copy = Scratch(std::env::temp_dir().join(format!("quorate-look-{process}-{number}")));
         copy_tree(directory, &copy.0)?;
         Ok(copy)

@@ -90,7 +90,8 @@ impl Record {
         if value.len() < HEAD + CRC {
             return Err(format!("record of {} bytes is too short", value.len()));
         }
-        let (body_end, stored) = (value.len() - CRC, u32_at(&value, value.len() - CRC));
+        let body_end = value.len() - CRC;
+        let stored = u32_at(&value, value.len() - CRC);
         let computed = crc32fast::hash(&value[..body_end]);
         if stored != computed {
             return Err(format!("checksum is {computed:08x}, stored is {stored:08x}"));
@@ -98,8 +99,10 @@ impl Record {
         if value[0] != FORMAT {
             return Err(format!("record format {} is unknown (this version reads {FORMAT})", value[0]));
         }
-        let (count, part) = (u32_at(&value, 2), u32_at(&value, 6));
-        let (first, durable_end) = (u64_at(&value, 10), u64_at(&value, 18));
+        let count = u32_at(&value, 2);
+        let part = u32_at(&value, 6);
+        let first = u64_at(&value, 10);
+        let durable_end = u64_at(&value, 18);
         let body = match value[1] {
             PACKED => Body::Packed(unpack(&value.slice(HEAD..body_end), count)?),
             PART if part < count => Body::Part { part, parts: count, bytes: value.slice(HEAD..body_end) },
@@ -117,7 +120,8 @@ impl Record {
 }
 
 fn unpack(body: &Bytes, count: u32) -> Result<Vec<Bytes>, String> {
-    let (mut entries, mut at) = (Vec::with_capacity((count as usize).min(RECORD_BYTES)), 0);
+    let mut entries = Vec::with_capacity((count as usize).min(RECORD_BYTES));
+    let mut at = 0;
     for n in 0..count {
         let len = body.get(at..at + 4).map(|b| u32_at(b, 0) as usize);
         let entry = len.filter(|len| at + 4 + len <= body.len()).map(|len| body.slice(at + 4..at + 4 + len));
@@ -141,7 +145,9 @@ pub(crate) fn key(first: u64, part: u32) -> [u8; KEY_BYTES] {
 
 /// Packs consecutive entries, the first at index `first`, into records.
 pub(crate) fn pack(mut first: u64, durable_end: u64, entries: &[Bytes]) -> Vec<Record> {
-    let (mut out, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut open = Vec::new();
+    let mut bytes = 0;
     let seal = |open: &mut Vec<Bytes>, first: &mut u64, out: &mut Vec<Record>| {
         if !open.is_empty() {
             let body = Body::Packed(std::mem::take(open));
@@ -221,7 +227,9 @@ mod tests {
     use proptest::prelude::*;
 
     fn join(first: u64, records: Vec<Record>) -> Vec<Bytes> {
-        let (mut joiner, mut next, mut out) = (Joiner::default(), first, Vec::new());
+        let mut joiner = Joiner::default();
+        let mut next = first;
+        let mut out = Vec::new();
         for r in records {
             let decoded = Record::decode(&r.key(), Bytes::from(r.encode())).unwrap();
             assert_eq!(decoded, r);

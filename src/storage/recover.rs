@@ -87,7 +87,8 @@ fn examine(backend: &dyn Backend, needed: u64) -> Result<Examined, StorageError>
     let (reason, unusable) = bad.unzip();
     let damage = if watermark.end > end || watermark.votes > votes {
         let reason = reason.unwrap_or_else(|| "the end of the store is gone".to_owned());
-        let (all, voted) = (watermark.end, watermark.votes);
+        let all = watermark.end;
+        let voted = watermark.votes;
         let lost = format!(
             "{reason}: it ends at index {end} of {all} and with vote {votes} of {voted} that were acknowledged"
         );
@@ -243,7 +244,10 @@ pub(crate) fn read(
     range: std::ops::Range<u64>,
     limit: usize,
 ) -> Result<Option<Vec<Bytes>>, StorageError> {
-    let (mut joiner, mut next, mut bytes, mut out) = (Joiner::default(), None, 0, Vec::new());
+    let mut joiner = Joiner::default();
+    let mut next = None;
+    let mut bytes = 0;
+    let mut out = Vec::new();
     let mut from = first_key(reader, range.start)?;
     loop {
         let page = reader.scan(&from, limit.min(SCAN_BYTES)).map_err(named("reading the log"))?;

@@ -209,7 +209,8 @@ impl SledReader {
 
     /// Keys and values of the log tree from `from` on; stops after the value that reaches `limit` bytes in all.
     pub(crate) fn scan(&self, from: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let (mut out, mut bytes) = (Vec::new(), 0);
+        let mut out = Vec::new();
+        let mut bytes = 0;
         let mut items = self.log.range(from..);
         while let Some((k, v)) = guarded("a read", || items.next().transpose().map_err(plain))? {
             bytes += v.len();

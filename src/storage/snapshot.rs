@@ -168,7 +168,9 @@ impl SnapshotStore {
     /// left alone. Unfinished files are removed. Blocks.
     pub(crate) fn open(files: Arc<dyn Files>) -> Result<(SnapshotStore, Vec<DamagedSnapshot>), StorageError> {
         let failed = |e| StorageError::io_at("listing snapshots", files.path(""), e);
-        let (mut ids, mut damaged, mut newest) = (Vec::new(), Vec::new(), None);
+        let mut ids = Vec::new();
+        let mut damaged = Vec::new();
+        let mut newest = None;
         for name in files.list().map_err(failed)? {
             match SnapshotId::parse(&name) {
                 Some(id) => ids.push(id),
@@ -190,7 +192,9 @@ impl SnapshotStore {
             }
         }
         let newest = Arc::new(Mutex::new(newest));
-        let (publishing, temporary, observer) = (Arc::default(), Arc::default(), Arc::default());
+        let publishing = Arc::default();
+        let temporary = Arc::default();
+        let observer = Arc::default();
         Ok((SnapshotStore { files, newest, publishing, temporary, observer }, damaged))
     }
 

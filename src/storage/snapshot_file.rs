@@ -167,7 +167,8 @@ fn read_head(file: &mut dyn FileReader) -> io::Result<(SnapshotId, Bytes, Body)>
     if !head.starts_with(MAGIC) {
         return Err(invalid("not a snapshot file"));
     }
-    let (format, meta_len) = (u32_at(&head, 8), u32_at(&head, 28) as usize);
+    let format = u32_at(&head, 8);
+    let meta_len = u32_at(&head, 28) as usize;
     if format != FORMAT {
         return Err(invalid(format!("snapshot format {format} is unknown (this version reads {FORMAT})")));
     }
@@ -206,7 +207,8 @@ fn read_checked(file: &mut dyn FileReader) -> io::Result<(SnapshotId, Bytes, Bod
 }
 
 fn checksum(file: &mut dyn FileReader, mut len: u64) -> io::Result<u32> {
-    let (mut crc, mut buffer) = (crc32fast::Hasher::new(), vec![0; BUFFER]);
+    let mut crc = crc32fast::Hasher::new();
+    let mut buffer = vec![0; BUFFER];
     while len > 0 {
         let step = len.min(BUFFER as u64) as usize;
         file.read_exact(&mut buffer[..step])?;

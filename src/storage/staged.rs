@@ -98,7 +98,8 @@ fn home(path: &Path) -> &Path {
 
 /// Recursively gives `new` the owner of `path`. Recovery often runs as root, unlike the manager.
 fn owned_as(path: &Path, new: &Path) -> io::Result<()> {
-    let (owner, own) = (fs::metadata(path)?, fs::metadata(new)?);
+    let owner = fs::metadata(path)?;
+    let own = fs::metadata(new)?;
     if (owner.uid(), owner.gid()) == (own.uid(), own.gid()) {
         return Ok(());
     }
@@ -117,7 +118,8 @@ pub(crate) fn place(path: &Path, new: &Header) -> PathBuf {
 
 /// Moves a committed store into place and removes an uncommitted one. The caller holds the directory lock.
 pub(crate) fn complete(path: &Path) -> Result<(), StorageError> {
-    let (staged, next) = (path.join(STAGING), path.join(NEXT));
+    let staged = path.join(STAGING);
+    let next = path.join(NEXT);
     let removed = if staged.exists() { fs::remove_dir_all(&staged) } else { Ok(()) };
     removed.map_err(|e| StorageError::io_at("removing an unfinished store", &staged, e))?;
     let moved = if next.exists() { swap(path, &next) } else { Ok(()) };

@@ -115,7 +115,8 @@ impl Tail {
         if range.start < self.first {
             return Lookup::Stored(range.start..range.end.min(self.first));
         }
-        let (from, to) = ((range.start - self.first) as usize, (range.end - self.first) as usize);
+        let from = (range.start - self.first) as usize;
+        let to = (range.end - self.first) as usize;
         let mut left = limit;
         let mut out = Vec::with_capacity((to - from).min(1024));
         for e in self.entries.range(from..to) {

@@ -68,7 +68,9 @@ impl Metric {
     }
 
     pub(crate) fn describe(&self) {
-        let (name, unit, help) = (self.name.into(), Some(self.unit), self.help.into());
+        let name = self.name.into();
+        let unit = Some(self.unit);
+        let help = self.help.into();
         with_recorder(|recorder| match self.kind {
             Kind::Counter => recorder.describe_counter(name, unit, help),
             Kind::Gauge => recorder.describe_gauge(name, unit, help),

@@ -69,7 +69,8 @@ impl Stats {
         let ticks = |at: usize| fields.get(at)?.parse::<u64>().ok();
         let span = |ticks: u64| TICK.saturating_mul(u32::try_from(ticks).unwrap_or(u32::MAX));
         // Counted from the third field on: utime is the 14th, stime the 15th, starttime the 22nd.
-        let (cpu, began) = (ticks(11)?.saturating_add(ticks(12)?), ticks(19)?);
+        let cpu = ticks(11)?.saturating_add(ticks(12)?);
+        let began = ticks(19)?;
         let value = |text: &str, key: &str| {
             let line = text.lines().find_map(|line| line.strip_prefix(key))?;
             line.split_whitespace().next()?.parse::<u64>().ok()

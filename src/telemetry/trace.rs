@@ -94,7 +94,9 @@ impl Span {
     #[must_use]
     pub fn root(name: impl Into<String>, start: Timestamp) -> Option<Self> {
         let context = TraceContext { trace_id: random(), span_id: random(), flags: 1 };
-        let (name, kind, fields) = (name.into(), Kind::Client, Vec::new());
+        let name = name.into();
+        let kind = Kind::Client;
+        let fields = Vec::new();
         is_on().then_some(Self { context, parent: None, name, kind, start, fields })
     }
 

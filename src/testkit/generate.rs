@@ -43,7 +43,8 @@ pub fn facts(rng: &mut Rng) -> NodeFacts {
 /// Never for the names above.
 pub fn job(rng: &mut Rng, name: &str) -> Result<JobSpec, Invalid> {
     let kind = if BATCHES.contains(&name) {
-        let (completions, parallelism) = (rng.between(1, 6), rng.between(1, 3));
+        let completions = rng.between(1, 6);
+        let parallelism = rng.between(1, 3);
         JobKind::Batch { completions: completions as u32, parallelism: parallelism as u32 }
     } else if name == GLOBAL {
         JobKind::Global
@@ -94,7 +95,8 @@ pub fn release(rng: &mut Rng, spec: JobSpec) -> JobSpec {
         ..MigrateOptions::default()
     };
     update.auto_promote = !update.canary.is_empty() && rng.chance(0.5);
-    let (mut spec, mut options) = (lab::with_image(spec, &image), JobOptions::default());
+    let mut spec = lab::with_image(spec, &image);
+    let mut options = JobOptions::default();
     let loss = NodeLossOptions::default();
     match rng.below(12) {
         0 | 1 => options.on_node_loss = Some(NodeLossOptions { single_instance: true, ..loss }),

@@ -65,12 +65,14 @@ pub(crate) fn job(rng: &mut Rng, name: &str) -> Result<JobSpec, Invalid> {
         _ if rng.chance(0.5) => avoiding(service(rng, name, 7)?, pick(rng, &[URGENT, INDEXED], URGENT)),
         _ => service(rng, name, 7)?,
     };
-    (spec.reschedule.delay, spec.reschedule.max_delay) = (Duration::from_secs(1), Duration::from_secs(8));
+    spec.reschedule.delay = Duration::from_secs(1);
+    spec.reschedule.max_delay = Duration::from_secs(8);
     Ok(lab::with_image(spec, pick(rng, &["app:0", "app:0", "app:1"], "app:0")))
 }
 
 fn indexed(rng: &mut Rng) -> Result<JobSpec, Invalid> {
-    let (completions, parallelism) = (rng.between(3, 6) as u32, rng.between(1, 3) as u32);
+    let completions = rng.between(3, 6) as u32;
+    let parallelism = rng.between(1, 3) as u32;
     let mut spec = lab::spec(INDEXED, JobKind::Batch { completions, parallelism })?;
     spec.job_options.indexed = true;
     spec.job_options.deadline = pick(rng, &["", "", "8s"], "").into();

@@ -5,7 +5,8 @@ use std::{env, error::Error, fs, path::PathBuf};
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=assets");
     let root = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("assets");
-    let (mut directories, mut rows) = (vec![root.clone()], Vec::new());
+    let mut directories = vec![root.clone()];
+    let mut rows = Vec::new();
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory)? {
             let path = entry?.path();

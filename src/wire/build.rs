@@ -39,7 +39,8 @@ fn methods(set: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
         };
         for (service, method) in file.service.iter().flat_map(|s| s.method.iter().map(move |m| (s, m))) {
             let path = format!("/{package}.{}/{}", service.name(), method.name());
-            let (request, response) = (message(method.input_type())?, message(method.output_type())?);
+            let request = message(method.input_type())?;
+            let response = message(method.output_type())?;
             let streams = format!("({}, {})", method.client_streaming(), method.server_streaming());
             let row = format!("Method::new::<{request}, {response}>({path:?}, {streams}),");
             rows.insert(path, row);

@@ -404,7 +404,8 @@ impl ApiError {
 
 /// Fills in the hint's `{key}` placeholders. Returns `None` if a key is missing.
 fn fill(hint: &str, metadata: &BTreeMap<String, String>) -> Option<String> {
-    let (mut out, mut rest) = (String::new(), hint);
+    let mut out = String::new();
+    let mut rest = hint;
     while let Some((before, after)) = rest.split_once('{') {
         let (key, after) = after.split_once('}')?;
         out.push_str(before);
@@ -441,7 +442,8 @@ impl From<ApiError> for Status {
 
 /// Truncates the violations to fit in a status, appending a count of those omitted.
 fn bounded(list: &InvalidList) -> Vec<Invalid> {
-    let (mut out, mut bytes) = (Vec::new(), 0);
+    let mut out = Vec::new();
+    let mut bytes = 0;
     for (i, one) in list.0.iter().enumerate() {
         let one = Invalid::new(cut(&one.path, MAX_VALUE), cut(&one.reason, MAX_VALUE));
         bytes += one.path.len() + one.reason.len();

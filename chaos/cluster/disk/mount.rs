@@ -88,7 +88,8 @@ impl Disk {
 
     fn set(&self, trouble: DiskFaults) {
         let mut platter = lock(&self.shared.platter);
-        (platter.trouble, platter.refused) = (trouble, 0);
+        platter.trouble = trouble;
+        platter.refused = 0;
         drop(platter);
         self.shared.trouble.notify_all();
     }
@@ -255,7 +256,8 @@ impl Filesystem for FuseDisk {
         });
         match made {
             Ok(attributes) => {
-                let (handle, flags) = (FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
+                let handle = FileHandle(0);
+                let flags = FopenFlags::FOPEN_DIRECT_IO;
                 reply.created(&FORGET, &attributes, Generation(0), handle, flags);
             }
             Err(error) => reply.error(error),

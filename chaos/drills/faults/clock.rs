@@ -129,7 +129,8 @@ impl Clocks {
         rng: &mut Rng,
     ) -> Result<ActiveFault> {
         let fault = &FAULTS[number % FAULTS.len()];
-        (self.restarted, self.apart) = (fault.timers, !fault.timers && fault.leader != fault.followers);
+        self.restarted = fault.timers;
+        self.apart = !fault.timers && fault.leader != fault.followers;
         for (index, home) in self.hosts.iter().enumerate() {
             let wrong = if index == leader { fault.leader } else { fault.followers };
             if wrong {

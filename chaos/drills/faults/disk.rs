@@ -87,7 +87,8 @@ impl Disks {
         rng: &mut Rng,
     ) -> Result<ActiveFault> {
         let (whom, what) = FAULTS[number % FAULTS.len()];
-        (self.what, self.rng) = (what, rng.fork("disk"));
+        self.what = what;
+        self.rng = rng.fork("disk");
         let count = cluster.managers.len();
         let victims: BTreeSet<usize> = match whom {
             Whom::Leader => [leader].into(),

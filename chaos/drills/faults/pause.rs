@@ -52,7 +52,8 @@ pub(super) async fn heal(cluster: &Cluster, active: &ActiveFault) -> Result<Vec<
         })
         .await?;
         Clock::system().sleep(WATCHED).await;
-        let (at_once, later) = (at_once?, metrics::sum(&manager.files.admin, ORDERS).await?);
+        let at_once = at_once?;
+        let later = metrics::sum(&manager.files.admin, ORDERS).await?;
         let now = manager.api.status().await?;
         let elected = |then: &Leader| now.leads && now.term > then.seen.term;
         if replaced.is_some_and(|then| !elected(&then)) && later > at_once {

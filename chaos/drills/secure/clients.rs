@@ -36,7 +36,8 @@ pub(super) async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Re
         .with("QUORATE_TOKEN", credentials.token.as_deref().context("the harness has no token")?)
         .with("SCRIPT", &root.join("chaos/foreign/tls.sh").to_string_lossy());
     let managers: Vec<Ipv4Addr> = cluster.bed()?.hosts.iter().take(3).map(|host| host.address).collect();
-    let (mut processes, mut routes) = (Vec::new(), vec![follower]);
+    let mut processes = Vec::new();
+    let mut routes = vec![follower];
     for (kind, own) in BALANCERS {
         let mut process = balancer::configure(kind, own, &managers, (root, cluster.directory()))?;
         process.start()?;

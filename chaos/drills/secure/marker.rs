@@ -41,7 +41,8 @@ pub(super) async fn search(cluster: &Cluster, admin: &Cli) -> Result<(Vec<Violat
     deliver(admin, "after").await?;
     admin.run(&["snapshot", "save", "final.backup"]).await?;
     admin.run(&["debug", "bundle", "--include-env", "--out", "bundle.tar.zst"]).await?;
-    let (mut found, mut readable) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut readable = Vec::new();
     let files = files(cluster.directory())?;
     for file in &files {
         let bytes = match fs::read(file) {
@@ -76,7 +77,8 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>> {
     let mut all = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        let (kind, path) = (entry.file_type()?, entry.path());
+        let kind = entry.file_type()?;
+        let path = entry.path();
         if kind.is_file() {
             all.push(path);
         } else if kind.is_dir() && !path.ends_with("var/lib/docker") && !path.ends_with("var/lib/containerd")

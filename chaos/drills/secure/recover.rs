@@ -17,7 +17,8 @@ use crate::term::Term;
 use crate::wait::{Poll, until};
 
 pub(super) async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
-    let (run, mut console) = (Run::begin(cluster)?, Console::default());
+    let run = Run::begin(cluster)?;
+    let mut console = Console::default();
     let standing = begin(cluster, plan, &run, term).await?;
     cluster.kill_manager(2).await?;
     destroy(cluster, &["m2"], &run, term).await?;
@@ -65,7 +66,8 @@ async fn confirm_loss(cluster: &mut Cluster, step: &Step) -> Result<()> {
 async fn returns(cluster: &mut Cluster, term: &Term) -> Result<()> {
     let process = cluster.process("m3")?;
     process.start()?;
-    let (status, log) = (process.ended(LIMIT).await?, process.log_tail(10));
+    let status = process.ended(LIMIT).await?;
+    let log = process.log_tail(10);
     ensure!(!status.success() && log.contains("was recovered without"), "m3 exited with {status}:\n{log}");
     term.tick("m3 came back with its old disk, detected the recovery and exited");
     Ok(())

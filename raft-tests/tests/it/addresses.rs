@@ -53,7 +53,8 @@ async fn another_manager_at_the_address_of_a_former_one_forms_its_own_cluster() 
     let gone = cluster.follower().await;
     cluster.kill(gone);
     cluster.memory(gone).wipe();
-    let (name, addr) = ("new".to_owned(), cluster.members[gone].addr.to_string());
+    let name = "new".to_owned();
+    let addr = cluster.members[gone].addr.to_string();
     cluster.members[gone].name.clone_from(&name);
     cluster.listed = [(name, addr)].into();
     cluster.start(gone).await;

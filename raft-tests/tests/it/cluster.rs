@@ -168,7 +168,8 @@ impl Cluster {
 
     pub(crate) async fn try_start(&mut self, n: usize) -> Result<(), StartError> {
         assert!(!self.is_running(n));
-        let (mut rng, member) = (self.rng.fork("member"), &self.members[n]);
+        let mut rng = self.rng.fork("member");
+        let member = &self.members[n];
         // The store of a manager that was just killed takes a moment to close.
         let opened = eventually("the store opens", || {
             match member.disk.open(&member.name, self.checkpoint_delay, &mut rng) {

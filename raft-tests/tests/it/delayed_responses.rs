@@ -77,7 +77,8 @@ impl RaftService for Follower {
     type StreamAppendStream = Pin<Box<dyn Stream<Item = Result<AppendResponse, Status>> + Send>>;
 
     async fn identify(&self, _: Request<IdentifyRequest>) -> Result<Response<IdentifyResponse>, Status> {
-        let (name, addr) = (self.name.to_owned(), self.addr.clone());
+        let name = self.name.to_owned();
+        let addr = self.addr.clone();
         let member = Some(Member { id: self.id, name: name.clone(), addr, follows: 1, ..Member::default() });
         Ok(Response::new(IdentifyResponse { name, raft_id: self.id, member, ..IdentifyResponse::default() }))
     }
@@ -182,7 +183,8 @@ async fn a_delayed_response_does_not_confirm_a_newer_read() {
     cluster.listed.extend(listed);
     cluster.start(0).await;
     cluster.leader().await;
-    let (node, mut seen) = (cluster.node(0), scene.subscribe());
+    let node = cluster.node(0);
+    let mut seen = scene.subscribe();
     scene.send_modify(|scene| scene.cut_off = true);
     let write = node.propose(vec![put(1)]);
     let read = async {

@@ -95,7 +95,8 @@ async fn a_state_is_compared_without_a_leader() {
 
 /// Makes a stopped manager forget one record of its state.
 async fn damage(cluster: &mut Cluster, n: usize) {
-    let (disk, name) = (cluster.memory(n), cluster.members[n].name.clone());
+    let disk = cluster.memory(n);
+    let name = cluster.members[n].name.clone();
     let opened = Storage::open_memory(&disk, &name, LogOptions::default(), &mut cluster.rng).unwrap();
     let snapshots = opened.storage.snapshots.clone();
     let snapshot = snapshots.newest().unwrap();

@@ -169,7 +169,8 @@ async fn a_leader_whose_disk_hangs_hands_over_and_returns_when_it_recovers() {
 async fn a_leader_that_cannot_apply_transfers_leadership() {
     let config = RaftConfig { stuck_after: Duration::from_millis(300), ..config() };
     let cluster = Cluster::started(Cluster::new(3, true, 12, config)).await;
-    let (old, heir) = (cluster.leader().await, cluster.follower().await);
+    let old = cluster.leader().await;
+    let heir = cluster.follower().await;
     let disk = cluster.memory(heir);
     disk.hold_reads(true);
     // An entry that is too large for the log cache is read from the disk, unless it is committed before this disk has

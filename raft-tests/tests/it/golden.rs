@@ -54,7 +54,8 @@ async fn the_data_directories_of_all_releases_are_read() {
             "{name}: {offline:?}"
         );
         assert_eq!(written(&offline.state().unwrap()), (0..WRITES).collect(), "{name}");
-        let (id, last) = (offline.id, offline.last.index);
+        let id = offline.id;
+        let last = offline.last.index;
         drop(offline);
         let opened = Storage::open(dir.path(), "m1", LogOptions::default(), &mut Rng::seeded(1)).unwrap();
         assert_eq!(opened.quarantined, None, "{name}");

@@ -29,7 +29,8 @@ async fn a_member_with_a_wiped_disk_replaces_its_old_id() {
 /// Waits until member `n` is one of three voters, and nobody else of its name is.
 pub(crate) async fn is_voter_again(cluster: &Cluster, n: usize) -> Identity {
     eventually("it votes in the place of its old self", || {
-        let (me, status) = (cluster.node(n).identity(), cluster.node(n).status());
+        let me = cluster.node(n).identity();
+        let status = cluster.node(n).status();
         let voters: Vec<RaftId> = status.members.iter().filter(|m| m.voter).map(|m| m.id).collect();
         (voters.contains(&me.id) && voters.len() == 3 && status.members.len() == 3 && !status.changing)
             .then_some(me)
@@ -160,7 +161,8 @@ async fn a_list_that_names_the_wrong_manager_is_an_error() {
     // Without m1 there is no leader. One that reached m3 first would let it join without reading its list.
     let mut cluster = Cluster::new(3, true, 5, config());
     cluster.start(1).await;
-    let (m1, m2) = (cluster.listed["m1"].clone(), cluster.listed["m2"].clone());
+    let m1 = cluster.listed["m1"].clone();
+    let m2 = cluster.listed["m2"].clone();
     cluster.listed.insert("m1".to_owned(), m2);
     cluster.listed.insert("m2".to_owned(), m1);
     cluster.start(2).await;

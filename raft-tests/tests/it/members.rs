@@ -88,7 +88,8 @@ async fn write_on(nodes: &Mutex<Vec<Node>>, acknowledged: &Acknowledged) {
 #[tokio::test]
 async fn one_manager_grows_to_seven_and_shrinks_to_five_while_others_write() {
     let mut cluster = growing(1, 6, 21).await;
-    let (nodes, acknowledged) = (Mutex::new(vec![cluster.node(0).clone()]), Acknowledged::new());
+    let nodes = Mutex::new(vec![cluster.node(0).clone()]);
+    let acknowledged = Acknowledged::new();
     let script = async {
         for (pair, expected) in [
             ([1, 2], "m1* m2* m3*"),
@@ -186,7 +187,8 @@ async fn a_dead_manager_is_replaced_in_one_step_and_learns_of_it_when_it_returns
     let dead = cluster.follower().await;
     cluster.kill(dead);
     cluster.start(3).await;
-    let (old, new) = (cluster.members[dead].name.clone(), addr(&cluster, 3));
+    let old = cluster.members[dead].name.clone();
+    let new = addr(&cluster, 3);
     ask(&cluster, async |node| node.replace_manager(&old, &new, USUAL).await).await.unwrap();
     let all = ["m1*", "m2*", "m3*", "m4*"];
     let expected: Vec<&str> = all.into_iter().filter(|one| !one.starts_with(&old)).collect();
@@ -295,7 +297,8 @@ async fn leadership_goes_to_whom_the_operator_names_unless_that_one_lags_or_is_s
 async fn a_failed_transfer_is_not_reported_as_success() {
     let cluster = Cluster::three(28).await;
     cluster.write_all(0..5).await;
-    let (leader, named) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let named = cluster.follower().await;
     let name = cluster.members[named].name.clone();
     let ready = ChangeOptions { dry_run: true, ..USUAL };
     while cluster.node(leader).transfer_leadership(Some(&name), ready).await.is_err() {
@@ -321,7 +324,8 @@ async fn a_member_that_moves_is_followed_by_a_leader_that_goes_on() {
     let term = cluster.node(leader).leadership().borrow().term;
     cluster.kill(moves);
     cluster.members[moves].addr = reserved_addr();
-    let (name, addr) = (cluster.members[moves].name.clone(), addr(&cluster, moves));
+    let name = cluster.members[moves].name.clone();
+    let addr = addr(&cluster, moves);
     cluster.listed.insert(name, addr.clone());
     cluster.start(moves).await;
     let revision = cluster.write(5).await;

@@ -72,7 +72,8 @@ async fn updates_come_in_order_on_every_member() {
     let mut watchers: Vec<_> = cluster.running().into_iter().map(|n| cluster.node(n).updates()).collect();
     cluster.write_all(0..50).await;
     for watcher in &mut watchers {
-        let (mut last, mut seen) = (Revision(0), Vec::new());
+        let mut last = Revision(0);
+        let mut seen = Vec::new();
         while seen.len() < 50 {
             let update = watcher.recv().await.unwrap();
             assert!(update.revision() > last);

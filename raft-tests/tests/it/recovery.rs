@@ -229,7 +229,8 @@ fn back_up(cluster: &Cluster, n: usize, directory: &Path) -> PathBuf {
 }
 
 fn target(cluster: &Cluster, path: &Path) -> RestoreTarget {
-    let (path, managers) = (path.to_owned(), cluster.listed.clone());
+    let path = path.to_owned();
+    let managers = cluster.listed.clone();
     let addr = managers["m1"].clone();
     RestoreTarget { path, name: "m1".to_owned(), advertised: Default::default(), addr, managers }
 }
@@ -282,7 +283,8 @@ async fn a_flipped_bit_of_a_backup_is_found_or_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let file = back_up(&cluster, 0, directory.path());
     let bytes = std::fs::read(&file).unwrap();
-    let (whole, mut found) = (digest(Backup::read(&file).unwrap().state()), 0);
+    let whole = digest(Backup::read(&file).unwrap().state());
+    let mut found = 0;
     for at in (0..bytes.len()).step_by(bytes.len() / 40) {
         let mut out = std::fs::OpenOptions::new().write(true).open(&file).unwrap();
         out.seek(SeekFrom::Start(at as u64)).unwrap();

@@ -83,7 +83,8 @@ async fn a_member_that_was_away_for_long_gets_a_snapshot() {
 #[tokio::test]
 async fn a_large_snapshot_arrives_while_heartbeats_go_on() {
     // Longer than the worst moment of a busy machine.
-    let (heartbeat, election_min) = (Duration::from_millis(200), Duration::from_secs(2));
+    let heartbeat = Duration::from_millis(200);
+    let election_min = Duration::from_secs(2);
     let timers = Timers { heartbeat, election_min, election_max: Duration::from_secs(3) };
     let mut cluster = Cluster::started(Cluster::new(3, true, 3, RaftConfig { timers, ..often() })).await;
     let away = cluster.follower().await;

@@ -62,7 +62,8 @@ pub(super) fn attributes(
         return if found.kind() == FileKind::Directory { found.clone() } else { merged };
     };
     if (found.uid, found.gid) != (delivered.uid, delivered.gid) {
-        (merged.uid, merged.gid) = (found.uid, found.gid);
+        merged.uid = found.uid;
+        merged.gid = found.gid;
     }
     if found.mode != delivered.mode {
         merged.mode = found.mode;

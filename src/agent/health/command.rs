@@ -18,7 +18,8 @@ const CLEANUP: Duration = Duration::from_secs(3);
 /// Runs `command` in the container, and kills it after `timeout`.
 pub(crate) async fn run(target: &Target, command: &[String], timeout: Duration) -> Attempt {
     let Target { runtime, work, clock, .. } = target;
-    let ((signals, input), (output, mut chunks)) = (mpsc::channel(1), mpsc::channel(4));
+    let (signals, input) = mpsc::channel(1);
+    let (output, mut chunks) = mpsc::channel(4);
     let order = ExecOrder { command: command.to_vec(), ..ExecOrder::default() };
     let exec = runtime.exec(Exec { unit: &work.unit, spec: &work.spec, order, input, output });
     let collect = async {

@@ -126,7 +126,8 @@ mod tests {
     async fn http_is_judged_by_its_status_and_reaches_only_the_task() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, elsewhere) = (listener.local_addr().unwrap(), other.local_addr().unwrap().to_string());
+        let address = listener.local_addr().unwrap();
+        let elsewhere = other.local_addr().unwrap().to_string();
         for (response, error) in [
             ("HTTP/1.1 200 OK\r\nContent-Length: 99\r\n\r\nunfinished", None),
             (&format!("HTTP/1.1 302 Found\r\nLocation: http://{elsewhere}/\r\n\r\n"), None),
@@ -134,8 +135,8 @@ mod tests {
             ("+PONG\r\n\r\n", Some("GET /a?b: invalid HTTP")),
         ] {
             let server = async {
-                let (mut stream, mut head) =
-                    (BufReader::new(listener.accept().await.unwrap().0), String::new());
+                let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+                let mut head = String::new();
                 while stream.read_line(&mut head).await.unwrap() > 2 {}
                 stream.write_all(response.as_bytes()).await.unwrap();
                 (head, stream)

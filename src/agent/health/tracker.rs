@@ -93,7 +93,10 @@ impl Tracker {
         match attempt {
             _ if self.finished => {}
             Some(Ok(())) => {
-                (self.state, self.has_passed, self.failures, self.output) = (Healthy, true, 0, None);
+                self.state = Healthy;
+                self.has_passed = true;
+                self.failures = 0;
+                self.output = None;
                 self.finished = matches!(self.role, Role::Startup | Role::Image);
             }
             Some(Err(output)) if due && (self.has_passed || age > self.timing.start_period) => {
@@ -150,8 +153,9 @@ mod tests {
     ) -> Vec<(u64, HealthState, bool)> {
         let timing =
             Timing { start_period: Duration::from_secs(start_period), ..Timing::from(&Probe::default()) };
-        let (mut all, mut age, mut out) =
-            ([Tracker::new(role, timing, reported)], Duration::ZERO, Vec::new());
+        let mut all = [Tracker::new(role, timing, reported)];
+        let mut age = Duration::ZERO;
+        let mut out = Vec::new();
         while let Some(pause) = all[0].pause(age).filter(|_| age.as_secs() < 200) {
             age += pause;
             let before = verdict(&all);

@@ -133,7 +133,8 @@ mod tests {
     #[test]
     fn job_metrics_count_usage_since_the_agent_started() {
         let mut jobs = Jobs::default();
-        let (one, two) = (TaskId(1), TaskId(2));
+        let one = TaskId(1);
+        let two = TaskId(2);
         jobs.sample(&[(one, part("web", 3))].into(), &[(one, counters(60_000, 5))].into());
         let both = BTreeMap::from([(one, part("web", 4)), (two, part("web", 1))]);
         jobs.sample(&both, &[(one, counters(61_500, 6)), (two, counters(2_000, 7))].into());

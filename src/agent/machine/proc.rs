@@ -62,7 +62,8 @@ fn kibibytes(text: &str, key: &str) -> Option<u64> {
 /// The file system that holds `path`.
 pub(crate) fn disk(path: &Path) -> Option<Space> {
     let found = statvfs(path).ok()?;
-    let (block, blocks) = (found.fragment_size(), found.blocks());
+    let block = found.fragment_size();
+    let blocks = found.blocks();
     let bytes = |count: u64| count.saturating_mul(block);
     Some(Space {
         used: bytes(blocks.saturating_sub(found.blocks_free())),
@@ -119,7 +120,8 @@ mod tests {
 
     #[test]
     fn this_machine_is_measured() {
-        let (memory, space) = (memory().unwrap(), disk(Path::new("/")).unwrap());
+        let memory = memory().unwrap();
+        let space = disk(Path::new("/")).unwrap();
         assert!(memory.available > 0 && memory.available < memory.total);
         assert!(space.capacity >= space.used && space.capacity > 0);
         assert!(busy().unwrap() > Duration::ZERO);

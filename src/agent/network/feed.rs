@@ -119,9 +119,10 @@ impl Feed {
         let send = |body| outbound.send(SyncNetworkRequest { body: Some(body) });
         send(self.hello()).await.ok()?;
         self.network.following.subscribe().wait_for(|now| *now).await.ok()?;
-        let (mut status, mut withdrawing) =
-            (self.network.status.subscribe(), self.network.withdrawing.subscribe());
-        let (mut sent, mut asked) = ([None, None], BTreeSet::new());
+        let mut status = self.network.status.subscribe();
+        let mut withdrawing = self.network.withdrawing.subscribe();
+        let mut sent = [None, None];
+        let mut asked = BTreeSet::new();
         loop {
             let current = status.borrow_and_update().clone();
             for (report, last) in self.reports(current).into_iter().zip(&mut sent) {

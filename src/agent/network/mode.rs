@@ -40,7 +40,8 @@ impl Modes {
     }
 
     async fn serve(&self, settings: &NetworkSettings) {
-        let (mut desired, status) = (self.network.desired.subscribe(), &self.network.status);
+        let mut desired = self.network.desired.subscribe();
+        let status = &self.network.status;
         match (&self.supervisor, settings.is_overlay()) {
             (Some(supervisor), true) => return supervisor.run(desired, status).await,
             (Some(supervisor), false) => {

@@ -65,7 +65,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_is_carried_out_once_and_a_failed_one_again() {
-        let (dedup, count) = (Dedup::default(), AtomicU32::new(0));
+        let dedup = Dedup::default();
+        let count = AtomicU32::new(0);
         let work = |fails: bool| async move {
             if fails { Err(ApiError::new(Reason::TaskNotRunning, "not yet")) } else { Ok(()) }
         };
@@ -87,7 +88,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_request_holds_up_its_own_repetition_alone() {
-        let (dedup, count) = (Dedup::default(), AtomicU32::new(0));
+        let dedup = Dedup::default();
+        let count = AtomicU32::new(0);
         let (finish, finished) = tokio::sync::oneshot::channel::<()>();
         let slow = dedup.run("slow", async {
             finished.await.unwrap();

@@ -78,7 +78,8 @@ impl Relays {
         let (work, runtime) = self.task(order.task_id, &order.container)?;
         let since = order.since.as_ref().map(moment);
         let run = if order.previous { Some(self.previous(&work.unit)?) } else { None };
-        let (without_stdout, without_stderr) = (order.without_stdout, order.without_stderr);
+        let without_stdout = order.without_stdout;
+        let without_stderr = order.without_stderr;
         let filter = Filter { since, run, without_stdout, without_stderr };
         let from = since.max(run.map(|(after, _)| after));
         let since = from.map_or(0, |at| i64::try_from(at.as_millis() / 1_000).unwrap_or(i64::MAX));
@@ -135,7 +136,8 @@ impl Reading<'_> {
 
     /// Follows the log across in-place restarts until the task has ended and all lines are sent.
     async fn follow(&mut self) -> Result<(), Ended> {
-        let (mut wait, mut notified) = (POLL_INTERVAL.0, false);
+        let mut wait = POLL_INTERVAL.0;
+        let mut notified = false;
         loop {
             // Check before reading, so that the final output is not missed.
             let over = self.is_over();
@@ -384,7 +386,8 @@ mod tests {
         #[test]
         fn a_tail_is_the_last_lines(pieces in prop::collection::vec(any::<bool>(), 0..30), max in 0_usize..10) {
             let mut tail = Tail::new(max);
-            let (mut lines, mut open): (Vec<Vec<usize>>, bool) = (Vec::new(), false);
+            let mut lines: Vec<Vec<usize>> = Vec::new();
+            let mut open: bool = false;
             for (index, unfinished) in pieces.into_iter().enumerate() {
                 tail.push(line(&index.to_string(), unfinished));
                 match lines.last_mut() {
@@ -405,8 +408,10 @@ mod tests {
         let clock = Clock::manual(Timestamp::from_millis(0));
         let (sink, items) = mpsc::channel(AHEAD);
         let (outbound, mut inbound) = mpsc::channel(AHEAD);
-        let (outbound, filter) = (Outbound(outbound), Filter { without_stdout: true, ..Filter::default() });
-        let (mut cursor, keepalive) = (String::new(), Keepalive::new(&clock));
+        let outbound = Outbound(outbound);
+        let filter = Filter { without_stdout: true, ..Filter::default() };
+        let mut cursor = String::new();
+        let keepalive = Keepalive::new(&clock);
         let feeding = async {
             for step in steps {
                 clock.advance(Duration::from_secs(*step));

@@ -70,7 +70,9 @@ type Intents = BTreeMap<Name, watch::Sender<Intent>>;
 impl GroupRunner {
     /// Runs until the task is removed or the worker drops its sender.
     pub(crate) async fn run(mut self, trace: Option<TraceContext>) {
-        let (shared, mut intents, mut runs) = (Arc::<Shared>::default(), Intents::new(), Vec::new());
+        let shared = Arc::<Shared>::default();
+        let mut intents = Intents::new();
+        let mut runs = Vec::new();
         for (name, spec) in &self.workload.spec.containers {
             let waiting = Intent {
                 desired: TaskState::Ready,
@@ -82,8 +84,10 @@ impl GroupRunner {
             };
             let (sender, intent) = watch::channel(waiting);
             intents.insert(name.clone(), sender);
-            let (core, workload) = (Arc::clone(&self.core), Arc::clone(&self.workload));
-            let (unit, trace) = (self.unit.sibling(name), trace.filter(|_| spec.role() == Role::Main));
+            let core = Arc::clone(&self.core);
+            let workload = Arc::clone(&self.workload);
+            let unit = self.unit.sibling(name);
+            let trace = trace.filter(|_| spec.role() == Role::Main);
             let mut runner = Runner::new(core, unit, workload, trace, Arc::clone(&self.runtime), intent);
             runner.group = Some(Arc::clone(&shared));
             runs.push(async move { runner.run().await }.instrument(tracing::error_span!("container", %name)));
@@ -101,7 +105,8 @@ impl GroupRunner {
 
     /// Returns if the task is abandoned. Dropping `intents` then ends the runners.
     async fn direct(&mut self, shared: &Shared, intents: Intents) {
-        let (mut seen, mut released) = (shared.seen.subscribe(), false);
+        let mut seen = shared.seen.subscribe();
+        let mut released = false;
         let mut backoff = FAULT_BACKOFF.delays(self.core.fork("release"));
         let mut release_tried = false;
         loop {

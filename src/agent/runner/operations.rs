@@ -23,7 +23,8 @@ const SLOW: Duration = Duration::from_secs(5);
 impl Runner {
     /// Performs an action that calls the runtime.
     pub(super) async fn perform(&mut self, action: Action) {
-        let (runtime, unit) = (Arc::clone(&self.runtime), self.unit.clone());
+        let runtime = Arc::clone(&self.runtime);
+        let unit = self.unit.clone();
         match action {
             Action::Pull => self.pull().await,
             Action::Create => Box::pin(self.create_container()).await,
@@ -146,7 +147,9 @@ impl Runner {
     }
 
     pub(super) fn cannot_proceed(&mut self, fault: Fault) {
-        (self.view.seen, self.view.fault, self.unavailable) = (None, Some(fault), None);
+        self.view.seen = None;
+        self.view.fault = Some(fault);
+        self.unavailable = None;
     }
 
     /// Adds the task's secrets. Records a fault, which is not the runtime's, if the task cannot go ahead.
@@ -190,7 +193,8 @@ impl Runner {
 
     /// Leaves the task to another agent. A run that began before `since` is that agent's and must keep running.
     pub(super) async fn give_up(&mut self, since: Timestamp) {
-        let (runtime, unit) = (Arc::clone(&self.runtime), self.unit.clone());
+        let runtime = Arc::clone(&self.runtime);
+        let unit = self.unit.clone();
         let seen = self.call("", runtime.inspect(&unit)).await;
         if matches!(seen, Ok(Observed::Running { since: began, .. }) if began.unwrap_or_default() >= since) {
             let stopped = self.call("", runtime.stop(&unit, None)).await;
@@ -227,7 +231,8 @@ impl Runner {
     pub(super) fn record_result(&mut self, operation: &str, result: Result<Observed, Fault>) {
         match result {
             Ok(seen) => {
-                (self.view.seen, self.unavailable) = (Some(seen), None);
+                self.view.seen = Some(seen);
+                self.unavailable = None;
                 self.backoff.reset();
             }
             Err(fault) => {
@@ -241,7 +246,9 @@ impl Runner {
                 let since = self.unavailable.unwrap_or_else(|| self.core.clock.monotonic());
                 self.unavailable = (fault.class == FaultClass::Unavailable).then_some(since);
                 // The container's address may now belong to another one.
-                (self.view.seen, self.view.fault, self.checks) = (None, Some(fault), None);
+                self.view.seen = None;
+                self.view.fault = Some(fault);
+                self.checks = None;
             }
         }
     }

@@ -45,7 +45,9 @@ impl Runner {
     /// Creates the holder, if the task has one. Returns false after recording a fault.
     pub(super) async fn create_holder(&mut self) -> bool {
         let Some(work) = self.holder_work() else { return true };
-        let (group, runtime, core) = (self.group.clone(), Arc::clone(&self.runtime), Arc::clone(&self.core));
+        let group = self.group.clone();
+        let runtime = Arc::clone(&self.runtime);
+        let core = Arc::clone(&self.core);
         let create = Box::pin(async {
             let _turn = match &group {
                 Some(group) => Some(group.holder.lock().await),
@@ -59,7 +61,9 @@ impl Runner {
 
     /// Starts the holder and attaches it to the overlay. `own` is the work of this runner's container.
     pub(super) async fn connect(&mut self, own: &Work) -> Connection {
-        let (group, runtime, core) = (self.group.clone(), Arc::clone(&self.runtime), Arc::clone(&self.core));
+        let group = self.group.clone();
+        let runtime = Arc::clone(&self.runtime);
+        let core = Arc::clone(&self.core);
         let is_host_endpoint = self.workload.spec.shares_node_network() && self.workload.network.is_some();
         if is_host_endpoint && !self.await_network(core.network.ready_on_host(self.id).map(Ok)).await {
             return Connection::Postponed;

@@ -26,7 +26,8 @@ pub(super) struct Checks {
 impl Runner {
     /// Brings the health in the view up to date, so that a task is never reported running without it.
     pub(super) async fn refresh_health(&mut self) {
-        (self.view.health, self.view.drift) = (None, None);
+        self.view.health = None;
+        self.view.drift = None;
         let Some(run) = self.view.seen.clone() else { return };
         let checks = self.checks.take();
         let Observed::Running { instance, since } = &run else { return };
@@ -80,7 +81,8 @@ impl Runner {
 
     /// Waits as the action says, or until anything changes that a step depends on.
     pub(super) async fn wait(&mut self, action: Action) {
-        let (core, kind) = (Arc::clone(&self.core), self.runtime.kind());
+        let core = Arc::clone(&self.core);
+        let kind = self.runtime.kind();
         if action != Action::BackOff {
             self.unavailable = None;
         }
@@ -88,7 +90,8 @@ impl Runner {
             .then(|| if core.runtimes.is_down(kind) { OUTAGE_POLL } else { self.backoff.next_delay() });
         let retry_at = backoff.map(|span| core.clock.monotonic().saturating_add(span));
         let sleep = |span| core.clock.sleep(span).map(|()| None).boxed();
-        let (runtime, unit) = (&self.runtime, &self.unit);
+        let runtime = &self.runtime;
+        let unit = &self.unit;
         let expired = self.time_limit().map_or_else(|| pending().boxed(), |(_, left)| sleep(left));
         let until = match action {
             Action::AwaitExit => async {
@@ -102,7 +105,8 @@ impl Runner {
             Action::Wait(span) => sleep(span),
             _ => backoff.map_or_else(|| pending().boxed(), sleep),
         };
-        let (changes, checks) = (self.changes.as_mut(), self.checks.as_mut());
+        let changes = self.changes.as_mut();
+        let checks = self.checks.as_mut();
         let ended = tokio::select! {
             biased;
             _ = self.intent.changed() => None,

@@ -187,7 +187,8 @@ impl DockerRuntime {
     }
 
     async fn inspect_container(&self, unit: &Unit) -> Result<Option<ContainerInspectResponse>, Fault> {
-        let (engine, name) = (self.engine().await?, unit.to_string());
+        let engine = self.engine().await?;
+        let name = unit.to_string();
         let mut inspected = engine.inspect_container(&name, None).await;
         if inspected.as_ref().is_err_and(|error| is_status(error, 404)) && restore_name(&engine, unit).await?
         {

@@ -128,7 +128,9 @@ impl FakeStore {
 
 impl Fake {
     fn new(env: BTreeMap<String, String>) -> Self {
-        let (output, signals, changed) = (Vec::new(), Vec::new(), Arc::default());
+        let output = Vec::new();
+        let signals = Vec::new();
+        let changed = Arc::default();
         Self { env, starts: 0, state: State::Created, output, signals, healthy: None, changed }
     }
 
@@ -312,7 +314,8 @@ impl Runtime for FakeRuntime {
     /// A hundredth of a core and a mebibyte each.
     fn usage<'a>(&'a self, units: &'a [Unit]) -> BoxFuture<'a, BTreeMap<TaskId, Counters>> {
         Box::pin(async move {
-            let (containers, now) = (lock(&self.store.0.containers), self.clock.now());
+            let containers = lock(&self.store.0.containers);
+            let now = self.clock.now();
             let used = units.iter().filter_map(|unit| match containers.get(unit)?.state {
                 State::Running { since, .. } => {
                     let cpu = now.since(since) / 100;

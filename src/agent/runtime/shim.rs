@@ -154,7 +154,8 @@ impl State {
 
     /// Persists the state atomically, or in place if the disk is full.
     fn write(&self, dir: &Path) -> io::Result<()> {
-        let (path, text) = (dir.join(STATE), format!("{:STATE_BYTES$}", serde_json::to_string(self)?));
+        let path = dir.join(STATE);
+        let text = format!("{:STATE_BYTES$}", serde_json::to_string(self)?);
         durable::replace(&path, text.as_bytes()).or_else(|_| {
             let mut file = OpenOptions::new().write(true).open(path)?;
             file.write_all(text.as_bytes())?;
@@ -360,7 +361,9 @@ fn pump(
 ) -> io::Result<Receiver<()>> {
     let (done, ended) = sync_channel(1);
     spawn_thread("output", move || {
-        let (mut buffer, mut lines, clock) = ([0; 16 * 1024], Lines::default(), Clock::system());
+        let mut buffer = [0; 16 * 1024];
+        let mut lines = Lines::default();
+        let clock = Clock::system();
         let Some(mut stream) = stream else { return };
         let write = |data: &[u8], unfinished| {
             lock(&log).write(clock.now(), stderr, data, unfinished);

@@ -120,7 +120,8 @@ impl Store {
 
 /// Deletes the values of all tasks of a node.
 pub fn release_node(secrets_dir: Option<&Path>, owner: &Owner) {
-    let (store, prefix) = (Store::new(secrets_dir), format!("{}+{}+", owner.cluster, owner.node));
+    let store = Store::new(secrets_dir);
+    let prefix = format!("{}+{}+", owner.cluster, owner.node);
     let entries =
         fs::read_dir(&store.root).ok().filter(|_| store.is_trusted()).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&prefix)) {

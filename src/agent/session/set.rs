@@ -49,7 +49,8 @@ impl Set {
     /// Resets the sequence number and the specs for a new session.
     pub(super) fn begin(&mut self) {
         self.specs.clear();
-        (self.number, self.asked) = (None, false);
+        self.number = None;
+        self.asked = false;
     }
 
     /// Compares the set with the leader's, and adopts the leader's sequence number if they match.
@@ -59,7 +60,8 @@ impl Set {
     pub(super) fn check(&mut self, check: &SetCheck) -> Result<(), SetWanted> {
         let is_usable = self.is_whole() && self.epoch == check.fence.unwrap_or_default().epoch;
         let fits = is_usable && self.hash == check.set_hash;
-        (self.number, self.asked) = (fits.then_some(check.results_in), !fits);
+        self.number = fits.then_some(check.results_in);
+        self.asked = !fits;
         let held = || HeldSet { tasks: self.members.iter().map(|(id, wanted)| wanted.held(*id)).collect() };
         if fits { Ok(()) } else { Err(SetWanted { held: is_usable.then(held) }) }
     }
@@ -105,7 +107,8 @@ impl Set {
         let resumes = was_asked && message.resumes;
         if complete {
             self.awaited.clear();
-            (self.members, self.hash) = (BTreeMap::new(), 0);
+            self.members = BTreeMap::new();
+            self.hash = 0;
         } else if !resumes && self.number != Some(message.applies_to) {
             let have = self.number.map_or("none".to_owned(), |number| number.to_string());
             return Err(format!(
@@ -138,14 +141,16 @@ impl Set {
         if self.hash != message.set_hash {
             return Err(format!("set {} does not match the leader's hash", message.results_in));
         }
-        (self.number, self.epoch) = (Some(message.results_in), changes.fence.epoch);
+        self.number = Some(message.results_in);
+        self.epoch = changes.fence.epoch;
         self.is_valid = true;
         changes.awaited.clone_from(&self.awaited);
         Ok(changes)
     }
 
     fn assign(&mut self, assignment: Assignment, spec: Decoded, changes: &mut Changes) -> Result<(), String> {
-        let (id, observed_seq) = (TaskId(assignment.task_id), assignment.observed_seq);
+        let id = TaskId(assignment.task_id);
+        let observed_seq = assignment.observed_seq;
         let number = assignment.desired_state;
         let desired = u16::try_from(number).ok().and_then(TaskState::from_number);
         let desired = desired
@@ -211,7 +216,8 @@ mod tests {
             sent.assignments[at].spec =
                 Some(quorate_wire::agent::TaskSpec { single_instance, ..Default::default() });
         }
-        (sent.assignments[0].same_spec, sent.assignments[4].same_spec) = (true, true);
+        sent.assignments[0].same_spec = true;
+        sent.assignments[4].same_spec = true;
         let tasks = Set::default().take(sent, true).unwrap().assigned;
         let specs: Vec<_> =
             tasks.iter().map(|task| Some(task.workload.as_ref()?.spec.single_instance)).collect();
@@ -287,7 +293,8 @@ mod tests {
             moves in prop::collection::vec((0_u64..8, 0_usize..4), 1..40),
         ) {
             let states = [TaskState::Ready, TaskState::Running, TaskState::Shutdown];
-            let (mut set, mut model) = (Set::default(), BTreeMap::new());
+            let mut set = Set::default();
+            let mut model = BTreeMap::new();
             set.take(AssignmentSet { results_in: 1, ..AssignmentSet::default() }, true).unwrap();
             for (number, (id, what)) in (1_u64..).zip(moves) {
                 let mut change = AssignmentSet { applies_to: number, results_in: number + 1, ..AssignmentSet::default() };

@@ -38,7 +38,8 @@ pub(super) struct Silence<'a> {
 impl<'a> Silence<'a> {
     /// Starts with a message received at `now`.
     pub(super) fn since(now: Mono, lease: Duration) -> Self {
-        let (ask, dial) = (now.saturating_add(probe_delay(lease)), now.saturating_add(lease));
+        let ask = now.saturating_add(probe_delay(lease));
+        let dial = now.saturating_add(lease);
         Self { lease, last_message: now, ask, asking: None, dial, second: None }
     }
 

@@ -61,7 +61,8 @@ mod tests {
     #[test]
     fn every_manager_is_tried_in_each_round_seeds_included() {
         let mut targets = Targets::new(Rng::seeded(3));
-        let (learned, seeds) = (list(&["a", "b"]), list(&["b", "seed"]));
+        let learned = list(&["a", "b"]);
+        let seeds = list(&["b", "seed"]);
         for _ in 0..5 {
             let round: BTreeSet<_> = (0..3).map(|_| targets.next(&learned, &seeds)).collect();
             assert_eq!(round.into_iter().collect::<Vec<_>>(), ["a", "b", "seed"]);

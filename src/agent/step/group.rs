@@ -51,7 +51,8 @@ impl Members {
         for (name, record) in &mut self.records {
             let prestart = containers.get(name).is_some_and(|spec| spec.role() == Role::Prestart);
             if prestart && record.status.state == TaskState::Complete {
-                (record.status.state, record.status.running_since) = (TaskState::Ready, None);
+                record.status.state = TaskState::Ready;
+                record.status.running_since = None;
                 record.retry_at = Some(now);
             }
         }
@@ -257,8 +258,8 @@ impl<'a> Group<'a> {
         let others = self.all.iter().filter(|one| one.state.is_failure() && one.name != cause.name);
         let reasons = std::iter::once(cause).chain(others).map(|one| one.says(&one.record.status.reason));
         let reasons: Vec<String> = reasons.filter(|text| !text.is_empty()).collect();
-        let (exit_code, running_since) =
-            (cause.record.status.exit_code, self.main.record.status.running_since);
+        let exit_code = cause.record.status.exit_code;
+        let running_since = self.main.record.status.running_since;
         TaskStatus { state, exit_code, running_since, unknown: false, ..self.status(old) }
             .with_reason(&reasons.join("; "))
     }

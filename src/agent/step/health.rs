@@ -32,7 +32,8 @@ impl Transition<'_> {
     pub(super) fn set_health(&mut self, verdict: Option<&Verdict>) {
         let old = self.record.status.health.take();
         let Some(verdict) = verdict else { return };
-        let (before, state) = (old.as_ref().map(|old| old.state), verdict.state);
+        let before = old.as_ref().map(|old| old.state);
+        let state = verdict.state;
         let (output, lapses) = old.map(|old| (Arc::clone(&old.output), old.lapses)).unwrap_or_default();
         let output: Arc<str> = verdict.output.as_deref().map_or(output, Arc::from);
         match state {

@@ -198,7 +198,8 @@ fn exits_follow_the_restart_policy() {
 
 #[test]
 fn the_run_before_the_last_restart_is_known_whatever_the_history_has_lost() {
-    let (goal, mut record) = (goal(TaskState::Running), record(TaskState::Running));
+    let goal = goal(TaskState::Running);
+    let mut record = record(TaskState::Running);
     assert_eq!(record.previous_run(), None);
     let at = |seconds: u64| Timestamp::from_millis(seconds * 1_000);
     let ends = [(10, None), (20, Some((0, 10))), (30, Some((10, 20)))];
@@ -217,7 +218,9 @@ fn the_run_before_the_last_restart_is_known_whatever_the_history_has_lost() {
 
 #[test]
 fn restarts_double_their_wait_and_are_used_up_within_the_window() {
-    let (goal, mut record, mut now) = (goal(TaskState::Running), record(TaskState::Running), NOW);
+    let goal = goal(TaskState::Running);
+    let mut record = record(TaskState::Running);
+    let mut now = NOW;
     for seconds in [2, 4, 8] {
         let got = step(&goal, &record, &view(exited(1)), now);
         assert_eq!(got.action, Action::Wait(Duration::from_secs(seconds)));
@@ -451,7 +454,9 @@ fn batch(desired: TaskState) -> Goal {
 
 #[test]
 fn a_batch_completes_only_if_it_exited_by_itself() {
-    let (run, stop, up) = (batch(TaskState::Running), batch(TaskState::Shutdown), record(TaskState::Running));
+    let run = batch(TaskState::Running);
+    let stop = batch(TaskState::Shutdown);
+    let up = record(TaskState::Running);
     let state =
         |goal, record: &Record, code| step(goal, record, &view(exited(code)), NOW).record.status.state;
     assert_eq!((state(&stop, &up, 0), state(&stop, &up, 1)), (TaskState::Complete, TaskState::Failed));
@@ -490,7 +495,8 @@ fn a_long_outage_ends_every_task_but_a_started_single_instance() {
 
 #[test]
 fn after_a_reboot_a_single_instance_does_not_restart_without_a_lease() {
-    let (goal, rebooted) = (goal(TaskState::Running), View { lease_lapsed: Some(true), ..view(exited(255)) });
+    let goal = goal(TaskState::Running);
+    let rebooted = View { lease_lapsed: Some(true), ..view(exited(255)) };
     let waiting = step(&goal, &record(TaskState::Running), &rebooted, NOW).record;
     let due = step(&goal, &waiting, &rebooted, NOW.saturating_add(Duration::from_secs(2)));
     assert_eq!((due.action, due.record.status.state), (Action::Rest, TaskState::Failed));
@@ -549,7 +555,8 @@ proptest! {
             goal.removed |= removed && millis < 300;
             let now = Timestamp::from_millis(960_000 + millis);
             let got = step(&goal, &record, &view, now);
-            let (before, after) = (&record.status, &got.record.status);
+            let before = &record.status;
+            let after = &got.record.status;
             prop_assert!(after.state >= before.state);
             prop_assert!(after.state.may_be_reported());
             prop_assert!(after.reason.len() <= MAX_REASON);

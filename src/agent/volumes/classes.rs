@@ -71,7 +71,8 @@ impl Classes {
 
     /// Decides how a new volume is stored.
     pub(super) fn plan(&self, volume: &NodeVolume) -> Result<Held, String> {
-        let (name, size) = (volume.engine_name(), volume.size_bytes);
+        let name = volume.engine_name();
+        let size = volume.size_bytes;
         let held = Held { volume: volume.clone(), driver: "local".to_owned(), ..Held::default() };
         if volume.image.is_some() {
             return Ok(held);
@@ -140,7 +141,9 @@ mod tests {
         let classes =
             Classes::new("/v".into(), "/a".as_ref(), [("san".into(), san), ("nfs".into(), nfs)].into());
         let plan = |class: &str, size_bytes| {
-            let (namespace, id, class) = ("shop".into(), "db.1".into(), class.into());
+            let namespace = "shop".into();
+            let id = "db.1".into();
+            let class = class.into();
             let held =
                 classes.plan(&NodeVolume { namespace, id, class, size_bytes, ..NodeVolume::default() })?;
             Ok(format!(

@@ -116,7 +116,8 @@ impl Orphans {
 
     /// When the next orphan expires.
     fn next_due(&self) -> Option<Mono> {
-        let (known, purging) = (lock(&self.known), lock(&self.purging));
+        let known = lock(&self.known);
+        let purging = lock(&self.purging);
         known.iter().filter(|(unit, _)| !purging.contains(*unit)).map(|(_, found)| found.due).min()
     }
 }
@@ -140,7 +141,8 @@ impl Worker {
     /// Scans for orphans until cancelled: periodically, after a complete set, when runtime availability changes
     /// and when an orphan expires.
     pub(crate) async fn sweep_when_needed(self: &Arc<Self>) {
-        let (mut synced_epoch, mut offer) = (self.synced_epoch.subscribe(), self.core.runtimes.offer());
+        let mut synced_epoch = self.synced_epoch.subscribe();
+        let mut offer = self.core.runtimes.offer();
         loop {
             if synced_epoch.borrow_and_update().is_some() {
                 self.sweep().await;
@@ -241,8 +243,8 @@ mod tests {
 
     #[test]
     fn an_orphan_is_due_after_its_grace_and_an_adopted_one_is_none() {
-        let (orphans, clock) =
-            (Orphans::new(Duration::from_secs(60)), Clock::manual(Timestamp::from_millis(1)));
+        let orphans = Orphans::new(Duration::from_secs(60));
+        let clock = Clock::manual(Timestamp::from_millis(1));
         let found: BTreeMap<Unit, RuntimeKind> =
             [1, 2].map(|task| (unit(task), RuntimeKind::Fake)).into_iter().collect();
         let now = || (clock.now(), clock.monotonic());

@@ -75,7 +75,8 @@ async fn only_the_first_failure_is_the_answer() {
 #[tokio::test]
 async fn cancelling_goes_down_the_tree_and_not_up() {
     let (root, _) = group();
-    let (left, right) = (root.child("left"), root.child("right"));
+    let left = root.child("left");
+    let right = root.child("right");
     let leaf = left.child("leaf");
     leaf.spawn(TaskKind::critical("bad"), async { Err("broken") });
     assert_eq!(leaf.failed().await.task, "root/left/leaf/bad");

@@ -67,7 +67,9 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
         return Err(DurationError::Empty);
     }
     let owned = || text.to_owned();
-    let (mut rest, mut total, mut units_left) = (text, 0_u64, &UNITS[..]);
+    let mut rest = text;
+    let mut total = 0_u64;
+    let mut units_left = &UNITS[..];
     while !rest.is_empty() {
         let (number, after) = split_while(rest, |c| c.is_ascii_digit());
         if number.is_empty() {

@@ -145,7 +145,8 @@ async fn a_log_goes_on_after_its_last_line_wherever_it_breaks() {
     let scripts = [(vec![1, 2], lost()), (vec![], refusal(Reason::NotLeader)), (vec![3], None)];
     let fake = Fake::start(&group, scripts).await;
     let mut logs = client(&[&fake.address], options()).read_logs(ReadLogsRequest::default());
-    let (mut cursors, mut resumed) = (Vec::new(), 0);
+    let mut cursors = Vec::new();
+    let mut resumed = 0;
     while let Some(event) = logs.next().await.unwrap() {
         match event {
             LogEvent::Lines(lines) => cursors.extend(lines.into_iter().map(|line| line.cursor)),
@@ -219,8 +220,8 @@ async fn a_manager_that_gives_no_sign_of_life_is_left() {
 async fn a_command_is_started_elsewhere_only_when_it_was_not_started() {
     let group = group();
     let start = ExecStart { command: vec!["true".to_owned()], ..ExecStart::default() };
-    let (first, second) =
-        (Fake::start(&group, [(vec![], refusal(Reason::NoLeader))]).await, Fake::start(&group, []).await);
+    let first = Fake::start(&group, [(vec![], refusal(Reason::NoLeader))]).await;
+    let second = Fake::start(&group, []).await;
     let dead = dead_address();
     let mut exec =
         client(&[&dead, &first.address, &second.address], options()).exec(start.clone()).await.unwrap();

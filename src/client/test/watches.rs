@@ -134,8 +134,8 @@ async fn a_break_within_a_revision_goes_on_elsewhere_without_a_gap_or_a_repetiti
             change(9, "e", false),
             change(10, "f", false),
         ];
-        let (a, b) =
-            (Fake::start(&group, [(first, end(reason))]).await, Fake::start(&group, [(second, None)]).await);
+        let a = Fake::start(&group, [(first, end(reason))]).await;
+        let b = Fake::start(&group, [(second, None)]).await;
         let mut watch = client(&[&a.address, &b.address], options()).watch(WatchRequest::default());
         let seen = events(&mut watch, 7).await;
         let wanted = ["snapshot 5 a+b", "reached 5", "7 c", "m1 to m2", "reached 7", "9 d+e", "10 f"]
@@ -166,7 +166,8 @@ async fn another_manager_may_have_what_one_compacted_and_where_none_has_a_snapsh
     assert_eq!(events(&mut watch, 2).await, ["reached 4", "5 a"]);
 
     let fresh = (vec![snapshot(9, "x"), bookmark(9, "m1", 0)], None);
-    let (a, b) = (Fake::start(&group, [gone(), fresh]).await, Fake::start(&group, [gone()]).await);
+    let a = Fake::start(&group, [gone(), fresh]).await;
+    let b = Fake::start(&group, [gone()]).await;
     let mut watch = client(&[&a.address, &b.address], options()).watch(resume);
     assert_eq!(events(&mut watch, 1).await, ["restarted"]);
     assert_eq!((a.asked(), b.asked()), (vec![4], vec![4]));

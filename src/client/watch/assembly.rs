@@ -38,7 +38,9 @@ impl Assembly {
 
     /// Forgets the messages of an unfinished revision: the next stream brings all of it.
     pub(super) fn drop_unfinished(&mut self) {
-        (self.of, self.bytes, self.corrected) = (None, 0, false);
+        self.of = None;
+        self.bytes = 0;
+        self.corrected = false;
         self.changes = Vec::new();
     }
 
@@ -92,7 +94,8 @@ impl Assembly {
             changes = latest_versions(changes);
         }
         self.drop_unfinished();
-        (self.snapshot, self.revision) = (false, revision);
+        self.snapshot = false;
+        self.revision = revision;
         WatchEvent::Snapshot { revision, changes }
     }
 }

@@ -18,9 +18,12 @@ pub(super) fn apply(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, a
     if !cx.files.available(mount, cx.report) {
         return;
     }
-    let (source, target) = (mount.at("source").text(), Path::new(mount.at("target").text()));
-    let (path, writable) = (Path::new(source), !mount.at("read_only").is(true));
-    let (shown, written) = (cx.files.show(path), cx.uses.written.contains_key(source));
+    let source = mount.at("source").text();
+    let target = Path::new(mount.at("target").text());
+    let path = Path::new(source);
+    let writable = !mount.at("read_only").is(true);
+    let shown = cx.files.show(path);
+    let written = cx.uses.written.contains_key(source);
     let mut writers = path.ancestors().skip(1).filter_map(|parent| cx.uses.written.get(parent.to_str()?));
     if let Some(other) = writers.find(|other| **other != draft.name) {
         cx.report.unsupported(
@@ -95,8 +98,10 @@ fn on_node(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, why: &str)
 /// Mounts a volume in place of a writable directory.
 fn keep(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, filled: bool) {
     let source = mount.at("source").text();
-    let (name, path) = (object_name(cx, Path::new(source)), relative(cx, Path::new(source)));
-    let (managed, mut options) = (!cx.uses.per_node.contains(source), mount.mapping());
+    let name = object_name(cx, Path::new(source));
+    let path = relative(cx, Path::new(source));
+    let managed = !cx.uses.per_node.contains(source);
+    let mut options = mount.mapping();
     let volume = mounts::volume(cx, mount, &name, managed);
     let program = if managed { "quorate" } else { "docker" };
     let mut message = format!(
@@ -125,7 +130,8 @@ fn send(
     let private = file.mode & 0o004 == 0;
     let confidential = private || is_secret_content(&file.path, &file.content);
     let kind = if confidential && !file.content.is_empty() { DataKind::Secret } else { DataKind::Config };
-    let (name, mut reference) = (object_name(cx, &file.path), mount.mapping());
+    let name = object_name(cx, &file.path);
+    let mut reference = mount.mapping();
     reference.put("name", name.as_str());
     reference.set("target", literal(&mount.with(target.display().to_string())));
     // Otherwise the job must not depend on the owner and umask of a checkout.
@@ -140,6 +146,7 @@ fn send(
         reference.put("copy", true);
     }
     draft.job.push(&format!("{kind}s"), reference);
-    let (content, origin) = (Some(file.content), mount.origin.clone());
+    let content = Some(file.content);
+    let origin = mount.origin.clone();
     data::add(cx, mount, Data { kind, name, content, external: false, labels: BTreeMap::new(), origin });
 }

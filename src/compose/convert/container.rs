@@ -222,7 +222,8 @@ fn devices(Draft { service, job, .. }: &mut Draft<'_>) {
 
 fn health(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>) {
     let Some(check) = service.get("healthcheck") else { return };
-    let (test, mut probe) = (check.at("test"), check.mapping());
+    let test = check.at("test");
+    let mut probe = check.mapping();
     let words = match test.items().split_first().map(|(kind, rest)| (kind.text(), rest)) {
         _ if check.at("disable").is(true) => return job.put("health.ignoreImage", true),
         Some(("NONE", _)) => return job.put("health.ignoreImage", true),

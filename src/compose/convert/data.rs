@@ -17,7 +17,8 @@ pub(super) fn declare(cx: &mut Context<'_>) {
         for node in model.root.at(list).children() {
             let external = node.at("external").is(true) || node.get("driver").is_some();
             let content = if external { None } else { content(cx, node) };
-            let (name, labels) = (node.at("name").text().to_owned(), cx.labels(node.at("labels")).pairs());
+            let name = node.at("name").text().to_owned();
+            let labels = cx.labels(node.at("labels")).pairs();
             add(cx, node, Data { kind, name, content, external, labels, origin: node.origin.clone() });
         }
     }

@@ -64,8 +64,10 @@ pub(super) fn replicas(service: &Node) -> Option<&Node> {
 }
 
 pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
-    let (service, batch) = (draft.service, is_batch(cx, draft));
-    let (mode, global) = (service.at("deploy.mode"), is_global(service));
+    let service = draft.service;
+    let batch = is_batch(cx, draft);
+    let mode = service.at("deploy.mode");
+    let global = is_global(service);
     if !matches!(mode.text(), "" | "replicated" | "global" | "replicated-job" | "global-job") {
         cx.report.error(mode, "unknown mode: use replicated, global, replicated-job or global-job");
     }
@@ -93,7 +95,8 @@ pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
 }
 
 fn restart(cx: &mut Context<'_>, Draft { service, job, .. }: &mut Draft<'_>, batch: bool) {
-    let (policy, short) = (service.at("deploy.restart_policy"), service.at("restart"));
+    let policy = service.at("deploy.restart_policy");
+    let short = service.at("restart");
     let (word, limit) = short.text().split_once(':').unwrap_or((short.text(), "0"));
     let (at, word) = policy.get("condition").map_or((short, word), |condition| (condition, condition.text()));
     let condition = match word {

@@ -21,9 +21,11 @@ const MAIN: &str = "app";
 pub(super) fn all(cx: &mut Context<'_>) {
     let model = cx.model;
     check_settings(cx);
-    let (mut jobs, mut guests) = (BTreeMap::new(), BTreeMap::<&str, Vec<&str>>::new());
+    let mut jobs = BTreeMap::new();
+    let mut guests = BTreeMap::<&str, Vec<&str>>::new();
     for (name, service) in model.root.at("services").entries() {
-        let (host, job) = (cx.host_of(name), cx.job_of(name));
+        let host = cx.host_of(name);
+        let job = cx.job_of(name);
         if host != name {
             guests.entry(host).or_default().extend(model.is_selected(name).then_some(name));
         } else if let Some(other) = jobs.insert(job.clone(), name) {
@@ -115,7 +117,8 @@ pub(super) fn extend(cx: &mut Context<'_>, target: &mut Node, owner: &Node) {
 }
 
 fn finish<'a>(cx: &mut Context<'a>, Draft { name, service, mut job }: Draft<'a>) {
-    let (model, job_name) = (cx.model, cx.job_of(name));
+    let model = cx.model;
+    let job_name = cx.job_of(name);
     job.put("apiVersion", "quorate/v1");
     job.put("name", job_name.as_str());
     job.put("stack", cx.project.name.as_str());

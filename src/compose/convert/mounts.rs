@@ -49,7 +49,8 @@ pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
 
 /// The service's own mounts, over those of `volumes_from`.
 fn collect<'a>(cx: &mut Context<'a>, name: &'a str) -> Mounts<'a> {
-    let (service, mut mounts) = (cx.model.find("services", name), Mounts::new());
+    let service = cx.model.find("services", name);
+    let mut mounts = Mounts::new();
     if !cx.report.afford(service, 1024 + service.at("volumes").weight()) {
         return mounts;
     }
@@ -97,7 +98,9 @@ pub(super) fn attach(draft: &mut Draft<'_>, mount: &Node, identity: &str, volume
 
 /// A path of the node. `create` makes it if it is missing.
 pub(super) fn bind(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, create: bool) {
-    let (source, mut volume, mut options) = (mount.at("source").text(), mount.mapping(), mount.mapping());
+    let source = mount.at("source").text();
+    let mut volume = mount.mapping();
+    let mut options = mount.mapping();
     volume.put("type", "bind");
     copy(mount, &mut volume, &[("source", "source")]);
     copy(mount, &mut options, &[("bind.propagation", "propagation")]);
@@ -152,7 +155,8 @@ pub(super) fn volume(cx: &mut Context<'_>, at: &Node, name: &str, managed: bool)
 }
 
 fn named(cx: &mut Context<'_>, draft: &mut Draft<'_>, mount: &Node, key: &str) {
-    let (declared, mut options) = (cx.model.find("volumes", key), mount.mapping());
+    let declared = cx.model.find("volumes", key);
+    let mut options = mount.mapping();
     if !cx.report.afford(mount, declared.weight()) {
         return;
     }
@@ -220,7 +224,8 @@ pub(super) fn tmpfs(draft: &mut Draft<'_>, mount: &Node, mut options: Node) {
 /// `TARGET[:FLAG,…]`.
 fn short_tmpfs(cx: &mut Context<'_>, draft: &mut Draft<'_>, entry: &Node) {
     let (target, flags) = entry.text().split_once(':').unwrap_or((entry.text(), ""));
-    let (mut mount, mut options) = (entry.mapping(), entry.mapping());
+    let mut mount = entry.mapping();
+    let mut options = entry.mapping();
     mount.put("target", target);
     for flag in flags.split(',').filter(|flag| !matches!(*flag, "" | "rw" | "defaults")) {
         match flag.strip_prefix("size=").map(scalar::size) {

@@ -23,7 +23,8 @@ fn is_alias(name: &str) -> bool {
 }
 
 pub(super) fn declare(cx: &mut Context<'_>) {
-    let (model, mut written) = (cx.model, BTreeMap::new());
+    let model = cx.model;
+    let mut written = BTreeMap::new();
     for network in model.root.at("networks").children().filter(|network| builtin(network).is_none()) {
         if let Some(driver) =
             network.get("driver").filter(|driver| !matches!(driver.text(), "bridge" | "overlay"))
@@ -47,7 +48,8 @@ pub(super) fn declare(cx: &mut Context<'_>) {
             }
         }
         let text = network.at("name").text();
-        let (name, labels) = (names::slug(text), cx.labels(network.at("labels")).pairs());
+        let name = names::slug(text);
+        let labels = cx.labels(network.at("labels")).pairs();
         match written.insert(name.clone(), text) {
             Some(other) if other != text => {
                 cx.report.error(network, format!("{other} also becomes the network {name}: rename one"))
@@ -66,7 +68,8 @@ pub(super) fn declare(cx: &mut Context<'_>) {
 }
 
 pub(super) fn join(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
-    let (model, service) = (cx.model, draft.service);
+    let model = cx.model;
+    let service = draft.service;
     if let Some(mode) = service.get("network_mode") {
         if service.get("networks").is_some() {
             cx.report.error(mode, "cannot be combined with networks: remove one of them");
@@ -90,7 +93,8 @@ pub(super) fn join(cx: &mut Context<'_>, draft: &mut Draft<'_>) {
             set_mode(cx, draft, &attachment.with(mode));
             continue;
         }
-        let (mut reference, mut aliases) = (attachment.mapping(), common.clone());
+        let mut reference = attachment.mapping();
+        let mut aliases = common.clone();
         aliases.extend(attachment.at("aliases").strings().into_iter().filter(|alias| !alias.is_empty()));
         if has_compose_names {
             let qualified = aliases.iter().map(|alias| format!("{alias}.{}", network.at("name").text()));

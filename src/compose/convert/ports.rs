@@ -36,7 +36,8 @@ pub(super) fn apply<'a>(cx: &mut Context<'a>, draft: &mut Draft<'a>) {
         }
         return;
     }
-    let (mut runs, mut declared) = (Vec::<Run<'a>>::new(), BTreeSet::new());
+    let mut runs = Vec::<Run<'a>>::new();
+    let mut declared = BTreeSet::new();
     for next in service.at("ports").items().iter().filter_map(|entry| read(cx, draft.name, entry)) {
         declared.insert((next.target, next.entry.at("protocol").text()));
         match runs.last_mut().filter(|run| run.continues_with(&next)) {
@@ -83,7 +84,8 @@ impl Run<'_> {
 
 /// Checks one entry, also against the ports of other services.
 fn read<'a>(cx: &mut Context<'a>, service: &'a str, entry: &'a Node) -> Option<Run<'a>> {
-    let (protocol, ingress) = (entry.at("protocol").text(), entry.at("mode").text() != "host");
+    let protocol = entry.at("protocol").text();
+    let ingress = entry.at("mode").text() != "host";
     let Some(target @ 1..=65535) = entry.at("target").int() else {
         cx.report.error(entry, "needs a target port from 1 to 65535");
         return None;

@@ -7,7 +7,8 @@ use crate::tree::Node;
 
 /// The text with Swarm's placeholders as runtime variables. Other `{{…}}` belong to the application.
 pub(super) fn template(cx: &mut Context<'_>, draft: &Draft<'_>, node: &Node) -> Node {
-    let (mut out, mut rest) = (String::new(), node.text());
+    let mut out = String::new();
+    let mut rest = node.text();
     while let Some((before, (action, after))) =
         rest.split_once("{{").and_then(|(before, inner)| Some((before, inner.split_once("}}")?)))
     {
@@ -62,7 +63,8 @@ pub(super) fn placement(cx: &mut Context<'_>, Draft { service, job, .. }: &mut D
             cx.report.error(node, "expected == or !=, as in node.role == manager");
             continue;
         };
-        let (name, lower) = (attribute(cx, node, left), right.trim().to_ascii_lowercase());
+        let name = attribute(cx, node, left);
+        let lower = right.trim().to_ascii_lowercase();
         let value = match (name.as_str(), lower.as_str()) {
             ("node.arch", "amd64") => "x86_64",
             ("node.arch", "arm64") => "aarch64",

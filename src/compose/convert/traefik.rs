@@ -171,7 +171,8 @@ fn router<'a>(
     port: &Node,
     service: &Node,
 ) -> Result<Router<'a>, Refusal<'a>> {
-    let (rule, entrypoints) = (settings.get("rule").unwrap_or(settings), settings.at("entrypoints"));
+    let rule = settings.get("rule").unwrap_or(settings);
+    let entrypoints = settings.at("entrypoints");
     let matches =
         matches.ok_or_else(|| (rule, "the gateway matches only a literal Host and PathPrefix".to_owned()))?;
     let exposed = service
@@ -185,7 +186,8 @@ fn router<'a>(
     let port =
         port.ok_or_else(|| (rule, "its port is unknown; add loadbalancer.server.port or expose".to_owned()))?;
     let explicit = settings.get("tls").is_some_and(|tls| tls.text() != "false");
-    let (mut tls, mut plain) = (explicit, entrypoints.is_empty());
+    let mut tls = explicit;
+    let mut plain = entrypoints.is_empty();
     for name in list(entrypoints) {
         match name.to_ascii_lowercase().as_str() {
             "web" | "http" => plain = true,

@@ -125,7 +125,8 @@ impl<'a> Assembler<'a> {
             Some(file) => Some(self.base_file(file)?),
             None => None,
         };
-        let (document, name) = (other.as_deref().unwrap_or(document), extends.at("service").text());
+        let document = other.as_deref().unwrap_or(document);
+        let name = extends.at("service").text();
         let Some(base) = document.at("services").entry(name) else {
             self.report.error(&extends, format!("there is no service {name:?} to extend"));
             return None;
@@ -145,7 +146,8 @@ impl<'a> Assembler<'a> {
     fn base_file(&mut self, file: &Node) -> Option<Rc<Node>> {
         let path = Path::new(file.text());
         if !self.bases.contains_key(path) {
-            let (source, mut merged) = (self.read(file)?, Node::default());
+            let source = self.read(file)?;
+            let mut merged = Node::default();
             for mut document in yaml::parse(&source, self.report) {
                 self.prepare(&mut document, path.parent().unwrap_or(path));
                 merge::group(&mut merged, document, "");

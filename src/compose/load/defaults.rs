@@ -91,9 +91,11 @@ fn service(service: &mut Node) {
 /// Reads a service's `env_file` and `label_file`. Values in the Compose file take precedence.
 pub(super) fn read_files(service: &mut Node, environment: &Environment, files: &Files, report: &mut Report) {
     for (list, target) in [("env_file", "environment"), ("label_file", "labels")] {
-        let (list, mut values) = (service.remove(list).unwrap_or_default(), BTreeMap::new());
+        let list = service.remove(list).unwrap_or_default();
+        let mut values = BTreeMap::new();
         for item in list.items() {
-            let (path, format) = (Path::new(item.get("path").unwrap_or(item).text()), item.at("format"));
+            let path = Path::new(item.get("path").unwrap_or(item).text());
+            let format = item.at("format");
             if !matches!(format.text(), "" | "raw") {
                 report.error(format, "unknown format: use raw, or remove it");
             }

@@ -45,7 +45,8 @@ pub(crate) fn input(
     let env_files: Vec<Node> =
         named.iter().map(|path| NULL.with(join(here, path).display().to_string())).collect();
     let chosen = options.project_directory.as_ref().map(|path| join(here, path));
-    let (start, mut variables) = (chosen.as_ref().unwrap_or(here), options.environment.clone());
+    let start = chosen.as_ref().unwrap_or(here);
+    let mut variables = options.environment.clone();
     if files.enabled {
         variables.entry("PWD".to_owned()).or_insert_with(|| here.display().to_string());
     }

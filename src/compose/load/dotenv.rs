@@ -24,7 +24,8 @@ pub(super) fn parse(
         text: "\n".repeat(text.lines().count()),
         format: source.format,
     });
-    let (mut rest, mut line) = (text.as_str(), 0);
+    let mut rest = text.as_str();
+    let mut line = 0;
     while !rest.is_empty() && !report.is_full() {
         let mut next = rest.trim_start();
         if next.starts_with('#') {
@@ -76,7 +77,8 @@ fn assignment(text: &str, raw: bool) -> Result<(&str, Option<String>, &str), Str
 }
 
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut value, mut chars) = (String::new(), text.chars());
+    let mut value = String::new();
+    let mut chars = text.chars();
     loop {
         match chars.next()? {
             c if c == quote => {

@@ -95,7 +95,8 @@ fn split_name(text: &str) -> (&str, &str) {
 
 /// Compose does not count the character after an opening brace, and takes the last `}` if none matches.
 fn closing_brace(text: &str) -> Option<usize> {
-    let (mut open, mut bytes) = (1, text.bytes().enumerate());
+    let mut open = 1;
+    let mut bytes = text.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'}' if open == 1 => return Some(at),

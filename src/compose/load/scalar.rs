@@ -78,7 +78,8 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         ("w", 6048e11),
     ];
     let invalid = || format!("invalid duration {text:?}: write it with a unit, as in 30s or 1m30s");
-    let (mut rest, mut nanos) = (if text == "0" { "" } else { text.trim() }, 0.0);
+    let mut rest = if text == "0" { "" } else { text.trim() };
+    let mut nanos = 0.0;
     while !rest.is_empty() {
         let (number, after) = split_number(rest).ok_or_else(invalid)?;
         let (unit, scale) = UNITS.iter().find(|(unit, _)| after.starts_with(unit)).ok_or_else(invalid)?;
@@ -90,7 +91,9 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Splits a command line. Compose drops everything from an unquoted shell operator on, which is returned too.
 pub(super) fn words(line: &str) -> Result<(Vec<String>, Option<char>), String> {
-    let (mut words, mut word, mut closing) = (Vec::new(), None::<String>, None);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut closing = None;
     let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match (closing, c) {

@@ -36,7 +36,8 @@ pub(super) fn value(key: &Key, node: &Node) -> Result<Option<Value>, String> {
 
 /// The mappings that a scalar item of a list stands for.
 pub(super) fn item(key: &Key, item: &Node) -> Result<Vec<Node>, String> {
-    let (text, mut long) = (item.scalar()?, item.mapping());
+    let text = item.scalar()?;
+    let mut long = item.mapping();
     match key.path.rsplit("*.").next().unwrap_or_default() {
         "ports" => return ports(item, text.trim()),
         "volumes" => return mount(item, &text).map(|mount| vec![mount]),
@@ -95,7 +96,8 @@ fn mount(item: &Node, text: &str) -> Result<Node, String> {
         [source, target, options] if !source.is_empty() => (source, target, options),
         _ => return Err(format!("invalid mount {text:?}: expected [SOURCE:]TARGET[:OPTIONS]")),
     };
-    let (mut mount, bind) = (item.mapping(), source.starts_with(['.', '/', '~']));
+    let mut mount = item.mapping();
+    let bind = source.starts_with(['.', '/', '~']);
     mount.put("type", if bind { "bind" } else { "volume" });
     mount.put("target", target);
     if !source.is_empty() {

@@ -45,7 +45,8 @@ impl Reader<'_> {
             let range = span.byte_range().unwrap_or_default();
             let mut node = Node::new(Value::Null, Origin::new(self.source, range.start, range.end));
             self.admit(&node, &node, depth)?;
-            let (anchor, tag) = (event.anchor_id(), event.tag().map(|tag| tag.suffix().to_owned()));
+            let anchor = event.anchor_id();
+            let tag = event.tag().map(|tag| tag.suffix().to_owned());
             node.value = match event {
                 Event::Scalar(text, ScalarStyle::Plain, ..) if tag.as_deref() != Some("str") => {
                     scalar::plain(&text)
@@ -91,7 +92,8 @@ impl Reader<'_> {
     }
 
     fn mapping(&mut self, depth: usize) -> Result<Value, Failed> {
-        let (mut entries, mut merged) = (BTreeMap::new(), Vec::new());
+        let mut entries = BTreeMap::new();
+        let mut merged = Vec::new();
         while let Some(key) = self.node(depth)? {
             let name = key.scalar().ok().filter(|name| name.len() <= MAX_KEY_BYTES);
             let name = name

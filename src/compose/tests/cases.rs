@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use super::*;
 
 fn check(file: &str) {
-    let (text, mut failures) = (fs::read_to_string(here("cases").join(file)).unwrap(), Vec::new());
+    let text = fs::read_to_string(here("cases").join(file)).unwrap();
+    let mut failures = Vec::new();
     for case in format!("\n{text}").split("\n== ").skip(1) {
         let (title, body) = case.split_once('\n').unwrap();
         let root = tempfile::tempdir().unwrap();
         let directory = root.path().join("shop");
-        let (mut options, mut expected) = (options(&directory), Vec::new());
-        let (mut files, mut current) = (BTreeMap::<&str, String>::new(), "compose.yaml");
+        let mut options = options(&directory);
+        let mut expected = Vec::new();
+        let mut files = BTreeMap::<&str, String>::new();
+        let mut current = "compose.yaml";
         let mut cluster = crate::Cluster::default();
         for line in body.lines().filter(|line| !line.is_empty()) {
             match line.split_once(' ') {

@@ -3,7 +3,8 @@ use futures::FutureExt as _;
 use super::*;
 
 async fn two_tasks() -> (Gateway, Task, Task) {
-    let (first, second) = (Task::on(1).await, Task::on(2).await);
+    let first = Task::on(1).await;
+    let second = Task::on(2).await;
     (start(Config::default(), vec![route(&[&first, &second])]), first, second)
 }
 
@@ -63,7 +64,8 @@ async fn a_withdrawn_task_finishes_its_response_unless_its_node_is_down() {
 
 #[tokio::test]
 async fn a_silent_backend_times_out_and_a_silent_client_frees_its_permit() {
-    let (task, short) = (Task::on(1).await, Duration::from_millis(100));
+    let task = Task::on(1).await;
+    let short = Duration::from_millis(100);
     let limits = Limits { connections: 1, idle: short, response: short * 5, ..Limits::default() };
     let gateway = start(Config { limits, ..Config::default() }, vec![route(&[&task])]);
     let mut silent = send(&gateway, "GET / HT").await;

@@ -30,7 +30,8 @@ async fn a_websocket_survives_a_withdrawal_and_ends_with_its_node() {
 }
 
 async fn over_http2(gateway: &Gateway, headers: &[(&str, &str)]) -> Response<Incoming> {
-    let (tasks, stream) = (gateway.0.tasks.clone(), TokioIo::new(send(gateway, "").await));
+    let tasks = gateway.0.tasks.clone();
+    let stream = TokioIo::new(send(gateway, "").await);
     let (mut sender, connection) = client::conn::http2::handshake(tasks.clone(), stream).await.unwrap();
     tasks.spawn(connection);
     let request = headers
@@ -90,7 +91,8 @@ fn self_signed(name: &str) -> [String; 2] {
 
 #[test]
 fn a_certificate_is_read_however_its_files_were_joined() {
-    let ([own, key], [other, other_key]) = (self_signed("*.a.test"), self_signed("ca.test"));
+    let [own, key] = self_signed("*.a.test");
+    let [other, other_key] = self_signed("ca.test");
     let pasted = format!("\u{feff}{own}Bag Attributes\n\u{feff}{key}").replace('\n', " \r\n  ");
     for pem in [format!("{}{key}", own.trim()), format!("{key}{other}{own}"), pasted] {
         let parsed = SiteCertificate::from_pem(pem.as_bytes()).unwrap();

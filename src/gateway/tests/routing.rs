@@ -108,7 +108,8 @@ async fn bad_requests_are_refused() {
 #[tokio::test]
 async fn a_port_is_held_only_while_a_route_needs_it() {
     let gateway = start(Config::default(), Vec::new());
-    let (http, https) = (gateway.0.config.http.unwrap(), gateway.0.config.https.unwrap());
+    let http = gateway.0.config.http.unwrap();
+    let https = gateway.0.config.https.unwrap();
     let other = TcpListener::bind(http).await.unwrap();
     gateway.set_routes(vec![route(&[])], &BTreeSet::new());
     assert!(gateway.problem().unwrap().contains(&http.to_string()));

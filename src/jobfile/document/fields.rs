@@ -90,7 +90,8 @@ pub fn duration(node: &Node) -> Result<Duration, String> {
 
 /// Also allows fractions, spaces and microseconds, provided that the sum is a whole number of milliseconds.
 fn compose_duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut nanos) = (text.trim(), 0_u128);
+    let mut rest = text.trim();
+    let mut nanos = 0_u128;
     loop {
         let (number, after) = split_number(rest);
         let (unit, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));

@@ -145,7 +145,9 @@ impl Node {
 ///
 /// Keys may contain dots, as labels do; the longest matching key wins.
 pub fn locate(root: &Node, path: &str) -> Span {
-    let (mut at, mut node, mut rest) = (root.at, root, path);
+    let mut at = root.at;
+    let mut node = root;
+    let mut rest = path;
     loop {
         rest = rest.strip_prefix('.').unwrap_or(rest);
         match &node.value {
@@ -170,7 +172,9 @@ pub fn locate(root: &Node, path: &str) -> Span {
                 let index = rest.strip_prefix('[').and_then(|inner| inner.split_once(']'));
                 let found = index.and_then(|(n, after)| Some((items.get(n.parse::<usize>().ok()?)?, after)));
                 let Some((item, after)) = found else { return at };
-                (node, rest, at) = (item, after, item.at);
+                node = item;
+                rest = after;
+                at = item.at;
             }
             _ => return at,
         }

@@ -84,7 +84,8 @@ fn documented(mapping: &Mapping) -> Vec<(String, &Key, String)> {
         if rest.is_some_and(|rest| rest.starts_with(['.', '['])) {
             continue;
         }
-        let (own, mut text) = (members(key), description(key));
+        let own = members(key);
+        let mut text = description(key);
         if let Some((first, ..)) = rows.iter().find(|(_, other, _)| own.is_some() && members(other) == own) {
             text += &format!(" It has the same fields as `{first}`.");
             repeated = Some(path.clone());
@@ -96,14 +97,16 @@ fn documented(mapping: &Mapping) -> Vec<(String, &Key, String)> {
 
 fn runtime_variables() -> String {
     let code = |name: &str| format!("`${{{name}}}`");
-    let (task, run) = (VARIABLES.map(code).join(", "), RUN_VARIABLES.map(code).join(", "));
+    let task = VARIABLES.map(code).join(", ");
+    let run = RUN_VARIABLES.map(code).join(", ");
     format!("The agent expands {task}. Periodic and parameterized jobs also have {run}.")
 }
 
 /// Turns Markdown into indented lines, each preceded by a newline.
 fn wrap(markdown: &str, indent: usize) -> String {
     const WIDTH: usize = 100;
-    let (mut text, mut column) = (String::new(), WIDTH);
+    let mut text = String::new();
+    let mut column = WIDTH;
     for word in markdown.replace('`', "").split(' ') {
         if column + 1 + word.len() > WIDTH {
             text += &format!("\n{:indent$}{word}", "");

@@ -18,7 +18,8 @@ const HINTS: [(&str, &str); 6] = [
 impl Mapping {
     /// The error for the unknown key `name` in this mapping at `path`.
     pub(crate) fn unknown_key(&self, path: &str, name: &str) -> String {
-        let (full, folded) = (join(path, name), fold(name));
+        let full = join(path, name);
+        let folded = fold(name);
         let mut keys = self.flatten("");
         keys.sort_by_key(|(path, _)| path.matches('.').count());
         let suggest = |path: &str| format!("did you mean {path:?}?");

@@ -45,8 +45,10 @@ pub(super) fn keep_entrypoint(container: &mut Node) {
 ///
 /// A `${…}` stays in one word. Unquoted shell operators are refused, since they would silently not work.
 fn split(line: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut word) = (Vec::new(), None::<String>);
-    let (mut quote, mut braces) = (None, 0_usize);
+    let mut words = Vec::new();
+    let mut word = None::<String>;
+    let mut quote = None;
+    let mut braces = 0_usize;
     let mut chars = line.chars();
     while let Some(c) = chars.next() {
         match (quote, c) {

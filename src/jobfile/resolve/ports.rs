@@ -114,7 +114,9 @@ fn assign_names(ports: &[Node]) -> Result<Vec<Entry>, String> {
     ports.sort_by_cached_key(|&port| {
         (first(port, "publish.port"), port.field("publish.hostIp").as_str(), port.field("container").as_str())
     });
-    let (mut entries, mut counts, mut names) = (Vec::new(), BTreeMap::new(), BTreeSet::new());
+    let mut entries = Vec::new();
+    let mut counts = BTreeMap::new();
+    let mut names = BTreeSet::new();
     for port in ports {
         let (Some(protocol), Some(number)) = (port.field("protocol").as_str(), first(port, "container"))
         else {

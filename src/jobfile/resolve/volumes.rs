@@ -78,7 +78,8 @@ fn is_read_only(mode: &str) -> Result<bool, String> {
 pub(super) fn declare_inline(root: &mut Node, errors: &mut Report) {
     let volumes = root.field("volumes").clone();
     let declared: BTreeSet<&str> = volumes.entries().iter().map(|entry| entry.key.as_str()).collect();
-    let (mut all, mut added) = (volumes.entries().to_vec(), BTreeSet::new());
+    let mut all = volumes.entries().to_vec();
+    let mut added = BTreeSet::new();
     let mut containers: Vec<&mut Node> = match root.get_mut("containers") {
         Some(entry) => entry.node.entries_mut().iter_mut().map(|entry| &mut entry.node).collect(),
         None => vec![&mut *root],

@@ -142,7 +142,8 @@ fn the_schema_and_the_help_cover_every_key() {
             (None, _) => node["properties"].get(key),
         }
     }
-    let (schema, help) = (schema(), help());
+    let schema = schema();
+    let help = help();
     for (path, key) in keys() {
         assert!(path.split('.').try_fold(&schema, |node, key| find(&schema, node, key)).is_some(), "{path}");
         assert!(help.contains(&format!("  {}:", key.name)), "{path}");
@@ -152,7 +153,8 @@ fn the_schema_and_the_help_cover_every_key() {
 
 #[test]
 fn the_examples_of_the_guide_and_the_help_are_valid() {
-    let (guide, help) = (std::fs::read_to_string(format!("{DOCS}/jobs/job-files.md")).unwrap(), help());
+    let guide = std::fs::read_to_string(format!("{DOCS}/jobs/job-files.md")).unwrap();
+    let help = help();
     let blocks = guide.split("```").filter_map(|block| block.strip_prefix("yaml\n"));
     let examples: Vec<&str> = blocks.chain(help.split("\n\n").nth(1)).collect();
     assert!(examples.len() >= 3);

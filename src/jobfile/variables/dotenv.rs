@@ -5,7 +5,8 @@ use crate::document::{Report, Span};
 
 /// Reads every assignment. If a name is repeated, the last value wins.
 pub(super) fn parse(text: &str, report: &mut Report) -> Values {
-    let (mut values, mut rest) = (Values::new(), text.trim_start());
+    let mut values = Values::new();
+    let mut rest = text.trim_start();
     while !rest.is_empty() && !report.is_full() {
         let (line, mut next) = split_line(rest);
         if !line.starts_with('#') {
@@ -50,7 +51,8 @@ fn assignment(text: &str) -> Result<(String, String, &str), String> {
 
 /// The first quoted string in `text`, which may span lines, and what follows it. Only double quotes have escapes.
 fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut value, mut chars) = (String::new(), text.split_once(quote)?.1.chars());
+    let mut value = String::new();
+    let mut chars = text.split_once(quote)?.1.chars();
     loop {
         match chars.next()? {
             c if c == quote => return Some((value, chars.as_str())),

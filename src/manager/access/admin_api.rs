@@ -60,7 +60,8 @@ impl AdminApi {
         };
         let exchange = async {
             let order = Order::Admin(AdminOrder { method, path, body });
-            let (mut link, mut body) = (self.dispatcher.open_relay(id, &node, order).await?, Vec::new());
+            let mut link = self.dispatcher.open_relay(id, &node, order).await?;
+            let mut body = Vec::new();
             loop {
                 match link.hear().await? {
                     Some(Body::Stdout(chunk)) if body.len() + chunk.len() < MAX_RESPONSE_BYTES => {

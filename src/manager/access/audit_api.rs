@@ -66,7 +66,9 @@ fn page(
         }
     }
     let size = if request.page_size == 0 { MAX_PAGE } else { MAX_PAGE.min(request.page_size as usize) };
-    let (action, mut events, mut last) = (request.action.to_ascii_lowercase(), Vec::new(), 0);
+    let action = request.action.to_ascii_lowercase();
+    let mut events = Vec::new();
+    let mut last = 0;
     for (scanned, event) in view.audit_events(sequences, request.newest_first).enumerate() {
         if events.len() == size || scanned == MAX_SCANNED {
             return Ok((events, last.to_string()));

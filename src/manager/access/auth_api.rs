@@ -139,7 +139,8 @@ impl AuthApi {
 #[tonic::async_trait]
 impl AuthService for AuthApi {
     async fn who_am_i(&self, _: Request<pb::WhoAmIRequest>) -> Result<Response<pb::WhoAmIResponse>, Status> {
-        let (view, call) = (self.core.node.view(), current());
+        let view = self.core.node.view();
+        let call = current();
         let caller = call.as_ref().map(|call| &call.caller);
         let (credential, id) = caller.map_or(("none", ""), |caller| caller.credential.parts());
         Ok(Response::new(pb::WhoAmIResponse {

@@ -43,7 +43,8 @@ impl HttpBody for Until {
         let Some((body, lost)) = &mut self.open else { return Poll::Ready(None) };
         let Poll::Ready(error) = lost.poll_unpin(context) else { return Pin::new(body).poll_frame(context) };
         self.open = None;
-        let (status, mut trailers) = (Status::from(error), HeaderMap::new());
+        let status = Status::from(error);
+        let mut trailers = HeaderMap::new();
         let last = match self.half {
             Half::Request => Err(status),
             Half::Response => status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)),

@@ -99,7 +99,8 @@ impl Call {
     fn event(&self, trail: &Trail, result: AuditResult, message: String) -> AuditEvent {
         let AuditContext { source, credential_id, action, namespace, target, detail, confined: _ } =
             (*trail.context).clone();
-        let (user, result) = (self.caller.name.to_string(), result.into());
+        let user = self.caller.name.to_string();
+        let result = result.into();
         AuditEvent {
             user,
             credential_id,
@@ -183,7 +184,9 @@ pub(crate) fn authorize_step(
     let Some(call) = current() else { return Ok(None) };
     let verdict = rule.evaluate(view, &call.caller, &request.into());
     verdict.error.map_or(Ok(()), Err)?;
-    let (action, target, detail) = (rule.method.to_owned(), verdict.context.target, clip(detail));
+    let action = rule.method.to_owned();
+    let target = verdict.context.target;
+    let detail = clip(detail);
     Ok(call.trail.as_ref().map(|trail| AuditContext { action, target, detail, ..(*trail.context).clone() }))
 }
 

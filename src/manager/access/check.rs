@@ -145,7 +145,8 @@ impl<'a> Check<'a> {
 
     /// Requires a permission in the namespace of a task. Unless it only reads, the task's spec is checked too.
     pub(super) fn task(&mut self, reference: &str, permission: Permission) -> &mut Self {
-        let (view, caller) = (self.view, self.caller);
+        let view = self.view;
+        let caller = self.caller;
         let found = find_task(view, reference);
         let job: Option<&Job> = found.as_ref().ok().and_then(|task| view.job(task.job)).map(|job| &**job);
         if let Some((slot, _)) = reference.split_once('[') {

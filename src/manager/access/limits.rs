@@ -57,7 +57,9 @@ mod tests {
 
     #[test]
     fn each_key_has_its_own_burst_and_rate_in_bounded_memory() {
-        let (limiter, now, second) = (Limiter::new(), Clock::system().monotonic(), Duration::from_secs(1));
+        let limiter = Limiter::new();
+        let now = Clock::system().monotonic();
+        let second = Duration::from_secs(1);
         let admit = |key, at| {
             limiter.admit(key, Rate { interval: second, burst: 2 }, now.saturating_add(second * at))
         };

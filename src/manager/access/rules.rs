@@ -451,7 +451,8 @@ mod tests {
 
     #[test]
     fn no_fuzzed_request_is_allowed_without_permissions() {
-        let (view, mut rng) = (State::new(), Rng::seeded(3));
+        let view = State::new();
+        let mut rng = Rng::seeded(3);
         let anonymous =
             Credential::None.resolve(([127, 0, 0, 1], 1).into(), &view, Timestamp::EPOCH).unwrap();
         let nobody = Caller { grants: Grants::default(), ..anonymous };

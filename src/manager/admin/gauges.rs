@@ -100,7 +100,8 @@ fn count(view: &State) {
     for status in [NodeStatus::Ready, NodeStatus::Down] {
         metrics::nodes(status.as_str(), view.nodes().filter(|n| n.status == status).count());
     }
-    let (mut capacity, mut allocated) = (Resources::default(), Resources::default());
+    let mut capacity = Resources::default();
+    let mut allocated = Resources::default();
     for node in view.nodes().filter(|node| node.status == NodeStatus::Ready) {
         capacity = capacity.plus(node.facts.allocatable());
         allocated = allocated.plus(view.usage(node.id));

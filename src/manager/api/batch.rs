@@ -49,7 +49,8 @@ impl BatchApi {
     }
 
     async fn dispatch(&self, request: pb::DispatchJobRequest) -> Result<pb::DispatchJobResponse, ApiError> {
-        let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
+        let ns = namespace(&request.namespace)?;
+        let job = name("name", &request.name)?;
         check_input_size(&request.parameters, request.payload.len()).map_err(invalid)?;
         // The command contains the time, so it differs between retries.
         let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("DispatchJob", &request))?;
@@ -68,7 +69,8 @@ impl BatchApi {
             time_ms: now.as_millis(),
             times: times.transpose().map_err(invalid)?.unwrap_or_default(),
         };
-        let (bytes, command) = (dispatch.encoded_len(), Action::Dispatch(dispatch).into());
+        let bytes = dispatch.encoded_len();
+        let command = Action::Dispatch(dispatch).into();
         let ((view, receipt), revision) = if request.validate_only {
             (dry_run(&self.core, command)?, 0)
         } else {
@@ -84,7 +86,8 @@ impl BatchApi {
     }
 
     async fn pause(&self, request: pb::PauseJobRequest) -> Result<pb::PauseJobResponse, ApiError> {
-        let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
+        let ns = namespace(&request.namespace)?;
+        let job = name("name", &request.name)?;
         let pause = BatchPause { namespace: ns.to_string(), job: job.to_string(), paused: !request.resume };
         let command = Action::Pause(pause).into();
         let idempotency = idempotency_key(&request.request_id, &command)?;

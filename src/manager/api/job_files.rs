@@ -91,7 +91,8 @@ fn load(request: &pb::ParseJobFileRequest, namespace: Option<Name>) -> Result<Jo
 }
 
 fn problem(problem: Problem) -> pb::JobFileProblem {
-    let (line, column) = (problem.line as u32, problem.column as u32);
+    let line = problem.line as u32;
+    let column = problem.column as u32;
     pb::JobFileProblem { line, column, rendered: problem.to_string(), message: problem.message }
 }
 
@@ -123,7 +124,8 @@ mod tests {
     #[test]
     fn errors_equal_those_of_the_command_line_and_the_named_file_is_not_read() {
         let file = tempfile::Builder::new().suffix(".yaml").tempfile().unwrap();
-        let (file_name, text) = (file.path().display().to_string(), WEB.replace("replicas", "replcas"));
+        let file_name = file.path().display().to_string();
+        let text = WEB.replace("replicas", "replcas");
         std::fs::write(&file, &text).unwrap();
         let expected = quorate_jobfile::load(std::slice::from_ref(&file_name), &LoadOptions::default());
         std::fs::write(&file, WEB).unwrap();

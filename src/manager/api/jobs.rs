@@ -110,7 +110,8 @@ impl JobApi {
         }
         let (mut spec, edited) = merged(&view, request.spec, &paths)?;
         self.admit(&view, &spec)?;
-        let (ns, job_name) = (spec.namespace.clone(), spec.name.clone());
+        let ns = spec.namespace.clone();
+        let job_name = spec.name.clone();
         let unpinned = if request.validate_only && images.is_empty() {
             Unpinned::default()
         } else {
@@ -147,7 +148,8 @@ impl JobApi {
         let mut warnings = spec.map(|spec| unpinned.warnings(&spec)).unwrap_or_default();
         warnings.extend(since);
         let (created, unchanged) = receipt_flags(receipt);
-        let (meta, job) = (Some(self.core.meta(&view)), Some(job));
+        let meta = Some(self.core.meta(&view));
+        let job = Some(job);
         pb::ApplyJobResponse { meta, job, created, unchanged, revision: revision.0, warnings }
     }
 
@@ -181,7 +183,8 @@ impl JobApi {
     }
 
     async fn scale(&self, request: pb::ScaleJobRequest) -> Result<pb::ScaleJobResponse, ApiError> {
-        let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
+        let ns = namespace(&request.namespace)?;
+        let job = name("name", &request.name)?;
         let expect = parse_etag(&request.etag)?.map(|seen| seen.edited);
         let command = Command::ScaleJob {
             namespace: ns.clone(),
@@ -196,7 +199,8 @@ impl JobApi {
     }
 
     async fn delete(&self, request: pb::DeleteJobRequest) -> Result<pb::DeleteJobResponse, ApiError> {
-        let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
+        let ns = namespace(&request.namespace)?;
+        let job = name("name", &request.name)?;
         let expect = parse_etag(&request.etag)?.map(|seen| seen.edited);
         let command =
             Command::DeleteJob { namespace: ns.clone(), name: job.clone(), purge: request.purge, expect };
@@ -304,7 +308,8 @@ pub(super) fn merged(
         return Ok((spec, None));
     }
     let sent = sent.unwrap_or_default();
-    let (ns, job) = (namespace(&sent.namespace)?, name("spec.name", &sent.name)?);
+    let ns = namespace(&sent.namespace)?;
+    let job = name("spec.name", &sent.name)?;
     let found = view.job_named(&ns, &job).ok_or_else(|| not_found(&ns, &job))?;
     let stored = found.spec().ok_or_else(|| not_found(&ns, &job))?;
     let mut spec = pb::accept_spec(Some(pb::merge_spec(stored, &sent, paths)?))?;
@@ -372,7 +377,8 @@ impl JobService for JobApi {
         request: Request<pb::GetJobRequest>,
     ) -> Result<Response<pb::GetJobResponse>, Status> {
         let request = request.into_inner();
-        let (ns, job) = (namespace(&request.namespace)?, name("name", &request.name)?);
+        let ns = namespace(&request.namespace)?;
+        let job = name("name", &request.name)?;
         let view = self.core.view(request.read.as_ref()).await?;
         let found = view.job_named(&ns, &job).ok_or_else(|| not_found(&ns, &job))?;
         let is_large = scans::are_large(&view, [found.id]);

@@ -305,7 +305,8 @@ mod tests {
     async fn each_refusal_has_a_reason_of_its_own_and_all_of_its_hints() {
         let core = alone(&TaskGroup::new("test", |_| {})).await;
         let name = || "m4".to_owned();
-        let (theirs, ours) = (ClusterId::from_u128(1), ClusterId::from_u128(2));
+        let theirs = ClusterId::from_u128(1);
+        let ours = ClusterId::from_u128(2);
         for (error, reason) in [
             (MembershipError::NotLeader { leader: None }, Reason::NotLeader),
             (MembershipError::Unknown(name()), Reason::CommitTimeout),

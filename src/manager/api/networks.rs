@@ -88,8 +88,8 @@ impl NetworkApi {
     }
 
     async fn delete(&self, request: pb::DeleteNetworkRequest) -> Result<pb::DeleteNetworkResponse, ApiError> {
-        let (namespace, name) =
-            (namespace(&request.namespace)?.to_string(), name("name", &request.name)?.to_string());
+        let namespace = namespace(&request.namespace)?.to_string();
+        let name = name("name", &request.name)?.to_string();
         let action = Action::Delete(NetworkName { namespace, name });
         let done = self.write(action, &request.request_id, request.validate_only).await?;
         Ok(pb::DeleteNetworkResponse { meta: Some(self.core.meta(&done.view)), revision: done.revision })
@@ -112,7 +112,8 @@ impl NetworkApi {
         page: &Page,
     ) -> Result<pb::ListNetworksResponse, ApiError> {
         let selector = Selector::parse("selector", &request.selector).map_err(invalid)?;
-        let (prefix, after) = (prefix(&request.namespace)?, page.key(|key| Some(key.to_owned()))?);
+        let prefix = prefix(&request.namespace)?;
+        let after = page.key(|key| Some(key.to_owned()))?;
         let view = self.router.pages().view(page, request.read.as_ref()).await?;
         let rest = view.scan(NetworkRecord::KIND, &prefix, after.as_deref());
         let rest =
@@ -129,7 +130,8 @@ impl NetworkApi {
         page: &Page,
     ) -> Result<pb::ListServicesResponse, ApiError> {
         let selector = Selector::parse("selector", &request.selector).map_err(invalid)?;
-        let (prefix, after) = (prefix(&request.namespace)?, page.key(|key| Some(key.to_owned()))?);
+        let prefix = prefix(&request.namespace)?;
+        let after = page.key(|key| Some(key.to_owned()))?;
         let view = self.router.pages().view(page, request.read.as_ref()).await?;
         let wanted = |one: &&ServiceRecord| {
             view.job(JobId(one.job))
@@ -158,8 +160,8 @@ impl NetworkService for NetworkApi {
         request: Request<pb::GetNetworkRequest>,
     ) -> Result<Response<pb::GetNetworkResponse>, Status> {
         let request = request.into_inner();
-        let (namespace, name) =
-            (namespace(&request.namespace)?.to_string(), name("name", &request.name)?.to_string());
+        let namespace = namespace(&request.namespace)?.to_string();
+        let name = name("name", &request.name)?.to_string();
         let view = self.core.view(request.read.as_ref()).await?;
         // A namespace's default network is stored when its first job joins it.
         let implied = name == DEFAULT_NETWORK && view.network_settings().is_enabled();
@@ -246,7 +248,8 @@ impl NetworkService for NetworkApi {
             .filter(|_| settings.is_enabled())
             .map(|node| pb::network_node(&view, node))
             .collect();
-        let (meta, settings) = (Some(self.core.meta(&view)), Some(settings.clone()));
+        let meta = Some(self.core.meta(&view));
+        let settings = Some(settings.clone());
         Ok(Response::new(pb::GetNetworkSettingsResponse { meta, settings, nodes }))
     }
 

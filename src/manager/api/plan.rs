@@ -28,7 +28,8 @@ impl JobApi {
         let mut warnings = self.relays.pin(&view, &mut spec).await.warnings(&spec);
         settle_stop_signals(&view, &mut spec);
         warnings.extend(self.dependency_warnings(&spec)?);
-        let (meta, now) = (self.core.meta(&view), self.core.clock.now());
+        let meta = self.core.meta(&view);
+        let now = self.core.clock.now();
         let namespace = spec.namespace.clone();
         let planned = self.core.plans.compute(&view, Some(&namespace), move |view| {
             let spec = Arc::new(spec);
@@ -76,7 +77,8 @@ pub(super) fn response(
     let mut nodes: BTreeMap<String, pb::NodePlan> = BTreeMap::new();
     let mut failures: Vec<Arc<Explanation>> = Vec::new();
     for slot in &outcome.slots {
-        let (action, node) = (action(slot), node(&outcome.state, slot.after));
+        let action = action(slot);
+        let node = node(&outcome.state, slot.after);
         let new = matches!(action, pb::TaskAction::Create | pb::TaskAction::Replace);
         *match action {
             pb::TaskAction::Create => &mut out.creates,
@@ -171,7 +173,8 @@ fn warnings(view: &State, spec: &JobSpec, outcome: &DryRun) -> Vec<String> {
 
 /// Names only the jobs of the same namespace, because the caller may not be allowed to read others.
 fn preemption_warning(view: &State, spec: &JobSpec, outcome: &DryRun) -> Option<String> {
-    let (mut parts, mut elsewhere) = (Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut elsewhere = 0;
     for (job, count) in &outcome.preempted {
         match view.job(*job).filter(|job| job.namespace == spec.namespace) {
             Some(job) => parts.push(format!("{count} of {}", job.key())),

@@ -54,7 +54,8 @@ impl PreemptionService for PreemptionApi {
         request: Request<pb::GetPreemptionRequest>,
     ) -> Result<Response<pb::GetPreemptionResponse>, Status> {
         let view = self.core.view(request.get_ref().read.as_ref()).await?;
-        let (meta, enabled) = (Some(self.core.meta(&view)), Some(view.preemption_enabled()));
+        let meta = Some(self.core.meta(&view));
+        let enabled = Some(view.preemption_enabled());
         Ok(Response::new(pb::GetPreemptionResponse { meta, enabled }))
     }
 

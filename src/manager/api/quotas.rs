@@ -34,7 +34,8 @@ impl QuotaApi {
 
     /// Returns the revision of the write.
     async fn write(&self, request_id: &str, action: Action) -> Result<u64, ApiError> {
-        let (bytes, command) = (action.encoded_len(), Command::from(action));
+        let bytes = action.encoded_len();
+        let command = Command::from(action);
         let key = idempotency_key(request_id, &command)?;
         let written = Box::pin(self.core.proposer.submit(principal(), key, command, bytes)).await;
         Ok(written.map_err(|error| self.core.write_failed(error))?.revision.0)

@@ -85,7 +85,8 @@ impl RaftApi {
     /// The members and their RPC statistics.
     fn members(&self, members: &[MemberStatus]) -> Vec<pb::RaftMember> {
         let leadership = self.core.node.leadership().borrow().clone();
-        let (leader, leads) = (leadership.leader.map(|leader| leader.id), leadership.me);
+        let leader = leadership.leader.map(|leader| leader.id);
+        let leads = leadership.me;
         let calls = self.core.node.peer_calls();
         let reported = members.iter().map(|member| {
             let calls = calls.get(&member.id).copied().unwrap_or_default();
@@ -132,7 +133,8 @@ fn entry(entry: LogEntry) -> pb::LogEntry {
     let (words, commands) = match entry.content {
         Content::Blank => ("a new term begins".to_owned(), Vec::new()),
         Content::Members { voters, learners } => {
-            let (voters, learners) = (voters.join(", "), learners.join(", "));
+            let voters = voters.join(", ");
+            let learners = learners.join(", ");
             let without = if learners.is_empty() { String::new() } else { format!("; learners: {learners}") };
             (format!("members: {voters}{without}"), Vec::new())
         }
@@ -155,7 +157,8 @@ impl RaftService for RaftApi {
         &self,
         _request: Request<pb::GetRaftStatusRequest>,
     ) -> Result<Response<pb::GetRaftStatusResponse>, Status> {
-        let (view, status) = (self.core.node.view(), self.core.node.status());
+        let view = self.core.node.view();
+        let status = self.core.node.status();
         let own = status.members.iter().find(|member| member.id == status.id);
         Ok(Response::new(pb::GetRaftStatusResponse {
             meta: Some(self.core.meta(&view)),

@@ -98,7 +98,8 @@ impl JobApi {
             .filter(|step| step.spec.is_some() && resolve.contains(&step.change.action()))
             .map(|step| step.change.name)
             .collect();
-        let (pull, mut lookups) = (stack.rest.pull, Vec::new());
+        let pull = stack.rest.pull;
+        let mut lookups = Vec::new();
         for spec in &mut stack.jobs {
             let always = spec.containers.values().any(|one| one.pull == ImagePull::Always);
             if pull || always || changed.contains(spec.name.as_str()) {
@@ -124,7 +125,8 @@ impl JobApi {
         let mut fresh = spec.clone();
         for container in fresh.containers.values_mut() {
             if container.pull == ImagePull::Always || (pull && container.pull != ImagePull::Never) {
-                (container.digest, container.pull) = (None, ImagePull::Always);
+                container.digest = None;
+                container.pull = ImagePull::Always;
             }
         }
         let warnings = self.relays.pin(state, &mut fresh).await.warnings(&fresh);
@@ -137,7 +139,8 @@ impl JobApi {
     async fn plan_whole(&self, request: pb::PlanStackRequest) -> Result<pb::PlanStackResponse, ApiError> {
         let stack = Stack::accept(request.spec, &BTreeMap::new())?;
         let view = self.core.view(request.read.as_ref()).await?;
-        let (meta, now) = (Some(self.core.meta(&view)), self.core.clock.now());
+        let meta = Some(self.core.meta(&view));
+        let now = self.core.clock.now();
         let capabilities = survey::common_capabilities(&view);
         let prepared = self.prepare(stack, view, &[StackAction::Update]).await?;
         let steps = prepared.steps(now)?;
@@ -172,7 +175,8 @@ impl JobApi {
         request_id: &str,
     ) -> Result<pb::StackChange, ApiError> {
         let Step { mut change, commands, hash, bytes, audit, .. } = step;
-        let (proposer, bytes) = (&self.core.proposer, bytes + COMMAND_BYTES);
+        let proposer = &self.core.proposer;
+        let bytes = bytes + COMMAND_BYTES;
         for (part, command) in commands {
             let id = step_id(request_id, &format!("{part} {} {}", change.kind, change.name));
             let idempotency = request_hash_of(&id, || hash)?;
@@ -222,7 +226,8 @@ fn with_placement(
     steps: Vec<Step>,
     now: Timestamp,
 ) -> Result<Vec<pb::StackChange>, ApiError> {
-    let (view, mut planned) = (state.clone(), Vec::new());
+    let view = state.clone();
+    let mut planned = Vec::new();
     let mut diff_bytes = pb::MAX_ITEMS_BYTES / 2;
     for Step { mut change, commands, spec, .. } in steps {
         let spec = spec.filter(|_| !commands.is_empty());

@@ -31,7 +31,8 @@ fn slot_of<'a>(view: &'a State, text: &str) -> Result<Option<(&'a Arc<Job>, Slot
     let digits = rest.strip_suffix(']').ok_or_else(|| no_reference(text))?;
     let slot = digits.parse().map(Slot).map_err(|_| no_reference(text))?;
     let (ns, job) = job.split_once('/').unwrap_or(("", job));
-    let (ns, job) = (namespace(ns)?, name("task", job)?);
+    let ns = namespace(ns)?;
+    let job = name("task", job)?;
     let found = view.job_named(&ns, &job).ok_or_else(|| jobs::not_found(&ns, &job))?;
     Ok(Some((found, slot)))
 }

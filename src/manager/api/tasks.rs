@@ -102,7 +102,8 @@ impl TaskApi {
     async fn stop(&self, request: pb::StopTaskRequest) -> Result<pb::StopTaskResponse, ApiError> {
         let sent = pb::StopTaskRequest { request_id: String::new(), ..request.clone() };
         let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("StopTask", &sent))?;
-        let (order, validate_only) = (TaskOrder::Stop, request.validate_only);
+        let order = TaskOrder::Stop;
+        let validate_only = request.validate_only;
         let params = WriteParams { id: request.id, order, etag: request.etag, idempotency, validate_only };
         let WriteResult { task, revision, .. } = self.order(params).await?;
         let meta = Some(self.core.meta(&self.core.node.view()));
@@ -112,7 +113,8 @@ impl TaskApi {
     async fn restart(&self, request: pb::RestartTaskRequest) -> Result<pb::RestartTaskResponse, ApiError> {
         let sent = pb::RestartTaskRequest { request_id: String::new(), ..request.clone() };
         let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("RestartTask", &sent))?;
-        let (order, validate_only) = (TaskOrder::Restart, request.validate_only);
+        let order = TaskOrder::Restart;
+        let validate_only = request.validate_only;
         let params = WriteParams { id: request.id, order, etag: request.etag, idempotency, validate_only };
         let WriteResult { task, revision, .. } = self.order(params).await?;
         let meta = Some(self.core.meta(&self.core.node.view()));

@@ -87,7 +87,8 @@ pub(super) fn job(view: &State, (ns, name): (&Name, &Name), receipt: &Receipt) -
     job.status = pb::job_status(*status).into();
     job.spec = spec.as_deref().map(Into::into);
     job.etag = etag(*edited);
-    (job.revision, job.edit_revision) = (edited.0, edited.0);
+    job.revision = edited.0;
+    job.edit_revision = edited.0;
     WrittenJob { job, spec, since: Some(since) }
 }
 

@@ -105,7 +105,8 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let directory = Directory::new(temp.path(), "a", "m1");
         let before = [1, 2].map(|time| add(&directory, time));
-        let (now, failure) = (Timestamp::from_millis(3), || Err(io::ErrorKind::StorageFull.into()));
+        let now = Timestamp::from_millis(3);
+        let failure = || Err(io::ErrorKind::StorageFull.into());
         assert!(directory.add(now, 1, |_| failure(), |_| Ok(())).is_err());
         assert!(directory.add(now, 1, |_| Ok(()), |_| failure()).is_err());
         assert_eq!(directory.list().unwrap(), before);

@@ -102,7 +102,8 @@ async fn import(core: &Core, tls: &Tls) -> Result<Op, ApiError> {
         lifetime_ms: millis(bootstrap.lifetime),
         ..CaAuthority::default()
     };
-    let (created_ms, expires_ms) = (core.clock.now().as_millis(), bootstrap.admin.not_after.as_millis());
+    let created_ms = core.clock.now().as_millis();
+    let expires_ms = bootstrap.admin.not_after.as_millis();
     Ok(Op::Import(CaImport {
         authority: Some(authority),
         manager: Some(CaNode {

@@ -41,8 +41,10 @@ impl EnrollmentService for Gate {
     }
 
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
-        let (certificate, request) = (client_certificate(request.extensions())?, request.get_ref());
-        let (mut changed, mut isolated) = (self.changed.subscribe(), self.isolated.subscribe());
+        let certificate = client_certificate(request.extensions())?;
+        let request = request.get_ref();
+        let mut changed = self.changed.subscribe();
+        let mut isolated = self.isolated.subscribe();
         let response = self.renewal(certificate, request).await?;
         let current = |now: &pb::Enrollment| now.certificate.is_empty() && now.roots == request.roots;
         if !request.wait
@@ -156,11 +158,13 @@ impl Gate {
 
     /// What the certificate shows that the state lacks: a restored manager's key, or a node's move to the new root.
     fn unrecorded(&self, view: &State, who: &Identity, certificate: &Certificate) -> Option<Op> {
-        let (ca, node) = (view.authority()?, view.get::<CaNode>(&who.name).filter(|node| node.id == who.id));
+        let ca = view.authority()?;
+        let node = view.get::<CaNode>(&who.name).filter(|node| node.id == who.id);
         let generation = ca.generation;
         if node.is_none_or(|node| !node.manager) && self.is_restored(certificate) {
-            let (name, id, created_ms) =
-                (who.name.clone(), who.id.clone(), self.core.clock.now().as_millis());
+            let name = who.name.clone();
+            let id = who.id.clone();
+            let created_ms = self.core.clock.now().as_millis();
             return Some(Op::RegisterManager(CaNode {
                 name,
                 id,

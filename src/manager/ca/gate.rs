@@ -86,7 +86,8 @@ impl Gate {
 
     /// Checks a request, and adds the caller's identity to it.
     fn check(&self, port: Profile, extensions: &mut Extensions) -> Result<(), ApiError> {
-        let (view, strict) = (self.core.node.view(), self.core.security.requires_authentication());
+        let view = self.core.node.view();
+        let strict = self.core.security.requires_authentication();
         let certificate = match client_certificate(extensions) {
             Err(_) if !strict => return Ok(()),
             found => found?,
@@ -167,7 +168,8 @@ impl Gate {
     }
 
     fn close_refused(&self, port: Profile, connections: &Connections) {
-        let (open, view) = (connections.list(), self.core.node.view());
+        let open = connections.list();
+        let view = self.core.node.view();
         for connection in open {
             // One that never had access stays open for the error response that explains why.
             if let Some(certificate) = connection.certificate().filter(|_| connection.was_authenticated())

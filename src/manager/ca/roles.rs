@@ -36,7 +36,8 @@ pub(super) async fn set_node_role(
     request: pb::SetNodeRoleRequest,
 ) -> Result<pb::SetNodeRoleResponse, ApiError> {
     let once = idempotency("SetNodeRole", &request.request_id, &request)?;
-    let (node, manager) = (name("name", &request.name)?, is_manager(request.role())?);
+    let node = name("name", &request.name)?;
+    let manager = is_manager(request.role())?;
     let view = core.view(None).await?;
     authority(&view)?;
     let mut left = false;

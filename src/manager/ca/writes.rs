@@ -40,8 +40,10 @@ pub(super) async fn rotate_ca(
     let grace = span("grace", request.grace.map(|d| (d.seconds, d.nanos)), &GRACES)?;
     let lifetime =
         span("certificate_lifetime", request.certificate_lifetime.map(|d| (d.seconds, d.nanos)), &LIFETIMES)?;
-    let (view, now) = (core.view(None).await?, core.clock.now());
-    let (current, next) = (authority(&view)?, Authority::generate(now).map_err(internal)?);
+    let view = core.view(None).await?;
+    let now = core.clock.now();
+    let current = authority(&view)?;
+    let next = Authority::generate(now).map_err(internal)?;
     let rotate = CaRotate {
         generation: current.generation,
         root: next.root().to_owned(),
@@ -64,10 +66,12 @@ pub(super) async fn issue_certificate(
     let ttl = span("ttl", request.ttl.map(|d| (d.seconds, d.nanos)), &TTLS)?.unwrap_or(DEFAULT_LIFETIME);
     let key =
         PublicKey::from_csr(&request.csr).map_err(|error| invalid(Invalid::new("csr", error.to_string())))?;
-    let (view, now) = (core.view(None).await?, core.clock.now());
+    let view = core.view(None).await?;
+    let now = core.clock.now();
     let signer = signer(core, &view)?;
     quorate_state::access::check_bindings(&view, &request.policies)?;
-    let (created_ms, expires_ms) = (now.as_millis(), now.saturating_add(ttl).as_millis());
+    let created_ms = now.as_millis();
+    let expires_ms = now.saturating_add(ttl).as_millis();
     let user =
         CaUser { id: key.id(), name: request.name, policies: request.policies, created_ms, expires_ms };
     let (view, _) = write(core, once, Op::AddUser(user)).await?;
@@ -107,7 +111,9 @@ pub(super) async fn create_join_token(
     if !request.node.is_empty() {
         name("node", &request.node)?;
     }
-    let (view, now, id) = (core.view(None).await?, core.clock.now(), JoinToken::new_id());
+    let view = core.view(None).await?;
+    let now = core.clock.now();
+    let id = JoinToken::new_id();
     let signer = signer(core, &view)?;
     let record = CaJoinToken {
         hash: signer.join_token(node_role(manager), &id).map_err(internal)?.hash().into(),
@@ -184,7 +190,8 @@ fn span(
     let Some((seconds, nanos)) = sent else { return Ok(None) };
     let span = u64::try_from(seconds).ok().zip(u32::try_from(nanos).ok()).map(|(s, n)| Duration::new(s, n));
     span.filter(|span| range.contains(span)).map(Some).ok_or_else(|| {
-        let (min, max) = (format_duration(*range.start()), format_duration(*range.end()));
+        let min = format_duration(*range.start());
+        let max = format_duration(*range.end());
         invalid(Invalid::new(path, format!("must be between {min} and {max}")))
     })
 }

@@ -80,7 +80,8 @@ mod tests {
     async fn a_lagging_subscriber_still_ends_the_sessions_of_lost_nodes() {
         let mut lab = Lab::new();
         let capacity = Resources { cpu_millis: 1000, memory_bytes: 1 << 30 };
-        let (lost, well) = (lab.node(1, capacity).unwrap(), lab.node(2, capacity).unwrap());
+        let lost = lab.node(1, capacity).unwrap();
+        let well = lab.node(2, capacity).unwrap();
         let down = Command::SetNodeStatus { node: lost, status: NodeStatus::Down, reason: "test".to_owned() };
         let events: Arc<[_]> = lab.apply(down).events.into();
         let (outbox, _responses) = mpsc::channel(1);

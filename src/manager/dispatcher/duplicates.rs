@@ -56,7 +56,8 @@ impl Claims {
         let settled = clock.monotonic().saturating_add(IN_FLIGHT);
         loop {
             let (mut beat, silent_at) = {
-                let (mut holders, now) = (lock(&self.0), clock.monotonic());
+                let mut holders = lock(&self.0);
+                let now = clock.monotonic();
                 // A rebooted machine must be admitted before its lease expires.
                 let silent_at = |holder: &Holder| holder.beat.borrow().saturating_add(lease * 3 / 5);
                 let rival = holders
@@ -136,7 +137,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_second_agent_is_refused_only_while_the_first_sends_heartbeats() {
-        let (claims, clock) = (Arc::new(Claims::default()), Clock::manual(Timestamp::EPOCH));
+        let claims = Arc::new(Claims::default());
+        let clock = Clock::manual(Timestamp::EPOCH);
         let hellos =
             [1, 2, 3].map(|n| pb::Hello { incarnation: n, boot_id: n.to_string(), ..pb::Hello::default() });
         let claim = |index: usize| Box::pin(claims.claim(&hellos[index], &clock, LEASE));

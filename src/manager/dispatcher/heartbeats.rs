@@ -49,7 +49,8 @@ impl HeartbeatCache {
             usage.tasks.shrink_to_fit();
             data.usage = Some(usage);
         }
-        (data.progress, data.orphans) = (beat.progress, beat.orphans);
+        data.progress = beat.progress;
+        data.orphans = beat.orphans;
         let address = cut(&beat.admin_address, MAX_ADDRESS);
         if data.admin_address != address {
             address.clone_into(&mut data.admin_address);
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn a_measurement_stays_and_is_bounded_and_the_rest_is_replaced() {
-        let (cache, node) = (HeartbeatCache::default(), NodeId(1));
+        let cache = HeartbeatCache::default();
+        let node = NodeId(1);
         let usage = NodeUsage { tasks: vec![Default::default(); 500], ..NodeUsage::default() };
         let orphans = vec![pb::Orphan::default(); 300];
         cache.record(node, pb::Heartbeat { usage: Some(usage), orphans, ..pb::Heartbeat::default() }, |_| {

@@ -28,7 +28,8 @@ impl SecretDeliveryService for Dispatcher {
         &self,
         request: Request<FetchSecretsRequest>,
     ) -> Result<Response<FetchSecretsResponse>, Status> {
-        let (caller, body) = (request.extensions().get::<Identity>(), request.get_ref());
+        let caller = request.extensions().get::<Identity>();
+        let body = request.get_ref();
         crate::ca::speaks_for(caller, &body.node)?;
         // A stale view could show a task that has since been stopped.
         let view = self.core.view(None).await?;

@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn orders_change_an_assignment_and_reports_do_not() {
         let (mut lab, _) = assigned();
-        let (before, ids) = (lab.state.clone(), lab.state.tasks().map(|task| task.id).collect::<Vec<_>>());
+        let before = lab.state.clone();
+        let ids = lab.state.tasks().map(|task| task.id).collect::<Vec<_>>();
         lab.report(ids[0], TaskState::Running).unwrap();
         lab.done(Command::RestartTasks { tasks: vec![ids[1]] }).unwrap();
         lab.done(Command::SetDesired { desired: TaskState::Shutdown, tasks: vec![ids[2]] }).unwrap();

@@ -30,8 +30,9 @@ async fn follow(core: Core, term: Term) -> Result<(), WriteError> {
     let mut known = Vec::new();
     loop {
         applied.mark_unchanged();
-        let (members, step_downs, view) =
-            (core.node.status().members, core.node.step_downs(), core.node.view());
+        let members = core.node.status().members;
+        let step_downs = core.node.step_downs();
+        let view = core.node.view();
         let reported = members.iter().filter_map(|member| {
             let before = view.manager(member.id).and_then(|manager| manager.gave_up.clone());
             to_record(member, gave_up(before, step_downs.get(&member.id)))

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn each_reachability_change_is_reported_once() {
-        let (mut missing, me) = (BTreeSet::new(), RaftId(1));
+        let mut missing = BTreeSet::new();
+        let me = RaftId(1);
         let secs = Duration::from_secs;
         let mut reported = |led, members: &[MemberStatus]| -> Vec<String> {
             let transitions = poll(members, me, |_| secs(led), UNREACHABLE_AFTER, &mut missing);

@@ -52,7 +52,8 @@ pub(crate) async fn alone_with(disk: &MemoryDisk, group: &TaskGroup) -> Core {
     // Nobody else dials it: the address is only a name.
     let addr = "127.0.0.1:1".to_owned();
     let managers = [("m1".to_owned(), addr.clone())].into();
-    let (config, security) = (RaftConfig::default(), Security::PlaintextLoopback);
+    let config = RaftConfig::default();
+    let security = Security::PlaintextLoopback;
     let setup = Setup {
         opened,
         addr,
@@ -139,7 +140,8 @@ fn reported(term: u64, me: bool, leader: Option<&str>) -> Leadership {
 #[tokio::test(start_paused = true)]
 async fn a_term_outlives_a_moment_without_a_quorum_and_no_more() {
     let (tell, mut leadership) = watch::channel(reported(1, true, Some("m1")));
-    let (quorum, without) = (reported(1, true, Some("m1")), reported(1, false, None));
+    let quorum = reported(1, true, Some("m1"));
+    let without = reported(1, false, None);
     {
         let lost = lost(&mut leadership, Term(1));
         tokio::pin!(lost);

@@ -37,7 +37,8 @@ pub(super) async fn account(
     stored: Option<&AcmeAccount>,
     key: &DataKey,
 ) -> Result<(Account, AcmeAccount), Error> {
-    let (directory, email) = (settings.directory.clone(), settings.email.clone());
+    let directory = settings.directory.clone();
+    let email = settings.email.clone();
     let mailto = format!("mailto:{email}");
     let contact = Vec::from_iter((!email.is_empty()).then_some(mailto.as_str()));
     if let Some(stored) = stored.filter(|stored| stored.directory == directory) {

@@ -76,7 +76,8 @@ fn renewal(view: &State, host: &str) -> Result<Action, ApiError> {
 
 impl GatewayApi {
     fn describe(&self, view: &State, host: &str, site: &Site<'_>) -> pb::HostCertificate {
-        let (now, mut due) = (self.core.clock.now(), None);
+        let now = self.core.clock.now();
+        let mut due = None;
         // The expiry of the certificate, or the state of a host without one.
         let (expiry, message) = if let Some(id) = site.secret {
             let pem = secrets::data_key(&self.core).map(|key| open(view, &key, id).unwrap_or_default());
@@ -117,7 +118,8 @@ impl GatewayApi {
                 )));
             }
         };
-        let (bytes, command) = (action.encoded_len(), action.into());
+        let bytes = action.encoded_len();
+        let command = action.into();
         let idempotency = idempotency_key(&request.request_id, &command)?;
         let written = self.core.proposer.submit(principal(), idempotency, command, bytes).await;
         let revision = written.map_err(|error| self.core.write_failed(error))?.revision.0;

@@ -49,12 +49,14 @@ impl TlsFeed {
 
 async fn follow(core: Core, sender: watch::Sender<GatewayTls>) -> Result<(), Infallible> {
     let mut applied = core.node.applied();
-    let (mut before, mut had_key) = (core.node.view(), data_key(&core).ok());
+    let mut before = core.node.view();
+    let mut had_key = data_key(&core).ok();
     sender.send_replace(compute(&before, had_key.as_ref()));
     loop {
         core.clock.sleep(DEBOUNCE).await;
         let _either = tokio::time::timeout(INTERVAL, applied.changed()).await;
-        let (view, key) = (core.node.view(), data_key(&core).ok());
+        let view = core.node.view();
+        let key = data_key(&core).ok();
         let unchanged = key.is_some() == had_key.is_some()
             && [view.changed_since::<ServiceRecord>(&before), before.changed_since(&view)]
                 .iter()
@@ -66,7 +68,8 @@ async fn follow(core: Core, sender: watch::Sender<GatewayTls>) -> Result<(), Inf
             let tls = compute(&view, key.as_ref());
             sender.send_if_modified(|sent| std::mem::replace(sent, tls) != *sent);
         }
-        (before, had_key) = (view, key);
+        before = view;
+        had_key = key;
     }
 }
 

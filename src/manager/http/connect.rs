@@ -95,7 +95,8 @@ fn negotiate(parts: &Parts, method: &Method) -> Result<Codec, HttpError> {
             HttpError::new(StatusCode::METHOD_NOT_ALLOWED, message).with_header(header::ALLOW, "POST")
         );
     }
-    let (media, codecs) = (media_type(&parts.headers), [Codec::Json, Codec::Proto]);
+    let media = media_type(&parts.headers);
+    let codecs = [Codec::Json, Codec::Proto];
     let Some(codec) = codecs.into_iter().find(|codec| codec.content_type(method) == media) else {
         let [json, proto] = codecs.map(|codec| codec.content_type(method));
         let message = format!("unsupported content type {media:?} for {path}: send {json} or {proto}");

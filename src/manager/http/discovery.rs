@@ -63,7 +63,8 @@ fn target_groups(service: &Service, wanted: &str) -> Vec<Value> {
     let ports = ports.filter(|(_, port)| !port.udp && (wanted.is_empty() || port.name == wanted));
     let groups = ports.filter_map(|(endpoint, port)| {
         let target = port.target(&endpoint.address, &endpoint.node_address)?;
-        let (slot, ready) = (endpoint.slot.to_string(), endpoint.ready.to_string());
+        let slot = endpoint.slot.to_string();
+        let ready = endpoint.ready.to_string();
         let own = [
             ("namespace", &service.namespace),
             ("job", &service.name),

@@ -178,7 +178,8 @@ async fn connect_streams_end_with_how_they_ended() {
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(response.headers()["content-type"], "application/connect+json");
         let output = text(response).await;
-        let (mut rest, mut envelopes) = (output.as_bytes(), Vec::new());
+        let mut rest = output.as_bytes();
+        let mut envelopes = Vec::new();
         while let [flags, a, b, c, d, after @ ..] = rest {
             let (json, after) = after.split_at(u32::from_be_bytes([*a, *b, *c, *d]) as usize);
             envelopes.push((*flags, serde_json::from_slice::<Value>(json).unwrap()));

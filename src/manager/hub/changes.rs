@@ -149,7 +149,8 @@ enum Touch {
 
 /// Returns the indirectly affected tasks, and the slots whose counts may have changed.
 fn touched(lookup: &Lookup<'_>) -> (BTreeMap<TaskId, Touch>, Slots) {
-    let (mut tasks, mut slots) = (BTreeMap::new(), Slots::new());
+    let mut tasks = BTreeMap::new();
+    let mut slots = Slots::new();
     for event in lookup.events {
         match &event.object {
             Object::Task(task) => drop(slots.entry(task.job).or_default().insert(task.slot)),

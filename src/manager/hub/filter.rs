@@ -100,7 +100,8 @@ impl Tags {
             Object::Resource(stored) => {
                 let watched = Watched::of(stored)?;
                 if let Some((namespace, labels)) = (watched.scope)(stored) {
-                    let (namespace, labels) = (namespace.parse().ok(), Labels::Own(Arc::new(labels.clone())));
+                    let namespace = namespace.parse().ok();
+                    let labels = Labels::Own(Arc::new(labels.clone()));
                     return Some(Self { kind: watched.kind, namespace, labels, ..Self::default() });
                 }
                 let job = (watched.job)(stored).and_then(|id| lookup.job(id));
@@ -151,7 +152,8 @@ impl Filter {
             "" => None,
             text => Name::parse(path, text).map_err(|invalid| wrong.0.push(invalid)).ok(),
         };
-        let (job, node) = (name("job", &request.job), name("node", &request.node));
+        let job = name("job", &request.job);
+        let node = name("node", &request.node);
         let task = match request.task.as_str() {
             "" => None,
             text => text
@@ -177,7 +179,8 @@ impl Filter {
     /// The change as this watcher sees it. An object that starts matching appears created, and one that stops
     /// matching appears deleted.
     pub(crate) fn sees(&self, tagged: &Tagged) -> Option<pb::ChangeKind> {
-        let (kind, is) = (tagged.kind, self.matches(&tagged.tags));
+        let kind = tagged.kind;
+        let is = self.matches(&tagged.tags);
         let was = tagged.was.as_deref().map_or(is, |was| self.matches(was));
         match (was, is) {
             (true, true) => (!tagged.same).then_some(kind),

@@ -33,7 +33,8 @@ impl<'a> ObjectView<'a> {
         let nodes = state.nodes().cloned().map(Object::Node);
         let jobs = filter.wants(ObjectKind::Job).then(|| jobs(state, filter)).into_iter().flatten();
         let tasks = filter.wants(ObjectKind::Task).then(|| tasks(state, filter)).into_iter().flatten();
-        let (jobs, tasks) = (jobs.cloned().map(Object::Job), tasks.cloned().map(Object::Task));
+        let jobs = jobs.cloned().map(Object::Job);
+        let tasks = tasks.cloned().map(Object::Task);
         let wanted = WATCHED.iter().filter(|watched| filter.wants(watched.kind));
         let resources: Vec<_> = wanted
             .flat_map(|watched| state.scan(watched.stored, "", None))

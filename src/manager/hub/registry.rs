@@ -207,7 +207,8 @@ mod tests {
         let registry = Registry::default();
         notify_all(&registry, 9);
         assert_eq!(registry.lag(), 0, "nobody watches");
-        let (slow, fast) = (registry.register(Revision(3)), registry.register(Revision(3)));
+        let slow = registry.register(Revision(3));
+        let fast = registry.register(Revision(3));
         fast.handle().reach(Revision(9));
         assert_eq!((registry.lag(), registry.open()), (6, 2));
         assert!(slow.handle().is_behind() && !fast.handle().is_behind());
@@ -221,7 +222,8 @@ mod tests {
 
     #[test]
     fn no_call_is_lost_whenever_it_comes() {
-        let (registry, wakes) = (Registry::default(), futures::task::noop_waker());
+        let registry = Registry::default();
+        let wakes = futures::task::noop_waker();
         let handle = registry.register(Revision(1)).handle();
         assert!(handle.park(&wakes), "nobody called");
         handle.signal(Signal::Bookmark);

@@ -236,7 +236,9 @@ mod tests {
         #[test]
         fn reader_sees_every_revision_or_an_error(steps in prop::collection::vec((0_usize..3, 1_usize..4), 1..60)) {
             let mut ring = Ring::new(Revision(0), BOUNDS);
-            let (mut pushed, mut cursor, mut seen) = (0, Revision(0), Vec::new());
+            let mut pushed = 0;
+            let mut cursor = Revision(0);
+            let mut seen = Vec::new();
             for (pushes, limit) in steps {
                 for _ in 0..pushes {
                     pushed += 1;

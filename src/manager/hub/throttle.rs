@@ -45,7 +45,8 @@ impl Throttle {
 
     /// Wakes the groups that are due. Returns the next due time, or `None` if every group has been notified.
     pub(super) fn wake(&mut self) -> Option<Mono> {
-        let (now, mut next) = (self.clock.monotonic(), None);
+        let now = self.clock.monotonic();
+        let mut next = None;
         let open = u32::try_from(self.registry.open()).unwrap_or(u32::MAX);
         let pause = PAUSE_PER_WATCH.saturating_mul(open).min(MAX_INTERVAL);
         for (group, due) in self.due.iter_mut().enumerate() {

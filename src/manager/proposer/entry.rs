@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_restart_is_an_edit_of_its_job() {
-        let (namespace, job) = ("shop".to_owned(), "web".to_owned());
+        let namespace = "shop".to_owned();
+        let job = "web".to_owned();
         let edited = Edited::Job(namespace.parse().unwrap(), job.parse().unwrap());
         let restart = quorate_state::pb::RolloutRestart { namespace, job, ..Default::default() };
         assert_eq!(Edited::by(&Rollout::Restart(restart).into()), Some(edited));

@@ -134,7 +134,8 @@ fn delete(name: &str) -> Command {
 async fn a_command_is_pending_until_it_has_its_answer() {
     let group = TaskGroup::new("test", |_| {});
     let core = alone(&group).await;
-    let (term, actor) = (core.node.leadership().borrow().term, Actor::Manager(core.name.clone()));
+    let term = core.node.leadership().borrow().term;
+    let actor = Actor::Manager(core.name.clone());
     let command = Command::UpdateSettings { settings: Settings::default() };
     let mut write = pin!(core.proposer.submit_fenced(actor, term, command));
     assert!(poll!(write.as_mut()).is_pending());
@@ -148,10 +149,12 @@ async fn command_above_the_cluster_version_is_not_proposed() {
     // Use a snapshot at cluster version 0, which allows no command.
     let disk = MemoryDisk::new();
     let opened = Storage::open_memory(&disk, "m1", LogOptions::default(), &mut Rng::seeded(2)).unwrap();
-    let (needs, version) = (ClusterVersion::V1, ClusterVersion(0));
+    let needs = ClusterVersion::V1;
+    let version = ClusterVersion(0);
     let settings = Arc::new(Settings { version, ..Settings::default() });
     let meta = Record::Meta(Meta { settings, ..Meta::default() });
-    let (start, head) = (SnapshotId { index: 0, term: 0 }, Bytes::from_static(&[0x12, 0x00]));
+    let start = SnapshotId { index: 0, term: 0 };
+    let head = Bytes::from_static(&[0x12, 0x00]);
     let write = move |mut out: &mut dyn io::Write| write_record(&meta, &mut out);
     opened.storage.snapshots.write(start, head, write).await.unwrap();
     opened.storage.close().await;

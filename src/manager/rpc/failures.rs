@@ -91,7 +91,8 @@ mod tests {
 
     #[test]
     fn rate_limit_reports_the_suppressed_count() {
-        let (failures, start) = (Failures::default(), Clock::system().monotonic());
+        let failures = Failures::default();
+        let start = Clock::system().monotonic();
         let lines = (0..1_000).filter_map(|_| failures.admit(Reason::Internal, start)).collect::<Vec<_>>();
         assert_eq!(lines, vec![0; 10]);
         assert_eq!(failures.admit(Reason::CommitTimeout, start), Some(0), "each reason has its own room");

@@ -30,7 +30,8 @@ impl SecretApi {
         let idempotency =
             request_hash_of(&request.request_id, || pb::fingerprint("UpdateKeyring", &request))?;
         let key = keys::shared_key(&self.core).await?;
-        let (key_id, autolock) = (key.id().to_owned(), request.autolock);
+        let key_id = key.id().to_owned();
+        let autolock = request.autolock;
         let mut update = SecretKeyringUpdate { key_id, autolock, ..SecretKeyringUpdate::default() };
         if request.rotate_unlock_key {
             update.generation = keyring(&self.core.view(None).await?)?.generation + 1;

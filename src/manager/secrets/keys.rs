@@ -171,7 +171,8 @@ async fn reconcile(core: &Core) -> Result<(), ApiError> {
 
 /// Spawns the task that runs [`reconcile`] when the state changes.
 pub(crate) fn start(core: &Core, group: &TaskGroup) {
-    let (mut applied, core) = (core.node.applied(), core.clone());
+    let mut applied = core.node.applied();
+    let core = core.clone();
     group.spawn(TaskKind::critical("keyring"), async move {
         let mut failures = 0_u32;
         loop {

@@ -72,7 +72,8 @@ impl SecretApi {
         action: fn(SecretWrite) -> Action,
         request: Write,
     ) -> Result<Written, ApiError> {
-        let (namespace, value) = (namespace(&request.namespace)?, request.value);
+        let namespace = namespace(&request.namespace)?;
+        let value = request.value;
         check_object(kind, &request.name, &request.labels, value.len())
             .map_err(|list| ApiError::invalid(Reason::ArgumentInvalid, "the request", list))?;
         // A malformed request must not create the data key.

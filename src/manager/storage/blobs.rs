@@ -162,7 +162,8 @@ impl Blobs {
     /// One chunk of a complete blob.
     pub(super) async fn read(&self, namespace: &Name, digest: &str, offset: u64) -> Result<Bytes, ApiError> {
         let read = move |path: &Path| {
-            let (mut file, mut data) = (File::open(path)?, Vec::with_capacity(CHUNK_BYTES));
+            let mut file = File::open(path)?;
+            let mut data = Vec::with_capacity(CHUNK_BYTES);
             file.seek(io::SeekFrom::Start(offset))?;
             file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
             Ok(Bytes::from(data))
@@ -214,7 +215,8 @@ mod tests {
     #[tokio::test]
     async fn a_blob_resumes_is_verified_and_is_swept_once_unwanted() {
         let dir = tempfile::tempdir().unwrap();
-        let (blobs, shop) = (Arc::new(Blobs::new(dir.path().to_owned())), "shop".parse().unwrap());
+        let blobs = Arc::new(Blobs::new(dir.path().to_owned()));
+        let shop = "shop".parse().unwrap();
         let blob = ImageBlob { digest: ABC.to_owned(), size_bytes: 3 };
         let append = async |offset, data: &'static str| {
             let chunk = Chunk { blob: blob.clone(), offset, data: data.into(), at: Timestamp::EPOCH };

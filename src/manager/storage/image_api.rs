@@ -89,7 +89,8 @@ impl StorageApi {
         &self,
         request: pb::UploadImageBlobRequest,
     ) -> Result<pb::UploadImageBlobResponse, ApiError> {
-        let (namespace, blob) = (namespace(&request.namespace)?, request.blob.unwrap_or_default());
+        let namespace = namespace(&request.namespace)?;
+        let blob = request.blob.unwrap_or_default();
         check_blobs("blob", std::slice::from_ref(&blob)).map_err(invalid)?;
         let end = request.offset.saturating_add(request.data.len() as u64);
         if request.data.len() > CHUNK_BYTES || end > blob.size_bytes {

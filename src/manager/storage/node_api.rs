@@ -112,7 +112,8 @@ fn node_of<'a>(view: &'a State, name: &str, agent: &str) -> Result<&'a Node, Api
 
 /// The blobs of an image, if a live task of the calling node uses it.
 fn image_for(view: &State, request: &pb::DescribeImageRequest) -> Result<(Name, Vec<ImageBlob>), ApiError> {
-    let (node, reference) = (node_of(view, &request.node, &request.agent_id)?, &request.reference);
+    let node = node_of(view, &request.node, &request.agent_id)?;
+    let reference = &request.reference;
     let task = view
         .task(TaskId(request.task_id))
         .filter(|task| task.holds_resources() && task.node == Some(node.id));
@@ -186,7 +187,8 @@ impl NodeStorageService for StorageApi {
         &self,
         request: Request<pb::ReadImageRequest>,
     ) -> Result<Response<pb::ReadImageResponse>, Status> {
-        let (body, image) = (request.get_ref(), request.get_ref().image.clone().unwrap_or_default());
+        let body = request.get_ref();
+        let image = request.get_ref().image.clone().unwrap_or_default();
         speaks_for(request.extensions().get::<Identity>(), &image.node)?;
         let (namespace, blobs) = image_for(&self.core.node.view(), &image)?;
         let named = match blobs.iter().find(|blob| blob.digest == body.listing) {

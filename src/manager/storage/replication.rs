@@ -46,8 +46,8 @@ impl BlobService for StorageApi {
         &self,
         request: Request<pb::HasBlobsRequest>,
     ) -> Result<Response<pb::HasBlobsResponse>, Status> {
-        let (namespace, digests) =
-            (name("namespace", &request.get_ref().namespace)?, &request.get_ref().digests);
+        let namespace = name("namespace", &request.get_ref().namespace)?;
+        let digests = &request.get_ref().digests;
         let present = self.blobs.touch(&namespace, digests, self.core.clock.now()).await;
         Ok(Response::new(pb::HasBlobsResponse { present }))
     }
@@ -94,7 +94,8 @@ impl StorageApi {
 
     /// Copies missing blobs from peers whenever the records change.
     pub(super) async fn replicate(&self) {
-        let (mut applied, mut reported) = (self.core.node.applied(), BTreeSet::new());
+        let mut applied = self.core.node.applied();
+        let mut reported = BTreeSet::new();
         // Only the periodic check looks at these again.
         let mut completed = BTreeSet::new();
         loop {
@@ -198,7 +199,8 @@ impl StorageApi {
             let Ok(view) = self.core.view(None).await else { continue };
             let before =
                 Timestamp::from_millis(self.core.clock.now().as_millis().saturating_sub(GRACE_MILLIS));
-            let (used, mut keep) = (in_use(&view), BTreeSet::new());
+            let used = in_use(&view);
+            let mut keep = BTreeSet::new();
             let leads = self.core.node.leadership().borrow().me;
             for image in images(&view) {
                 let (Some(namespace), Some(config)) = (namespace_of(&image.reference), image.blobs.first())
@@ -213,8 +215,8 @@ impl StorageApi {
                     && !used.contains(image.reference.as_str())
                     && image.created_ms < before.as_millis();
                 if unused && !self.blobs.wanted_since(&namespace, &config.digest, before).await {
-                    let (actor, delete) =
-                        (Actor::Manager(self.core.name.clone()), Action::DeleteImage(image.reference));
+                    let actor = Actor::Manager(self.core.name.clone());
+                    let delete = Action::DeleteImage(image.reference);
                     let _retried_later = Box::pin(self.submit(actor, None, delete.into())).await;
                 }
             }

@@ -122,7 +122,8 @@ impl StorageApi {
     }
 
     async fn delete(&self, request: pb::DeleteVolumeRequest) -> Result<pb::DeleteVolumeResponse, ApiError> {
-        let (namespace, name) = (namespace(&request.namespace)?.to_string(), request.name);
+        let namespace = namespace(&request.namespace)?.to_string();
+        let name = request.name;
         check_name("name", &name, MAX_ID).map_err(invalid)?;
         let delete = VolumeDelete { namespace: namespace.clone(), name: name.clone(), force: request.force };
         let revision = self.write(&request.request_id, Action::Delete(delete).into()).await?;

@@ -56,9 +56,11 @@ fn check_template(spec: &JobSpec, out: &mut InvalidList) {
 }
 
 fn check_parameters(spec: &JobSpec, out: &mut InvalidList) {
-    let (parameters, mut seen) = (&spec.job_options.parameters, BTreeSet::new());
+    let parameters = &spec.job_options.parameters;
+    let mut seen = BTreeSet::new();
     for (index, parameter) in parameters.iter().enumerate() {
-        let (path, name) = (format!("parameters[{index}]"), &parameter.name);
+        let path = format!("parameters[{index}]");
+        let name = &parameter.name;
         let legal = |c: char| c.is_ascii_alphanumeric() || "_-".contains(c);
         if name.len() > MAX_NAME_BYTES || !name.chars().all(legal) {
             let name = cut(name, MAX_NAME_BYTES);

@@ -94,7 +94,8 @@ impl JobSpec {
         given: &BTreeMap<String, String>,
         payload_bytes: usize,
     ) -> Result<BTreeMap<String, String>, InvalidList> {
-        let (declared, mut out) = (&self.job_options.parameters, InvalidList::default());
+        let declared = &self.job_options.parameters;
+        let mut out = InvalidList::default();
         if let Some(name) = given.keys().find(|name| declared.iter().all(|one| one.name != **name)) {
             out.push("parameters", unknown_parameter(self, name));
         }

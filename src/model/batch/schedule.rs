@@ -90,7 +90,8 @@ impl Schedule {
     /// # Errors
     /// An invalid format, or too many.
     pub fn times(&self, spec: &JobSpec, time: Timestamp) -> Result<BTreeMap<String, String>, Invalid> {
-        let (local, mut times) = (self.local(time), BTreeMap::new());
+        let local = self.local(time);
+        let mut times = BTreeMap::new();
         for (name, container) in &spec.containers {
             for (variable, path) in template::variables_of(container) {
                 let Some(format) = template::time_format(&variable) else { continue };

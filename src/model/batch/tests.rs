@@ -40,7 +40,8 @@ fn ticks(lines: &[&str], zone: &str, after: &str) -> String {
 
 #[test]
 fn daylight_saving_changes_have_the_documented_result() {
-    let (spring, autumn) = ("2025-03-30T00:00:00Z", "2025-10-26T00:00:00Z");
+    let spring = "2025-03-30T00:00:00Z";
+    let autumn = "2025-10-26T00:00:00Z";
     for (line, after, expected) in [
         ("30 2 * * *", spring, "30 03:00+0200, 31 02:30+0200, 01 02:30+0200"),
         ("30 2 * * *", autumn, "26 02:30+0200, 27 02:30+0100, 28 02:30+0100"),

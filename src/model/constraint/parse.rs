@@ -116,7 +116,8 @@ fn pattern(text: &str) -> Parsed<'_, Pattern> {
 
 fn list<'a>(attribute: &Attribute, text: &'a str) -> Parsed<'a, Vec<String>> {
     let open = text.strip_prefix('[').ok_or_else(|| (text, "expected a list, such as [a, b]".to_owned()))?;
-    let (mut rest, mut items) = (open.trim_start(), Vec::new());
+    let mut rest = open.trim_start();
+    let mut items = Vec::new();
     loop {
         let (item, after) = match rest.chars().next() {
             Some(quote @ ('"' | '\'')) => {

@@ -34,7 +34,8 @@ pub(super) fn check(spec: &JobSpec, out: &mut InvalidList) {
         }
         let mut seen = BTreeSet::new();
         for (index, options) in container.options.mount_options.iter().enumerate() {
-            let (path, target) = (format!("containers.{name}.mountOptions[{index}]"), &options.target);
+            let path = format!("containers.{name}.mountOptions[{index}]");
+            let target = &options.target;
             let mount = container.mounts.iter().find(|mount| mount.target == *target);
             if mount.is_none() {
                 out.push(
@@ -55,7 +56,8 @@ pub(super) fn check(spec: &JobSpec, out: &mut InvalidList) {
 }
 
 fn check_engine(path: &str, engine: &EngineOptions, container: &ContainerSpec, out: &mut InvalidList) {
-    let (score, limit) = (&engine.oom_score_adjust, container.limit.memory_bytes);
+    let score = &engine.oom_score_adjust;
+    let limit = container.limit.memory_bytes;
     let is_cpu_range = |range: &str| range.splitn(2, '-').all(|number| number.parse::<u16>().is_ok());
     let rules = [
         (
@@ -88,7 +90,8 @@ fn check_engine(path: &str, engine: &EngineOptions, container: &ContainerSpec, o
 }
 
 fn check_mount(path: &str, options: &MountOptions, volume: &Volume, out: &mut InvalidList) {
-    let (bind, tmpfs) = (matches!(volume, Volume::Bind { .. }), matches!(volume, Volume::Tmpfs { .. }));
+    let bind = matches!(volume, Volume::Bind { .. });
+    let tmpfs = matches!(volume, Volume::Tmpfs { .. });
     let colon =
         options.target.contains(':') || matches!(volume, Volume::Bind { source } if source.contains(':'));
     let suffix = template::substitute(&options.name_suffix, |_| Ok(String::new())).unwrap_or_default();

@@ -187,7 +187,8 @@ pub fn ulimit(text: &str) -> Option<(i64, i64)> {
         number => number.parse::<i64>().ok().filter(|number| *number >= -1),
     };
     let (soft, hard) = text.split_once(':').unwrap_or((text, text));
-    let (soft, hard) = (limit(soft)?, limit(hard)?);
+    let soft = limit(soft)?;
+    let hard = limit(hard)?;
     // As an unsigned number, -1 is the largest.
     (soft.cast_unsigned() <= hard.cast_unsigned()).then_some((soft, hard))
 }
@@ -233,7 +234,8 @@ fn capability(text: &str) -> Option<String> {
 
 fn host_entry(text: &str) -> Option<String> {
     let (host, address) = text.split_once(['=', ':'])?;
-    let (host, address) = (host.trim(), address.trim());
+    let host = host.trim();
+    let address = address.trim();
     let address = if address == "host-gateway" { address.to_owned() } else { ip(address)? };
     is_dns_name(host).then(|| format!("{host}:{address}"))
 }

@@ -110,7 +110,9 @@ fn an_invalid_value_is_reported_at_its_path() {
 fn the_process_runtime_refuses_container_settings() {
     let mut spec = with_container(json!({"tty": true, "expandVariables": true}));
     let app = spec.containers.values_mut().next().unwrap();
-    (app.runtime, app.image, app.command) = (RuntimeKind::Process, None, vec!["true".into()]);
+    app.runtime = RuntimeKind::Process;
+    app.image = None;
+    app.command = vec!["true".into()];
     assert_eq!(paths(&spec), ["containers.app.tty"]);
 }
 

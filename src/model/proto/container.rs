@@ -105,7 +105,8 @@ pub fn restart(
     unspecified: RestartCondition,
     out: &mut InvalidList,
 ) -> RestartPolicy {
-    let (value, default) = (value.unwrap_or_default(), RestartPolicy::default());
+    let value = value.unwrap_or_default();
+    let default = RestartPolicy::default();
     let condition = match choice("restart.condition", value.condition, out) {
         pb::RestartCondition::Unspecified => unspecified,
         pb::RestartCondition::Any => RestartCondition::Any,
@@ -123,7 +124,8 @@ pub fn restart(
 
 /// Decodes a reschedule policy.
 pub(super) fn reschedule(value: Option<pb::ReschedulePolicy>, out: &mut InvalidList) -> ReschedulePolicy {
-    let (value, default) = (value.unwrap_or_default(), ReschedulePolicy::default());
+    let value = value.unwrap_or_default();
+    let default = ReschedulePolicy::default();
     ReschedulePolicy {
         attempts: value.attempts,
         delay: span("reschedule.delay", value.delay, default.delay, out),

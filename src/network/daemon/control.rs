@@ -40,7 +40,8 @@ pub struct Supervisor {
 impl Supervisor {
     /// Relays `desired` and `status` until it is dropped, which leaves the daemon running.
     pub async fn run(&self, desired: watch::Receiver<Desired>, status: &watch::Sender<Status>) {
-        let (clock, mut _child) = (Clock::system(), None);
+        let clock = Clock::system();
+        let mut _child = None;
         let mut earliest = clock.monotonic();
         loop {
             if let Ok(stream) = connect(&self.dir).await {

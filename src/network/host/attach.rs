@@ -42,7 +42,9 @@ pub async fn attach(
     if namespace.metadata().map(|other| other.ino()).ok() == own {
         return Err(format!("process {pid} has no network namespace of its own"));
     }
-    let (device, host_mac, task_mac) = (task_device(address), mac(gateway), mac(address));
+    let device = task_device(address);
+    let host_mac = mac(gateway);
+    let task_mac = mac(address);
     if nix::net::if_::if_nametoindex(device.as_str()).is_ok() {
         // Left by an interrupted attempt, or by a namespace that the kernel is still dismantling.
         let _gone = run(&format!("ip link delete {device}"), "").await;

@@ -32,7 +32,9 @@ pub(crate) fn stale(topology: &Topology, map: &Map, ports: &Ports, listing: &str
         target.is_some_and(|target| target.backends.contains(&SocketAddr::V4(backend)))
     };
     let filter = |(source, requested, actual): (Ipv4Addr, SocketAddrV4, SocketAddrV4)| {
-        let (ip, port, backend) = (*requested.ip(), requested.port(), actual.ip());
+        let ip = *requested.ip();
+        let port = requested.port();
+        let backend = actual.ip();
         // The node reaches every task, also those that its part of the map lacks.
         let is_from_node = source == topology.gateway() || !topology.task_range.contains(&source);
         if is_from_node && requested == actual && is_gone(backend) {

@@ -57,7 +57,9 @@ pub(crate) struct Route {
 
 impl Route {
     fn new(dst: &dyn ToString, dev: &str, source: Ipv4Addr) -> Self {
-        let (dst, dev, protocol) = (dst.to_string(), Some(dev.to_owned()), PROTOCOL.to_owned());
+        let dst = dst.to_string();
+        let dev = Some(dev.to_owned());
+        let protocol = PROTOCOL.to_owned();
         Self { dst, dev, gateway: None, prefsrc: Some(source), protocol }
     }
 
@@ -124,7 +126,9 @@ pub(crate) fn obsolete(topology: &Topology, links: &[Link]) -> Vec<String> {
 pub(crate) fn devices(topology: &Topology, links: &[Link]) -> Vec<String> {
     let Topology { port, mtu, .. } = topology;
     let find = |name: &str| links.iter().find(|link| link.ifname == name);
-    let (gateway, tunnel, mut commands) = (topology.gateway(), topology.tunnel(), Vec::new());
+    let gateway = topology.gateway();
+    let tunnel = topology.tunnel();
+    let mut commands = Vec::new();
     let own = find(GATEWAY_DEVICE);
     if own.is_none() {
         // An empty bridge, because Docker hosts have that driver and may lack `dummy`.
@@ -136,7 +140,8 @@ pub(crate) fn devices(topology: &Topology, links: &[Link]) -> Vec<String> {
         commands.extend(old.map(|(ip, length)| format!("address delete {ip}/{length} dev {GATEWAY_DEVICE}")));
         commands.push(format!("address replace {gateway}/32 dev {GATEWAY_DEVICE}"));
     }
-    let (own_mac, local) = (mac(topology.subnet.network()), topology.uplink.local);
+    let own_mac = mac(topology.subnet.network());
+    let local = topology.uplink.local;
     match find(VXLAN_DEVICE) {
         _ if topology.wireguard => {}
         None => commands.push(format!(

@@ -180,7 +180,8 @@ fn membership(table: &mut Ruleset, node: u32, map: &Map, id: u32) {
 
 fn translation(table: &mut Ruleset, topology: &Topology) {
     let Topology { subnet, task_range, service_range, .. } = topology;
-    let (gateway, tunnel) = (topology.gateway(), topology.tunnel());
+    let gateway = topology.gateway();
+    let tunnel = topology.tunnel();
     let services = format!(
         "ip daddr {gateway} meta l4proto {{ tcp, udp }} th dport 53 dnat ip to {gateway}:{DNS_PORT}
          dnat ip to ip saddr . ip daddr map @replica_peers
@@ -216,7 +217,8 @@ fn admission(table: &mut Ruleset, topology: &Topology) {
            iifname "{tunnel}" ip saddr {task_range} ip daddr {subnet} accept
            iifname "qr-*" drop"#
     );
-    let (mut received, mut forwarded) = (String::new(), String::new());
+    let mut received = String::new();
+    let mut forwarded = String::new();
     if !topology.wireguard {
         let local = uplink.local;
         let (ip, key) = if local.is_ipv4() { ("ip", "ipv4_addr") } else { ("ip6", "ipv6_addr") };
@@ -236,7 +238,8 @@ fn admission(table: &mut Ruleset, topology: &Topology) {
 
 fn filter(table: &mut Ruleset, topology: &Topology) {
     let Topology { task_range, service_range, port, .. } = topology;
-    let (gateway, tunnel) = (topology.gateway(), topology.tunnel());
+    let gateway = topology.gateway();
+    let tunnel = topology.tunnel();
     table.chain("refuse", "", "meta l4proto tcp reject with tcp reset\nreject".to_owned());
     let input = format!(
         r#"udp dport {port} jump tunnel_input

@@ -19,7 +19,8 @@ pub(crate) fn is_key(text: &str) -> bool {
 /// `dump` is the output of `wg show DEVICE dump`. The private key, if needed, is read from standard input.
 pub(crate) fn changes(topology: &Topology, public_key: &str, dump: &str) -> Vec<String> {
     let mut rows = dump.lines().map(|line| line.split('\t').collect::<Vec<_>>());
-    let (own, mut changes) = (rows.next().unwrap_or_default(), Vec::new());
+    let own = rows.next().unwrap_or_default();
+    let mut changes = Vec::new();
     if own.get(1) != Some(&public_key) {
         changes.push("private-key /dev/stdin".to_owned());
     }
@@ -33,7 +34,8 @@ pub(crate) fn changes(topology: &Topology, public_key: &str, dump: &str) -> Vec<
         })
         .collect();
     for peer in topology.peers.iter().filter(|peer| is_key(&peer.wireguard_key)) {
-        let (key, subnet) = (peer.wireguard_key.as_str(), peer.subnet);
+        let key = peer.wireguard_key.as_str();
+        let subnet = peer.subnet;
         let endpoint = SocketAddr::new(peer.address, u16::try_from(topology.port).unwrap_or_default());
         if observed.remove(key) != Some((Some(endpoint), Some(subnet))) && key != public_key {
             changes.push(format!(

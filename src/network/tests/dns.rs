@@ -71,7 +71,8 @@ fn a_long_answer_is_cut_for_udp_and_whole_over_tcp() {
 
 #[test]
 fn a_damaged_query_gets_a_valid_response_or_none() {
-    let (zone, mut rng) = (Zone::new(&sample(|_| {}).map), Rng::seeded(1));
+    let zone = Zone::new(&sample(|_| {}).map);
+    let mut rng = Rng::seeded(1);
     for round in 0..2_000 {
         let mut bytes = query("tasks.web", RecordType::A);
         let index = round % bytes.len();

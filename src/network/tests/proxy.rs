@@ -18,10 +18,12 @@ fn ports(address: SocketAddr, udp: bool, backends: Vec<SocketAddr>) -> Ports {
 
 #[tokio::test]
 async fn tcp_waits_for_its_port_skips_dead_backends_and_outlives_the_listener() {
-    let (taken, backend) = (TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap());
+    let taken = TcpListener::bind(ANY).await.unwrap();
+    let backend = TcpListener::bind(ANY).await.unwrap();
     let dead = TcpSocket::new_v4().unwrap();
     dead.bind(ANY.parse().unwrap()).unwrap();
-    let (mut proxy, address) = (Proxy::new(Listeners::default(), 64, &group()), taken.local_addr().unwrap());
+    let mut proxy = Proxy::new(Listeners::default(), 64, &group());
+    let address = taken.local_addr().unwrap();
     let wanted = ports(address, false, vec![backend.local_addr().unwrap(), dead.local_addr().unwrap()]);
     assert!(proxy.update(&wanted).await.values().any(|error| error.contains("address in use")));
     drop(taken);
@@ -40,9 +42,10 @@ async fn tcp_waits_for_its_port_skips_dead_backends_and_outlives_the_listener() 
 #[tokio::test]
 async fn a_udp_client_moves_when_its_backend_is_withdrawn() {
     let bind = async || UdpSocket::bind(ANY).await.unwrap();
-    let (client, backends) = (bind().await, [bind().await, bind().await]);
-    let (mut proxy, address) =
-        (Proxy::new(Listeners::default(), 64, &group()), bind().await.local_addr().unwrap());
+    let client = bind().await;
+    let backends = [bind().await, bind().await];
+    let mut proxy = Proxy::new(Listeners::default(), 64, &group());
+    let address = bind().await.local_addr().unwrap();
     for backend in backends {
         assert!(proxy.update(&ports(address, true, vec![backend.local_addr().unwrap()])).await.is_empty());
         let mut buffer = vec![0; 9_000];

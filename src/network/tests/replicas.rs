@@ -79,7 +79,8 @@ fn a_replica_with_its_own_data_has_no_stand_in() {
     let updating = named(|map| {
         task(map, 3).ready = false;
         let web = map.services.get_mut(&1).unwrap();
-        (web.updating, web.replicas_have_data) = (true, true);
+        web.updating = true;
+        web.replicas_have_data = true;
     });
     assert_eq!(backends(&updating, SECOND), ["10.210.2.3"]);
     assert_eq!(resolve(&updating, 4, "web"), [FIRST]);

@@ -31,7 +31,9 @@ fn text_from_the_map_never_reaches_the_rules() {
     let text = "1 }; flush ruleset";
     let desired = sample(|map| {
         let web = map.services.get_mut(&1).unwrap();
-        (web.name, web.vip, web.ingress[0].host_ip) = (text.into(), text.into(), text.into());
+        web.name = text.into();
+        web.vip = text.into();
+        web.ingress[0].host_ip = text.into();
         map.peers.get_mut(&2).unwrap().address = text.into();
         map.endpoints.get_mut(&2).unwrap().address = text.into();
     });
@@ -80,7 +82,9 @@ pub(super) fn execute(kernel: &mut Kernel, script: &str) {
 
 #[test]
 fn increments_are_valid_and_equal_a_full_load() {
-    let (mut rng, mut kernel, mut old) = (Rng::seeded(1), Kernel::new(), Ruleset::default());
+    let mut rng = Rng::seeded(1);
+    let mut kernel = Kernel::new();
+    let mut old = Ruleset::default();
     for _ in 0..25 {
         let new = table(&sample(|map| {
             map.settings.as_mut().unwrap().tunnel =

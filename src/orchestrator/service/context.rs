@@ -42,7 +42,9 @@ pub(super) struct Context<'a> {
 
 impl<'a> Context<'a> {
     pub(super) fn new(view: &'a State, tick: &'a Tick<'a>, job: &'a Job, spec: &'a JobSpec) -> Self {
-        let (now, update, takeover) = (tick.moment(view), view.update_policy(job, spec), tick.takeover);
+        let now = tick.moment(view);
+        let update = view.update_policy(job, spec);
+        let takeover = tick.takeover;
         let deployment = view.deployment(job).filter(|deployment| deployment.is_open());
         let default = if deployment.is_some_and(|d| d.initial) { FIRST_MIN_HEALTHY } else { MIN_HEALTHY };
         let reconnected = takeover.at.saturating_add(stretched_lease(view));

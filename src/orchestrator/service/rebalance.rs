@@ -30,7 +30,8 @@ pub(super) fn plan<'a>(
 }
 
 fn step(cx: &Context<'_>, status: Status, reason: &str, moves: Vec<RebalanceMove>) -> RebalanceStep {
-    let (job, seen) = (cx.job.id.0, cx.view.applied().index.0);
+    let job = cx.job.id.0;
+    let seen = cx.view.applied().index.0;
     RebalanceStep { job, seen, status: status.into(), reason: reason.to_owned(), moves }
 }
 

@@ -37,7 +37,8 @@ pub(super) fn survey<'a>(cx: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> Vec<Re
     let mut neighbors = cx.spec.required_rules().next().map(|_| quorate_state::Neighbors::default());
     let replica = |slot: &'a SlotTasks<'a>| {
         let heads = slot.heads();
-        let (primary, surge) = (heads.primary, heads.surge);
+        let primary = heads.primary;
+        let surge = heads.surge;
         let node = cx.view.node_of(primary).filter(|_| primary.is_live());
         let limited = node.filter(|_| limit > 0 && cx.is_current(primary));
         let crowded =

@@ -40,7 +40,9 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     fn new(view: &'a State, job: &'a Job, spec: &'a JobSpec, now: Timestamp) -> Self {
-        let (close, stop, new_tasks) = (Vec::new(), Vec::new(), Vec::new());
+        let close = Vec::new();
+        let stop = Vec::new();
+        let new_tasks = Vec::new();
         Self { view, job, spec, now, close, stop, new_tasks, wake: None }
     }
 

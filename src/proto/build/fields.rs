@@ -15,9 +15,11 @@ pub(crate) fn generate(pool: &DescriptorPool) -> Result<String> {
     let file = pool.get_file_by_name(FILE).ok_or("options.proto is missing")?;
     let extension =
         pool.get_extension_by_name("quorate.common.v1.rule").ok_or("the rule option is missing")?;
-    let (mut code, mut newest) = (String::new(), 1);
+    let mut code = String::new();
+    let mut newest = 1;
     for message in file.messages() {
-        let (mut definitions, mut versions) = (String::new(), String::new());
+        let mut definitions = String::new();
+        let mut versions = String::new();
         for field in message.fields() {
             let options = field.options();
             let rule = options.get_extension(&extension);
@@ -73,7 +75,8 @@ fn is_records(field: &FieldDescriptor) -> bool {
 fn definition(field: &FieldDescriptor, rule: &DynamicMessage) -> Result<String> {
     let string = |value: &Value| value.as_str().map(str::to_owned);
     let strings = |value: &Value| value.as_list()?.iter().map(string).collect::<Option<Vec<_>>>();
-    let (since, example) = (get(rule, "since", Value::as_u32)?, get(rule, "example", string)?);
+    let since = get(rule, "since", Value::as_u32)?;
+    let example = get(rule, "example", string)?;
     if !is_group(field) && (since < 2 || example.is_empty()) {
         return Err("add a (rule) with `since` and `example`; see docs/internals/spec-fields.md".into());
     }

@@ -107,7 +107,8 @@ fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> Result<()> {
 
 /// The module tree that generated code expects (`quorate::NAME::v1`), and a short name for each package.
 fn modules(packages: &[String]) -> Result<String> {
-    let (mut tree, mut names) = (String::new(), String::new());
+    let mut tree = String::new();
+    let mut names = String::new();
     for package in packages {
         let Some(name) = package.strip_prefix("quorate.").and_then(|rest| rest.strip_suffix(".v1")) else {
             continue;

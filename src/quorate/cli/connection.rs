@@ -29,7 +29,9 @@ pub(crate) fn resolve(global: &Global) -> Result<(Option<String>, Saved), Failur
         && (global.tls_ca.is_some() || saved.ca.is_none() && saved.managers != global.managers)
     {
         // Nothing proves that this is the context's cluster, so it must not get the context's token.
-        (saved.token, saved.cert, saved.key) = (None, None, None);
+        saved.token = None;
+        saved.cert = None;
+        saved.key = None;
     }
     Ok((name, overridden(global, saved)?))
 }
@@ -41,16 +43,20 @@ pub(crate) fn overridden(global: &Global, mut saved: Saved) -> Result<Saved, Fai
         saved.managers.clone_from(&global.managers);
     }
     if !global.managers.is_empty() || global.balanced || global.tls_ca.is_some() {
-        (saved.refresh, saved.node_dir) = (false, None);
+        saved.refresh = false;
+        saved.node_dir = None;
     }
     saved.namespace = global.namespace.clone().or(saved.namespace);
     saved.ca = read(&global.tls_ca)?.or(saved.ca);
-    let (cert, key) = (read(&global.tls_cert)?, read(&global.tls_key)?);
+    let cert = read(&global.tls_cert)?;
+    let key = read(&global.tls_key)?;
     let variable = std::env::var("QUORATE_TOKEN").ok().map(|token| token.trim().to_owned());
     let token =
         read(&global.auth_token_file)?.or(variable.filter(|token| !token.is_empty() && cert.is_none()));
     if token.is_some() || cert.is_some() || key.is_some() {
-        (saved.token, saved.cert, saved.key) = (token, cert, key);
+        saved.token = token;
+        saved.cert = cert;
+        saved.key = key;
     }
     let implied = (global.tls_ca.is_some() || global.tls_cert.is_some()).then_some(Mode::Mtls);
     saved.security = global.security.or(implied).map(|mode| mode.to_string()).or(saved.security);
@@ -125,7 +131,8 @@ pub(crate) async fn refresh(client: &Client, name: &str, before: &Saved) {
         // Another command may have pointed the context elsewhere in the meantime.
         if let Some(saved) = contexts.contexts.get_mut(name).filter(|now| now.refresh && now.ca == before.ca)
         {
-            (saved.managers, saved.ca) = (managers, roots);
+            saved.managers = managers;
+            saved.ca = roots;
         }
         Ok(())
     });

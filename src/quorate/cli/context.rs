@@ -181,7 +181,8 @@ pub(crate) fn quick_client(
     if !given.is_empty() {
         // Only the context's own CA proves that these addresses may see its token.
         saved.token.take_if(|_| saved.ca.is_none());
-        (saved.managers, saved.node_dir) = (given.to_vec(), None);
+        saved.managers = given.to_vec();
+        saved.node_dir = None;
     }
     connection::client(&saved, Options { deadline, ..Options::default() })
 }

@@ -28,7 +28,8 @@ macro_rules! all {
                     match context.client.$call(request.clone()).await {
                         Ok(next) => {
                             whole.$field.extend(next.$field);
-                            (whole.meta, whole.next_page_token) = (next.meta, next.next_page_token);
+                            whole.meta = next.meta;
+                            whole.next_page_token = next.next_page_token;
                         }
                         // All pages must come from the same revision, so start over.
                         Err(error) if restarts < RESTARTS && has_reason(&error, Reason::PageTokenExpired) => {

@@ -112,7 +112,8 @@ async fn watch(
     mut judge: Judge,
 ) -> Result<Option<Job>, Failure> {
     let mut feed = Feed::new(&context.client, watch_request(waiting));
-    let (mut pause, mut last) = (POLL_INTERVAL.0, None);
+    let mut pause = POLL_INTERVAL.0;
+    let mut last = None;
     let mut pulls = Pulls::new(context.clock.monotonic());
     loop {
         // Read first: the goal may already be met.

@@ -92,12 +92,13 @@ pub(crate) async fn run(context: &Context, args: AuditArgs) -> Result<(), Failur
         page_token: String::new(),
         read: context.read(),
     };
-    let (limit, mut all) =
-        (if limit == 0 { usize::MAX } else { limit as usize }, ListAuditEventsResponse::default());
+    let limit = if limit == 0 { usize::MAX } else { limit as usize };
+    let mut all = ListAuditEventsResponse::default();
     while all.events.len() <= limit {
         let page = context.client.list_audit_events(request.clone()).await?;
         all.events.extend(page.events);
-        (all.meta, request.page_token) = (page.meta, page.next_page_token);
+        all.meta = page.meta;
+        request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
             break;
         }

@@ -128,7 +128,8 @@ async fn control(
     action: DeploymentAction,
     done: &str,
 ) -> Result<(), Failure> {
-    let (start, (key, version)) = (context.clock.monotonic(), args.target.resolve(context)?);
+    let start = context.clock.monotonic();
+    let (key, version) = args.target.resolve(context)?;
     let request = ControlDeploymentRequest {
         namespace: key.namespace.clone(),
         job: key.name.clone(),

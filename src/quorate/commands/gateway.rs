@@ -63,7 +63,8 @@ pub(crate) struct AcmeArgs {
 pub(super) async fn run(context: &Context, command: GatewayCommand) -> Result<(), Failure> {
     let (request, name, text) = match command {
         GatewayCommand::Certificates => {
-            let (found, printer) = (get(context).await?, &context.printer);
+            let found = get(context).await?;
+            let printer = &context.printer;
             let table =
                 || certificates(&found.certificates, &printer.layout(&ListArgs::default()), printer.now());
             return printer.list(&found, &found.certificates, |one| one.host.clone(), table);

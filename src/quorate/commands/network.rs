@@ -83,7 +83,8 @@ async fn create(context: &Context, text: &str, internal: bool, labels: &[String]
     let JobKey { namespace, name } = qualify(context, text)?;
     let labels = labels.iter().map(|label| label.split_once('=').unwrap_or((label, "")));
     let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    let (full, request_id) = (format!("{namespace}/{name}"), context.request_id(1)?);
+    let full = format!("{namespace}/{name}");
+    let request_id = context.request_id(1)?;
     let request =
         api::CreateNetworkRequest { namespace, name, internal, labels, request_id, validate_only: false };
     context
@@ -102,7 +103,8 @@ async fn remove(context: &Context, names: &[String]) -> Result<(), Failure> {
     let keys = names.iter().map(|text| qualify(context, text)).collect::<Result<Vec<_>, _>>()?;
     let mut failures = Vec::new();
     for JobKey { namespace, name } in keys {
-        let (full, request_id) = (format!("{namespace}/{name}"), context.request_id(names.len())?);
+        let full = format!("{namespace}/{name}");
+        let request_id = context.request_id(names.len())?;
         let request = api::DeleteNetworkRequest { namespace, name, request_id, validate_only: false };
         match context.client.delete_network(request).await {
             Ok(done) => context.written(&done, &full, || format!("network {full}: deleted"))?,
@@ -134,10 +136,12 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
 }
 
 async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
-    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
+    let namespace = context.listed_namespace();
+    let selector = args.selector.clone().unwrap_or_default();
     let request =
         api::ListNetworksRequest { namespace, selector, read: context.read(), ..Default::default() };
-    let (mut all, printer) = (pages::networks(context, request).await?, &context.printer);
+    let mut all = pages::networks(context, request).await?;
+    let printer = &context.printer;
     printer.choose(NETWORKS, &mut all.networks, args)?;
     if args.watch {
         clear()?;

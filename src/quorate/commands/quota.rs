@@ -190,7 +190,8 @@ async fn inspect(context: &Context, target: Option<&str>) -> Result<(), Failure>
 
 async fn list(context: &Context) -> Result<(), Failure> {
     let request = api::ListQuotasRequest { namespace: context.listed_namespace(), read: context.read() };
-    let (all, printer) = (context.client.list_quotas(request).await?, &context.printer);
+    let all = context.client.list_quotas(request).await?;
+    let printer = &context.printer;
     let name = |quota: &Quota| quota.namespace.clone();
     printer.list(&all, &all.quotas, name, || {
         let layout = printer.layout(&ListArgs::default());

@@ -151,7 +151,8 @@ async fn entries(context: &Context, first: u64, last: Option<u64>) -> Result<(),
     }
     if whole.entries.is_empty() {
         let manager = whole.meta.unwrap_or_default().manager;
-        let (begin, end) = (whole.first_index, whole.last_index);
+        let begin = whole.first_index;
+        let end = whole.last_index;
         return Err(Failure::new(NOT_FOUND, format!("the log of {manager} has entries {begin} to {end}"))
             .hint(
                 "older entries were compacted into a snapshot; another manager may still have them (--manager)",

@@ -150,7 +150,9 @@ async fn list(context: &Context, key: &JobKey) -> Result<ListRebalancesResponse,
 }
 
 async fn control(context: &Context, key: &JobKey, cancel: bool) -> Result<ControlRebalanceResponse, Failure> {
-    let (namespace, job, request_id) = (key.namespace.clone(), key.name.clone(), context.request_id(1)?);
+    let namespace = key.namespace.clone();
+    let job = key.name.clone();
+    let request_id = context.request_id(1)?;
     let request = ControlRebalanceRequest { namespace, job, cancel, request_id, validate_only: false };
     let response = Box::pin(context.client.control_rebalance(request)).await?;
     context.observe(response.meta.as_ref());
@@ -216,7 +218,9 @@ async fn start(context: &Context, key: &JobKey, detach: bool) -> Result<(), Fail
 
 /// Waits for the rebalances that were running at `revision`. Without `--timeout`, gives up only if no manager responds.
 async fn follow(context: &Context, key: &JobKey, revision: u64) -> Result<(), Failure> {
-    let (start, mut display, mut shown) = (context.clock.monotonic(), Display::new(context), BTreeSet::new());
+    let start = context.clock.monotonic();
+    let mut display = Display::new(context);
+    let mut shown = BTreeSet::new();
     let mut counted_from = start;
     while context.clock.monotonic().since(counted_from) < context.wait_timeout() {
         context.clock.sleep(POLL_INTERVAL).await;

@@ -81,7 +81,9 @@ fn load(context: &Context, kind: DataKind, args: &ValueArgs) -> Result<Input, Fa
 
 async fn create(context: &Context, (kind, args): (DataKind, ValueArgs)) -> Result<(), Failure> {
     let Input { namespace, name, value, labels } = load(context, kind, &args)?;
-    let (full, value, request_id) = (format!("{namespace}/{name}"), value.into(), context.request_id(1)?);
+    let full = format!("{namespace}/{name}");
+    let value = value.into();
+    let request_id = context.request_id(1)?;
     let text = || format!("{kind} {full}: created");
     match kind {
         DataKind::Secret => {
@@ -97,7 +99,9 @@ async fn create(context: &Context, (kind, args): (DataKind, ValueArgs)) -> Resul
 
 async fn rotate(context: &Context, (kind, args): (DataKind, RotateArgs)) -> Result<(), Failure> {
     let Input { namespace, name, value, labels } = load(context, kind, &args.value)?;
-    let (full, value, request_id) = (format!("{namespace}/{name}"), value.into(), context.request_id(1)?);
+    let full = format!("{namespace}/{name}");
+    let value = value.into();
+    let request_id = context.request_id(1)?;
     let start = context.clock.monotonic();
     let (document, object, revision, unchanged, jobs) = match kind {
         DataKind::Secret => {
@@ -132,9 +136,11 @@ async fn remove(context: &Context, (kind, args): (DataKind, RemoveArgs)) -> Resu
     let names = args.names.iter().map(|text| qualify(context, text)).collect::<Result<Vec<_>, _>>()?;
     let request_id = context.request_id(names.len())?;
     confirm(&context.global, &format!("Delete every version of {kind} {}?", args.names.join(", ")))?;
-    let (client, mut failures) = (&context.client, Vec::new());
+    let client = &context.client;
+    let mut failures = Vec::new();
     for (namespace, name) in names {
-        let (full, request_id) = (format!("{namespace}/{name}"), request_id.clone());
+        let full = format!("{namespace}/{name}");
+        let request_id = request_id.clone();
         let deleted = match kind {
             DataKind::Secret => {
                 let request = api::DeleteSecretRequest { namespace, name, request_id };
@@ -170,8 +176,10 @@ async fn list(context: &Context, (kind, args): (DataKind, ListArgs)) -> Result<(
 }
 
 async fn show_list(context: &Context, kind: DataKind, args: &ListArgs) -> Result<(), Failure> {
-    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
-    let (printer, read) = (&context.printer, context.read());
+    let namespace = context.listed_namespace();
+    let selector = args.selector.clone().unwrap_or_default();
+    let printer = &context.printer;
+    let read = context.read();
     let (document, rows) = match kind {
         DataKind::Secret => {
             let request = api::ListSecretsRequest { namespace, selector, read, ..Default::default() };
@@ -243,7 +251,8 @@ async fn config_without_value(
 }
 
 fn show(context: &Context, kind: DataKind, document: &Value, object: &DataObject) -> Result<(), Failure> {
-    let (full, layout) = (full_name(object), context.printer.layout(&ListArgs::default()));
+    let full = full_name(object);
+    let layout = context.printer.layout(&ListArgs::default());
     let details = details(object, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
     context.written(document, &full, || format!("{kind} {full}: version {}\n{details}", object.version))
 }

@@ -47,8 +47,8 @@ async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
     let JobKey { namespace, name } = context.job(text)?;
     let found =
         context.client.get_service(api::GetServiceRequest { namespace, name, read: context.read() }).await?;
-    let (service, layout) =
-        (found.service.clone().unwrap_or_default(), context.printer.layout(&ListArgs::default()));
+    let service = found.service.clone().unwrap_or_default();
+    let layout = context.printer.layout(&ListArgs::default());
     let details = service_details(&service, &layout, context.now()).map_err(|why| Failure::new(1, why))?;
     context.written(&found, &full_name(&service), || details)
 }
@@ -76,10 +76,12 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
 }
 
 async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
-    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
+    let namespace = context.listed_namespace();
+    let selector = args.selector.clone().unwrap_or_default();
     let request =
         api::ListServicesRequest { namespace, selector, read: context.read(), ..Default::default() };
-    let (mut all, printer) = (pages::services(context, request).await?, &context.printer);
+    let mut all = pages::services(context, request).await?;
+    let printer = &context.printer;
     printer.choose(SERVICES, &mut all.services, args)?;
     if args.watch {
         clear()?;

@@ -115,7 +115,8 @@ async fn read(context: &Context, args: &TopArgs) -> Result<Chosen, Failure> {
 
 fn show(context: &Context, args: &TopArgs, chosen: &Chosen) -> Result<(), Failure> {
     let printer = &context.printer;
-    let (layout, now) = (printer.layout(&args.list), printer.now());
+    let layout = printer.layout(&args.list);
+    let now = printer.now();
     match &chosen.rows {
         Rows::Nodes(rows) => {
             let name = |row: &usage::NodeRow| row.usage.node.clone();
@@ -130,11 +131,14 @@ fn show(context: &Context, args: &TopArgs, chosen: &Chosen) -> Result<(), Failur
 
 /// Prints each row whenever it changes.
 async fn follow(context: &Context, args: &TopArgs) -> Result<(), Failure> {
-    let (mut before, mut began, mut reported) = (BTreeSet::new(), false, false);
+    let mut before = BTreeSet::new();
+    let mut began = false;
+    let mut reported = false;
     loop {
         match read(context, args).await {
             Ok(chosen) => {
-                (began, reported) = (true, false);
+                began = true;
+                reported = false;
                 before = changed(context, args, &chosen.rows, &before)?;
             }
             Err(failure) if began && is_transient(&failure) => {

@@ -164,7 +164,8 @@ async fn inspect(context: &Context, text: &str) -> Result<(), Failure> {
 }
 
 async fn remove(context: &Context, args: &RemoveArgs) -> Result<(), Failure> {
-    let (request_id, mut failures) = (context.request_id(args.names.len())?, Vec::new());
+    let request_id = context.request_id(args.names.len())?;
+    let mut failures = Vec::new();
     confirm(&context.global, &format!("Delete all data in volume {}?", args.names.join(", ")))?;
     for text in &args.names {
         let (namespace, name) = qualify(context, text);
@@ -200,9 +201,11 @@ async fn list(context: &Context, args: &ListArgs) -> Result<(), Failure> {
 }
 
 async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
-    let (namespace, selector) = (context.listed_namespace(), args.selector.clone().unwrap_or_default());
+    let namespace = context.listed_namespace();
+    let selector = args.selector.clone().unwrap_or_default();
     let request = api::ListVolumesRequest { namespace, selector, read: context.read(), ..Default::default() };
-    let (mut all, printer) = (pages::volumes(context, request).await?, &context.printer);
+    let mut all = pages::volumes(context, request).await?;
+    let printer = &context.printer;
     printer.choose(COLUMNS, &mut all.volumes, args)?;
     if args.watch {
         clear()?;
@@ -216,7 +219,8 @@ async fn show(context: &Context, args: &ListArgs) -> Result<(), Failure> {
 async fn classes(context: &Context) -> Result<(), Failure> {
     let all =
         context.client.list_storage_classes(api::ListStorageClassesRequest { read: context.read() }).await?;
-    let (printer, name) = (&context.printer, |class: &StorageClass| format!("{}/{}", class.node, class.name));
+    let printer = &context.printer;
+    let name = |class: &StorageClass| format!("{}/{}", class.node, class.name);
     printer.list(&all, &all.classes, name, || match all.classes.as_slice() {
         [] => Ok("no node with the docker runtime has reported its storage".to_owned()),
         rows => draw(CLASSES, rows, &printer.layout(&ListArgs::default()), printer.now()),

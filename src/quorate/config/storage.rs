@@ -9,7 +9,8 @@ use quorate_model::volume::DEFAULT_CLASS;
 
 /// Reads one class.
 pub(super) fn class(name: &str, node: &Node) -> Result<StorageClass, String> {
-    let (mut class, mut shared) = (StorageClass::default(), None);
+    let mut class = StorageClass::default();
+    let mut shared = None;
     for Entry { key, node, .. } in entries(node)? {
         let read = match key.as_str() {
             "path" => fields::text(node).map(|path| class.path = Some(PathBuf::from(path))),
@@ -26,7 +27,9 @@ pub(super) fn class(name: &str, node: &Node) -> Result<StorageClass, String> {
     }
     Name::parse("", name).map_err(|invalid| invalid.reason)?;
     class.shared = shared.unwrap_or(class.driver.is_some());
-    let (path, driver, capacity) = (class.path.is_some(), class.driver.is_some(), class.capacity.is_some());
+    let path = class.path.is_some();
+    let driver = class.driver.is_some();
+    let capacity = class.capacity.is_some();
     let mistakes = [
         (class.path.as_ref().is_some_and(|path| path.is_relative()), "path must be absolute"),
         (path == driver && (path || name != DEFAULT_CLASS), "set either path or driver"),

@@ -48,8 +48,9 @@ impl Archive {
     /// Indexes and hashes the file.
     pub(super) fn open(mut file: File) -> io::Result<Self> {
         file.rewind()?;
-        let (mut files, mut links, mut manifests) =
-            (BTreeMap::new(), BTreeMap::new(), Vec::<Manifest>::new());
+        let mut files = BTreeMap::new();
+        let mut links = BTreeMap::new();
+        let mut manifests = Vec::<Manifest>::new();
         for entry in tar::Archive::new(&file).entries_with_seek()? {
             let entry = entry?;
             let path = entry.path()?.into_owned();

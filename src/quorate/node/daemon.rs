@@ -44,7 +44,8 @@ pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Re
     };
     let log = init_logging(agent.log.clone(), &security)?;
     super::systemd::update_own_unit(dir);
-    (manager.config.security, agent.config.security) = (security.clone(), security.clone());
+    manager.config.security = security.clone();
+    agent.config.security = security.clone();
     manager.config.log = Some(log.clone());
 
     let initial = membership.borrow().clone();

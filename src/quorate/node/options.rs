@@ -30,7 +30,8 @@ impl NodeOptions {
         let port = self.port.unwrap_or(DEFAULT_PORT);
         let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
 
-        let (mut manager, mut agent) = (Table::new(), Table::new());
+        let mut manager = Table::new();
+        let mut agent = Table::new();
         set(&mut manager, "node.name", name.as_str());
         set(&mut manager, "node.dedicated", self.dedicated);
         for (table, offset) in [("api", 0), ("agents", 1), ("raft", 2)] {

@@ -46,7 +46,8 @@ fn ranges(entries: &[FileEntry]) -> Vec<Range<usize>> {
         let is_boundary = hash(entry)[0].is_multiple_of(PACK_ENTRIES);
         if is_boundary || bytes >= PACK_BYTES || entries.get(index + 1).is_none_or(is_large) {
             ranges.push(start..index + 1);
-            (start, bytes) = (index + 1, 0);
+            start = index + 1;
+            bytes = 0;
         }
     }
     ranges

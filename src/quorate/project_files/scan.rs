@@ -164,7 +164,8 @@ fn identify(
                     known
                 }
             };
-            (entry.digest, is_secret) = (known.digest.clone(), known.is_secret);
+            entry.digest = known.digest.clone();
+            is_secret = known.is_secret;
             if !is_recent {
                 cache.insert(stamp(&metadata), known);
             }
@@ -230,7 +231,8 @@ fn seal(tree: &mut Tree, secret: &[bool]) -> Result<(), String> {
         let content = super::pack::content(tree, &tree.entries[index])?;
         tree.sealed.push(content);
         // A digest would let whoever reads the job guess a password.
-        (tree.entries[index].sealed, tree.entries[index].digest) = (true, String::new());
+        tree.entries[index].sealed = true;
+        tree.entries[index].digest = String::new();
     }
     Ok(())
 }

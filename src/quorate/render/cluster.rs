@@ -182,7 +182,8 @@ impl<'a> View<'a> {
             .collect();
         let mut joining: Vec<String> = self.given().map(|response| meta(response).manager).collect();
         joining.sort();
-        let (who, verb) = (joining.join(", "), if joining.len() == 1 { "is" } else { "are" });
+        let who = joining.join(", ");
+        let verb = if joining.len() == 1 { "is" } else { "are" };
         match silent.as_slice() {
             [] => format!("not formed yet: {who} {verb} joining"),
             silent => format!("not formed yet: {who} {verb} waiting for {}", silent.join(", ")),

@@ -76,7 +76,8 @@ pub(crate) fn counts(deployment: &Deployment) -> String {
 
 /// Status, counts and reason as a phrase.
 pub(crate) fn summary(deployment: &Deployment) -> String {
-    let (text, reason) = (format!("{}, {}", status(deployment), counts(deployment)), reason(deployment));
+    let text = format!("{}, {}", status(deployment), counts(deployment));
+    let reason = reason(deployment);
     if reason.is_empty() { text } else { format!("{text}: {reason}") }
 }
 

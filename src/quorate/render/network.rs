@@ -148,7 +148,8 @@ pub(crate) fn service_details(service: &Service, layout: &Layout, now: Timestamp
         facts
             .push(("omitted", format!("{} more endpoints; quorate ps lists all", service.omitted_endpoints)));
     }
-    let (ready, all) = (ready(service), service.endpoints.len());
+    let ready = ready(service);
+    let all = service.endpoints.len();
     let text =
         fields(format!("service {}/{} · {ready} of {all} ready", service.namespace, service.name), &facts);
     Ok(if all == 0 {

@@ -55,8 +55,10 @@ pub(crate) fn table(nodes: &[Node], layout: &Layout, now: Timestamp) -> Result<S
 }
 
 fn share(node: &Node, part: fn(&Resources) -> u64, print: fn(u64) -> String) -> Cell {
-    let (reserved, room) = (node.reserved.unwrap_or_default(), node.allocatable.unwrap_or_default());
-    let (reserved, room) = (part(&reserved), part(&room));
+    let reserved = node.reserved.unwrap_or_default();
+    let room = node.allocatable.unwrap_or_default();
+    let reserved = part(&reserved);
+    let room = part(&room);
     let full = percent(reserved, room);
     Cell::from(format!("{}/{}  {full}%", print(reserved), print(room))).by(Key::Number(full))
 }

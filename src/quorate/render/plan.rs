@@ -112,7 +112,8 @@ pub(crate) fn diff(fields: &[FieldDiff], style: Style) -> Vec<String> {
     let widest = |text: fn(&(DiffKind, String, String, bool)) -> &String| {
         rows.iter().map(|row| text(row).chars().count()).max().unwrap_or(0)
     };
-    let (paths, values) = (widest(|row| &row.1), widest(|row| &row.2));
+    let paths = widest(|row| &row.1);
+    let values = widest(|row| &row.2);
     rows.iter()
         .map(|(kind, path, value, replaces)| {
             let (sign, tint) = match kind {

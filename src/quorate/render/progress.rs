@@ -151,7 +151,8 @@ pub(crate) fn frame(
         lines.push(format!("    and {} more", unsettled.len() - SHOWN));
     }
     if let Some(failed) = observed.last_failure() {
-        let (name, node) = (name(failed), or_none(&failed.node));
+        let name = name(failed);
+        let node = or_none(&failed.node);
         lines.push(format!("    last failure: {name} on {node} {}", summary(failed, now)));
     }
     if verifying {

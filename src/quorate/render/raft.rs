@@ -158,7 +158,8 @@ pub(crate) fn status(
     notes.extend(notices(rows.iter().flat_map(|row| &row.notices)));
     let newest = rows.iter().map(|row| row.follows_version).max().unwrap_or(0);
     notes.extend(rows.iter().filter(|row| row.follows_version < newest).map(|row| {
-        let (manager, follows) = (meta(row).manager, row.follows_version);
+        let manager = meta(row).manager;
+        let follows = row.follows_version;
         format!("{manager} only supports cluster version {follows}: upgrade it to enable version {newest}")
     }));
     Ok(noted(&table, &notes, layout))
@@ -210,7 +211,8 @@ pub(crate) fn peers(
     let Some(best) = best(responses) else {
         return Ok(noted("no manager is reachable", &silent(responses), layout));
     };
-    let (meta, leads) = (meta(best), state(best) == ManagerState::Leader);
+    let meta = meta(best);
+    let leads = state(best) == ManagerState::Leader;
     let last = best.raft.as_ref().map_or(0, |raft| raft.last_log_index);
     let rows: Vec<Peer> = best.members.iter().cloned().map(|member| Peer { member, last }).collect();
     let table = draw(PEERS, &rows, layout, Timestamp::EPOCH)?;

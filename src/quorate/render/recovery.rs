@@ -73,8 +73,10 @@ impl Findings<'_> {
 
     /// Describes writes that may be lost, and uncommitted ones that would be kept.
     fn verdict(&self) -> Vec<String> {
-        let (best, absent) = (self.best, self.best.may_miss(self.all));
-        let (last, voters) = (best.last.index, best.voters.len());
+        let best = self.best;
+        let absent = self.best.may_miss(self.all);
+        let last = best.last.index;
+        let voters = best.voters.len();
         let lost = if best.is_unused() {
             format!("{} was already recovered or restored, and has not run since: start it", best.manager)
         } else if absent.is_empty() {

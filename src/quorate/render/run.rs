@@ -61,7 +61,8 @@ pub(crate) fn next(template: &TemplateStatus) -> String {
 fn problems(template: &TemplateStatus) -> String {
     let mut out = String::new();
     if template.skipped > 0 {
-        let (at, why) = (time(template.last_skip_time.as_ref()), printable(&template.last_skip_reason));
+        let at = time(template.last_skip_time.as_ref());
+        let why = printable(&template.last_skip_reason);
         out += &format!("\n{} skipped, most recently {at}: {why}", template.skipped);
     }
     if !template.error.is_empty() {

@@ -83,7 +83,8 @@ pub(crate) fn outage(plan: &PlanOutageResponse) -> String {
         format!("Not everything fits without {nodes}: {unplaced} would not run, and {moved} would move.")
     }];
     if plan.quorum_lost {
-        let (lost, all) = (plan.voters_lost, plan.voters);
+        let lost = plan.voters_lost;
+        let all = plan.voters;
         lines.push(format!(
             "Quorum would be lost ({lost} of {all} voters down). No task is replaced until it is restored."
         ));

@@ -162,7 +162,8 @@ pub(crate) fn plan(stack: &str, changes: &[StackChange], style: Style) -> String
         if change.action() == Update {
             lines.extend(super::plan::diff(&plan.diff, style));
         }
-        let (unplaced, warning) = (style.tint(Tint::Bad, "unplaced:"), style.tint(Tint::Warn, "warning:"));
+        let unplaced = style.tint(Tint::Bad, "unplaced:");
+        let warning = style.tint(Tint::Warn, "warning:");
         lines.extend(
             plan.failures.iter().map(|failure| format!("  {unplaced} {}", printable(&failure.summary))),
         );

@@ -248,7 +248,8 @@ fn explain(task: &Task, before: Option<&Task>, now: Timestamp) -> String {
 
 /// The placement failure, backoff delay or error behind the state.
 pub(crate) fn why(task: &Task, now: Timestamp) -> String {
-    let (reason, output) = (state_reason(task, now), task.health_output.trim());
+    let reason = state_reason(task, now);
+    let output = task.health_output.trim();
     printable(&match task.health() {
         TaskHealth::Unspecified | TaskHealth::Healthy => reason,
         _ if reason.is_empty() && output.is_empty() => "waiting for its health check".to_owned(),

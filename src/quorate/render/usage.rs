@@ -97,7 +97,8 @@ fn activity(row: &TaskRow) -> String {
 
 /// Describes the startup activity of a task.
 pub(crate) fn describe_progress(progress: &TaskProgress) -> String {
-    let (done, all) = (quantity::memory(progress.done_bytes), quantity::memory(progress.total_bytes));
+    let done = quantity::memory(progress.done_bytes);
+    let all = quantity::memory(progress.total_bytes);
     match (progress.done_bytes, progress.total_bytes) {
         (0, 0) => progress.activity.clone(),
         (_, 0) => format!("{}  {done}", progress.activity),

@@ -14,7 +14,9 @@ pub(crate) const NONE: &str = "–";
 /// How long ago, in the largest unit or two: `41s`, `12m`, `5h12m`, `3d4h`.
 pub(crate) fn age(span: Duration) -> String {
     let seconds = span.as_secs();
-    let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
+    let minutes = seconds / 60;
+    let hours = seconds / 3600;
+    let days = seconds / 86_400;
     match () {
         () if minutes == 0 => format!("{seconds}s"),
         () if hours == 0 => format!("{minutes}m"),
@@ -98,7 +100,8 @@ pub(crate) fn flow<'a>(
     indent: &str,
     width: Option<usize>,
 ) -> String {
-    let (mut out, mut column) = (String::new(), 0);
+    let mut out = String::new();
+    let mut column = 0;
     for part in parts {
         let length = terminal::width(part);
         if column == 0 {

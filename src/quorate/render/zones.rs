@@ -6,7 +6,8 @@ use super::words::printable;
 
 /// Takes the name and zone of each voter. A single manager is not expected to survive anything.
 pub(super) fn warnings(voters: &[(&str, Option<&str>)]) -> Vec<String> {
-    let (total, quorum) = (voters.len(), voters.len() / 2 + 1);
+    let total = voters.len();
+    let quorum = voters.len() / 2 + 1;
     let mut zones: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, zone) in voters {
         if let Some(zone) = zone.filter(|zone| !zone.is_empty()) {

@@ -58,7 +58,8 @@ async fn is_gone(core: &Core, metrics: &Metrics, id: u64, limit: Duration) -> bo
     let Some(peer) = metrics.membership_config.get_node(&id) else { return false };
     let moved = core.peers.address(id);
     let addr = moved.as_deref().unwrap_or(&peer.addr);
-    let (begin, mut refusals) = (core.clock.monotonic(), 0);
+    let begin = core.clock.monotonic();
+    let mut refusals = 0;
     loop {
         match tokio::time::timeout(limit, quorate_pki::knock(addr)).await {
             Ok(Err(e)) if e.kind() == io::ErrorKind::ConnectionRefused => refusals += 1,
@@ -129,7 +130,8 @@ impl Core {
     /// Handles a follower's request to check whether the leader of `vote` is gone.
     pub(crate) async fn sees_gone(&self, vote: Vote) -> pb::LeaderGoneResponse {
         let metrics = self.metrics();
-        let (leader, same) = (vote.leader_id.voted_for, metrics.vote == vote && vote.committed);
+        let leader = vote.leader_id.voted_for;
+        let same = metrics.vote == vote && vote.committed;
         let gone = if leader == self.id {
             !same || metrics.state != ServerState::Leader
         } else {

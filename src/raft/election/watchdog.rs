@@ -131,13 +131,15 @@ impl Watchdog {
 
 /// Runs the watchdog.
 pub(crate) async fn watch(node: Node) -> Result<(), FatalError> {
-    let (config, clock) = (&node.core.config, &node.core.clock);
+    let config = &node.core.config;
+    let clock = &node.core.clock;
     let limits = Limits { work: config.stuck_after, pulse: config.stalled_after };
     let mut watchdog = Watchdog::new(limits, clock.monotonic());
     loop {
         let due = clock.monotonic().saturating_add(limits.interval());
         tokio::time::sleep(limits.interval()).await;
-        let (now, term) = (clock.monotonic(), node.leadership().borrow().term);
+        let now = clock.monotonic();
+        let term = node.leadership().borrow().term;
         watchdog.limits.work = node.core.timing.stuck_after();
         let Some(reason) = watchdog.evaluate(now, Vitals { late: now.since(due), ..vitals(&node) }) else {
             continue;
@@ -190,7 +192,8 @@ mod tests {
     const LIMITS: Limits = Limits { work: LIMIT, pulse: Duration::from_secs(10) };
 
     fn well(now: Mono) -> Vitals {
-        let (late, flushing_for) = (Duration::ZERO, Duration::ZERO);
+        let late = Duration::ZERO;
+        let flushing_for = Duration::ZERO;
         Vitals { late, leads: true, flushing_for, committed: 7, applied: 7, pulse: Some(now) }
     }
 

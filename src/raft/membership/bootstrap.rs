@@ -63,7 +63,8 @@ enum JoinOutcome {
 /// Bootstraps or joins a cluster, then reconciles this node's membership until Raft stops.
 pub(crate) async fn run(core: Arc<Core>, mut rng: Rng) -> Result<(), FatalError> {
     let mut delays = RETRY.delays(rng.fork("formation"));
-    let (mut leaderless, mut reported) = (0, false);
+    let mut leaderless = 0;
+    let mut reported = false;
     // The local membership entry at the time the cluster reported this node as removed.
     let mut outside = None;
     // After this call the metrics reflect the log.
@@ -209,7 +210,8 @@ async fn next(core: &Core, leaderless: bool) -> Result<Next, FatalError> {
     let others = core.listed.iter().filter(|(name, _)| **name != core.peer.name);
     let asked =
         join_all(others.map(|(name, addr)| async move { (name, addr, core.identify(addr).await) })).await;
-    let (mut members, mut missing) = (BTreeMap::from([(core.id, core.peer.clone())]), Vec::new());
+    let mut members = BTreeMap::from([(core.id, core.peer.clone())]);
+    let mut missing = Vec::new();
     let mut formed = ours.cluster.is_some() && ours.epoch != FORMING;
     for (name, addr, response) in asked {
         let Some(response) = response else {
@@ -249,7 +251,8 @@ fn check(
     ours: Option<ClusterId>,
 ) -> Result<(), FatalError> {
     if response.name != name {
-        let (expected, found) = (name.to_owned(), response.name.clone());
+        let expected = name.to_owned();
+        let found = response.name.clone();
         return Err(FatalError::OtherName { addr: addr.to_owned(), expected, found });
     }
     let theirs = get_cluster(&response.cluster).unwrap_or_default();
@@ -285,7 +288,8 @@ async fn join(core: &Core) -> Result<JoinOutcome, FatalError> {
     let known = leader.into_iter().chain(members).chain(listed).chain(core.join.iter().cloned());
     let known = known.chain(core.claimant());
     let others = known.filter(|addr| *addr != core.peer.addr);
-    let (mut targets, mut tried): (Vec<String>, Vec<String>) = (others.collect(), Vec::new());
+    let mut targets: Vec<String> = others.collect();
+    let mut tried: Vec<String> = Vec::new();
     let mut why = "waiting for the leader to add this manager".to_owned();
     let holds = core.raft.is_initialized().await.map_err(|e| FatalError::Core(e.to_string()))?;
     let request = pb::JoinRequest {

@@ -243,7 +243,8 @@ impl Core {
     async fn probe(&self, addr: &str) -> Result<(pb::IdentifyResponse, Option<ClockOffset>), String> {
         let mut client = self.peers.non_member(addr).map_err(|e| e.to_string())?;
         let call = client.identify(Request::new(pb::IdentifyRequest { name: self.peer.name.clone() }));
-        let (asked, begun) = (self.clock.now(), self.clock.monotonic());
+        let asked = self.clock.now();
+        let begun = self.clock.monotonic();
         let response = tokio::time::timeout(self.read_timeout(), call).await;
         let response = response.map_err(|_| "timed out".to_owned())?;
         let response = response.map_err(|status| match status.code() {
@@ -397,7 +398,8 @@ impl Core {
         if let (Some(theirs), Some(ours)) = (theirs, self.header.cluster())
             && theirs != ours
         {
-            let (name, addr) = (peer.name, addr.to_owned());
+            let name = peer.name;
+            let addr = addr.to_owned();
             return Err(MembershipError::OtherCluster { name, addr, theirs, ours });
         }
         if let Some(offset) = offset.filter(|offset| offset.is_far()) {

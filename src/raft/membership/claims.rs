@@ -43,7 +43,8 @@ impl Core {
 
     fn claim(&self) -> Option<Claim> {
         let claims = lock(&self.claims);
-        let (last, now) = (claims.last.clone()?, self.clock.monotonic());
+        let last = claims.last.clone()?;
+        let now = self.clock.monotonic();
         (claims.void != Some(last.cluster) && now.since(last.at) < CURRENT).then_some(last)
     }
 

@@ -219,7 +219,8 @@ impl Roster {
         if member.is_ready() {
             return Ok(());
         }
-        let (Peer { name, addr, .. }, behind) = (member.peer, member.behind);
+        let Peer { name, addr, .. } = member.peer;
+        let behind = member.behind;
         Err(match member.answers {
             true => MembershipError::Lagging { name, behind },
             false => MembershipError::Unreachable { who: format!("manager {name}"), addr, why: None },
@@ -337,7 +338,8 @@ impl Roster {
             BTreeSet::from([id])
         };
         if !joining.contains(&id) {
-            let (now, then) = (voters.len(), voters.len() + 1);
+            let now = voters.len();
+            let then = voters.len() + 1;
             return Step::Wait(format!(
                 "waiting for a second learner to promote, because {then} voters tolerate no more failures than {now}"
             ));
@@ -436,7 +438,8 @@ impl Roster {
         // It answered a moment ago, and gets its vote only once it has caught up.
         let mut then = self.clone();
         let comes = then.members.entry(id).or_default();
-        (comes.answers, comes.behind) = (true, Some(0));
+        comes.answers = true;
+        comes.behind = Some(0);
         let after = voters.difference(&ids).copied().chain([id]).collect();
         then.check_voters(&after, true)?;
         Ok(Plan { steps, retain: true, successors: None })
@@ -446,7 +449,9 @@ impl Roster {
     fn is_free(&self, id: u64, peer: &Peer) -> Result<(), MembershipError> {
         let other = self.same_name(id, peer).first().and_then(|id| self.members.get(id));
         other.map_or(Ok(()), |other| {
-            let (name, addr, taken) = (peer.name.clone(), peer.addr.clone(), other.peer.addr.clone());
+            let name = peer.name.clone();
+            let addr = peer.addr.clone();
+            let taken = other.peer.addr.clone();
             Err(MembershipError::NameTaken { name, addr, taken })
         })
     }

@@ -46,7 +46,8 @@ impl ClockOffset {
 /// Like `2h ahead of` or `5m behind`.
 impl fmt::Display for ClockOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, side) = (self.0.unsigned_abs() / 1_000, if self.0 < 0 { "behind" } else { "ahead of" });
+        let seconds = self.0.unsigned_abs() / 1_000;
+        let side = if self.0 < 0 { "behind" } else { "ahead of" };
         write!(f, "{} {side}", format_duration(Duration::from_secs(seconds)))
     }
 }
@@ -55,7 +56,8 @@ impl fmt::Display for ClockOffset {
 pub(crate) fn median(others: impl Iterator<Item = ClockOffset>) -> ClockOffset {
     let mut all: Vec<ClockOffset> = others.chain([ClockOffset::default()]).collect();
     all.sort_unstable();
-    let (low, high) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+    let low = all[(all.len() - 1) / 2];
+    let high = all[all.len() / 2];
     if low.0.unsigned_abs() <= high.0.unsigned_abs() { low } else { high }
 }
 

@@ -149,7 +149,8 @@ impl DigestTable {
 pub(crate) async fn run(core: Arc<Core>) -> Result<(), Infallible> {
     loop {
         let state = core.published.pending_checks.next().await;
-        let (revision, started) = (state.applied().index, core.clock.monotonic());
+        let revision = state.applied().index;
+        let started = core.clock.monotonic();
         // Drop the view on that thread too: it may hold the last reference to many objects.
         let digest = match blocking("quorate-digest", move || Ok(digest(&state))).await {
             Ok(digest) => digest,

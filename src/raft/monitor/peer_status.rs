@@ -223,7 +223,8 @@ impl Core {
 
     /// Exchanges status with all other members.
     async fn exchange_with_all(&self) {
-        let (metrics, removed) = (self.metrics(), self.removed.load(Ordering::Relaxed));
+        let metrics = self.metrics();
+        let removed = self.removed.load(Ordering::Relaxed);
         let others: Vec<(&u64, &Peer)> =
             metrics.membership_config.nodes().filter(|(id, _)| **id != self.id && !removed).collect();
         lock(&self.peer_statuses).others.retain(|id, _| others.iter().any(|(other, _)| *other == id));
@@ -235,11 +236,13 @@ impl Core {
     /// Exchanges status with one member. On failure its previous status is kept.
     async fn exchange_status(&self, id: u64, peer: &Peer) -> Option<()> {
         let mut client = self.peers.member(id, &peer.addr).ok()?;
-        let (asked, begun) = (self.clock.now(), self.clock.monotonic());
+        let asked = self.clock.now();
+        let begun = self.clock.monotonic();
         let call = client.greet(Request::new(pb::GreetRequest { greeting: Some(self.own_status()) }));
         let response = tokio::time::timeout(self.read_timeout(), call).await.ok()?.ok()?.into_inner();
         let now = self.clock.monotonic();
-        let (reported, took) = (response.greeting?, now.since(begun));
+        let reported = response.greeting?;
+        let took = now.since(begun);
         let mut peer_statuses = lock(&self.peer_statuses);
         let known = peer_statuses.others.entry(id).or_default();
         known.trips.add(took);
@@ -293,7 +296,8 @@ impl Core {
 impl Node {
     /// How far the clocks of the other managers are ahead of this one's, by name.
     pub fn clock_offsets(&self) -> BTreeMap<String, ClockOffset> {
-        let (metrics, now) = (self.core.metrics(), self.core.clock.monotonic());
+        let metrics = self.core.metrics();
+        let now = self.core.clock.monotonic();
         let name = |id| metrics.membership_config.get_node(&id).map(|peer| peer.name.clone());
         let peer_statuses = lock(&self.core.peer_statuses);
         peer_statuses.clocks(now).filter_map(|(id, offset)| Some((name(id)?, offset))).collect()
@@ -348,7 +352,8 @@ impl Node {
     /// day.
     pub fn notices(&self) -> Vec<Notice> {
         let core = &self.core;
-        let (metrics, now) = (core.metrics(), core.clock.monotonic());
+        let metrics = core.metrics();
+        let now = core.clock.monotonic();
         let mut notices = self.slowness();
         notices.extend(core.claim_warning().map(|message| Notice {
             manager: core.peer.name.clone(),
@@ -382,7 +387,8 @@ impl Node {
 
 /// Runs the periodic exchange.
 pub(crate) async fn run(node: Node) -> Result<(), Infallible> {
-    let (core, mut step_down) = (&node.core, node.step_down());
+    let core = &node.core;
+    let mut step_down = node.step_down();
     loop {
         let round = async {
             core.exchange_with_all().await;

@@ -30,7 +30,9 @@ pub(crate) async fn serve<R: Future<Output = Result<u64, ReadError>>>(
     mut readers: mpsc::Receiver<Reader>,
     round: impl Fn() -> R,
 ) {
-    let (mut waiting, mut expected, mut pause) = (Vec::new(), 0, Duration::ZERO);
+    let mut waiting = Vec::new();
+    let mut expected = 0;
+    let mut pause = Duration::ZERO;
     while readers.recv_many(&mut waiting, MAX_BATCH).await > 0 {
         let others = async {
             while waiting.len() < expected && readers.recv_many(&mut waiting, MAX_BATCH).await > 0 {}
@@ -92,7 +94,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_round_waits_for_those_who_were_just_answered_and_not_for_long() {
         let (ask, readers) = mpsc::channel(MAX_BATCH);
-        let (clock, count, took) = (Clock::system(), Cell::new(0), Duration::from_millis(2));
+        let clock = Clock::system();
+        let count = Cell::new(0);
+        let took = Duration::from_millis(2);
         let rounds = || async {
             count.set(count.get() + 1);
             tokio::time::sleep(took).await;
@@ -122,7 +126,9 @@ mod tests {
 
     #[tokio::test]
     async fn callers_during_a_round_share_the_next_one() {
-        let (rounds, done, begun) = (Rounds::default(), Notify::new(), Cell::new(0));
+        let rounds = Rounds::default();
+        let done = Notify::new();
+        let begun = Cell::new(0);
         let work = || async {
             begun.set(begun.get() + 1);
             let round = begun.get();
@@ -131,7 +137,8 @@ mod tests {
         };
         let mut first = pin!(rounds.join(work()));
         assert!(poll!(&mut first).is_pending());
-        let (mut second, mut third) = (pin!(rounds.join(work())), pin!(rounds.join(work())));
+        let mut second = pin!(rounds.join(work()));
+        let mut third = pin!(rounds.join(work()));
         assert!(poll!(&mut second).is_pending() && poll!(&mut third).is_pending());
         assert_eq!(begun.get(), 1, "one at a time");
         done.notify_one();

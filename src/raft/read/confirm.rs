@@ -110,7 +110,8 @@ impl Core {
     /// Whether a quorum confirmed this node as leader of `term` within [`ORDERS_WITHIN`]. A deposed leader
     /// finds out before it sends anything. Waits if the quorum is only slow.
     pub(crate) async fn still_leads(&self, term: u64) -> bool {
-        let (now, last) = (self.clock.monotonic(), *lock(&self.led_at));
+        let now = self.clock.monotonic();
+        let last = *lock(&self.led_at);
         if last.is_some_and(|(begun, led)| led == term && now.since(begun) < ORDERS_WITHIN) {
             return true;
         }
@@ -154,7 +155,8 @@ impl Core {
         term: u64,
         membership: &Arc<StoredMembership>,
     ) -> Result<(), Unconfirmed> {
-        let (configs, mut agreed) = (membership.get_joint_config(), BTreeSet::from([self.id]));
+        let configs = membership.get_joint_config();
+        let mut agreed = BTreeSet::from([self.id]);
         let mut unasked: Vec<u64> = membership.voter_ids().filter(|id| *id != self.id).collect();
         while !is_quorum(configs, &agreed) {
             unasked.retain(|id| {
@@ -187,7 +189,8 @@ impl Core {
         pause: Duration,
     ) -> impl Future<Output = Option<u64>> + Send + 'static + use<> {
         let client = self.peers.member(id, &peer.addr);
-        let (limit, clock) = (self.read_timeout(), self.clock.clone());
+        let limit = self.read_timeout();
+        let clock = self.clock.clone();
         async move {
             if !pause.is_zero() {
                 clock.sleep(pause).await;
@@ -206,7 +209,8 @@ mod tests {
     #[test]
     fn while_the_members_change_each_configuration_has_to_agree() {
         let set = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<_>>();
-        let (old, new) = (set(&[1, 2, 3]), set(&[3, 4, 5]));
+        let old = set(&[1, 2, 3]);
+        let new = set(&[3, 4, 5]);
         for (configs, agreed, is) in [
             (vec![set(&[1])], set(&[1]), true),
             (vec![old.clone()], set(&[1]), false),

@@ -102,10 +102,12 @@ pub async fn recover(
     now: Timestamp,
     rng: &mut Rng,
 ) -> Result<NewEpoch, RecoveryError> {
-    let (state, others) = (chosen.state()?, chosen.others());
+    let state = chosen.state()?;
+    let others = chosen.others();
     let me = chosen.membership.nodes().find(|(id, _)| **id == chosen.id.0).map(|(_, peer)| peer.clone());
     let me = me.unwrap_or_else(|| Peer { name: chosen.manager.clone(), ..Peer::default() });
-    let (path, cluster) = (chosen.path.clone(), chosen.cluster);
+    let path = chosen.path.clone();
+    let cluster = chosen.cluster;
     // Release the directory lock for the staged store.
     drop(chosen);
     let staged = StagedStore::begin(&path, &me.name, rng)?;
@@ -142,7 +144,8 @@ pub async fn restore(
         managers.into_iter().map(|(name, addr)| (rng.next_u64(), Peer { name, addr, ..Peer::default() }));
     let supports = ClusterVersion::NEWEST.0;
     let me = Peer { name, addr, api_addr, agent_addr, version, supports, ..Peer::default() };
-    let (epoch, term) = (next_epoch(state.epoch(), now), state.applied().term);
+    let epoch = next_epoch(state.epoch(), now);
+    let term = state.applied().term;
     begin(staged, me, others.collect(), state.renewed(cluster, epoch, term)).await
 }
 
@@ -160,7 +163,9 @@ async fn begin(
 ) -> Result<NewEpoch, RecoveryError> {
     let storage = staged.storage();
     let id = storage.header.get().raft_id;
-    let (term, revision, epoch) = (state.applied().term, state.applied().index, state.epoch());
+    let term = state.applied().term;
+    let revision = state.applied().index;
+    let epoch = state.epoch();
     let Some(cluster) = state.cluster() else { return Err(RecoveryError::NotFormed) };
     let mut new_epoch = NewEpoch {
         manager: me.name.clone(),
@@ -180,7 +185,8 @@ async fn begin(
     // Terms in this epoch must exceed those of all earlier entries.
     let vote = put_vote(&Vote::new(term.0, id)).encode_to_vec();
     let _proof = storage.log.save_vote(vote.into()).await?;
-    let (place, head) = (inner.snapshot_id(), put_meta(&inner.meta()));
+    let place = inner.snapshot_id();
+    let head = put_meta(&inner.meta());
     storage.snapshots.write(place, head, move |out: &mut dyn Write| write_state(&inner.state, out)).await?;
     storage.header.join_cluster(cluster, epoch.0)?;
     new_epoch.kept = staged.install().await?;

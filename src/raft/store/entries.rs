@@ -76,7 +76,8 @@ impl Node {
 }
 
 fn entry(index: u64, stored: Bytes) -> LogEntry {
-    let (index, bytes) = (Revision(index), stored.len());
+    let index = Revision(index);
+    let bytes = stored.len();
     let entry = match decode_entry(stored) {
         Ok(entry) => entry,
         Err(malformed) => {

@@ -196,7 +196,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (mut first, mut encoded) = (None, Vec::new());
+        let mut first = None;
+        let mut encoded = Vec::new();
         for entry in entries {
             first.get_or_insert(entry.log_id.index);
             encoded.push(encode_entry(&entry));

@@ -130,7 +130,8 @@ pub(crate) async fn watch(
     log: LogStore,
     snapshots: SnapshotStore,
 ) -> Result<(), FatalError> {
-    let (limit, keep) = (core.config.log_bytes, core.config.keep_logs);
+    let limit = core.config.log_bytes;
+    let keep = core.config.keep_logs;
     let mut retention = Retention::new(limit, keep, core.metrics().last_log_index.unwrap_or(0));
     let mut replay_cost =
         ReplayCost { least: staggered(core.config.snapshot_changes, RaftId(core.id)), unsaved: 0 };
@@ -160,7 +161,8 @@ pub(crate) async fn watch(
 
 /// The lowest index that reachable members have or are getting by snapshot.
 fn replicated(core: &Core, metrics: &Metrics) -> Option<u64> {
-    let (snapshots, last) = (core.peers.snapshots(), metrics.last_log_index.unwrap_or(0));
+    let snapshots = core.peers.snapshots();
+    let last = metrics.last_log_index.unwrap_or(0);
     let members = Roster::new(metrics, core.silence()).members;
     let others = members.iter().filter(|(id, member)| **id != core.id && member.answers);
     others

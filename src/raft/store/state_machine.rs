@@ -300,7 +300,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (id, meta) = (self.inner.snapshot_id(), self.inner.meta());
+        let id = self.inner.snapshot_id();
+        let meta = self.inner.meta();
         let state = std::mem::take(&mut self.inner.state);
         let write = move |out: &mut dyn Write| write_state(&state, out);
         let snapshot = self.snapshots.write(id, put_meta(&meta), write).await?;

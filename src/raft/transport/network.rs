@@ -445,10 +445,12 @@ mod tests {
 
     /// The network of a manager with an empty log.
     fn network() -> Network {
-        let (disk, options) = (MemoryDisk::new(), LogOptions::default());
+        let disk = MemoryDisk::new();
+        let options = LogOptions::default();
         let storage = Storage::open_memory(&disk, "m1", options, &mut Rng::seeded(1)).unwrap().storage;
         let peers = Arc::new(Peers::new(Security::PlaintextLoopback, storage.header, String::new()));
-        let (stall, voters) = (Duration::from_secs(5), Arc::default());
+        let stall = Duration::from_secs(5);
+        let voters = Arc::default();
         let timing = Arc::new(Timing::new(&crate::RaftConfig::default()));
         Network { peers, me: 1, stall, timing, log: storage.log, voters }
     }
@@ -498,7 +500,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_entry_that_both_logs_have_is_shared() {
-        let (link, vote) = (linked().await, Vote::new_committed(3, 1));
+        let link = linked().await;
+        let vote = Vote::new_committed(3, 1);
         for (other, why) in [
             (log_id(1, 5), "another leader's entry"),
             (log_id(2, 12), "an entry that this log lacks"),
@@ -513,7 +516,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_other_is_not_asked_for_entries_that_it_is_known_to_have() {
-        let (mut asked, mut voted) = (linked().await, linked().await);
+        let mut asked = linked().await;
+        let mut voted = linked().await;
         asked.compare(log_id(2, 7), &Vote::new_committed(3, 1)).await;
         lock(&voted.network.voters).note(3, 2, log_id(2, 7));
         for link in [&mut asked, &mut voted] {

@@ -85,8 +85,11 @@ struct Address {
 impl Peers {
     pub(crate) fn new(security: Security, header: HeaderStore, addr: String) -> Peers {
         let me = header.get().raft_id;
-        let (pool, addresses, calls) = (Mutex::default(), Mutex::default(), Mutex::default());
-        let (snapshots, later) = (Mutex::default(), watch::Sender::new(None));
+        let pool = Mutex::default();
+        let addresses = Mutex::default();
+        let calls = Mutex::default();
+        let snapshots = Mutex::default();
+        let later = watch::Sender::new(None);
         Peers { security, header, me, addr, pool, addresses, calls, snapshots, later }
     }
 

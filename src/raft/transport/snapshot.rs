@@ -22,7 +22,8 @@ pub(crate) fn send(
     snapshot: SnapshotFile,
     stall: Duration,
 ) -> (impl Stream<Item = SnapshotChunk> + Send + 'static, impl Future<Output = ()> + Send) {
-    let (bytes, progress) = (head.bytes, watch::Sender::new(0_u64));
+    let bytes = head.bytes;
+    let progress = watch::Sender::new(0_u64);
     let mut seen = progress.subscribe();
     let first = SnapshotChunk { head: Some(head), ..SnapshotChunk::default() };
     let chunks = stream::unfold((0, snapshot, progress), move |(offset, snapshot, progress)| async move {
@@ -33,7 +34,8 @@ pub(crate) fn send(
         let read = blocking(THREAD, read).await;
         let (data, snapshot) =
             read.inspect_err(|error| tracing::warn!(%error, "a snapshot cannot be sent")).ok()?;
-        let (crc, end) = (crc32fast::hash(&data), offset + data.len() as u64);
+        let crc = crc32fast::hash(&data);
+        let end = offset + data.len() as u64;
         progress.send_replace(end);
         Some((SnapshotChunk { head: None, offset, data, crc }, (end, snapshot, progress)))
     });

@@ -40,13 +40,16 @@ impl<'a> Survey<'a> {
 
     /// The cheapest way to fit `task` on `node`, as far as capacity goes.
     pub(super) fn room(&self, state: &State, task: &Task, need: &Need, node: &Node) -> Option<Room> {
-        let (wanted, capacity) = (usage(need, state.placement_spec(task)?, |_| 0), capacity(need, node));
+        let wanted = usage(need, state.placement_spec(task)?, |_| 0);
+        let capacity = capacity(need, node);
         if wanted.iter().zip(&capacity).any(|(wanted, capacity)| wanted > capacity) {
             return None;
         }
         let priority = state.priority_of(task);
         let is_peer = |other: &Task| other.id != task.id && !outranks(priority, state.priority_of(other));
-        let (mut total, mut leaving, mut open) = (wanted.clone(), Vec::new(), Vec::new());
+        let mut total = wanted.clone();
+        let mut leaving = Vec::new();
+        let mut open = Vec::new();
         let mut count =
             |amount: &[u64]| total.iter_mut().zip(amount).for_each(|(a, b)| *a = a.saturating_add(*b));
         for other in state.tasks_on(node.id).filter(|other| other.holds_resources()) {
@@ -92,7 +95,8 @@ fn withdrawn(node: &Node, task: &Task, kind: &str) -> u64 {
 
 /// What a task of `spec` uses of each resource of `need`: device kinds, CPU, memory, task slots and host ports.
 fn usage(need: &Need, spec: &JobSpec, withdrawn: impl Fn(&str) -> u64) -> Vec<u64> {
-    let (reserve, counts) = (spec.reserve(), spec.devices());
+    let reserve = spec.reserve();
+    let counts = spec.devices();
     let devices =
         |kind: &String| u64::from(counts.get(kind).copied().unwrap_or(0)).saturating_sub(withdrawn(kind));
     let ports = need.ports.iter().map(|port| u64::from(spec.host_ports().any(|own| own == *port)));
@@ -106,7 +110,8 @@ fn usage(need: &Need, spec: &JobSpec, withdrawn: impl Fn(&str) -> u64) -> Vec<u6
 
 /// What an empty node has, in the order of [`usage`].
 fn capacity(need: &Need, node: &Node) -> Vec<u64> {
-    let (facts, all) = (&node.facts, node.facts.allocatable());
+    let facts = &node.facts;
+    let all = node.facts.allocatable();
     let devices = |kind: &String| facts.devices.iter().filter(|one| one.kind == *kind).count() as u64;
     let slots = if facts.max_tasks == 0 { u64::MAX } else { u64::from(facts.max_tasks) };
     let ports = need.ports.iter().map(|_| 1);

@@ -26,7 +26,8 @@ pub(super) fn choose<'a>(deficit: &[u64], all: &'a [Victim]) -> Option<Vec<&'a V
             },
         );
     open.retain(|one| Some(one.priority) <= ceiling);
-    let (mut chosen, mut left) = (Vec::new(), deficit.to_vec());
+    let mut chosen = Vec::new();
+    let mut left = deficit.to_vec();
     while !is_met(&left) {
         // Among equally useful tasks: the lowest priority, the smallest, then the youngest.
         let (best, _) = open.iter().enumerate().min_by_key(|(_, one)| {

@@ -137,7 +137,8 @@ pub fn accept(mut policy: Policy) -> Result<Policy, InvalidList> {
 /// # Errors
 /// The resource is unknown or does not have the verb.
 pub fn permission(verb: &str, resource: &str) -> Result<Permission, Invalid> {
-    let (verb, resource) = (canonical(verb), canonical(resource));
+    let verb = canonical(verb);
+    let resource = canonical(resource);
     let candidates = matching(|one| one.resource() == resource);
     if candidates.is_empty() {
         return Err(Invalid::new("resource", unknown_resource(&resource)));

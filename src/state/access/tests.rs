@@ -65,7 +65,8 @@ fn a_word_that_grants_nothing_is_an_error() {
 
 #[test]
 fn fuzzed_policies_stay_within_their_namespaces() {
-    let (mut rng, mut accepted) = (Rng::seeded(9), 0);
+    let mut rng = Rng::seeded(9);
+    let mut accepted = 0;
     for _ in 0..3000 {
         let [verbs, resources, namespaces] =
             ["* read USE exec é", "* host-* jobs node task s host-", "a b * a:b"].map(|all| {
@@ -86,7 +87,9 @@ fn a_token_holds_its_name_and_policy_until_it_expires() {
     let mut lab = Lab::newest();
     let expire_time = Some(timestamp(lab.now.saturating_add(Duration::from_secs(60))));
     let token = |id: &str, policies| {
-        let (id, name, policies) = (id.to_owned(), "ci".to_owned(), words(policies));
+        let id = id.to_owned();
+        let name = "ci".to_owned();
+        let policies = words(policies);
         let info = AccessToken { id, name, policies, expire_time, ..AccessToken::default() };
         Op::CreateToken(AccessTokenRecord { info: Some(info), sha256: vec![0; 32].into() })
     };
@@ -219,7 +222,8 @@ fn a_cluster_volume_needs_its_namespace_and_the_permission_for_its_driver() {
     let mut lab = Lab::newest();
     let options =
         VolumeOptions { driver_options: [("device".into(), "/".into())].into(), ..Default::default() };
-    let (namespace, name) = ("default".into(), "host".into());
+    let namespace = "default".into();
+    let name = "host".into();
     let create = crate::pb::VolumeCreate { namespace, name, options: Some(options), node: String::new() };
     lab.done(crate::pb::volume_operation::Action::Create(create).into()).unwrap();
     let in_engine = lab.state.volume("default", "host").unwrap().spec().engine_name();
@@ -230,7 +234,8 @@ fn a_cluster_volume_needs_its_namespace_and_the_permission_for_its_driver() {
         ("job volume", "host", false, Some(UseHostDriver)),
         ("job volume", in_engine.as_str(), false, Some(UseHostDriver)),
     ] {
-        let (grants, mut job) = (Grants::of(&custom("*", resources, "default").rules), edited(|_| {}));
+        let grants = Grants::of(&custom("*", resources, "default").rules);
+        let mut job = edited(|_| {});
         let options = VolumeOptions { managed, ..Default::default() };
         job.volumes.insert("data".parse().unwrap(), Volume::Named { source: source.into(), options });
         let missing = super::spec::missing(&lab.state, &job, |one, within| grants.allows(one, within));

@@ -69,7 +69,8 @@ pub(super) fn raise_version(
     events: &mut Vec<Event>,
 ) -> Result<Receipt, Rejection> {
     if let Some(old) = state.managers().find(|manager| manager.can_follow < version) {
-        let (manager, follows) = (old.name.clone(), old.can_follow);
+        let manager = old.name.clone();
+        let follows = old.can_follow;
         return Err(Rejection::ManagerTooOld { manager, follows, version });
     }
     let version = version.max(state.meta.settings.version);

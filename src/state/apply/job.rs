@@ -68,7 +68,8 @@ pub(crate) fn apply_job(
     if fresh {
         job.same_since = version;
         if batch {
-            (job.succeeded, job.failed) = (0, 0);
+            job.succeeded = 0;
+            job.failed = 0;
         }
     }
     let job = state.put_job(job);
@@ -310,6 +311,9 @@ pub(crate) fn refuse_purging(job: &Job) -> Result<(), Rejection> {
 }
 
 pub(crate) fn receipt(job: &Job, created: bool, unchanged: bool) -> Receipt {
-    let (id, version, edited, status) = (job.id, job.version, job.edited, job.status);
+    let id = job.id;
+    let version = job.version;
+    let edited = job.edited;
+    let status = job.status;
     Receipt::Job { id, version, created, unchanged, edited, status }
 }

@@ -188,7 +188,8 @@ pub(crate) fn set_desired(
         list.push("desired", format!("{desired} cannot be desired"));
         return Err(Rejection::Invalid(list));
     }
-    let (at, stamp) = (edit.at, edit.of_tasks(state));
+    let at = edit.at;
+    let stamp = edit.of_tasks(state);
     let mut changed = 0;
     let mut refused = Vec::new();
     for id in tasks {
@@ -346,7 +347,8 @@ pub(super) fn remove(state: &mut State, at: Revision, tasks: &[TaskId], events: 
 
 /// Requests in-place restarts. Unassigned and stopping tasks are refused individually.
 pub(super) fn restart(state: &mut State, edit: &Edit, tasks: &[TaskId], events: &mut Vec<Event>) -> Receipt {
-    let (at, stamp) = (edit.at, edit.of_tasks(state));
+    let at = edit.at;
+    let stamp = edit.of_tasks(state);
     let mut changed = 0;
     let mut refused = Vec::new();
     for id in tasks {

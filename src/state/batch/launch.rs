@@ -36,7 +36,8 @@ pub(super) fn launch(
     let run = Arc::new(run);
 
     // Replaced runs release their quota first, but must keep running if the new one is rejected.
-    let (mut state, mut events) = (tx.state.clone(), Vec::new());
+    let mut state = tx.state.clone();
+    let mut events = Vec::new();
     if !replaces.is_empty() {
         end_runs(&mut Transaction { state: &mut state, edit: tx.edit, events: &mut events }, job.id, false);
     }
@@ -47,7 +48,8 @@ pub(super) fn launch(
     *tx.state = state;
     tx.events.append(&mut events);
 
-    let (template, payload) = (job.id.0, spec.job_options.payload.map(|_| payload));
+    let template = job.id.0;
+    let payload = spec.job_options.payload.map(|_| payload);
     let template_version = if tx.state.has_safeguards() { job.version.0 } else { 0 };
     tx.put(BatchRun { job: id, template, template_version, number, parameters, payload, replaces, ..input });
     tx.put(BatchRunLink { template, job: id });

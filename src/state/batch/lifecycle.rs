@@ -15,7 +15,8 @@ use crate::{
 /// Follows the creation of a job, a new version or a new status.
 pub(crate) fn sync(state: &mut State, old: Option<&Job>, job: &Job) {
     let Some(spec) = job.spec().filter(|spec| spec.kind.is_batch()) else { return };
-    let (id, now) = (job.id.0, state.now().as_millis());
+    let id = job.id.0;
+    let now = state.now().as_millis();
     let activated = job.status.wants_tasks() && old.is_none_or(|old| !old.status.wants_tasks());
     let restarted = old.is_some_and(|old| old.same_since != job.same_since);
     if restarted {

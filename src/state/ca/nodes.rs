@@ -35,7 +35,8 @@ pub(super) fn with_id<'a>(state: &'a State, id: &str) -> Option<&'a CaNode> {
 /// Registers a key. The proposer has checked the token's secret.
 pub(super) fn join(tx: &mut Transaction<'_>, join: &CaJoin) -> Result<Receipt, Rejection> {
     let CaJoin { name, id, .. } = join;
-    let (generation, now) = (authority(tx.state)?.generation, tx.state.now().as_millis());
+    let generation = authority(tx.state)?.generation;
+    let now = tx.state.now().as_millis();
     let token = tx.state.get::<CaJoinToken>(&join.token_id).ok_or_else(unknown_token)?.clone();
     let bound = !token.node.is_empty();
     check_expiry(&token, tx.state.now())?;
@@ -50,8 +51,8 @@ pub(super) fn join(tx: &mut Transaction<'_>, join: &CaJoin) -> Result<Receipt, R
     if !token.used_by.is_empty() {
         return Err(refused_token("has already been used"));
     }
-    let (has_key, is_member) =
-        (tx.state.get::<CaNode>(name).is_some(), tx.state.manager_named(name).is_some());
+    let has_key = tx.state.get::<CaNode>(name).is_some();
+    let is_member = tx.state.manager_named(name).is_some();
     let is_node = name.parse::<Name>().is_ok_and(|name| tx.state.node_named(&name).is_some());
     if !bound && (has_key || ((is_member || is_node) && !join.migrating)) {
         let text = format!(
@@ -107,7 +108,8 @@ pub(super) fn update(tx: &mut Transaction<'_>, update: &CaNodeUpdate) -> Result<
     match update.change.ok_or_else(incomplete)? {
         Change::Manager(manager) if manager == node.manager => return Ok(receipt(name, true)),
         Change::Manager(manager) => {
-            (node.manager, node.joining) = (manager, manager);
+            node.manager = manager;
+            node.joining = manager;
             signal(tx);
         }
         Change::Joining(joining) => {

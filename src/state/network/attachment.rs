@@ -167,7 +167,8 @@ impl State {
     /// Chooses what a task gets on a node; `None` if the node cannot provide it.
     pub(crate) fn allocate_network(&self, task: &Task, node: NodeId) -> Option<Allocation> {
         let job = self.job(task.job)?;
-        let (spec, service) = (job.specs.get(&task.version)?, self.service(job));
+        let spec = job.specs.get(&task.version)?;
+        let service = self.service(job);
         let need = self.network_need(job.id, spec);
         if service.is_none() && need.ports == 0 {
             return Some(Allocation::default());

@@ -69,7 +69,8 @@ fn host_bits(settings: &NetworkSettings) -> u32 {
 
 /// The node subnets, each as its first address without the host bits.
 pub(super) fn subnet_pool(settings: &NetworkSettings) -> Pool {
-    let (range, bits) = (settings::range(&settings.task_range), host_bits(settings));
+    let range = settings::range(&settings.task_range);
+    let bits = host_bits(settings);
     Pool::new("subnet", u32::from(range.network()) >> bits, (u32::from(range.hostmask()) >> bits) + 1)
 }
 
@@ -83,7 +84,8 @@ pub(super) fn address_pool(state: &State, node: NodeId) -> Option<Pool> {
 pub(super) fn assign_subnets(state: &mut State, all: bool) {
     let view = state.clone();
     let settings = view.network_settings();
-    let (pool, bits) = (subnet_pool(settings), host_bits(settings));
+    let pool = subnet_pool(settings);
+    let bits = host_bits(settings);
     let (valid, lacking): (Vec<&NetworkPeer>, Vec<_>) = view
         .list::<NetworkPeer>("")
         .partition(|peer| !all && settings.is_overlay() && pool.contains(peer.subnet >> bits));

@@ -186,7 +186,8 @@ fn ingress(
         spec.host_ports().chain(spec.ingress_ports()).map(|(number, _)| number.into()).collect();
     let mut ports = Vec::new();
     for (name, port) in spec.ports.iter().filter(|(_, port)| port.is_ingress()) {
-        let (count, udp) = (port.options.count.max(1), port.udp);
+        let count = port.options.count.max(1);
+        let udp = port.udp;
         let same = |old: &&IngressPort| {
             old.dynamic
                 && (old.name.as_str(), old.count, old.udp) == (name.as_str(), count, udp)

@@ -66,7 +66,8 @@ pub(super) fn range(text: &str) -> Ipv4Net {
 
 fn port_range(text: &str) -> Option<(u16, u16)> {
     let (first, last) = text.split_once('-')?;
-    let (first, last) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+    let first = first.trim().parse().ok()?;
+    let last = last.trim().parse().ok()?;
     (1024..=last).contains(&first).then_some((first, last))
 }
 
@@ -234,7 +235,8 @@ pub(super) fn configure(tx: &mut Transaction<'_>, change: &NetworkSettings) -> R
     check_fit(&view, &new).map_err(|message| Rejection::new(ErrorKind::Invalid, message))?;
     let unused = check_users(&view, &new).and_then(|()| claims::check_own_ports(&view, &new));
     unused.map_err(|message| Rejection::new(ErrorKind::InUse, message))?;
-    let (enabled, recut) = (new.is_enabled(), new.node_prefix != view.network_settings().node_prefix);
+    let enabled = new.is_enabled();
+    let recut = new.node_prefix != view.network_settings().node_prefix;
     tx.put(NetworkConfig { settings: Some(new) });
     if enabled {
         networks::ensure(tx, "default", DEFAULT_NETWORK);

@@ -89,7 +89,8 @@ fn within_quota<T>(
     write: impl FnOnce(&mut Transaction<'_>) -> Result<T, Rejection>,
 ) -> Result<T, Rejection> {
     let Some(quota) = tx.state.quota(spec.namespace.as_str()).cloned() else { return write(tx) };
-    let (mut trial, mut events) = (State::clone(tx.state), Vec::new());
+    let mut trial = State::clone(tx.state);
+    let mut events = Vec::new();
     let written = write(&mut Transaction { state: &mut trial, edit: tx.edit, events: &mut events })?;
     if let Some(job) = trial.job_named(&spec.namespace, &spec.name).filter(|_| spec.kind.is_global()).cloned()
     {

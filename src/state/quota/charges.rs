@@ -114,7 +114,8 @@ impl State {
     }
 
     pub(super) fn put_charge(&mut self, charge: QuotaCharge) {
-        let (key, empty) = (charge.key(), charge.amounts.is_empty() && charge.waiting_nodes == 0);
+        let key = charge.key();
+        let empty = charge.amounts.is_empty() && charge.waiting_nodes == 0;
         let old = self.get::<QuotaCharge>(&key);
         if old.map_or(empty, |old| *old == charge) {
             return;

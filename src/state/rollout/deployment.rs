@@ -182,7 +182,8 @@ fn write(tx: &mut Transaction<'_>, mut deployment: Deployment, status: Status) {
         }
     }
     if matches!(status, Status::Running | Status::Successful) {
-        (deployment.reason, deployment.failed_task) = (String::new(), None);
+        deployment.reason = String::new();
+        deployment.failed_task = None;
     }
     tx.put(Deployment { updated_ms: now, ..deployment });
 }
@@ -231,7 +232,8 @@ pub(super) fn control(tx: &mut Transaction<'_>, control: &RolloutControl) -> Res
         }
         (RolloutVerb::Resume, Status::Paused) => Status::Running,
         (RolloutVerb::Resume, Status::Failed) => {
-            (deployment.attempt_revision, deployment.peak_healthy) = (tx.edit.at.0, 0);
+            deployment.attempt_revision = tx.edit.at.0;
+            deployment.peak_healthy = 0;
             Status::Running
         }
         (RolloutVerb::Promote, Status::AwaitingPromotion) => {
@@ -279,7 +281,8 @@ fn rollback_spec(state: &State, job: &Job, deployment: &Deployment) -> Result<Ar
 }
 
 fn roll_back(tx: &mut Transaction<'_>, job: &Job, deployment: Deployment, spec: &Arc<JobSpec>) -> Receipt {
-    let (of, to) = (JobVersion(deployment.version), JobVersion(deployment.from_version));
+    let of = JobVersion(deployment.version);
+    let to = JobVersion(deployment.from_version);
     write(tx, Deployment { rolled_back_by: job.version.next().0, ..deployment }, Status::RolledBack);
     let receipt =
         version::commit(tx, &version::with_stable(job, of, false), spec, Cause::Rollback { of, to });
@@ -315,7 +318,8 @@ pub(super) fn assess(tx: &mut Transaction<'_>, assessment: &RolloutAssessment) -
     let policy = tx.state.update_policy(&job, job.spec().ok_or_else(stale_plan)?);
     let mut deployment = tx.state.deployment(&job).filter(|d| d.is_open()).cloned().ok_or_else(stale_plan)?;
     let progress = assessment.progress.clone().unwrap_or_default();
-    let (desired, failed) = (progress.desired, progress.failed);
+    let desired = progress.desired;
+    let failed = progress.failed;
     record_progress(tx.state, &mut deployment, progress);
     let crashed = |task: &Arc<Task>| {
         task.tracking.crashed.0 > assessment.seen

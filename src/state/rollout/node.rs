@@ -68,7 +68,8 @@ fn find(state: &State, node: &str) -> Result<Node, Rejection> {
 }
 
 fn write(tx: &mut Transaction<'_>, node: Node) -> Receipt {
-    let (key, unchanged) = (node.name.to_string(), tx.state.node(node.id).is_some_and(|old| **old == node));
+    let key = node.name.to_string();
+    let unchanged = tx.state.node(node.id).is_some_and(|old| **old == node);
     if !unchanged {
         let node = tx.state.put_node(Node { changed: tx.edit.at, ..node });
         tx.events.push(event(tx.edit.at, Change::Updated, Object::Node(node)));
@@ -87,7 +88,8 @@ pub(super) fn cordon(tx: &mut Transaction<'_>, cordon: &pb::NodeCordon) -> Resul
 }
 
 pub(super) fn drain(tx: &mut Transaction<'_>, request: &pb::NodeDrain) -> Result<Receipt, Rejection> {
-    let (node, now) = (find(tx.state, &request.node)?, tx.state.now());
+    let node = find(tx.state, &request.node)?;
+    let now = tx.state.now();
     if request.message.len() > MAX_REASON || request.message.chars().any(char::is_control) {
         let message =
             format!("a drain message must have at most {MAX_REASON} bytes and no control characters");
@@ -121,7 +123,8 @@ pub(super) fn advance_drain(
 }
 
 pub(super) fn label(tx: &mut Transaction<'_>, label: &pb::NodeLabel) -> Result<Receipt, Rejection> {
-    let (mut node, mut invalid) = (find(tx.state, &label.node)?, InvalidList::default());
+    let mut node = find(tx.state, &label.node)?;
+    let mut invalid = InvalidList::default();
     for key in &label.remove {
         if label.set.contains_key(key) {
             invalid.push("labels", format!("{key:?} is both set and removed"));

@@ -20,7 +20,8 @@ pub(super) fn check(
         return Ok(());
     }
     let mut own: BTreeMap<NodeId, Vec<&JobSpec>> = BTreeMap::new();
-    let (mut ready, mut outdated) = (0, 0);
+    let mut ready = 0;
+    let mut outdated = 0;
     for task in state.tasks_of(job.id).filter(|t| t.tracking.role == SlotRole::Primary && state.is_ready(t)) {
         let (Some(node), Some(running)) = (task.node, job.specs.get(&task.version)) else { continue };
         own.entry(node).or_default().push(running);
@@ -34,7 +35,8 @@ pub(super) fn check(
     }
     let needed = outdated.min(if canaries { policy.canary.of(desired) } else { 1 });
     let pinned = spec.stays_on_node() && own.values().flatten().all(|running| running.stays_on_node());
-    let (mut places, mut obstacles) = (0_u64, BTreeSet::new());
+    let mut places = 0_u64;
+    let mut obstacles = BTreeSet::new();
     for node in state.nodes().filter(|node| spec.placement.violated_by(node).is_none()) {
         let (count, obstacle) = room(node, spec, own.get(&node.id).map_or(&[], Vec::as_slice), pinned);
         places = places.saturating_add(count);
@@ -60,7 +62,8 @@ pub(super) fn check(
 /// How many tasks of `spec` fit on a node beside `running`, and what limits them.
 fn room(node: &Node, spec: &JobSpec, running: &[&JobSpec], pinned: bool) -> (u64, &'static str) {
     let free = running.iter().fold(node.facts.allocatable(), |free, other| free.minus(other.reserve()));
-    let (reserve, ports) = (spec.reserve(), spec.host_ports().collect::<BTreeSet<_>>());
+    let reserve = spec.reserve();
+    let ports = spec.host_ports().collect::<BTreeSet<_>>();
     let taken = running.iter().any(|other| other.host_ports().any(|port| ports.contains(&port)));
     let below = |limit: u32| (limit > 0).then(|| u64::from(limit).saturating_sub(running.len() as u64));
     let devices = spec.devices().into_iter().filter_map(|(kind, count)| {

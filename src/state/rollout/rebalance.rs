@@ -86,7 +86,8 @@ impl State {
         if self.deployment(job).is_some_and(|deployment| deployment.is_open()) {
             return Some("its deployment has not succeeded yet");
         }
-        let (checks, mut ready) = (self.update_policy(job, spec).checks, 0);
+        let checks = self.update_policy(job, spec).checks;
+        let mut ready = 0;
         for task in self.tasks_of(job.id) {
             let transitional = task.tracking.role == SlotRole::Surge || !job.is_current(task.version);
             if (task.is_live() && transitional) || self.is_stopping([task.as_ref()]) {
@@ -110,7 +111,8 @@ fn write(tx: &mut Transaction<'_>, old: Rebalance, status: Status, reason: &str,
         Status::Complete => 0,
         Status::Running | Status::Cancelled | Status::Unspecified => old.failures,
     };
-    let (moved, updated_ms) = (tx.state.completed_moves(&old), tx.state.now().as_millis());
+    let moved = tx.state.completed_moves(&old);
+    let updated_ms = tx.state.now().as_millis();
     let reason = cut(reason, MAX_REASON).to_owned();
     tx.put(Rebalance { status: status.into(), reason, moved, moves, updated_ms, failures, ..old });
 }
@@ -128,7 +130,8 @@ pub(crate) fn forget(tx: &mut Transaction<'_>, job: JobId) {
 }
 
 pub(super) fn control(tx: &mut Transaction<'_>, control: &RebalanceControl) -> Receipt {
-    let (author, mut changed) = (tx.edit.by.to_string(), 0);
+    let author = tx.edit.by.to_string();
+    let mut changed = 0;
     for id in control.jobs.iter().copied().map(JobId) {
         let spec = tx.state.job(id).filter(|job| job.status.wants_tasks()).and_then(|job| job.spec());
         let movable =
@@ -180,7 +183,8 @@ pub(super) fn advance(tx: &mut Transaction<'_>, step: &RebalanceStep) -> Result<
 
 /// Creates a surge task and assigns it, or does neither. A move is therefore never pending, and never preempts.
 fn begin(tx: &mut Transaction<'_>, job: &Job, seen: u64, planned: RebalanceMove) -> Option<RebalanceMove> {
-    let (mut state, mut events) = (tx.state.clone(), Vec::new());
+    let mut state = tx.state.clone();
+    let mut events = Vec::new();
     let replacement = TaskId(state.meta.next_task);
     let action = SlotAction::Surge.into();
     let changes =

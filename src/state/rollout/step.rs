@@ -19,9 +19,11 @@ use crate::{
 pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Receipt, Rejection> {
     let job = deployment::job_as_seen(tx.state, step.job, step.seen)?;
     let spec = job.spec().ok_or_else(stale_plan)?;
-    let (policy, desired) = (tx.state.update_policy(&job, spec), tx.state.desired_count(&job));
+    let policy = tx.state.update_policy(&job, spec);
+    let desired = tx.state.desired_count(&job);
     let mut budget = Budget { job: &job, spec, policy, desired, changes: step.changes.len(), ready: None };
-    let (mut changed, mut refused) = (0, Vec::new());
+    let mut changed = 0;
+    let mut refused = Vec::new();
     for change in &step.changes {
         let id = TaskId(change.task);
         let slot = tx.state.task(id).filter(|task| task.changed.0 <= step.seen).map(|task| task.slot);
@@ -117,7 +119,8 @@ impl Budget<'_> {
     fn take(&mut self, state: &State, heads: SlotHeads<'_>, action: SlotAction) -> bool {
         let checks = self.policy.checks;
         let available = |task: &Task| state.is_available(task, checks);
-        let (primary, surge) = (available(heads.primary), heads.surge.is_some_and(available));
+        let primary = available(heads.primary);
+        let surge = heads.surge.is_some_and(available);
         let forced =
             !self.spec.kind.is_global() && state.node_of(heads.primary).is_some_and(|n| n.drain_expired());
         let minimum = match action {
@@ -148,8 +151,9 @@ impl Budget<'_> {
             }
             SlotAction::Replace => self.desired.saturating_sub(self.policy.budget(self.desired)),
         };
-        let (job, limit, global) =
-            (self.job, self.desired as usize + self.changes, self.spec.kind.is_global());
+        let job = self.job;
+        let limit = self.desired as usize + self.changes;
+        let global = self.spec.kind.is_global();
         let wanted = |task: &Task| !global || state.node_of(task).is_some_and(|node| state.hosts(job, node));
         let ready =
             self.ready.get_or_insert_with(|| state.count_slots(job, limit, |t| available(t) && wanted(t)));
@@ -192,7 +196,9 @@ fn effect(change: &SlotChange, task: &Task) -> Effect {
 }
 
 fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change: &SlotChange) {
-    let (at, edit, action) = (tx.edit.at, tx.edit.of_tasks(tx.state), change.action());
+    let at = tx.edit.at;
+    let edit = tx.edit.of_tasks(tx.state);
+    let action = change.action();
     if action == SlotAction::ConfirmStable {
         let task = Task {
             tracking: tracking::proven(&heads.primary.tracking),
@@ -219,7 +225,9 @@ fn write(tx: &mut Transaction<'_>, tasks: &[&Task], heads: SlotHeads<'_>, change
         tx.events.push(event(at, Change::Updated, Object::Task(tx.state.put_task(task))));
     }
     let Some(role) = creates(action) else { return };
-    let (version, slot, attempt) = (JobVersion(change.version), heads.primary.slot, change.attempt);
+    let version = JobVersion(change.version);
+    let slot = heads.primary.slot;
+    let attempt = change.attempt;
     let group =
         NewTasks { first: slot, count: 1, attempt, not_before: Timestamp::from_millis(change.not_before_ms) };
     let tracking = tracking::inherit(tx.state, heads, role, version, attempt);

@@ -15,7 +15,8 @@ const MAX_FAILED_NODES: usize = 8;
 
 /// The tracking of a task after it gets the status `new`.
 pub(crate) fn observe(state: &State, at: Revision, task: &Task, new: &TaskStatus) -> Tracking {
-    let (old, mut tracking) = (&task.status, task.tracking.clone());
+    let old = &task.status;
+    let mut tracking = task.tracking.clone();
     if !state.has_deployments() {
         return tracking;
     }

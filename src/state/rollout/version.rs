@@ -129,9 +129,11 @@ fn has_canaries(old: &Job, spec: &JobSpec, cause: Cause<'_>) -> bool {
 }
 
 pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, cause: Cause<'_>) -> Receipt {
-    let (version, stored) = (old.version.next(), old.spec().unwrap_or(spec));
+    let version = old.version.next();
+    let stored = old.spec().unwrap_or(spec);
     let mut job = job::with_spec(tx.state, old, version, spec, tx.edit);
-    let (batch, stopped) = (spec.kind.is_batch(), old.status == JobStatus::Stopped);
+    let batch = spec.kind.is_batch();
+    let stopped = old.status == JobStatus::Stopped;
     let ended = matches!(old.status, JobStatus::Complete | JobStatus::Failed);
     let constrained = spec.placement.constraints != stored.placement.constraints
         || spec.required_rules().ne(stored.required_rules());
@@ -145,9 +147,11 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
     if replaces {
         let reusable = !batch && !matches!(cause, Cause::Redeploy(_));
         let alike = job.specs.range(..version).filter(|(_, other)| reusable && satisfies(other, spec));
-        (job.same_since, job.also_current) = (version, alike.map(|(version, _)| *version).collect());
+        job.same_since = version;
+        job.also_current = alike.map(|(version, _)| *version).collect();
         if batch {
-            (job.succeeded, job.failed) = (0, 0);
+            job.succeeded = 0;
+            job.failed = 0;
         }
     }
     if replaces || !ended {
@@ -169,7 +173,8 @@ pub(super) fn commit(tx: &mut Transaction<'_>, old: &Job, spec: &Arc<JobSpec>, c
 
 /// Whether the job's newest version is known to work. If no deployment has tested it, a ready task shows that.
 fn is_stable(state: &State, job: &Job) -> bool {
-    let (info, deployment) = (job.version_info(job.version), state.deployment(job));
+    let info = job.version_info(job.version);
+    let deployment = state.deployment(job);
     let untested = deployment.is_none_or(|d| {
         d.status() == DeploymentStatus::Successful && (d.peak_healthy == 0 || info.is_none())
     });

@@ -56,7 +56,8 @@ pub(super) fn update(tx: &mut Transaction<'_>, update: &SecretKeyringUpdate) -> 
         if update.generation != keyring.generation + 1 {
             return Err(changed());
         }
-        (keyring.wrapped, keyring.generation) = (update.wrapped.clone(), update.generation);
+        keyring.wrapped = update.wrapped.clone();
+        keyring.generation = update.generation;
     }
     keyring.autolock = update.autolock.unwrap_or(keyring.autolock);
     tx.put(keyring);

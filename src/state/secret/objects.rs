@@ -72,7 +72,8 @@ pub(super) fn rotate(tx: &mut Transaction<'_>, write: &SecretWrite) -> Result<Re
     record.version += u32::from(!unchanged);
     let version = record.version;
     // Any job may refuse the value, so work on a copy of the state.
-    let (mut state, mut events) = (tx.state.clone(), Vec::new());
+    let mut state = tx.state.clone();
+    let mut events = Vec::new();
     let draft = &mut Transaction { state: &mut state, edit: tx.edit, events: &mut events };
     draft.put(record);
     if !unchanged {

@@ -43,7 +43,8 @@ fn same_batch(state: &State, spec: &JobSpec) -> Option<JobSpec> {
     if !spec.kind.is_batch() || !matches!(job.status, JobStatus::Active | JobStatus::Complete) {
         return None;
     }
-    let (stored, mut same) = (job.spec()?, spec.clone());
+    let stored = job.spec()?;
+    let mut same = spec.clone();
     for (name, container) in &mut same.containers {
         container.options.pinned_versions.clone_from(&stored.containers.get(name)?.options.pinned_versions);
     }

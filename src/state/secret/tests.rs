@@ -18,7 +18,8 @@ fn init(key_id: &str, replaces: &str) -> Action {
 }
 
 fn write(value: &str) -> SecretWrite {
-    let (fits_env, fingerprint) = (env_value(value.as_bytes()).is_some(), value.to_owned().into());
+    let fits_env = env_value(value.as_bytes()).is_some();
+    let fingerprint = value.to_owned().into();
     let content = Some(SecretContent { data: "sealed".into(), fingerprint, size: 1, fits_env });
     SecretWrite { id: Some(DB.stored()), content, key_id: "k".into(), ..SecretWrite::default() }
 }

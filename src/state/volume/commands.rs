@@ -14,7 +14,8 @@ use crate::{
 };
 
 pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<(), Rejection> {
-    let (VolumeCreate { namespace, name, node, .. }, state) = (create, &*tx.state);
+    let VolumeCreate { namespace, name, node, .. } = create;
+    let state = &*tx.state;
     let mut options = create.options.clone().unwrap_or_default();
     options.shared |= is_shared_class(state, &options.class);
     let mut out = InvalidList::default();
@@ -56,7 +57,8 @@ pub(super) fn create(tx: &mut Transaction<'_>, create: &VolumeCreate) -> Result<
 }
 
 pub(super) fn delete(tx: &mut Transaction<'_>, delete: &VolumeDelete) -> Result<(), Rejection> {
-    let (VolumeDelete { namespace, name, force }, state) = (delete, &*tx.state);
+    let VolumeDelete { namespace, name, force } = delete;
+    let state = &*tx.state;
     let record = state.volume(namespace, name).ok_or_else(|| not_found(namespace, name))?.clone();
     let mut tasks = users(state, namespace);
     tasks.retain(|(volume, _)| volume == name);

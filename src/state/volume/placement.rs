@@ -75,7 +75,8 @@ impl Demand {
     pub fn room(&self, state: &State, node: &Node) -> Result<u64, String> {
         self.conflict.clone().map_or(Ok(()), Err)?;
         let storage = state.get::<NodeStorage>(node.name.as_str());
-        let (mut needed, mut room) = (BTreeMap::<&str, u64>::new(), u64::MAX);
+        let mut needed = BTreeMap::<&str, u64>::new();
+        let mut room = u64::MAX;
         for (name, (record, missing)) in &self.volumes {
             if let Some(home) = record.home().filter(|home| *home != node.name.as_str()) {
                 let removed = if super::node(state, home).is_none() { ", which was removed" } else { "" };
@@ -91,8 +92,8 @@ impl Demand {
                 return Err(format!("has no {}storage class {class}", if *shared { "shared " } else { "" }));
             };
             let reserved = storage.and_then(|storage| storage.reserved_bytes.get(class)).unwrap_or(&0);
-            let (free, total) =
-                (offer.capacity_bytes.saturating_sub(*reserved), needed.entry(class).or_default());
+            let free = offer.capacity_bytes.saturating_sub(*reserved);
+            let total = needed.entry(class).or_default();
             *total += missing;
             let short =
                 || format!("needs {} in storage class {class}, has {} free", memory(*total), memory(free));
@@ -103,7 +104,8 @@ impl Demand {
 
     /// The candidate with the most room, or each candidate's obstacle.
     pub(super) fn best<'a>(&self, state: &State, nodes: &[&'a Node]) -> Result<&'a Node, String> {
-        let (mut fitting, mut obstacles) = (Vec::new(), BTreeMap::<String, Vec<String>>::new());
+        let mut fitting = Vec::new();
+        let mut obstacles = BTreeMap::<String, Vec<String>>::new();
         for node in nodes {
             let supported = node.facts.supports(ClusterVersion::V2);
             match if supported { self.room(state, node) } else { Err("needs a newer agent".to_owned()) } {

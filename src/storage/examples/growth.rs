@@ -44,8 +44,11 @@ fn argument(n: usize, default: u64) -> Result<u64, Box<dyn Error>> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (total, live, size) = (argument(1, 10)? << 30, argument(2, 200)? << 20, argument(3, 256)? as usize);
-    let (dir, clock) = (tempfile::tempdir_in(".")?, Clock::system());
+    let total = argument(1, 10)? << 30;
+    let live = argument(2, 200)? << 20;
+    let size = argument(3, 256)? as usize;
+    let dir = tempfile::tempdir_in(".")?;
+    let clock = Clock::system();
     let opened = Storage::open(dir.path(), "growth", LogOptions::default(), &mut Rng::seeded(1))?;
     let log = opened.storage.log.clone();
     // What covers all that will be purged.
@@ -55,23 +58,32 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let noise: Vec<u8> = (0..GROUP + size).map(|_| rng.next_u64() as u8).collect();
     let noise = Bytes::from(noise);
     println!("{:>9} {:>9} {:>9} {:>9} {:>7}", "written", "held", "on disk", "memory", "MiB/s");
-    let (mut next, mut written, mut held, mut observer) = (0, 0_u64, 0_u64, 0_u64);
-    let (mut groups, mut purged, mut since) = (VecDeque::new(), 0_u64, clock.monotonic());
+    let mut next = 0;
+    let mut written = 0_u64;
+    let mut held = 0_u64;
+    let mut observer = 0_u64;
+    let mut groups = VecDeque::new();
+    let mut purged = 0_u64;
+    let mut since = clock.monotonic();
     while written < total {
         let at = rng.below(size as u64) as usize;
         let entries: Vec<Bytes> =
             (0..(GROUP / size).max(1)).map(|i| noise.slice(at + i * size..at + (i + 1) * size)).collect();
-        let (count, bytes) = (entries.len() as u64, (entries.len() * size) as u64);
+        let count = entries.len() as u64;
+        let bytes = (entries.len() * size) as u64;
         let (done, flushed) = tokio::sync::oneshot::channel();
         log.append(next, entries, Box::new(move |result| drop(done.send(result.map(drop))))).await?;
         flushed.await??;
         next += count;
-        (written, held, purged) = (written + bytes, held + bytes, purged + bytes);
+        written = written + bytes;
+        held = held + bytes;
+        purged = purged + bytes;
         groups.push_back((next, bytes));
         if held > live && purged > live / PURGES {
             let mut start = 0;
             while let Some((end, bytes)) = groups.pop_front_if(|_| held > live) {
-                (start, held) = (end, held - bytes);
+                start = end;
+                held = held - bytes;
             }
             let _proof = log.purge(start, Bytes::from_static(b"mark")).await?;
             purged = 0;
@@ -86,7 +98,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
                 resident()? >> 20,
                 (written - observer) as f64 / f64::from(1 << 20) / took
             );
-            (observer, since) = (written, clock.monotonic());
+            observer = written;
+            since = clock.monotonic();
         }
     }
     opened.storage.close().await;

@@ -101,7 +101,8 @@ async fn send(exporter: &SpanExporter, mut queue: Queue, stop: &TaskGroup) {
 fn data(ended: Ended) -> SpanData {
     let Ended { span, took, error } = ended;
     let start_time = UNIX_EPOCH + Duration::from_millis(span.start.as_millis());
-    let (trace, id) = (TraceId::from_bytes(span.context.trace_id), SpanId::from_bytes(span.context.span_id));
+    let trace = TraceId::from_bytes(span.context.trace_id);
+    let id = SpanId::from_bytes(span.context.span_id);
     let flags = TraceFlags::new(span.context.flags);
     let fields = span.fields.into_iter().map(|(name, value)| KeyValue::new(name, value));
     SpanData {

@@ -37,7 +37,8 @@ fn check(step: &Step<'_>) -> Verdict {
 }
 
 fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
-    let (before, after) = (ready(step.before, job), ready(step.after, job));
+    let before = ready(step.before, job);
+    let after = ready(step.after, job);
     let lost = before.iter().filter(|(slot, _)| !after.contains_key(slot)).map(|(_, found)| found);
     let (forced, chosen): (Vec<&(&Task, &Node)>, Vec<_>) = lost.partition(|(task, node)| match spec.kind {
         _ if step.after.task(task.id).is_some_and(|task| task.tracking.preempted_by().is_some()) => true,
@@ -47,7 +48,8 @@ fn check_job(step: &Step<'_>, job: &Job, spec: &JobSpec) -> Verdict {
     let closed = |task: &Task| step.after.task(task.id).is_none_or(|task| task.desired == TaskState::Remove);
     let replaced = chosen.iter().filter(|(task, _)| !closed(task)).count();
     for (task, _) in chosen {
-        let (policy, desired) = (step.before.update_policy(job, spec), step.before.desired_count(job));
+        let policy = step.before.update_policy(job, spec);
+        let desired = step.before.desired_count(job);
         let promoted = step.before.deployment(job).is_none_or(|deployment| deployment.promoted);
         let primary = step.before.tasks_of_slot(job.id, task.slot).find(|t| t.is_live()).map_or(*task, |t| t);
         let single = spec.single_instance() || job.specs[&primary.version].single_instance();

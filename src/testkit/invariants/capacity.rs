@@ -28,7 +28,8 @@ fn check(step: &Step<'_>) -> Verdict {
                 continue;
             }
             let (count, max) = copies.entry((task.job, task.version)).or_default();
-            (*count, *max) = (*count + 1, spec.placement.max_per_node);
+            *count = *count + 1;
+            *max = spec.placement.max_per_node;
         }
         let room = node.facts.allocatable();
         ensure(sum.fits(room), || format!("{} reserves {sum} of {room}", node.name))?;

@@ -89,9 +89,11 @@ impl Case {
         for agent in &mut agents {
             agent.up = true;
             let mut facts = lab::facts(Resources { cpu_millis: 1000, memory_bytes: 1 << 30 });
-            (facts.capabilities, facts.devices) = (capability::supported(), gpus(2));
+            facts.capabilities = capability::supported();
+            facts.devices = gpus(2);
             let facts = Arc::new(facts.limited_to(lab.state.settings().version));
-            let (name, agent) = (agent.name.clone(), agent.identity());
+            let name = agent.name.clone();
+            let agent = agent.identity();
             lab.done(Command::RegisterNode { name, agent, facts }).unwrap();
         }
         Self { lab, agents, journal: Journal::default(), now_ms: 60_000, leader: Some(Term(1)) }

@@ -17,7 +17,8 @@ fn check(indexes: &State, tables: &State) -> Verdict {
     let unplaced: Vec<TaskId> = tables.tasks().filter(|t| t.is_unplaced()).map(|t| t.id).collect();
     let indexed: Vec<TaskId> = indexes.unplaced().map(|t| t.id).collect();
     ensure(indexed == unplaced, || format!("unplaced: {indexed:?} for {unplaced:?}"))?;
-    let (mut of_job, mut on_node) = (BTreeMap::new(), BTreeMap::<_, Vec<TaskId>>::new());
+    let mut of_job = BTreeMap::new();
+    let mut on_node = BTreeMap::<_, Vec<TaskId>>::new();
     let mut accounts: BTreeMap<_, (Resources, u32)> = BTreeMap::new();
     for task in tables.tasks() {
         *of_job.entry(task.job).or_insert(0) += 1;
@@ -29,7 +30,8 @@ fn check(indexes: &State, tables: &State) -> Verdict {
         }
     }
     for job in tables.jobs() {
-        let (found, counted) = (indexes.tasks_of(job.id).count(), of_job.get(&job.id).copied().unwrap_or(0));
+        let found = indexes.tasks_of(job.id).count();
+        let counted = of_job.get(&job.id).copied().unwrap_or(0);
         ensure(found == counted, || format!("{} has {found} tasks for {counted}", job.key()))?;
         let named = indexes.job_named(&job.namespace, &job.name).map(|j| j.id);
         ensure(named == Some(job.id), || format!("{} is found as {named:?}", job.key()))?;

@@ -47,7 +47,8 @@ mod tests {
     fn trips_on_a_task_given_up_too_soon() {
         let lost_for = |ms| {
             let mut case = Case::running();
-            let (node, status) = (NodeId(0), NodeStatus::Down);
+            let node = NodeId(0);
+            let status = NodeStatus::Down;
             case.lab.done(Command::SetNodeStatus { node, status, reason: "x".into() }).unwrap();
             case.now_ms = 100_000_000;
             case.journal.down_since.insert(node, case.now_ms - ms);

@@ -35,7 +35,8 @@ mod tests {
         for (purge, message) in [(true, "is not forgotten"), (false, "is stopped and has")] {
             let mut case = Case::running();
             assert_eq!(case.scene(INVARIANT.at_rest), Ok(()));
-            let (namespace, name) = (Name::default_namespace(), "web".parse().unwrap());
+            let namespace = Name::default_namespace();
+            let name = "web".parse().unwrap();
             case.lab.done(Command::DeleteJob { namespace, name, purge, expect: None }).unwrap();
             assert!(case.scene(INVARIANT.at_rest).unwrap_err().contains(message));
         }

@@ -19,7 +19,8 @@ fn amount(usage: &Usage, resource: &str) -> u64 {
 }
 
 fn add(usage: &mut Usage, spec: &JobSpec, tasks: u64) {
-    let (reserve, gpus) = (spec.reserve(), spec.devices().get("gpu").copied().unwrap_or(0));
+    let reserve = spec.reserve();
+    let gpus = spec.devices().get("gpu").copied().unwrap_or(0);
     let each =
         [("cpu", reserve.cpu_millis), ("memory", reserve.memory_bytes), ("device/gpu", u64::from(gpus))];
     let totals = each.map(|(resource, each)| (resource, each * tasks));
@@ -67,7 +68,8 @@ pub(super) fn forbids_run(state: &State, spec: &JobSpec) -> bool {
 
 fn check(step: &Step<'_>) -> Verdict {
     for quota in step.after.list::<QuotaRecord>("") {
-        let (namespace, used) = (quota.namespace.as_str(), recount(step.after, &quota.namespace));
+        let namespace = quota.namespace.as_str();
+        let used = recount(step.after, &quota.namespace);
         ensure(used == quota.used, || format!("a recount gives {used:?} for {quota:?}"))?;
         if step.before.quota(namespace).is_none() {
             continue;

@@ -29,12 +29,14 @@ fn period(state: &State, job: JobId) -> Option<u64> {
 
 fn check(step: &Step<'_>) -> Verdict {
     for new in step.after.list::<BatchTemplate>("") {
-        let (id, now) = (JobId(new.job), step.after.now().as_millis());
+        let id = JobId(new.job);
+        let now = step.after.now().as_millis();
         let from = step.before.template(id).map_or(0, |old| old.cursor_ms);
         ensure((from..=now).contains(&new.cursor_ms), || {
             format!("at {now}, the cursor left {from} for {new:?}")
         })?;
-        let (was, is) = (period(step.before, id), period(step.after, id));
+        let was = period(step.before, id);
+        let is = period(step.after, id);
         if let Some(period) = was {
             let next = (from / period + 1) * period;
             let stable = step.journal.stable_since.is_some_and(|since| since + TAKEOVER_MS < step.now_ms);

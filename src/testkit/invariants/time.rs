@@ -8,7 +8,8 @@ pub(super) const INVARIANT: Invariant = Invariant {
 };
 
 fn check(step: &Step<'_>) -> Verdict {
-    let (old, new) = (step.before, step.after);
+    let old = step.before;
+    let new = step.after;
     ensure(new.now() >= old.now(), || format!("from {} to {}", old.now(), new.now()))?;
     ensure(new.applied() > old.applied(), || format!("from {:?} to {:?}", old.applied(), new.applied()))
 }

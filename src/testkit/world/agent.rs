@@ -211,7 +211,9 @@ impl World {
         let conn = self.journal.connections;
         let now = self.now;
         let agent = &mut self.agents[index];
-        (agent.conn, agent.session, agent.heard) = (conn, Some(term), now);
+        agent.conn = conn;
+        agent.session = Some(term);
+        agent.heard = now;
         self.send_to_leader(index, Uplink::Hello);
     }
 

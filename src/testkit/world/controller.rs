@@ -146,7 +146,8 @@ impl World {
     pub(super) fn step_down(&mut self, term: Term) {
         self.leaders.retain(|l| l.term != term);
         for agent in 0..self.agents.len() {
-            let (session, conn) = (self.agents[agent].session, self.agents[agent].conn);
+            let session = self.agents[agent].session;
+            let conn = self.agents[agent].conn;
             if session == Some(term) && conn != 0 {
                 let notices = self.rng.between(1, 200);
                 self.at(notices, Event::Broken { agent, conn });

@@ -153,9 +153,11 @@ impl World {
 
     /// A session that outlives its lease is over: it must not register its node again.
     pub(super) fn close_silent_sessions(&mut self, term: Term, view: &State) {
-        let (now, lease) = (self.now, view.settings().node_lease.as_millis() as u64);
+        let now = self.now;
+        let lease = view.settings().node_lease.as_millis() as u64;
         if let Some(leader) = self.leader_of(term) {
-            let (heard, since) = (&leader.heard, leader.since);
+            let heard = &leader.heard;
+            let since = leader.since;
             let silent = |agent: &usize| heard.get(agent).copied().unwrap_or(since) + lease <= now;
             leader.links.retain(|agent, link| link.node.is_none() || !silent(agent));
         }
@@ -191,7 +193,8 @@ impl World {
     }
 
     fn send_set(&mut self, term: Term, agent: usize, node: NodeId, view: &State) {
-        let (set, now) = (wanted(view, node), self.now);
+        let set = wanted(view, node);
+        let now = self.now;
         let Some(leader) = self.leader_of(term) else { return };
         let Some(link) = leader.links.get_mut(&agent) else { return };
         let (applies_to, old) = link.sent.take().unwrap_or_default();
@@ -219,7 +222,8 @@ impl World {
         let now = self.now;
         let Some(link) = self.link_of(term, agent) else { return };
         link.last_at = link.last_at.max(now + delay);
-        let (at, conn) = (link.last_at, link.conn);
+        let at = link.last_at;
+        let conn = link.conn;
         self.at(at - now, Event::ToAgent { agent, message: Downlink { conn, term, body } });
     }
 }
@@ -239,6 +243,7 @@ fn order(view: &State, task: TaskId, desired: TaskState) -> Option<Assignment> {
         _ => None,
     };
     let batch = spec.kind.is_batch();
-    let (observed, seq) = (record.status.state, record.status.seq);
+    let observed = record.status.state;
+    let seq = record.status.seq;
     Some(Assignment { task, job: record.job, slot: record.slot, desired, observed, seq, batch, defect })
 }

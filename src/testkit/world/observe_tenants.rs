@@ -11,7 +11,8 @@ use crate::counters::Sometimes;
 
 impl World {
     pub(super) fn observe_tenants(&mut self, before: &State, envelope: &Envelope, applied: &Applied) {
-        let (counters, state) = (&mut self.counters, &self.state);
+        let counters = &mut self.counters;
+        let state = &self.state;
         let exceeded =
             matches!(applied.outcome, Err(Rejection::Operation { kind: ErrorKind::QuotaExceeded, .. }));
         counters.record_if(exceeded, Sometimes::QuotaRefused);
@@ -43,7 +44,8 @@ impl World {
 
     /// Counts the work that a new leader inherits.
     pub(super) fn observe_election(&mut self) {
-        let (counters, state) = (&mut self.counters, &self.state);
+        let counters = &mut self.counters;
+        let state = &self.state;
         counters.record_if(state.nominees().next().is_some(), Sometimes::LeaderChangedMidPreemption);
         let moving = state.list::<Rebalance>("").any(|rebalance| !rebalance.moves.is_empty());
         counters.record_if(moving, Sometimes::LeaderChangedMidRebalance);
@@ -51,7 +53,8 @@ impl World {
 
     fn observe_batch(&mut self, change: Change, job: &Job) {
         let elected = self.leader().map_or(0, |leader| START.as_millis() + leader.since);
-        let (counters, state) = (&mut self.counters, &self.state);
+        let counters = &mut self.counters;
+        let state = &self.state;
         if let Some(run) = state.run(job.id).filter(|_| change == Change::Created) {
             counters.record(if run.scheduled { Sometimes::TickRan } else { Sometimes::Dispatched });
             counters.record_if(run.scheduled && run.time_ms < elected, Sometimes::TickCaughtUp);
@@ -65,7 +68,8 @@ impl World {
     fn observe_placement(&mut self, before: &State, task: &Task) {
         let Some(old) = before.task(task.id).filter(|old| old.node.is_none()) else { return };
         let Some(node) = task.node else { return };
-        let (counters, devices) = (&mut self.counters, task.tracking.devices());
+        let counters = &mut self.counters;
+        let devices = task.tracking.devices();
         let reused =
             !devices.is_empty() && before.tasks_on(node).any(|other| other.tracking.devices() == devices);
         counters.record_if(reused, Sometimes::DeviceReused);

@@ -48,14 +48,16 @@ impl World {
     }
 
     fn job_command(&mut self, name: &Name) -> Option<Command> {
-        let (rng, stored) = (&mut self.rng, self.state.job_named(&Name::default_namespace(), name));
+        let rng = &mut self.rng;
+        let stored = self.state.job_named(&Name::default_namespace(), name);
         let Some(stored) = stored.filter(|_| name.as_str() != GLOBAL_BATCH) else {
             return Some(Command::ApplyJob {
                 spec: Arc::new(generate::job(rng, name.as_str()).ok()?),
                 expect: None,
             });
         };
-        let (namespace, job) = (stored.namespace.to_string(), name.to_string());
+        let namespace = stored.namespace.to_string();
+        let job = name.to_string();
         Some(match (rng.below(10), self.state.deployment(stored).map(pb::Deployment::status)) {
             (0, _) => {
                 control(name, pick(rng, &[RolloutVerb::Pause, RolloutVerb::Rollback], RolloutVerb::Pause))
@@ -101,7 +103,8 @@ impl World {
 
     /// Resumes each halted deployment once and promotes all canaries, so that only a real obstacle stops a rollout.
     fn finish_deployments(&mut self) {
-        let (view, resume) = (self.state.clone(), (RESUME_MS..RESUME_MS + ROUND_MS).contains(&self.now));
+        let view = self.state.clone();
+        let resume = (RESUME_MS..RESUME_MS + ROUND_MS).contains(&self.now);
         for job in view.jobs() {
             let verb = match view.deployment(job).map(pb::Deployment::status) {
                 Some(DeploymentStatus::AwaitingPromotion) => RolloutVerb::Promote,
@@ -114,6 +117,7 @@ impl World {
 }
 
 pub(super) fn control(job: &Name, verb: RolloutVerb) -> Command {
-    let (namespace, job) = (Name::default_namespace().to_string(), job.to_string());
+    let namespace = Name::default_namespace().to_string();
+    let job = job.to_string();
     Kind::Control(pb::RolloutControl { namespace, job, version: 0, verb: verb.into() }).into()
 }

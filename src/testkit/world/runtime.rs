@@ -193,7 +193,8 @@ impl World {
         self.set_phase(index, task, TaskState::Starting);
         let at = self.agent_clock(index);
         if let Some(assigned) = self.agents[index].assigned.get_mut(&task) {
-            let (seq, restarts) = (assigned.status.seq + 1, assigned.status.restarts + 1);
+            let seq = assigned.status.seq + 1;
+            let restarts = assigned.status.restarts + 1;
             assigned.status =
                 TaskStatus { seq, restarts, at, running_since: None, ..assigned.status.clone() };
         }

@@ -49,7 +49,9 @@ impl World {
     }
 
     fn tenant_command(&mut self, job: &str) -> Option<Command> {
-        let (rng, namespace, name) = (&mut self.rng, Name::default_namespace(), job.parse::<Name>().ok()?);
+        let rng = &mut self.rng;
+        let namespace = Name::default_namespace();
+        let name = job.parse::<Name>().ok()?;
         let stored = self.state.job_named(&namespace, &name).filter(|stored| stored.status.wants_tasks());
         Some(match (job, stored.map(|_| rng.below(12))) {
             (_, Some(0)) => Command::DeleteJob { namespace, name, purge: rng.chance(0.5), expect: None },
@@ -70,7 +72,8 @@ impl World {
 }
 
 fn pause(paused: bool) -> Command {
-    let (namespace, job) = (Name::default_namespace().to_string(), PERIODIC.to_owned());
+    let namespace = Name::default_namespace().to_string();
+    let job = PERIODIC.to_owned();
     batch_operation::Action::Pause(pb::BatchPause { namespace, job, paused }).into()
 }
 

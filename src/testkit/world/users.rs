@@ -56,7 +56,8 @@ impl World {
     }
 
     fn draw_command(&mut self, job: &Name) -> Option<Command> {
-        let (namespace, name) = (Name::default_namespace(), job.clone());
+        let namespace = Name::default_namespace();
+        let name = job.clone();
         Some(match self.rng.below(10) {
             0..=5 => {
                 let spec = Arc::new(generate::job(&mut self.rng, job.as_str()).ok()?);

@@ -49,7 +49,8 @@ pub(super) fn connect(state: &State, task: &Task, mut spec: pb::TaskSpec) -> pb:
         let mode = if asked || shared || held.host == 0 { "" } else { "ingress" };
         options.publish = if_set(&PublishOptions { host_ip: held.host_ip.clone(), mode: mode.to_owned() });
         port.host = if unpublished { 0 } else { held.host };
-        (port.container, port.options) = (held.container, if_set(&options));
+        port.container = held.container;
+        port.options = if_set(&options);
     }
     let connected = attachment.address != 0 || (state.network_settings().is_bridge() && !shared);
     if connected && !attachment.networks().is_empty() {
@@ -76,7 +77,8 @@ fn is_host_endpoint(state: &State, task: &Task) -> bool {
 }
 
 fn peer(state: &State, id: u32) -> Option<pb::MapPeer> {
-    let (node, peer) = (state.node(NodeId(id))?, state.network_peer(NodeId(id))?);
+    let node = state.node(NodeId(id))?;
+    let peer = state.network_peer(NodeId(id))?;
     state.network_settings().is_enabled().then(|| pb::MapPeer {
         name: node.name.to_string(),
         address: peer.address.clone(),
@@ -128,10 +130,12 @@ fn was_serving(state: &State, task: &Task) -> bool {
 #[must_use]
 pub fn endpoint(state: &State, id: u64) -> Option<pb::MapEndpoint> {
     let task = state.task(TaskId(id)).filter(|task| task.holds_resources())?;
-    let (service, node) = (state.service(state.job(task.job)?)?, state.node(task.node?)?);
+    let service = state.service(state.job(task.job)?)?;
+    let node = state.node(task.node?)?;
     let attachment = state.attachment(task);
     let networks = attachment.map_or(&[][..], quorate_state::network::Attachment::networks);
-    let (spec, address) = (state.spec_of(task)?, attachment.map_or(0, |attachment| attachment.address));
+    let spec = state.spec_of(task)?;
+    let address = attachment.map_or(0, |attachment| attachment.address);
     let context = template::Context {
         namespace: &spec.namespace,
         job: &spec.name,
@@ -270,7 +274,8 @@ fn compare<K: Ord + Copy, V: PartialEq>(
     mut before: impl FnMut(K) -> Option<V>,
     mut now: impl FnMut(K) -> Option<V>,
 ) -> (BTreeMap<K, V>, Vec<K>) {
-    let (mut changed, mut removed) = (BTreeMap::new(), Vec::new());
+    let mut changed = BTreeMap::new();
+    let mut removed = Vec::new();
     for id in ids {
         match (before(id), now(id)) {
             (Some(_), None) => removed.push(id),

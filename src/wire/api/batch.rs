@@ -14,7 +14,8 @@ const NAMED_INDEXES: usize = 10;
 #[must_use]
 pub fn template_status(state: &State, job: &Job) -> Option<pb::TemplateStatus> {
     let spec = job.spec().filter(|spec| spec.is_template())?;
-    let (known, schedule) = (state.template(job.id)?, Schedule::of(spec));
+    let known = state.template(job.id)?;
+    let schedule = Schedule::of(spec);
     let running = schedule.as_ref().ok().filter(|_| job.status.wants_tasks() && !known.paused);
     let next = running.and_then(|schedule| schedule.ticks(Timestamp::from_millis(known.cursor_ms)).next());
     Some(pb::TemplateStatus {

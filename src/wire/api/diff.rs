@@ -34,12 +34,14 @@ pub fn spec_diff(old: Option<&JobSpec>, new: &JobSpec) -> Result<Vec<pb::FieldDi
         }
         None => BTreeSet::new(),
     };
-    let (was, is) = (flat(&before), flat(&after));
+    let was = flat(&before);
+    let is = flat(&after);
     let paths: BTreeSet<&String> = was.keys().chain(is.keys()).collect();
     let differing = paths.into_iter().filter(|path| was.get(*path) != is.get(*path));
     let mut diff = differing
         .map(|path| {
-            let (was, is) = (was.get(path), is.get(path));
+            let was = was.get(path);
+            let is = is.get(path);
             let kind = match (was, is) {
                 (None, _) => pb::DiffKind::Added,
                 (_, None) => pb::DiffKind::Removed,

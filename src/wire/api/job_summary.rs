@@ -34,7 +34,8 @@ impl JobSummary {
     /// Summarizes a job whose tasks have been counted.
     #[must_use]
     pub fn counted(state: &State, job: &Job, tally: &Tally) -> Self {
-        let (desired, latest) = (state.desired_count(job), state.deployment(job));
+        let desired = state.desired_count(job);
+        let latest = state.deployment(job);
         let relevant = latest.filter(|_| job.status == JobStatus::Active);
         let settled = tally.is_settled(job, desired) && relevant.is_none_or(|one| is_verified(job, one));
         // Clients that do not know deployments take `converged` for the success of their own update.

@@ -43,7 +43,8 @@ pub fn bare_service(record: &ServiceRecord) -> pb::Service {
 #[must_use]
 pub fn service(state: &State, record: &ServiceRecord) -> pb::Service {
     let endpoints = state.tasks_of(JobId(record.job)).filter_map(|task| {
-        let (endpoint, node) = (endpoint(state, task.id.0)?, state.node(task.node?)?);
+        let endpoint = endpoint(state, task.id.0)?;
+        let node = state.node(task.node?)?;
         Some(pb::ServiceEndpoint {
             task: task.id.to_string(),
             slot: endpoint.slot,

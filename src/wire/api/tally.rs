@@ -45,8 +45,8 @@ impl Tally {
     /// Counts the tasks of the slots from `first` to `last`.
     #[must_use]
     pub fn of_slots(state: &State, job: &Job, first: Slot, last: Slot) -> Self {
-        let (mut all, mut tasks) =
-            (Self::default(), state.tasks_of_from(job.id, (first, TaskId(0))).peekable());
+        let mut all = Self::default();
+        let mut tasks = state.tasks_of_from(job.id, (first, TaskId(0))).peekable();
         while let Some(slot) = tasks.peek().map(|task| task.slot).filter(|slot| *slot <= last) {
             let of_slot = iter::from_fn(|| tasks.next_if(|task| task.slot == slot));
             all = all.plus(Self::sum(state, job, of_slot));
@@ -71,8 +71,11 @@ impl Tally {
     /// Counts a slot's tasks, given oldest first. Tasks on down nodes neither fill nor block the slot.
     fn sum<'a>(state: &State, job: &Job, tasks: impl Iterator<Item = &'a Arc<Task>>) -> Self {
         let mut sums = Self::default();
-        let (mut alive, mut good) = (0, 0);
-        let (mut live, mut open, mut newest) = (false, false, None);
+        let mut alive = 0;
+        let mut good = 0;
+        let mut live = false;
+        let mut open = false;
+        let mut newest = None;
         let mut crash_looping = false;
         for task in tasks {
             let fills_slot = task.is_live() && task.tracking.role != SlotRole::Displaced;

@@ -95,7 +95,9 @@ fn open(filter: &[String], token: &str) -> Option<After> {
     let sealed = u64::from_str_radix(sealed, 16).ok()?;
     let body = (sealed == seal(filter, &body)).then(|| String::from_utf8(body).ok()).flatten()?;
     let mut parts = body.splitn(3, ' ');
-    let (manager, revision, key) = (parts.next()?, parts.next()?, parts.next()?);
+    let manager = parts.next()?;
+    let revision = parts.next()?;
+    let key = parts.next()?;
     Some(After {
         manager: manager.to_owned(),
         revision: Revision(revision.parse().ok()?),

@@ -94,8 +94,8 @@ pub fn task(state: &State, task: &Task) -> pb::Task {
     let job = state.job(task.job).map(|job| (job.namespace.clone(), job.name.clone()));
     let node = task.node.and_then(|id| state.node(id));
     let node_down = node.is_some_and(|node| node.status == NodeStatus::Down);
-    let (node, attachment) =
-        (node.map(|node| node.name.clone()), state.attachment_record(task).map(Box::new));
+    let node = node.map(|node| node.name.clone());
+    let attachment = state.attachment_record(task).map(Box::new);
     let mut shown = task_in(task, &TaskSetting { job, node, node_down, attachment });
     if shown.reason.is_empty() {
         shown.reason = state.waiting_reason(task).unwrap_or_default();

@@ -99,8 +99,10 @@ fn a_status_stays_small_however_much_is_wrong() {
 
 #[test]
 fn every_rejection_has_its_reason() {
-    let (namespace, web) = (Name::default_namespace(), name("web"));
-    let (stored, sent) = (Revision(9), Revision(7));
+    let namespace = Name::default_namespace();
+    let web = name("web");
+    let stored = Revision(9);
+    let sent = Revision(7);
     let mut list = InvalidList::default();
     list.push("replicas", "too many");
     let job = |reason| (reason, Some(("job", "default/web")));

@@ -73,11 +73,13 @@ fn seal(envelope: &Envelope, (format, since): Format) -> pb::Envelope {
 }
 
 fn open(value: pb::Envelope, at: Revision) -> Result<Envelope, Halt> {
-    let (kind, format) = (value.kind, value.format);
+    let kind = value.kind;
+    let format = value.format;
     if kind == 0 || format == 0 {
         return Err(bad("command", "has no kind or no format"));
     }
-    let (needs, newest) = (ClusterVersion(value.needs), ClusterVersion::NEWEST);
+    let needs = ClusterVersion(value.needs);
+    let newest = ClusterVersion::NEWEST;
     let known = u16::try_from(kind).ok().and_then(CommandKind::from_number);
     let Some(known) = known.filter(|_| FORMATS.iter().any(|(known, _)| *known == format) && needs <= newest)
     else {

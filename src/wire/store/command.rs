@@ -54,7 +54,8 @@ pub(super) fn encode(command: &Command) -> Vec<u8> {
         C::RemoveTasks { tasks } => pb::RemoveTasks { task_deltas: packed(tasks) }.encode_to_vec(),
         C::RestartTasks { tasks } => pb::RestartTasks { task_deltas: packed(tasks) }.encode_to_vec(),
         C::OrderTask { task, order, expect } => {
-            let (order, expect) = (Some(order.into()), expect.map(Into::into));
+            let order = Some(order.into());
+            let expect = expect.map(Into::into);
             pb::OrderTask { task: task.0, order, expect }.encode_to_vec()
         }
         C::RegisterNode { name, agent, facts } => {

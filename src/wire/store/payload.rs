@@ -121,7 +121,8 @@ impl TryFrom<pb::AssignTasks> for Command {
     type Error = Halt;
 
     fn try_from(value: pb::AssignTasks) -> Result<Self, Halt> {
-        let (tasks, nodes) = (value.task_deltas.len(), value.nodes.len());
+        let tasks = value.task_deltas.len();
+        let nodes = value.nodes.len();
         if tasks != nodes {
             return Err(bad("placements", format!("name {tasks} tasks but {nodes} nodes")));
         }

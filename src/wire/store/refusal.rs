@@ -94,12 +94,14 @@ impl TryFrom<pb::Refusal> for Rejection {
             }
             Kind::JobTypeChanged(change) => {
                 let (namespace, name) = job(change.job)?;
-                let (stored, sent) = (job_type(&change.stored)?, job_type(&change.sent)?);
+                let stored = job_type(&change.stored)?;
+                let sent = job_type(&change.sent)?;
                 Self::JobTypeChanged { namespace, name, stored, sent }
             }
             Kind::EtagMismatch(one) => {
                 let (namespace, name) = job(one.job)?;
-                let (stored, sent) = (Revision(one.stored), Revision(one.sent));
+                let stored = Revision(one.stored);
+                let sent = Revision(one.sent);
                 Self::EtagMismatch { namespace, name, stored, sent, by: one.by.into(), at: moment(one.at_ms) }
             }
             Kind::TaskNotFound(task) => Self::TaskNotFound { task: TaskId(task) },

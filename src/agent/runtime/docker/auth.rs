@@ -117,7 +117,8 @@ async fn read(path: &Path, image: &Image, server: &str) -> Result<Login, Fault> 
 /// Runs the lookup on its own thread, so that a hung helper cannot block the agent's exit. `None` on a timeout.
 async fn run_helper(config: String, key: String) -> Option<Result<DockerCredential, Error>> {
     let lookup = async {
-        let (permit, (sender, result)) = (HELPERS.acquire().await.ok()?, oneshot::channel());
+        let permit = HELPERS.acquire().await.ok()?;
+        let (sender, result) = oneshot::channel();
         let run = move || {
             let _late = sender.send(get_credential_from_reader(config.as_bytes(), &key));
             drop(permit);

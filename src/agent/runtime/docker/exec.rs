@@ -77,7 +77,8 @@ impl DockerRuntime {
         let program = order.command.first().cloned().unwrap_or_default();
         let size = (order.tty && order.rows > 0 && order.columns > 0).then_some((order.rows, order.columns));
         let marker = format!("{MARKER}={}", RequestId::generate(self.clock.now(), &mut Rng::from_entropy()));
-        let (user, has_input) = (order.user.clone(), order.stdin);
+        let user = order.user.clone();
+        let has_input = order.stdin;
         let created = engine.create_exec(&unit.to_string(), options(order, &marker)).await;
         if let Some(why) = created.as_ref().err().and_then(unknown_account) {
             return NotStarted::Command(format!("cannot run {program}: {why}"), NOT_EXECUTABLE)
@@ -336,7 +337,8 @@ async fn forward_output(
     clock: &Clock,
 ) -> Forwarded {
     // A busy engine's error may arrive after the command was assumed to have started.
-    let (mut started, mut has_output) = (false, false);
+    let mut started = false;
+    let mut has_output = false;
     let mut withheld: Option<Bytes> = None;
     loop {
         let received = match (started, withheld.is_some()) {

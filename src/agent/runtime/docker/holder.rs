@@ -111,7 +111,8 @@ pub(super) fn prepare_for_overlay(body: &mut ContainerCreateBody, main: &Work) {
         body.domainname.as_ref().map(|domain| format!("{hostname}.{domain} ")).unwrap_or_default();
     host.extra_hosts.get_or_insert_default().push(format!("{full_name}{hostname}:{address}"));
     // The network daemon publishes the ports and resolves names.
-    (host.network_mode, host.port_bindings) = (Some("none".to_owned()), None);
+    host.network_mode = Some("none".to_owned());
+    host.port_bindings = None;
     host.dns = Some(vec![network.gateway.clone()]);
     // As under Compose, a named replica gets the node's search list.
     if main.sandbox.replica_name().is_none() {

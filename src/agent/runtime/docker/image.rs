@@ -82,7 +82,8 @@ impl Images {
         clock: &Clock,
     ) -> Result<(), Fault> {
         let mut latest: BTreeMap<Option<String>, (String, Option<i64>)> = BTreeMap::new();
-        let (mut progressed, mut downloads) = (clock.monotonic(), self.downloads.load(Relaxed));
+        let mut progressed = clock.monotonic();
+        let mut downloads = self.downloads.load(Relaxed);
         loop {
             let any = |wanted: &str| latest.values().any(|(status, _)| status == wanted);
             let limit = if any("Extracting") { EXTRACT_TIMEOUT } else { STALL_TIMEOUT };
@@ -108,7 +109,8 @@ impl Images {
                     return Err(Fault::transient(format!("cannot pull {image}: no progress for {limit}")));
                 }
             }
-            (progressed, downloads) = (clock.monotonic(), self.downloads.load(Relaxed));
+            progressed = clock.monotonic();
+            downloads = self.downloads.load(Relaxed);
         }
     }
 }
@@ -119,7 +121,9 @@ impl DockerRuntime {
     /// # Errors
     /// As classified by [`Operation::Pull`]. Permanent if the image is missing and the policy forbids pulling.
     pub(super) async fn provide(&self, work: &Work) -> Result<(), Fault> {
-        let (engine, unit, secret) = (self.engine().await?, &work.unit, work.secrets.registry.as_ref());
+        let engine = self.engine().await?;
+        let unit = &work.unit;
+        let secret = work.secrets.registry.as_ref();
         let job = secret.map(|_| (unit.job.clone(), unit.version));
         let namespace = unit.namespace.clone();
         let platform = tuning::platform(&work.spec).to_owned();

@@ -91,10 +91,14 @@ pub(super) fn unix_nanos(text: &str) -> Option<u64> {
 fn instant(text: &str) -> Option<(u64, u32)> {
     let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
     let mut date = date.splitn(3, '-').map(|part| part.parse::<u16>().ok().map(u64::from));
-    let (year, month, day) = (date.next()??, date.next()??, date.next()??);
+    let year = date.next()??;
+    let month = date.next()??;
+    let day = date.next()??;
     let (clock, fraction) = time.split_once('.').unwrap_or((time, ""));
     let mut clock = clock.splitn(3, ':').map(|part| part.parse::<u16>().ok().map(u64::from));
-    let (hour, minute, second) = (clock.next()??, clock.next()??, clock.next()??);
+    let hour = clock.next()??;
+    let minute = clock.next()??;
+    let second = clock.next()??;
     let nanos: u32 = format!("{fraction:0<9}").get(..9)?.parse().ok()?;
     if year < 1970 || !(1..=12).contains(&month) {
         return None;

@@ -76,7 +76,8 @@ impl Count {
         }
         // The two streams can be out of order, but by far less than a second.
         if *count > 0 && time >= (*from + 1) * SECOND {
-            (self.at.from, self.at.count) = (*from, *count);
+            self.at.from = *from;
+            self.at.count = *count;
             self.next = None;
         }
         self.at
@@ -164,7 +165,8 @@ impl DockerRuntime {
     ) -> Result<Read, ApiError> {
         let mut entries = self.entries(unit, after.from, follow).await?;
         let mut count = Count::since(after.from);
-        let (mut passed, mut idle) = (0, IDLE.0);
+        let mut passed = 0;
+        let mut idle = IDLE.0;
         loop {
             let entry = tokio::select! {
                 entry = entries.next() => entry,
@@ -192,7 +194,8 @@ impl DockerRuntime {
                 continue;
             };
             let cursor = count.pass(time);
-            (passed, idle) = (passed + 1, IDLE.0);
+            passed = passed + 1;
+            idle = IDLE.0;
             match placement(passed, after, counted, time) {
                 Placement::Before => continue,
                 Placement::Other => return Ok(Read::Lost),

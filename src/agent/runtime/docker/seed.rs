@@ -200,7 +200,8 @@ pub(super) async fn modified(engine: &Docker, container: &str, path: &Path) -> R
 /// A tar archive with the `content` of `source` at `path`. The directories above it get the file's owner.
 fn archive(source: &Path, content: &[u8], path: &Path) -> io::Result<Vec<u8>> {
     let metadata = std::fs::metadata(source)?;
-    let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    let mut builder = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
     header.set_uid(metadata.uid().into());
     header.set_gid(metadata.gid().into());
     header.set_mtime(copy_time(content));

@@ -55,7 +55,8 @@ async fn adopt(engine: &Docker, container: &str, directory: &Path, like: &Path) 
     if old.uid()? != 0 || !old.entry_type().is_dir() {
         return Ok(());
     }
-    let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    let mut builder = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
     header.set_entry_type(tar::EntryType::Directory);
     header.set_size(0);
     header.set_mode(old.mode()?);

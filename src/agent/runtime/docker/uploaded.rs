@@ -146,7 +146,8 @@ impl DockerRuntime {
             .storage
             .as_deref()
             .ok_or_else(|| Fault::permanent(format!("no manager can send {image}")))?;
-        let (node, agent_id) = (client.node.clone(), client.agent_id.clone());
+        let node = client.node.clone();
+        let agent_id = client.agent_id.clone();
         let request =
             DescribeImageRequest { node, agent_id, task_id: unit.task.0, reference: image.to_owned() };
         let sent = request.clone();
@@ -211,7 +212,8 @@ struct Archive<'a> {
 impl Archive<'_> {
     /// The manifest comes last, so that the engine loads nothing unless every blob was verified.
     async fn write(self, blobs: &[ImageBlob], named: &[String]) -> Result<(), Fault> {
-        let (mut sizes, mut names) = (BTreeMap::new(), Vec::new());
+        let mut sizes = BTreeMap::new();
+        let mut names = Vec::new();
         for blob in blobs {
             sizes.insert(blob.digest.clone(), (0, blob.size_bytes));
             names.push(blob.digest.as_str());
@@ -242,7 +244,9 @@ impl Archive<'_> {
     /// Sends a blob, and returns the digest of its uncompressed content.
     async fn content(&self, digest: &str, size: u64, is_compressed: bool) -> Result<String, Fault> {
         let mut unpacked = None;
-        let (image, mut checksum, mut offset) = (&self.request.reference, Checksum::default(), 0);
+        let image = &self.request.reference;
+        let mut checksum = Checksum::default();
+        let mut offset = 0;
         while offset < size {
             let data = read(self.client, &self.request, digest, offset).await?;
             if data.is_empty() || data.len() as u64 > size - offset {

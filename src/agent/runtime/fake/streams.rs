@@ -77,7 +77,8 @@ impl FakeRuntime {
             };
             for Written { at, stderr, text } in written {
                 next += 1;
-                let (seconds, millis) = (at.as_millis() / 1_000, at.as_millis() % 1_000);
+                let seconds = at.as_millis() / 1_000;
+                let millis = at.as_millis() % 1_000;
                 let nanos = i32::try_from(millis).unwrap_or(0) * 1_000_000;
                 let line = LogLine {
                     time: (i64::try_from(seconds).unwrap_or(i64::MAX), nanos),

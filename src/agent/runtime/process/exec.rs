@@ -104,7 +104,8 @@ impl ProcessRuntime {
                 () = output.closed() => {}
             }
         });
-        let (mut copied, mut left) = (None, false);
+        let mut copied = None;
+        let mut left = false;
         let status = loop {
             tokio::select! {
                 status = child.wait() => break status,
@@ -151,7 +152,8 @@ impl ProcessRuntime {
         if !order.user.is_empty() {
             let user = user::resolve(&order.user)
                 .map_err(|fault| NotStarted::Command(cannot(fault.message), NOT_EXECUTABLE))?;
-            (launch.user, launch.groups) = (Some(user), user::groups(&order.user));
+            launch.user = Some(user);
+            launch.groups = user::groups(&order.user);
             env.extend(user::environment(launch.user, &dir.home()));
         }
         if !order.workdir.is_empty() {

@@ -98,7 +98,8 @@ fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
         && let Some(next) = files.range(base + 1..).next()
     {
         lost |= *next.0 > start;
-        (base, start) = (*next.0, *next.0);
+        base = *next.0;
+        start = *next.0;
     }
     let Some((file, size)) = files.get(&base) else { return Ok(Chunk::default()) };
     let is_last = files.range(base + 1..).next().is_none();
@@ -109,7 +110,8 @@ fn chunk(path: &Path, at: Option<u64>) -> io::Result<Chunk> {
     let whole = start + bytes.len() as u64 == base + size && !is_last;
     let modified = file.metadata()?.modified().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     let modified = modified.unwrap_or_default().as_millis();
-    let (mut lines, mut next) = (Vec::new(), start);
+    let mut lines = Vec::new();
+    let mut next = start;
     for record in bytes.split_inclusive(|byte| *byte == b'\n') {
         let ended = record.ends_with(b"\n");
         if !ended && !whole && record.len() < MAX_RECORD {
@@ -201,7 +203,8 @@ mod tests {
     }
 
     fn write(path: &Path, sizes: &[usize]) -> Vec<String> {
-        let (mut base, mut all) = (0, Vec::new());
+        let mut base = 0;
+        let mut all = Vec::new();
         for (index, size) in sizes.iter().enumerate() {
             let number = u32::try_from(sizes.len() - 1 - index).unwrap();
             let mut text = format!("@{base}\n");

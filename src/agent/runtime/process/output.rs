@@ -46,10 +46,13 @@ impl Copier<'_> {
     /// Copies everything that was written before the command exited.
     pub(super) async fn copy(&self, mut source: Source<'_>) -> io::Result<()> {
         let wrap = if matches!(source, Source::Stderr(_)) { ExecOutput::Stderr } else { ExecOutput::Stdout };
-        let (mut buffer, mut exited) = (vec![0; CHUNK], self.exited.clone());
-        let (mut patience, mut drained) = (DRAIN_TIMEOUT, 0);
+        let mut buffer = vec![0; CHUNK];
+        let mut exited = self.exited.clone();
+        let mut patience = DRAIN_TIMEOUT;
+        let mut drained = 0;
         while drained < MAX_DRAIN_BYTES {
-            let (draining, began) = (*exited.borrow_and_update(), self.clock.monotonic());
+            let draining = *exited.borrow_and_update();
+            let began = self.clock.monotonic();
             let count = tokio::select! {
                 biased;
                 count = source.read(&mut buffer) => count?,

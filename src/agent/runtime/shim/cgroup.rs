@@ -186,7 +186,8 @@ mod tests {
 
     #[test]
     fn v2_uses_one_directory_outside_the_agents_cgroup() {
-        let (mount, mut cgroup) = (tempfile::tempdir().unwrap(), Cgroup::default());
+        let mount = tempfile::tempdir().unwrap();
+        let mut cgroup = Cgroup::default();
         for file in ["cgroup.controllers", "cgroup.procs"] {
             write(mount.path(), file, "").unwrap();
         }
@@ -211,7 +212,8 @@ mod tests {
 
     #[test]
     fn v1_nests_below_the_agents_cgroups() {
-        let (mount, mut cgroup) = (tempfile::tempdir().unwrap(), Cgroup::default());
+        let mount = tempfile::tempdir().unwrap();
+        let mut cgroup = Cgroup::default();
         let parents = ["pids", "memory/a", "cpu/b"].map(|path| mount.path().join(path));
         parents.iter().for_each(|path| fs::create_dir_all(path).unwrap());
         cgroup

@@ -277,7 +277,8 @@ mod tests {
             text in "([a-c]{0,9}\n){0,6}[a-c]{0,5}", cut in 1_usize..9, long in 0_usize..40_000,
         ) {
             let text = format!("{}{text}", "x".repeat(long));
-            let (mut lines, mut pieces) = (Lines::default(), Vec::new());
+            let mut lines = Lines::default();
+            let mut pieces = Vec::new();
             let mut give = |data: &[u8], unfinished: bool| {
                 pieces.push((String::from_utf8(data.to_vec()).unwrap(), unfinished));
             };

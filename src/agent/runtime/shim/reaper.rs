@@ -34,7 +34,8 @@ pub(super) fn wait_for(main: i32) -> io::Result<ExitStatus> {
 /// Kills the shim's descendants and the members of the cgroup, and removes the cgroup.
 pub(super) fn kill_all(cgroup: &Cgroup) {
     for _ in 0..KILL_ATTEMPTS {
-        let (destroyed, childless) = (cgroup.destroy(), kill_children());
+        let destroyed = cgroup.destroy();
+        let childless = kill_children();
         if destroyed && childless {
             return;
         }

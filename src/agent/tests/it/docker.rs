@@ -77,7 +77,8 @@ async fn the_probe_returns_the_engine_version() {
 
 #[tokio::test]
 async fn a_container_runs_to_its_exit_code_and_is_removed() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "echo out; exit 3");
     assert_eq!(runtime.inspect(&work.unit).await, Ok(Observed::Absent));
     let (exit, output) = outcome(&runtime, &work).await;
@@ -90,7 +91,8 @@ async fn a_container_runs_to_its_exit_code_and_is_removed() {
 
 #[tokio::test]
 async fn the_container_matches_its_spec() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("file"), "from the node").unwrap();
     let script = "id -u; pwd; echo $GREETING; echo $0; cat /host/file; \
@@ -142,7 +144,8 @@ async fn an_executable_config_runs() {
 
 #[tokio::test]
 async fn a_tmpfs_is_empty_and_writable_in_every_run_and_a_cpu_limit_fits_the_node() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let mut work =
         cluster.shell(1, "mkdir /scratch/new && grep -q '^tmpfs /scratch tmpfs .*noexec' /proc/mounts");
     work.spec.user = Some("10001".to_owned());
@@ -161,7 +164,8 @@ async fn a_tmpfs_is_empty_and_writable_in_every_run_and_a_cpu_limit_fits_the_nod
 
 #[tokio::test]
 async fn a_named_volume_outlives_its_container() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let volume = format!("quorate-test-{}", cluster.0.to_lowercase());
     let with_volume = |mut work: Work| {
         work.spec.mounts = vec![Mount { volume: name("data"), target: "/data".to_owned(), read_only: false }];
@@ -169,8 +173,8 @@ async fn a_named_volume_outlives_its_container() {
             [(name("data"), Volume::Named { source: volume.clone(), options: Default::default() })].into();
         work
     };
-    let (first, second) =
-        (with_volume(cluster.shell(1, "echo kept > /data/x")), with_volume(cluster.shell(2, "cat /data/x")));
+    let first = with_volume(cluster.shell(1, "echo kept > /data/x"));
+    let second = with_volume(cluster.shell(2, "cat /data/x"));
     assert_eq!(outcome(&runtime, &first).await.0.code, Some(0));
     runtime.remove(&first.unit).await.unwrap();
     assert_eq!(outcome(&runtime, &second).await.1, "kept");
@@ -180,7 +184,8 @@ async fn a_named_volume_outlives_its_container() {
 
 #[tokio::test]
 async fn a_published_port_works_and_a_conflict_is_transient() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let host = ReservedPort::new().unwrap().leak().port();
     let publish = |mut work: Work| {
         work.ports = [(
@@ -205,7 +210,8 @@ async fn a_published_port_works_and_a_conflict_is_transient() {
 
 #[tokio::test]
 async fn stop_escalates_to_sigkill() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let mut polite = cluster.shell(1, "trap 'exit 7' INT; echo ready; while :; do sleep 0.05; done");
     polite.spec.stop = StopPolicy { signal: "SIGINT".to_owned(), grace: Duration::from_secs(30) };
     run(&runtime, &polite).await;
@@ -250,7 +256,8 @@ async fn another_agent_finds_what_runs_and_learns_its_exit_code() {
 
 #[tokio::test]
 async fn an_oom_kill_is_reported() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     // The engine misses OOM kills in the first moments after a start.
     let mut work = cluster.shell(1, "sleep 1; exec dd if=/dev/zero of=/dev/null bs=200M count=1");
     work.spec.limit.memory_bytes = 8 << 20;
@@ -260,7 +267,8 @@ async fn an_oom_kill_is_reported() {
 
 #[tokio::test]
 async fn start_failures_have_a_reason() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let mut work = cluster.shell(1, "");
     work.spec.command = vec!["/bin/nope".to_owned()];
     runtime.create(&work).await.unwrap();
@@ -278,7 +286,9 @@ async fn start_failures_have_a_reason() {
 
 #[tokio::test]
 async fn an_image_is_pulled_when_it_is_missing() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
     let mut work = cluster.shell(1, "");
     work.spec.image = Some(registry.image.clone());
     let fault = runtime.pull(&work).await.unwrap_err();
@@ -303,7 +313,9 @@ async fn an_image_is_pulled_when_it_is_missing() {
 
 #[tokio::test]
 async fn pull_failures_have_a_reason() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
     let mut work = cluster.shell(1, "");
     work.spec.pull = ImagePull::IfMissing;
     let nobody = ReservedPort::new().unwrap().leak();

@@ -113,7 +113,8 @@ async fn the_environment_holds_what_the_job_says_the_user_and_a_path() {
 
 #[tokio::test]
 async fn arguments_working_directory_and_user_are_honoured() {
-    let (root, place) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let place = tempfile::tempdir().unwrap();
     let runtime = processes(root.path());
     let mut work = shell(1, "pwd; id -u; echo \"$1\"");
     work.spec.args = vec!["sh".to_owned(), "an argument".to_owned()];
@@ -260,7 +261,8 @@ async fn start_is_idempotent() {
 #[tokio::test]
 async fn starts_at_the_same_time_start_one() {
     let root = tempfile::tempdir().unwrap();
-    let (a, b) = (processes(root.path()), processes(root.path()));
+    let a = processes(root.path());
+    let b = processes(root.path());
     let work = shell(1, "echo $$; exec sleep 600");
     a.create(&work).await.unwrap();
     let (a_saw, b_saw) = tokio::join!(a.start(&work), b.start(&work));

@@ -43,7 +43,8 @@ pub(crate) fn processes() -> RuntimeConfig {
 
 #[tokio::test]
 async fn pressure_is_reported_and_tasks_keep_running() {
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let mut config = config(dir.path(), &manager.address, processes());
     config.pressure =
         Some(Pressure { disk_used_percent: 0, disk_free_bytes: 0, memory_available_percent: 101 });

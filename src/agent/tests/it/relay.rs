@@ -43,7 +43,8 @@ impl Drop for Process {
 
 impl Fixture {
     async fn set(storage: Storage, task: Assignment) -> Self {
-        let (manager, store) = (Manager::start().await, FakeStore::new());
+        let manager = Manager::start().await;
+        let store = FakeStore::new();
         let process = matches!(storage, Storage::Directory(_));
         let processes = process.then(|| ProcessConfig { shim: shim(), logs: LogLimits::default() });
         let config = AgentConfig {
@@ -342,7 +343,9 @@ async fn exec_inherits_the_task_context_and_ends_on_disconnect() {
         ("no-such-user", "", "no user \"no-such-user\" on this node"),
         ("", "/no/place", "working directory /no/place: No such file or directory"),
     ] {
-        let (user, workdir, command) = (user.to_owned(), workdir.to_owned(), vec!["true".to_owned()]);
+        let user = user.to_owned();
+        let workdir = workdir.to_owned();
+        let command = vec!["true".to_owned()];
         let order = ExecOrder { task_id: 1, command, user, workdir, ..ExecOrder::default() };
         let received = fixture.relay(Order::Exec(order)).await.outcome().await;
         assert_eq!(received, (String::new(), format!("cannot run true: {why}\n"), 126));

@@ -165,7 +165,8 @@ async fn ends_and_failures_are_reported_with_their_reasons() {
             seen.extend(ended.map(|status| (status.task_id, (status.state, status.restarts, status.reason))));
         }
     }
-    let (failed, rejected) = (TaskState::Failed.number().into(), TaskState::Rejected.number().into());
+    let failed = TaskState::Failed.number().into();
+    let rejected = TaskState::Rejected.number().into();
     assert_eq!(seen[&1], (failed, 0, "cannot start: no such program".to_owned()));
     assert_eq!(seen[&3], (failed, 3, "exit 9, all 3 restarts in 5m are used up".to_owned()));
     assert_eq!(seen[&4], (rejected, 0, "this node offers no docker runtime".to_owned()));
@@ -174,7 +175,8 @@ async fn ends_and_failures_are_reported_with_their_reasons() {
 
 #[tokio::test]
 async fn a_redirect_is_followed_and_the_managers_are_remembered() {
-    let (follower, leader) = (Manager::start().await, Manager::start().await);
+    let follower = Manager::start().await;
+    let leader = Manager::start().await;
     let dir = tempfile::tempdir().unwrap();
     let store = FakeStore::new();
     let (agent, _) = start(config(in_dir(dir.path()), &store, &[&follower.address])).await;
@@ -198,7 +200,8 @@ async fn a_redirect_is_followed_and_the_managers_are_remembered() {
 
 #[tokio::test]
 async fn managers_that_send_it_in_circles_do_not_make_it_spin() {
-    let (a, b) = (Manager::start().await, Manager::start().await);
+    let a = Manager::start().await;
+    let b = Manager::start().await;
     // Timers fire only when the test advances this clock.
     let clock = Clock::manual(quorate_base::Timestamp::from_millis(1_000_000));
     let config = config(Storage::Memory, &FakeStore::new(), &[&a.address]);
@@ -215,7 +218,8 @@ async fn managers_that_send_it_in_circles_do_not_make_it_spin() {
 
 #[tokio::test]
 async fn a_manager_that_says_nothing_does_not_keep_it_from_the_others() {
-    let (manager, silent) = (Manager::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let manager = Manager::start().await;
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (_agent, _) = in_memory(&manager).await;
     manager.accept().await.redirect(&silent.local_addr().unwrap().to_string(), &[]).await;
     let (dialled, _) = soon("a connection", silent.accept()).await.unwrap();
@@ -423,7 +427,8 @@ async fn a_damaged_ledger_is_rebuilt() {
     conn.fence = Fence { epoch: 2, term: 3 };
     conn.welcome(&[]).await;
     let mut first = fake_task(1, &[]);
-    (first.observed_state, first.observed_seq) = (TaskState::Running.number().into(), running.seq);
+    first.observed_state = TaskState::Running.number().into();
+    first.observed_seq = running.seq;
     let mut ended = fake_task(3, &[]);
     ended.observed_state = TaskState::Complete.number().into();
     conn.complete(vec![first, ended]).await;
@@ -443,7 +448,8 @@ async fn a_task_that_ended_is_not_started_by_a_wiped_agent() {
     let (agent, store) = in_memory(&manager).await;
     let mut conn = manager.accept_as_leader(1).await;
     let mut ended = fake_task(1, &[]);
-    (ended.observed_state, ended.observed_seq) = (TaskState::Failed.number().into(), 12);
+    ended.observed_state = TaskState::Failed.number().into();
+    ended.observed_seq = 12;
     let mut lost = fake_task(2, &[]);
     lost.observed_state = TaskState::Running.number().into();
     conn.complete(vec![ended, lost]).await;
@@ -473,7 +479,9 @@ async fn two_agents_on_one_directory_are_refused() {
 
 #[tokio::test]
 async fn a_removed_node_label_rejects_new_tasks_but_not_running_ones() {
-    let (manager, dir, store) = (Manager::start().await, tempfile::tempdir().unwrap(), FakeStore::new());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = FakeStore::new();
     let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let task = |id| with_variable(fake_task(id, &[]), "${node.labels.zone}");
     let (agent, _) = start(config.clone()).await;

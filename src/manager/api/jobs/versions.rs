@@ -106,7 +106,8 @@ impl JobApi {
         // The key covers the request, not the command, whose digests may differ on a retry.
         let idempotency = request_hash_of(&request.request_id, || pb::fingerprint("RestartJob", &request))?;
         let idempotency = idempotency.filter(|_| !request.validate_only);
-        let (view, mut warnings) = (self.core.view(None).await?, Vec::new());
+        let view = self.core.view(None).await?;
+        let mut warnings = Vec::new();
         if request.pull && replayed(&view, idempotency.as_ref()).is_none() {
             let job = find(&view, &key)?;
             let spec = retained(job, job.version)?;
@@ -138,7 +139,8 @@ impl JobApi {
             one.pull != ImagePull::Never && one.image.as_ref().is_some_and(|image| !image.contains('@'))
         });
         for container in spec.containers.values_mut() {
-            (container.digest, container.pull) = (None, ImagePull::Always);
+            container.digest = None;
+            container.pull = ImagePull::Always;
         }
         let warnings = self.relays.pin(view, &mut spec).await.warnings(&spec);
         let mut digests = BTreeMap::new();
@@ -169,7 +171,8 @@ fn retained(job: &Job, version: JobVersion) -> Result<&JobSpec, ApiError> {
 }
 
 fn describe(view: &State, job: &Job, version: JobVersion, tasks: u32) -> Result<pb::JobVersion, ApiError> {
-    let (spec, info) = (retained(job, version)?, job.version_info(version));
+    let spec = retained(job, version)?;
+    let info = job.version_info(version);
     let mut diff = spec_diff(Some(retained(job, previous(job, version))?), spec)?;
     diff.truncate(MAX_DIFFS);
     for value in diff.iter_mut().flat_map(|field| [&mut field.old, &mut field.new]) {

@@ -34,7 +34,8 @@ impl NodeApi {
         request_id: &str,
         validate_only: bool,
     ) -> Result<Edited, ApiError> {
-        let (node, command) = (name("name", node)?, Command::from(kind));
+        let node = name("name", node)?;
+        let command = Command::from(kind);
         let idempotency = idempotency_key(request_id, &command)?;
         let view = self.core.view(None).await?;
         if replayed(&view, idempotency.as_ref()).is_none() {
@@ -66,7 +67,8 @@ impl NodeApi {
             let millis = millis.ok().filter(|millis| Duration::from_millis(*millis) <= MAX_DEADLINE);
             millis.ok_or_else(|| invalid(Invalid::new("deadline", "must be from 0s to 365 days")))
         });
-        let (node, deadline_ms) = (request.name.clone(), deadline.transpose()?);
+        let node = request.name.clone();
+        let deadline_ms = deadline.transpose()?;
         let kind = if request.cancel {
             Kind::Undrain(NodeUndrain { node })
         } else {

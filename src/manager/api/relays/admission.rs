@@ -24,7 +24,8 @@ pub(super) struct Admission {
 impl Admission {
     /// Queues tasks that have not been seen before.
     pub(super) fn offer(&mut self, sources: impl IntoIterator<Item = Source>) {
-        let (known, before) = (&mut self.known, self.waiting.len());
+        let known = &mut self.known;
+        let before = self.waiting.len();
         self.waiting.extend(sources.into_iter().filter(|source| known.insert(source.task.id)));
         self.changed |= self.waiting.len() > before;
     }

@@ -191,7 +191,8 @@ async fn relay_input(speaker: &Speaker, mut inbound: Streaming<pb::ExecRequest>)
             Ok(Some(exec_request::Body::Stdin(bytes))) => relay_response::Body::Stdin(bytes),
             Ok(Some(exec_request::Body::StdinClosed(closed))) => relay_response::Body::StdinClosed(closed),
             Ok(Some(exec_request::Body::Resize(size))) => {
-                let (rows, columns) = (size.rows.min(MAX_CELLS), size.columns.min(MAX_CELLS));
+                let rows = size.rows.min(MAX_CELLS);
+                let columns = size.columns.min(MAX_CELLS);
                 relay_response::Body::Resize(agent::RelayResize { rows, columns })
             }
             Ok(Some(exec_request::Body::Signal(signal))) => match signal_name("signal", &signal) {

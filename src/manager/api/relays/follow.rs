@@ -137,9 +137,11 @@ async fn follow_to_end(
     send: &mpsc::Sender<LogItem>,
 ) -> Result<String, Disconnected> {
     let mut delays = RECONNECT_BACKOFF.delays(quorate_base::rand::Rng::from_entropy());
-    let (mut reached, mut received) = (Progress::default(), String::new());
+    let mut reached = Progress::default();
+    let mut received = String::new();
     loop {
-        let (before, paused) = (reached.cursor.clone(), reached.paused);
+        let before = reached.cursor.clone();
+        let paused = reached.paused;
         let outcome = read(relays, caller, source, &mut reached, send, None).await;
         if reached.cursor != before {
             delays.reset();

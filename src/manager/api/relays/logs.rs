@@ -72,7 +72,8 @@ impl Relays {
             // Nothing to read is an error here, not an empty log.
             placed(&view, only.task.clone())?;
         }
-        let (meta, pulse) = (Some(self.core.meta(&view)), Some(duration(KEEPALIVE_INTERVAL)));
+        let meta = Some(self.core.meta(&view));
+        let pulse = Some(duration(KEEPALIVE_INTERVAL));
         // Include tasks with no lines yet, so that a resuming client misses none of them.
         let first =
             pb::ReadLogsResponse { meta, pulse, positions: positions(&sources), ..Default::default() };
@@ -123,7 +124,8 @@ impl Reader {
         for source in sources {
             let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
             items.push(receive);
-            let (relays, fail) = (self.relays.clone(), fail.clone());
+            let relays = self.relays.clone();
+            let fail = fail.clone();
             let caller = self.caller.clone();
             self.group.spawn(TaskKind::best_effort("log"), async move {
                 let mut progress = Progress::default();
@@ -187,7 +189,8 @@ pub(super) async fn read(
     let _permit = node_permit(&relays.node_logs, caller, &name, "logs")?;
     let mut order = source.order.clone();
     if let Some(cursor) = &reached.cursor {
-        (order.cursor, order.tail) = (cursor.clone(), None);
+        order.cursor = cursor.clone();
+        order.tail = None;
     }
     let mut link = relays.dispatcher.open_relay(node, &name, Order::Logs(order)).await?;
     if std::mem::take(&mut reached.paused) {

@@ -106,7 +106,8 @@ pub(super) async fn send_ready(
     ready: &mut mpsc::Receiver<LogItem>,
     output: &mut Output<pb::ReadLogsResponse>,
 ) -> Result<Vec<TaskId>, Disconnected> {
-    let (mut batch, mut ended) = (Batch::default(), Vec::new());
+    let mut batch = Batch::default();
+    let mut ended = Vec::new();
     let mut next = Some(first);
     while let Some(item) = next {
         match item {
@@ -145,7 +146,8 @@ mod tests {
 
     /// Merges sources that have lines at these times.
     async fn merged(times: Vec<Vec<i64>>) -> Vec<(i64, String)> {
-        let (mut senders, mut sources) = (Vec::new(), Vec::new());
+        let mut senders = Vec::new();
+        let mut sources = Vec::new();
         for times in &times {
             let (send, source) = mpsc::channel(times.len().max(1));
             for at in times {

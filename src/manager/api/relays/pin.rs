@@ -126,7 +126,8 @@ impl Relays {
         {
             *spec = Arc::unwrap_or_clone(resolved);
         }
-        let (namespace, placement) = (&spec.namespace, &spec.placement);
+        let namespace = &spec.namespace;
+        let placement = &spec.placement;
         let stored = view.job_named(&spec.namespace, &spec.name).and_then(|job| job.spec()).cloned();
         let wait = self.core.at_most(RESOLVE_TIMEOUT + WRITE_MARGIN).saturating_sub(WRITE_MARGIN);
         let asked = spec.containers.iter_mut().map(async |(name, container)| {

@@ -17,7 +17,8 @@ pub(super) async fn explain(
     let view = core.view(request.read.as_ref()).await?;
     let task = find_task(&view, &request.task)?;
     let node = wanted.map(|name| view.node_named(&name).map(|node| node.id).ok_or_else(|| not_found(&name)));
-    let (node, copy) = (node.transpose()?, task.clone());
+    let node = node.transpose()?;
+    let copy = task.clone();
     let report = core.plans.compute(&view, None, move |view| explain_task(view, &copy, node)).await?;
     let verdict = |one: NodeReport| pb::NodeVerdict {
         node: node_name(&view, Some(one.node)),

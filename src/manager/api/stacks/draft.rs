@@ -47,7 +47,9 @@ pub(super) struct Step {
 
 impl Step {
     fn new(kind: &str, name: &str, action: StackAction) -> Self {
-        let (kind, name, action) = (kind.to_owned(), name.to_owned(), action.into());
+        let kind = kind.to_owned();
+        let name = name.to_owned();
+        let action = action.into();
         Self { change: pb::StackChange { kind, name, action, ..Default::default() }, ..Self::default() }
     }
 }
@@ -121,7 +123,8 @@ impl<'a> Draft<'a> {
             return Ok(Step::new("job", job.name.as_str(), StackAction::Orphan));
         }
         let mut step = Step::new("job", job.name.as_str(), StackAction::Remove);
-        let (namespace, name) = (job.namespace.clone(), job.name.clone());
+        let namespace = job.namespace.clone();
+        let name = job.name.clone();
         let request = pb::DeleteJobRequest {
             namespace: namespace.to_string(),
             name: name.to_string(),
@@ -156,7 +159,8 @@ impl<'a> Draft<'a> {
         }
         let request = pb::CreateNetworkRequest { namespace, ..sent.clone() };
         step.audit = self.authorize("NetworkService/CreateNetwork", request.encode_to_vec())?;
-        (step.hash, step.bytes) = (pb::fingerprint("ApplyStack", &record), record.encoded_len());
+        step.hash = pb::fingerprint("ApplyStack", &record);
+        step.bytes = record.encoded_len();
         step.change.set_action(StackAction::Create);
         let create = NetworkOperation { action: Some(network_operation::Action::Create(record)) };
         self.run(&mut step, "create", create.into())?;
@@ -176,7 +180,8 @@ impl<'a> Draft<'a> {
         let verb = if stored.is_some() { "Rotate" } else { "Create" };
         let mut step = Step::new(&kind.to_string(), &data.name, StackAction::Create);
         // The four requests have the same fields. Comparing a value needs the permission to write it.
-        let (namespace, name) = (id.namespace.to_owned(), data.name.clone());
+        let namespace = id.namespace.to_owned();
+        let name = data.name.clone();
         let request = pb::CreateConfigRequest { namespace, name, ..Default::default() };
         step.audit = self.authorize(&format!("{service}Service/{verb}{service}"), request.encode_to_vec())?;
         let mut write = SecretWrite { labels: data.labels.clone(), ..sealing::seal(id, &data.value, key)? };
@@ -214,7 +219,8 @@ impl<'a> Draft<'a> {
 
     /// Tries the jobs, each after those that it depends on. The state machine refuses the last job of a cycle.
     fn jobs(&mut self) -> Result<(), ApiError> {
-        let (stack, mut errors) = (self.stack, Errors::default());
+        let stack = self.stack;
+        let mut errors = Errors::default();
         let mut unvisited: BTreeMap<&str, usize> =
             stack.jobs.iter().enumerate().map(|(index, job)| (job.name.as_str(), index)).collect();
         // Jobs that shrink go first, so that the others can have the quota that they free.
@@ -238,12 +244,14 @@ impl<'a> Draft<'a> {
     }
 
     fn job(&mut self, mut spec: JobSpec) -> Result<Step, ApiError> {
-        let (namespace, name) = (spec.namespace.clone(), spec.name.clone());
+        let namespace = spec.namespace.clone();
+        let name = spec.name.clone();
         let mut step = Step::new("job", name.as_str(), StackAction::Create);
         let mut sent = pb::JobSpec::from(&spec);
         sent.containers.values_mut().for_each(|container| container.digest.clear());
         let request = pb::ApplyJobRequest { spec: Some(sent), ..Default::default() };
-        (step.hash, step.bytes) = (pb::fingerprint("ApplyStack", &request), request.encoded_len());
+        step.hash = pb::fingerprint("ApplyStack", &request);
+        step.bytes = request.encoded_len();
         step.audit = self.authorize("JobService/ApplyJob", request.encode_to_vec())?;
         admission::job(&self.state, &spec, || self.key.cloned())?;
         settle_stop_signals(&self.state, &mut spec);
@@ -254,7 +262,9 @@ impl<'a> Draft<'a> {
             self.stack.check_owner("job", name.as_str(), &stored.job_options.stack)?;
             // A batch takes new versions only when it is stopped.
             if stored.kind.is_batch() && old.status != JobStatus::Failed && self.has_outdated_data(stored) {
-                let (namespace, name, expect) = (namespace.clone(), name.clone(), expect.take());
+                let namespace = namespace.clone();
+                let name = name.clone();
+                let expect = expect.take();
                 self.run(&mut step, "stop", Command::DeleteJob { namespace, name, purge: false, expect })?;
             }
         }
@@ -287,7 +297,8 @@ impl<'a> Draft<'a> {
         self.survey.check_room(&before, spec).map_err(invalid)?;
         for locate in self.survey.locate(&before, spec, warnings) {
             let mut step = Step::new("location", &locate.location, StackAction::Create);
-            (step.hash, step.bytes) = (pb::fingerprint("ApplyStack", &locate.location), locate.encoded_len());
+            step.hash = pb::fingerprint("ApplyStack", &locate.location);
+            step.bytes = locate.encoded_len();
             let command = Command::from(volume_operation::Action::Locate(locate));
             apply_to(&mut before, self.now, command.clone())?;
             self.run(&mut step, "locate", command)?;

@@ -35,7 +35,8 @@ impl Stack {
         etags: &BTreeMap<String, String>,
     ) -> Result<Self, ApiError> {
         let mut rest = sent.unwrap_or_default();
-        let (namespace, name) = (namespace(&rest.namespace)?, name("spec.name", &rest.name)?);
+        let namespace = namespace(&rest.namespace)?;
+        let name = name("spec.name", &rest.name)?;
         let objects = rest.jobs.len() + rest.networks.len() + rest.secrets.len() + rest.configs.len();
         if objects.max(rest.other_jobs.len()).max(rest.recreate.len()) > MAX_OBJECTS {
             let reason = format!("a stack has at most {MAX_OBJECTS} objects: split it");
@@ -50,8 +51,8 @@ impl Stack {
             seen.extend(parse_etag(etag)?.map(|etag| (job.clone(), etag.edited)));
         }
         let sent_jobs = std::mem::take(&mut rest.jobs);
-        let (mut stack, mut errors) =
-            (Self { namespace, name, jobs: Vec::new(), seen, rest }, Errors::default());
+        let mut stack = Self { namespace, name, jobs: Vec::new(), seen, rest };
+        let mut errors = Errors::default();
         errors.duplicates("jobs", sent_jobs.iter().map(|job| &job.name));
         errors.duplicates("networks", stack.rest.networks.iter().map(|network| &network.name));
         errors.duplicates("secrets", stack.rest.secrets.iter().map(|data| &data.name));

@@ -57,7 +57,8 @@ pub(super) struct Guard {
 impl ChangeStream {
     /// Starts after the watch's cursor.
     pub(super) fn new(watch: Watch) -> (Self, Guard) {
-        let ((cut, ended), (here, left)) = (oneshot::channel(), oneshot::channel());
+        let (cut, ended) = oneshot::channel();
+        let (here, left) = oneshot::channel();
         let guard = Guard {
             handle: watch.handle.clone(),
             cut: Some(cut),
@@ -67,7 +68,8 @@ impl ChangeStream {
             interval: watch.limits.bookmark,
         };
         let behind = watch.cursor < *watch.head.borrow();
-        let (entries, messages) = (VecDeque::new(), VecDeque::new());
+        let entries = VecDeque::new();
+        let messages = VecDeque::new();
         let change_stream = Self {
             watch,
             entries,
@@ -172,9 +174,11 @@ impl Guard {
     /// Runs until the watch ends.
     pub(super) async fn run(mut self, group: &TaskGroup) {
         let moved = |handle: &WatchHandle| (handle.reached(), handle.sent());
-        let (mut before, clock) = (moved(&self.handle), self.clock.clone());
+        let mut before = moved(&self.handle);
+        let clock = self.clock.clone();
         let due = || clock.sleep_until(clock.monotonic().saturating_add(self.interval));
-        let (bookmark, stall_timeout) = (due(), tokio::time::sleep(self.stall_timeout));
+        let bookmark = due();
+        let stall_timeout = tokio::time::sleep(self.stall_timeout);
         tokio::pin!(bookmark, stall_timeout);
         let end = loop {
             tokio::select! {
@@ -223,8 +227,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn progress_within_a_revision_is_not_a_stall() {
         let registry = Registry::default();
-        let (open, (cut, mut ended), (_here, left)) =
-            (registry.register(Revision(1)), oneshot::channel(), oneshot::channel());
+        let open = registry.register(Revision(1));
+        let (cut, mut ended) = oneshot::channel();
+        let (_here, left) = oneshot::channel();
         registry.notify(0, Revision(2));
         let handle = open.handle();
         let clock = Clock::manual(Timestamp::EPOCH);

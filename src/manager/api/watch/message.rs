@@ -52,7 +52,8 @@ pub(super) fn of(entry: &Entry, filter: &Filter, grants: &Grants) -> Vec<Bytes> 
     let changes = entry.changes.iter();
     let seen: Vec<Seen<'_>> =
         changes.filter_map(|tagged| Some((filter.sees(tagged)?, tagged.object.encoded(grants)))).collect();
-    let (mut messages, mut rest) = (Vec::new(), seen.as_slice());
+    let mut messages = Vec::new();
+    let mut rest = seen.as_slice();
     while !rest.is_empty() {
         let (part, others) = rest.split_at(fitting(rest));
         messages.push(message(entry, part, !others.is_empty()));

@@ -68,7 +68,8 @@ impl Opening {
     /// extended with the difference to a newer view. For a client that keeps up, each difference is smaller than
     /// the last.
     async fn begin(&mut self, state: State) -> Result<(), Disconnected> {
-        let (mut previous, mut state) = (None, state);
+        let mut previous = None;
+        let mut state = state;
         loop {
             self.send_objects(previous.as_ref(), &state).await?;
             // Drain first, so that there is no delay between the check below and reading the ring.
@@ -91,7 +92,8 @@ impl Opening {
         let Self { watch, output } = self;
         let mut part = Part { message: part(state.applied().index), bytes: 0, looked_at: 0 };
         part.message.meta = Some(watch.core.meta(state));
-        let (previous, now) = (previous.map(ObjectView::of), ObjectView::of(state));
+        let previous = previous.map(ObjectView::of);
+        let now = ObjectView::of(state);
         let matches = |filter: &Filter, state: &ObjectView<'_>, object: &_| {
             state.tags(object).is_some_and(|tags| filter.matches(&tags))
         };

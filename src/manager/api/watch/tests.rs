@@ -20,7 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 async fn service(limits: WatchLimits, group: &TaskGroup) -> WatchApi {
     let core = alone(group).await;
     let core = Core { clock: Clock::manual(Timestamp::EPOCH), ..core };
-    let (updates, applied) = (core.node.updates(), core.node.applied());
+    let updates = core.node.updates();
+    let applied = core.node.applied();
     let hub = Hub::start(Baseline { updates, applied, state: core.node.view() }, &limits, group);
     WatchApi::new(core, hub, limits, group.clone())
 }
@@ -100,7 +101,8 @@ async fn ready_messages_share_one_frame() {
         tokio::time::timeout(PATIENCE, polled).await.expect("nothing was said").unwrap().unwrap()
     };
     assert!(read(&frame().await.into_data().unwrap()).bookmark);
-    let (mut written, mut head) = (Vec::new(), api.hub.head());
+    let mut written = Vec::new();
+    let mut head = api.hub.head();
     for number in 0..5 {
         let spec = Arc::new(lab::spec(&format!("job-{number}"), JobKind::Service { replicas: 0 }).unwrap());
         let command = Command::ApplyJob { spec, expect: None };
@@ -108,7 +110,8 @@ async fn ready_messages_share_one_frame() {
         written.push(done.revision.0);
     }
     head.wait_for(|reached| reached.0 >= written[4]).await.unwrap();
-    let (mut piece, mut previous) = (frame().await.into_data().unwrap(), Vec::new());
+    let mut piece = frame().await.into_data().unwrap();
+    let mut previous = Vec::new();
     while !piece.is_empty() {
         let length = u32::from_be_bytes(piece[1..message::PREFIX].try_into().unwrap()) as usize;
         previous.push(read(&piece.split_to(message::PREFIX + length)).revision);
@@ -150,7 +153,8 @@ fn job(state: &mut State, name: &str, app: &str, tasks: u32) {
 
 fn run(state: &mut State, command: Command) {
     let at = Position { index: state.applied().index.next(), ..Position::default() };
-    let (proposed_at, actor) = (Timestamp::EPOCH, Actor::User("test".into()));
+    let proposed_at = Timestamp::EPOCH;
+    let actor = Actor::User("test".into());
     let envelope =
         Envelope { proposed_at, fence: None, actor, request: None, trace: None, audit: None, command };
     apply(state, at, &envelope).outcome.unwrap();
@@ -171,7 +175,8 @@ async fn extended_snapshot_reports_filter_transitions() {
     job(&mut now, "comes", "web", 1);
     let new = NewTasks { first: Slot(0), count: 1, attempt: 0, not_before: Timestamp::EPOCH };
     run(&mut now, Command::CreateTasks { job: JobId(3), version: JobVersion(1), groups: vec![new] });
-    let (namespace, name) = ("default".parse().unwrap(), "goes".parse().unwrap());
+    let namespace = "default".parse().unwrap();
+    let name = "goes".parse().unwrap();
     run(&mut now, Command::DeleteJob { namespace, name, purge: true, expect: None });
     run(&mut now, Command::ForgetJob { job: JobId(4) });
 
@@ -183,7 +188,8 @@ async fn extended_snapshot_reports_filter_transitions() {
         (kind, Some(pb::change::Object::Job(job))) => (kind, job.name, job.version),
         other => panic!("{other:?}"),
     });
-    let (gone, here) = (pb::ChangeKind::Deleted, pb::ChangeKind::Present);
+    let gone = pb::ChangeKind::Deleted;
+    let here = pb::ChangeKind::Present;
     let wanted = [(gone, "leaves", 2), (gone, "goes", 1), (here, "comes", 2), (here, "counts", 1)];
     assert_eq!(
         item.collect::<Vec<_>>(),

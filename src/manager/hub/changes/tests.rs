@@ -20,7 +20,8 @@ fn step(state: &mut State, commands: Vec<Command>) -> Arc<[Event]> {
     let at = Position { index: state.applied().index.next(), ..Position::default() };
     let mut events = Vec::new();
     for command in commands {
-        let (proposed_at, actor) = (Default::default(), Actor::User("test".into()));
+        let proposed_at = Default::default();
+        let actor = Actor::User("test".into());
         let envelope =
             Envelope { proposed_at, fence: None, actor, request: None, trace: None, audit: None, command };
         events.extend(apply(state, at, &envelope).events);
@@ -52,7 +53,8 @@ fn node(number: u8, zone: &str) -> Command {
 fn command((what, which, how): (u8, u8, u8)) -> Command {
     let job = if which.is_multiple_of(2) { "web" } else { "db" };
     let app = ["web", "db"][usize::from(how % 2)];
-    let (id, task) = (JobId(u32::from(which % 3)), TaskId(u64::from(which)));
+    let id = JobId(u32::from(which % 3));
+    let task = TaskId(u64::from(which));
     let states = [TaskState::Starting, TaskState::Running, TaskState::Running, TaskState::Failed];
     match what {
         0 | 1 => service(job, u32::from(how % 4), app, which / 4 % 2),
@@ -92,7 +94,8 @@ fn command((what, which, how): (u8, u8, u8)) -> Command {
         }
         13 => node(which % 2, app),
         14 => {
-            let (namespace, name) = (name("default"), name(job));
+            let namespace = name("default");
+            let name = name(job);
             Command::DeleteJob { namespace, name, purge: how.is_multiple_of(2), expect: None }
         }
         _ => Command::ForgetJob { job: id },
@@ -260,10 +263,12 @@ fn a_task_that_starts_moves_its_jobs_counts_once_and_what_moves_none_does_not() 
 
 #[test]
 fn deleted_task_keeps_its_job_name() {
-    let (state, empty) = (with_task(), State::new());
+    let state = with_task();
+    let empty = State::new();
     let task = state.tasks().next().unwrap().clone();
     let gone = |object| Event { revision: Revision(9), change: Change::Deleted, object };
-    let (event, job) = (gone(Object::Task(task)), state.job(JobId(0)).unwrap().clone());
+    let event = gone(Object::Task(task));
+    let job = state.job(JobId(0)).unwrap().clone();
     let passing = [event.clone(), gone(Object::Job(job))];
     for (what, before, events) in
         [("known before", &state, &passing[..1]), ("came and went at once", &empty, &passing[..])]

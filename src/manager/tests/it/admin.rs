@@ -181,11 +181,10 @@ async fn a_leader_that_loses_the_others_shows_it() {
     let series = |metric: &str, at: usize| {
         format!("quorate_raft_peer_{metric}{{peer=\"{}\"}}", cluster.members[at].name)
     };
-    let (times, failures) = (
-        others.iter().map(|at| series("rtt_seconds", *at)),
-        others.iter().map(|at| series("failures_total", *at)),
-    );
-    let (times, failures): (Vec<_>, Vec<_>) = (times.collect(), failures.collect());
+    let times = others.iter().map(|at| series("rtt_seconds", *at));
+    let failures = others.iter().map(|at| series("failures_total", *at));
+    let times: Vec<_> = times.collect();
+    let failures: Vec<_> = failures.collect();
     for series in times {
         until(&series, async || metric(&cluster, leader, &series).await.filter(|took| *took > 0.0)).await;
     }
@@ -274,7 +273,8 @@ async fn waiting_tasks_are_counted_by_reason_and_those_that_run_are_measured() {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_leader_exports_cluster_metrics() {
     let cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     for (at, leads) in [(leader, true), (follower, false), (leader, true)] {
         let (_, text) = ask_at(&cluster, at, "GET", "/metrics", "").await;
         for name in ["jobs", "tasks", "nodes", "scheduler_pending_tasks", "raft_replication_lag_entries"] {

@@ -135,7 +135,8 @@ async fn successor(cluster: &Cluster, lost: usize) -> usize {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_redirects_and_the_leader_assigns() {
     let cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let mut lost = Agent::dial(&cluster, follower, hello("n1", "a")).await;
     let Body::Redirect(redirect) = lost.next().await else { panic!("no redirect") };
     assert_eq!(redirect.leader_address, cluster.members[leader].addresses.agents.to_string());

@@ -67,7 +67,8 @@ async fn writes_of_jobs_name_what_is_wrong_and_change_nothing() {
     let stale = pb::DeleteJobRequest { etag: "rubbish".to_owned(), ..delete("web") };
     assert_eq!(named(jobs.delete_job(stale).await), wrong("etag"));
     assert_eq!(named(jobs.plan_job(pb::PlanJobRequest::default()).await).0, Reason::JobInvalid);
-    let (spec_sent, read) = (Some(service("web", 1)), strange_read());
+    let spec_sent = Some(service("web", 1));
+    let read = strange_read();
     let plan = pb::PlanJobRequest { spec: spec_sent, read, ..pb::PlanJobRequest::default() };
     assert_eq!(named(jobs.plan_job(plan).await), wrong("read.consistency"));
 
@@ -145,7 +146,8 @@ async fn calls_on_tasks_name_what_is_wrong() {
         assert_eq!(named(tasks.stop_task(stop).await), expected, "{name}");
         let restart = pb::RestartTaskRequest { id: id(), ..pb::RestartTaskRequest::default() };
         assert_eq!(named(tasks.restart_task(restart).await), expected, "{name}");
-        let (signal, request_id) = ("HUP".to_owned(), "s".to_owned());
+        let signal = "HUP".to_owned();
+        let request_id = "s".to_owned();
         let signal =
             pb::SignalTaskRequest { id: id(), signal, request_id, ..pb::SignalTaskRequest::default() };
         assert_eq!(named(tasks.signal_task(signal).await), expected, "{name}");

@@ -32,9 +32,11 @@ fn reason(status: &Status) -> Reason {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_deadline_gets_a_specific_error() {
     let mut cluster = Cluster::start_with(3, |config| {
-        let (election_min, election_max) = (NEVER, NEVER * 2);
+        let election_min = NEVER;
+        let election_max = NEVER * 2;
         config.consensus.timers = Timers { election_min, election_max, ..config.consensus.timers };
-        (config.consensus.read_timeout, config.consensus.propose_timeout) = (NEVER, NEVER);
+        config.consensus.read_timeout = NEVER;
+        config.consensus.propose_timeout = NEVER;
     })
     .await;
     let leader = cluster.leader().await;
@@ -43,7 +45,8 @@ async fn short_deadline_gets_a_specific_error() {
         cluster.stop(at).await;
     }
     // It remains the leader but cannot reach a quorum.
-    let (mut readers, mut writers) = (cluster.jobs(leader), cluster.jobs(leader));
+    let mut readers = cluster.jobs(leader);
+    let mut writers = cluster.jobs(leader);
     let (read, written) = tokio::join!(
         readers.list_jobs(within(pb::ListJobsRequest::default())),
         writers.apply_job(within(pb::ApplyJobRequest {

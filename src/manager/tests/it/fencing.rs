@@ -49,7 +49,9 @@ async fn only_an_orphan_whose_slot_has_another_task_loses_its_grace() {
         ("other job", 97, "db", task.slot),
     ];
     let orphans = orphans.map(|(name, task_id, job, slot)| {
-        let (name, job, namespace) = (name.to_owned(), job.to_owned(), task.namespace.clone());
+        let name = name.to_owned();
+        let job = job.to_owned();
+        let namespace = task.namespace.clone();
         pb::Orphan { name, task_id, namespace, job, slot, ..pb::Orphan::default() }
     });
     assert_eq!(request(&mut agent, 1, orphans.into()).await.unwrap().replaced_orphans, ["replaced"]);

@@ -143,7 +143,8 @@ async fn flood(relay: &Relay) {
 async fn readers_that_stall_at_a_follower_hold_up_none_of_its_writes() {
     let mut stage = Stage::set(3, 1).await;
     let follower = stage.cluster.follower().await;
-    let (mut stalled, mut relays) = (Vec::new(), Vec::new());
+    let mut stalled = Vec::new();
+    let mut relays = Vec::new();
     // Fill enough stream windows to exceed one connection window.
     for _ in 0..6 {
         stalled.push(stage.read(follower, follow(&stage)).await.unwrap());

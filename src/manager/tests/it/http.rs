@@ -73,7 +73,8 @@ impl Http {
     async fn send(&self, request: Request<Full<Bytes>>) -> HttpResponse {
         let response: hyper::Response<Incoming> = self.client.request(request).await.unwrap();
         assert_eq!(response.version(), self.version);
-        let (status, headers) = (response.status(), response.headers().clone());
+        let status = response.status();
+        let headers = response.headers().clone();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         HttpResponse { status, headers, body }
     }
@@ -138,7 +139,8 @@ async fn json_writes_through_a_follower_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn errors_of_the_services_keep_their_details() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_11);
 
     let missing = http.json(to, GET, &json!({"name": "gone"})).await;
     assert_eq!((missing.status, missing.reason().as_str()), (StatusCode::NOT_FOUND, "JOB_NOT_FOUND"));
@@ -174,7 +176,8 @@ async fn without_a_leader_http_says_when_to_try_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn http_errors_are_json_and_have_no_effect() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_11);
     const OK: &str = "application/json";
     let good = web(1).to_string();
     let huge = vec![b' '; 5 << 20];
@@ -270,7 +273,8 @@ async fn grpc_web_calls_over_both_versions_of_http() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grpc_transport_errors_have_reasons() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_2));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_2);
     let message = |bytes: &[u8]| {
         let mut body = vec![0];
         body.extend(u32::try_from(bytes.len()).unwrap().to_be_bytes());
@@ -293,7 +297,8 @@ async fn grpc_transport_errors_have_reasons() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_requests_are_rejected_early() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_11);
     let long = "x".repeat(20 << 10);
     let headers = [("content-type", "application/json"), ("x-long", long.as_str())];
     let answer = http.send(request(to, GET, &headers, Bytes::from_static(b"{}"))).await;

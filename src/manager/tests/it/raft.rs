@@ -35,7 +35,8 @@ async fn digest(cluster: &Cluster, at: usize, revision: u64) -> Option<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn raft_status_and_log_work_without_a_leader() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let mut write = apply(service("web", 0));
     write.request_id = "mine".to_owned();
     let revision = cluster.jobs(follower).apply_job(write).await.unwrap().into_inner().revision;

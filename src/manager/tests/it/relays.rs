@@ -142,7 +142,8 @@ impl Stage {
 pub(crate) async fn all(
     mut answers: Streaming<api::ReadLogsResponse>,
 ) -> (Vec<String>, Vec<String>, Option<Reason>) {
-    let (mut lines, mut notices) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut notices = Vec::new();
     let mut error = None;
     while let Some(answer) = tokio::time::timeout(PATIENCE, answers.next()).await.expect("no end") {
         match answer {
@@ -180,7 +181,8 @@ async fn a_jobs_logs_are_merged_by_time_and_come_through_any_manager() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_comes_as_events_and_goes_on_after_the_last_one_that_was_seen() {
     let mut stage = Stage::set(1, 1).await;
-    let (task, api) = (stage.tasks[0], stage.cluster.members[0].addresses.api);
+    let task = stage.tasks[0];
+    let api = stage.cluster.members[0].addresses.api;
     let get = async |path: &str, seen: &str| {
         let mut stream = TcpStream::connect(api).await.unwrap();
         let head =
@@ -201,7 +203,8 @@ async fn a_log_comes_as_events_and_goes_on_after_the_last_one_that_was_seen() {
     assert!(text.contains(&format!("id: t{task}:c1\nevent: lines\ndata: {{\"lines\":[")), "{text}");
     assert!(text.contains("\"data\":\"b25l\"") && text.contains("event: end\n"), "{text}");
 
-    let (path, seen) = (format!("/api/logs/tasks/t{task}?stream=stdout"), format!("t{task}:c1"));
+    let path = format!("/api/logs/tasks/t{task}?stream=stdout");
+    let seen = format!("t{task}:c1");
     let reading = get(&path, &seen);
     let writing = async {
         let relay = stage.relay().await;

@@ -144,7 +144,8 @@ async fn a_change_of_the_machine_is_written_within_the_session() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_manager_reports_node_usage() {
     let cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let mut agent = Agent::dial(&cluster, leader, hello("n1", "a")).await;
     agent.opened().await;
     cluster.jobs(leader).apply_job(apply(service("web", 1))).await.unwrap();

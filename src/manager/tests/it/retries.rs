@@ -36,7 +36,8 @@ async fn a_retry_never_gets_the_etag_of_somebody_elses_edit() {
     let mut jobs = cluster.jobs((leader + 1) % 3);
     let again = jobs.apply_job(ann).await.unwrap().into_inner();
     assert_eq!((again.revision, again.created), (first.revision, true));
-    let (job, was) = (again.job.unwrap(), first.job.unwrap());
+    let job = again.job.unwrap();
+    let was = first.job.unwrap();
     assert_eq!((&job.etag, job.version, replicas(&job)), (&was.etag, 1, Some(1)));
     let since = format!("anonymous has since edited the job, at revision {}", bob.revision);
     assert_eq!(again.warnings, [since]);
@@ -62,7 +63,8 @@ async fn a_retry_of_a_purge_speaks_of_the_job_that_is_gone() {
     .await;
     jobs.apply_job(apply(service("web", 5))).await.unwrap();
     let again = jobs.delete_job(purge).await.unwrap().into_inner();
-    let (job, was) = (again.job.unwrap(), first.job.unwrap());
+    let job = again.job.unwrap();
+    let was = first.job.unwrap();
     assert_eq!((again.revision, &job.etag), (first.revision, &was.etag));
     assert_eq!((job.status(), job.version), (pb::JobStatus::Purging, created.job.unwrap().version));
 }
@@ -78,7 +80,8 @@ async fn retry_after_replanning_finds_the_original_write() {
         let request = pb::ApplyJobRequest { etag: etag.clone(), request_id: id.to_owned(), ..apply(spec) };
         (etag, jobs.apply_job(request).await.unwrap().into_inner())
     };
-    let ((planned, first), (anew, again)) = (run(2, "run").await, run(2, "run").await);
+    let (planned, first) = run(2, "run").await;
+    let (anew, again) = run(2, "run").await;
     assert_ne!(planned, anew);
     assert_eq!((again.revision, again.created), (first.revision, true));
 
@@ -117,7 +120,8 @@ async fn a_look_at_a_sick_task_does_not_stop_its_successor() {
     assert!(["changed_by", "changed_at"].iter().all(|key| !error.metadata[*key].is_empty()));
 
     let again = tasks.stop_task(stop).await.unwrap().into_inner();
-    let (task, was) = (again.task.unwrap(), done.task.unwrap());
+    let task = again.task.unwrap();
+    let was = done.task.unwrap();
     assert_eq!((again.revision, &task.id, &task.etag), (done.revision, &sick.id, &was.etag));
     assert_ne!(task.etag, sick.etag, "to be told to stop is a change");
 }

@@ -40,7 +40,9 @@ fn capable() -> Hello {
 
 /// Returns the revision. Retries during an election, as a client does.
 async fn create(cluster: &Cluster, at: usize, [name, value, request_id]: [&str; 3]) -> Result<u64, Status> {
-    let (name, value, request_id) = (name.into(), value.to_owned().into(), request_id.into());
+    let name = name.into();
+    let value = value.to_owned().into();
+    let request_id = request_id.into();
     let request = pb::CreateSecretRequest { name, value, request_id, ..Default::default() };
     let attempt =
         async || match SecretServiceClient::new(api(cluster, at)).create_secret(request.clone()).await {
@@ -58,7 +60,8 @@ async fn wait_for_key_files(cluster: &Cluster, present: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_key_outlives_its_leader_and_autolock_keeps_it_off_every_disk() {
     let mut cluster = Cluster::start(3).await;
-    let (first, follower) = (cluster.leader().await, cluster.follower().await);
+    let first = cluster.leader().await;
+    let follower = cluster.follower().await;
     let revision = create(&cluster, follower, ["db", "one", "r1"]).await.unwrap();
     cluster.stop(first).await;
     let second = cluster.leader().await;
@@ -109,8 +112,8 @@ async fn only_the_node_of_a_live_task_gets_its_values() {
     create(&cluster, 0, ["db", "hunter2", ""]).await.unwrap();
     create(&cluster, 0, ["unused", "x", ""]).await.unwrap();
     assert_eq!(reason(create(&cluster, 0, ["big", &"x".repeat(512_001), ""]).await), Reason::ArgumentInvalid);
-    let (mut agent, mut other) =
-        (Agent::dial(&cluster, 0, capable()).await, Agent::dial(&cluster, 0, hello("n2", "b")).await);
+    let mut agent = Agent::dial(&cluster, 0, capable()).await;
+    let mut other = Agent::dial(&cluster, 0, hello("n2", "b")).await;
     let ((_, set), _) = (agent.opened().await, other.opened().await);
     let mut spec = service("web", 1);
     let (container, app) = spec.containers.iter_mut().next().unwrap();
@@ -184,9 +187,11 @@ async fn a_tag_is_resolved_with_the_jobs_credentials() {
     agent.opened().await;
     let mut spec = service("web", 0);
     let app = spec.containers.values_mut().next().unwrap();
-    (app.runtime, app.image) = (Runtime::Docker.into(), "web:1".into());
+    app.runtime = Runtime::Docker.into();
+    app.image = "web:1".into();
     app.options.get_or_insert_default().image_pull = Some(ImagePullOptions { secret: "login".into() });
-    let (mut jobs, mut stage) = (cluster.jobs(0), Stage { cluster, leader: 0, agent, tasks: Vec::new() });
+    let mut jobs = cluster.jobs(0);
+    let mut stage = Stage { cluster, leader: 0, agent, tasks: Vec::new() };
     let (applied, order) = tokio::join!(jobs.apply_job(apply(spec)), async { stage.relay().await.order });
     assert!(!format!("{:?} {order:?}", applied.unwrap()).contains("hunter2"));
     assert!(matches!(order, Order::Resolve(order) if order.registry_secret == "u:hunter2"));

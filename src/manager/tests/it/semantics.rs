@@ -49,7 +49,8 @@ async fn the_same_write_through_all_managers_at_once_has_one_effect() {
     let mut request = apply(service("web", 2));
     request.request_id = "at-once".to_owned();
     let calls = (0..9).map(|i| {
-        let (mut jobs, request) = (cluster.jobs(i % 3), request.clone());
+        let mut jobs = cluster.jobs(i % 3);
+        let request = request.clone();
         async move { jobs.apply_job(request).await.unwrap().into_inner() }
     });
     let answers = futures::future::join_all(calls).await;
@@ -62,7 +63,8 @@ async fn a_conflict_says_who_edited_the_job_when() {
     let mut jobs = cluster.jobs(0);
     let first = jobs.apply_job(apply(service("web", 1))).await.unwrap().into_inner().job.unwrap();
     jobs.apply_job(apply(service("web", 2))).await.unwrap();
-    let (name, etag) = ("web".to_owned(), first.etag);
+    let name = "web".to_owned();
+    let etag = first.etag;
     let scale =
         pb::ScaleJobRequest { name: name.clone(), etag: etag.clone(), ..pb::ScaleJobRequest::default() };
     let delete = pb::DeleteJobRequest { name, etag, ..pb::DeleteJobRequest::default() };
@@ -212,7 +214,8 @@ async fn pages_show_one_state_through_any_manager_until_their_keeper_is_gone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_are_cut_down_by_labels_and_states() {
     let cluster = Cluster::start(1).await;
-    let (mut jobs, mut tasks) = (cluster.jobs(0), cluster.tasks(0));
+    let mut jobs = cluster.jobs(0);
+    let mut tasks = cluster.tasks(0);
     for (name, tier) in [("web", "front"), ("db", "back")] {
         let mut spec = service(name, 1);
         spec.labels = [("tier".to_owned(), tier.to_owned())].into();
@@ -255,7 +258,8 @@ async fn a_task_is_stopped_once_and_replaced() {
     restart.id = "t999".to_owned();
     assert_eq!(reason(&tasks.restart_task(restart).await.unwrap_err()), Reason::TaskNotFound);
 
-    let (id, request_id) = ("web[0]".to_owned(), "stop".to_owned());
+    let id = "web[0]".to_owned();
+    let request_id = "stop".to_owned();
     let mut stop =
         pb::StopTaskRequest { id, request_id, validate_only: true, ..pb::StopTaskRequest::default() };
     assert_eq!(tasks.stop_task(stop.clone()).await.unwrap().into_inner().revision, 0);
@@ -276,7 +280,8 @@ async fn a_task_is_stopped_once_and_replaced() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bounded_reads_reflect_what_their_bounds_ask_or_say_so() {
     let cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let written = cluster.jobs(leader).apply_job(apply(service("web", 1))).await.unwrap().into_inner();
     let token = written.meta.unwrap().session_token;
     let get = |read| pb::GetJobRequest { name: "web".to_owned(), read, ..pb::GetJobRequest::default() };
@@ -333,7 +338,8 @@ async fn a_manager_out_of_touch_does_not_call_its_reads_fresh() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_lost_its_quorum_does_not_call_its_reads_fresh() {
     let mut cluster = Cluster::start_with(3, |config| {
-        let (election_min, election_max) = (Duration::from_secs(60), Duration::from_secs(120));
+        let election_min = Duration::from_secs(60);
+        let election_max = Duration::from_secs(120);
         config.consensus.timers = Timers { election_min, election_max, ..config.consensus.timers };
     })
     .await;

@@ -11,7 +11,9 @@ use quorate_wire::{
 use crate::relays::{COMPLETE, Relay, Stage, reason};
 
 fn hangup(id: &str, request_id: &str) -> api::SignalTaskRequest {
-    let (id, signal, request_id) = (id.to_owned(), "SIGHUP".to_owned(), request_id.to_owned());
+    let id = id.to_owned();
+    let signal = "SIGHUP".to_owned();
+    let request_id = request_id.to_owned();
     api::SignalTaskRequest { id, signal, request_id, ..api::SignalTaskRequest::default() }
 }
 
@@ -43,7 +45,8 @@ async fn a_signal_is_confirmed_by_the_agent_or_fails_by_name() {
     let mut client = stage.cluster.tasks(follower);
     let (answer, ()) = tokio::join!(client.signal_task(request("SIGUSR1", "r2")), async {
         let mut relay = stage.relay().await;
-        let (reason, message) = ("TASK_NOT_RUNNING".to_owned(), "its container ended".to_owned());
+        let reason = "TASK_NOT_RUNNING".to_owned();
+        let message = "its container ended".to_owned();
         relay.say(relay_request::Body::Fault(pb::RelayFault { reason, message })).await;
         let _ended = relay.heard().await;
     });
@@ -78,7 +81,8 @@ async fn an_agent_without_a_session_is_named() {
 async fn a_retry_asks_for_the_same_signal_to_the_same_task() {
     let mut stage = Stage::set(1, 1).await;
     let old = stage.tasks[0];
-    let (mut client, request) = (stage.cluster.tasks(0), hangup("web[0]", "once"));
+    let mut client = stage.cluster.tasks(0);
+    let request = hangup("web[0]", "once");
     let (lost, first) = tokio::join!(client.signal_task(request.clone()), async {
         let relay = stage.relay().await;
         ordered(&relay)
@@ -109,7 +113,8 @@ async fn a_retry_asks_for_the_same_signal_to_the_same_task() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_that_is_away_leaves_open_what_an_earlier_try_did() {
     let mut stage = Stage::set(1, 1).await;
-    let (mut client, request) = (stage.cluster.tasks(0), hangup("web[0]", "once"));
+    let mut client = stage.cluster.tasks(0);
+    let request = hangup("web[0]", "once");
     let (lost, ()) = tokio::join!(client.signal_task(request.clone()), async { drop(stage.relay().await) });
     assert_eq!(reason(lost), Reason::CommitTimeout);
     let Stage { cluster, agent, .. } = stage;
@@ -129,7 +134,8 @@ async fn an_agent_that_is_away_leaves_open_what_an_earlier_try_did() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_that_is_forgotten_leaves_open_what_an_earlier_try_did() {
     let mut stage = Stage::set(1, 1).await;
-    let (mut client, request) = (stage.cluster.tasks(0), hangup("web[0]", "once"));
+    let mut client = stage.cluster.tasks(0);
+    let request = hangup("web[0]", "once");
     let (lost, ()) = tokio::join!(client.signal_task(request.clone()), async { drop(stage.relay().await) });
     assert_eq!(reason(lost), Reason::CommitTimeout);
     let purge = api::DeleteJobRequest { name: "web".to_owned(), purge: true, ..Default::default() };

@@ -63,7 +63,8 @@ async fn a_watcher_that_does_not_read_is_cut_off_alone_and_resumes() {
     };
     let reading = async move {
         // It cannot know which revision is the last one, but how many jobs there are. Deployments update them in between.
-        let (mut seen, mut created) = (Vec::new(), Vec::new());
+        let mut seen = Vec::new();
+        let mut created = Vec::new();
         while created.len() < 30 {
             let message = eager.next().await.unwrap().unwrap();
             if !message.bookmark && !message.snapshot {

@@ -38,9 +38,12 @@ fn not_sent(status: &Status) -> bool {
 async fn every_call_that_a_stopping_manager_has_taken_is_answered() {
     let mut cluster = Cluster::start(3).await;
     let follower = cluster.follower().await;
-    let (written, stopping) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let written = AtomicUsize::new(0);
+    let stopping = AtomicBool::new(false);
     let callers = (0..CALLERS).map(|caller| {
-        let (mut jobs, written, stopping) = (cluster.jobs(follower), &written, &stopping);
+        let mut jobs = cluster.jobs(follower);
+        let written = &written;
+        let stopping = &stopping;
         async move {
             for number in 0.. {
                 match jobs.apply_job(apply(service(&format!("job-{caller}-{number}"), 0))).await {
@@ -69,10 +72,14 @@ async fn every_call_that_a_stopping_manager_has_taken_is_answered() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_with_request_ids_survive_leader_shutdown() {
     let mut cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (written, stopped) = (AtomicUsize::new(0), AtomicUsize::new(usize::MAX));
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let written = AtomicUsize::new(0);
+    let stopped = AtomicUsize::new(usize::MAX);
     let callers = (0..CALLERS).map(|caller| {
-        let (mut jobs, written, stopped) = (cluster.jobs(follower), &written, &stopped);
+        let mut jobs = cluster.jobs(follower);
+        let written = &written;
+        let stopped = &stopped;
         async move {
             for number in 0.. {
                 let name = format!("job-{caller}-{number}");

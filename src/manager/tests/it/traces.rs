@@ -12,7 +12,8 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_trace_goes_through_a_follower_into_the_job_and_the_assignment() {
     let cluster = Cluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
     let context = TraceContext { trace_id: [7; 16], span_id: [8; 8], flags: 1 };
     let mut request = Request::new(apply(service("web", 1)));
     request.metadata_mut().insert("traceparent", context.to_string().parse().unwrap());

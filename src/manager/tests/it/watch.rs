@@ -225,7 +225,9 @@ async fn the_forgotten_past_and_the_future_are_errors_of_their_own() {
     })
     .await;
     // The commit index is persisted about once a second, and replay at startup stops there.
-    let (clock, mut last, mut name) = (Clock::system(), 0, String::new());
+    let clock = Clock::system();
+    let mut last = 0;
+    let mut name = String::new();
     let noted = clock.monotonic().saturating_add(Duration::from_millis(2500));
     while clock.monotonic() < noted {
         name = format!("job-{last}");
@@ -269,10 +271,8 @@ async fn relabelled_object_moves_between_watches() {
         tasks.into_iter().map(|task| format!("task {}", task.id)).collect::<Vec<_>>()
     };
     let task = crate::cluster::until("its task", async || list("app=web").await.pop()).await;
-    let (mut web, mut db) = (
-        Watch::open(&cluster, 0, of("app=web")).await.unwrap(),
-        Watch::open(&cluster, 0, of("app=db")).await.unwrap(),
-    );
+    let mut web = Watch::open(&cluster, 0, of("app=web")).await.unwrap();
+    let mut db = Watch::open(&cluster, 0, of("app=db")).await.unwrap();
     assert_eq!(web.snapshot().await.1.into_keys().collect::<Vec<_>>(), [job("shop"), task.clone()]);
     assert!(db.snapshot().await.1.is_empty());
     let revision = jobs.apply_job(apply(labelled("shop", "db"))).await.unwrap().into_inner().revision;

@@ -53,7 +53,9 @@ impl RolloutProgress<'_> {
         &self,
         slots: impl Iterator<Item = (&'b SlotTasks<'b>, Option<Next>)>,
     ) -> Unavailable {
-        let (mut lost, mut gained, mut settles_at) = (0_usize, 0, None::<Timestamp>);
+        let mut lost = 0_usize;
+        let mut gained = 0;
+        let mut settles_at = None::<Timestamp>;
         for (slot, next) in slots {
             match self.slot_status(slot, next) {
                 SlotStatus::Lost => lost += 1,

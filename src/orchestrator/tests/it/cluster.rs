@@ -149,12 +149,14 @@ impl Cluster {
     }
 
     pub(crate) fn scale(&mut self, replicas: u32) {
-        let (namespace, name) = (Name::default_namespace(), "web".parse().unwrap());
+        let namespace = Name::default_namespace();
+        let name = "web".parse().unwrap();
         self.lab.done(Command::ScaleJob { namespace, name, replicas, expect: None }).unwrap();
     }
 
     pub(crate) fn delete(&mut self, name: &str, purge: bool) {
-        let (namespace, name) = (Name::default_namespace(), name.parse().unwrap());
+        let namespace = Name::default_namespace();
+        let name = name.parse().unwrap();
         self.lab.done(Command::DeleteJob { namespace, name, purge, expect: None }).unwrap();
     }
 

@@ -158,7 +158,8 @@ fn time_without_a_leader_proves_nothing_and_misses_no_deadline() {
 fn the_state_machine_refuses_a_step_that_no_longer_fits_the_budget() {
     let mut s = Scenario::new(2, service(4));
     s.cluster.submit(with_image(service(4), "app:2"));
-    let (step, tasks) = (s.cluster.commands("service").remove(0), s.ids());
+    let step = s.cluster.commands("service").remove(0);
+    let tasks = s.ids();
     s.cluster.tell(tasks[3], TaskStatus { unknown: true, ..s.ready()[3].status.clone() });
     assert_eq!(s.cluster.lab.done(step).unwrap(), Receipt::Changed { changed: 0, refused: vec![tasks[0]] });
 }
@@ -190,13 +191,15 @@ fn a_first_deployment_keeps_trying_after_its_deadline() {
 #[test]
 fn restarts_and_reverts_make_versions_and_the_history_is_bounded() {
     let mut s = Scenario::new(1, service(2));
-    let (namespace, job, digest) =
-        (|| "default".to_owned(), || "web".to_owned(), format!("sha256:{:064}", 7));
+    let namespace = || "default".to_owned();
+    let job = || "web".to_owned();
+    let digest = format!("sha256:{:064}", 7);
     let revert = |version| {
         Kind::Revert(pb::RolloutRevert { namespace: namespace(), job: job(), version, expect: None })
     };
     for _ in 0..12 {
-        let (before, digests) = (s.ids(), [("app".to_owned(), digest.clone())].into());
+        let before = s.ids();
+        let digests = [("app".to_owned(), digest.clone())].into();
         s.run(
             Kind::Restart(pb::RolloutRestart { namespace: namespace(), job: job(), expect: None, digests }),
             20,
@@ -233,7 +236,8 @@ fn an_overlap_that_can_never_fit_is_refused() {
 
 #[test]
 fn a_late_digest_is_stored_without_replacing_tasks() {
-    let (mut s, mut spec) = (Scenario::new(1, service(1)), service(2));
+    let mut s = Scenario::new(1, service(1));
+    let mut spec = service(2);
     let first = s.ids()[0];
     spec.containers.values_mut().for_each(|c| c.digest = Some(format!("sha256:{:064}", 7)));
     s.run(apply(spec.clone()), 30);
@@ -246,7 +250,8 @@ fn a_rollback_follows_its_own_settings() {
     let version = |image| {
         release(service(4), image, |u| {
             let rollback = u.rollback.get_or_insert_default();
-            (rollback.parallelism, rollback.min_healthy) = ("all".into(), "1s".into());
+            rollback.parallelism = "all".into();
+            rollback.min_healthy = "1s".into();
         })
     };
     let mut s = Scenario::new(2, version("app:1"));

@@ -84,7 +84,8 @@ fn a_long_batch_runs_each_index_once_and_keeps_few_tasks() {
 #[test]
 fn a_deadline_fails_the_job_and_retention_removes_it() {
     for mut spec in [indexed(2, 2), JobSpec { kind: JobKind::GlobalBatch, ..batch(1, 1) }] {
-        (spec.job_options.deadline, spec.job_options.keep_finished) = ("1m".into(), "1h".into());
+        spec.job_options.deadline = "1m".into();
+        spec.job_options.keep_finished = "1h".into();
         let (mut cluster, job) = Cluster::with(2, spec.clone());
         let first = cluster.slots(job)[0];
         end(&mut cluster, job, first, TaskState::Complete);

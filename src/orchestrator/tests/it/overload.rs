@@ -224,7 +224,8 @@ fn a_large_job_is_purged_across_both_tracks() {
     let groups = vec![NewTasks { first: Slot(0), count: 12_000, attempt: 0, not_before: Timestamp::EPOCH }];
     leader.lab.done(Command::CreateTasks { job, version: record.version, groups }).unwrap();
     leader.settle();
-    let (namespace, name) = (record.namespace.clone(), record.name.clone());
+    let namespace = record.namespace.clone();
+    let name = record.name.clone();
     leader.lab.done(Command::DeleteJob { namespace, name, purge: true, expect: None }).unwrap();
     leader.settle();
     assert!(leader.lab.state.job(job).is_none());

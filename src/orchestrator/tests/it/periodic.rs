@@ -26,7 +26,8 @@ fn wait(cluster: &mut Cluster, minutes: u64) {
 
 /// The ticks of the retained runs in minutes since the start, and the number of skipped ticks.
 fn ticks(cluster: &Cluster, job: JobId) -> (Vec<u64>, u64) {
-    let (state, start) = (&cluster.lab.state, Lab::new().now.as_millis());
+    let state = &cluster.lab.state;
+    let start = Lab::new().now.as_millis();
     let minutes = state.runs_of(job).map(|run| (state.run(run.id).unwrap().time_ms - start) / 60_000);
     (minutes.collect(), state.template(job).unwrap().skipped)
 }

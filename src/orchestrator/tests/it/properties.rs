@@ -180,7 +180,8 @@ proptest! {
     /// An incremental pass yields the same commands as a full pass.
     #[test]
     fn a_pass_over_what_was_touched_misses_nothing(ops in prop::collection::vec(op(), 0..40)) {
-        let (mut cluster, mut passes) = (Cluster::new(NODES), Passes::default());
+        let mut cluster = Cluster::new(NODES);
+        let mut passes = Passes::default();
         let takeover = Takeover { at: cluster.lab.now, revision: cluster.lab.at.index };
         passes.pass(&cluster.lab.state, cluster.lab.now, &[]);
         for op in &ops {

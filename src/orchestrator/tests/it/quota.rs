@@ -55,7 +55,8 @@ fn every_way_to_grow_or_start_a_job_is_checked() {
     let mut s = Scenario::new(2, service(3));
     s.run(scale(2), 0);
     s.run(limit("cpu", 200), 0);
-    let (namespace, job) = ("default".to_owned(), "web".to_owned());
+    let namespace = "default".to_owned();
+    let job = "web".to_owned();
     let revert =
         pb::RolloutRevert { namespace: namespace.clone(), job: job.clone(), version: 1, expect: None };
     for command in

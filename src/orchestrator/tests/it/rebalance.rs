@@ -34,7 +34,8 @@ fn tasks_per_node(s: &Scenario) -> Vec<u32> {
 
 fn automatic(mut spec: JobSpec, after: &str) -> JobSpec {
     let migrate = spec.job_options.migrate.get_or_insert_default();
-    (migrate.rebalance, migrate.rebalance_after) = ("auto".into(), after.into());
+    migrate.rebalance = "auto".into();
+    migrate.rebalance_after = after.into();
     spec
 }
 
@@ -104,7 +105,8 @@ fn the_state_machine_enforces_the_budget() {
 
 #[test]
 fn tasks_with_local_data_and_jobs_that_opt_out_stay() {
-    let (mut fresh, mut never) = (with_volume(service(4)), service(4));
+    let mut fresh = with_volume(service(4));
+    let mut never = service(4);
     fresh.job_options.placement.get_or_insert_default().allow_fresh_volume = true;
     never.job_options.migrate.get_or_insert_default().rebalance = "never".into();
     for (spec, why) in [(with_volume(service(4)), "volumes"), (fresh, "volumes"), (never, "never")] {
@@ -177,8 +179,8 @@ fn random_job(rng: &mut Rng, number: u32) -> JobSpec {
 #[test]
 fn automatic_rebalancing_of_random_clusters_comes_to_rest() {
     for seed in 0..20 {
-        let (mut rng, mut s) =
-            (Rng::seeded(seed), Scenario::new(2, automatic(reserving(service(6), 10), "1s")));
+        let mut rng = Rng::seeded(seed);
+        let mut s = Scenario::new(2, automatic(reserving(service(6), 10), "1s"));
         for number in 1..=4 {
             s.run(apply(random_job(&mut rng, number)), 0);
         }

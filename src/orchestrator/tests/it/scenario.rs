@@ -107,7 +107,8 @@ impl Scenario {
     }
 
     fn step_agents(&mut self) -> bool {
-        let (view, now) = (self.cluster.lab.state.clone(), self.cluster.lab.now);
+        let view = self.cluster.lab.state.clone();
+        let now = self.cluster.lab.now;
         for task in view.tasks().filter(|task| task.holds_resources() && !view.is_lost(task)) {
             let uptime = task.status.running_since.map(|since| now.since(since).as_secs());
             let image = self.image(task);

@@ -45,7 +45,8 @@ fn database(replicas: u32, gib: u64) -> JobSpec {
 }
 
 fn create(name: &str, gib: u64, node: &str) -> Action {
-    let (namespace, options) = ("default".into(), Some(sized(gib)));
+    let namespace = "default".into();
+    let options = Some(sized(gib));
     Action::Create(pb::VolumeCreate { namespace, name: name.into(), options, node: node.into() })
 }
 
@@ -115,7 +116,8 @@ fn a_task_follows_its_volume_until_it_is_deleted() {
 
 #[test]
 fn a_forced_deletion_replaces_a_task_that_waits_for_its_node() {
-    let (mut s, mut spec) = (scenario(&[1, 1]), database(1, 1));
+    let mut s = scenario(&[1, 1]);
+    let mut spec = database(1, 1);
     spec.job_options.on_node_loss.get_or_insert_default().replace_after = "1h".into();
     s.run(apply(spec), 20);
     s.cluster.judge(NodeId(0), NodeStatus::Down);
@@ -216,7 +218,8 @@ fn a_forgotten_volume_is_recovered_and_a_deleted_one_is_not() {
 
 #[test]
 fn an_uploaded_image_is_immutable_and_kept_while_a_job_version_uses_it() {
-    let (mut s, reference) = (scenario(&[0]), "quorate.internal/default/web:0a");
+    let mut s = scenario(&[0]);
+    let reference = "quorate.internal/default/web:0a";
     let mut image = pb::ImageRecord {
         reference: reference.into(),
         blobs: vec![Default::default()],
@@ -239,8 +242,10 @@ fn found(node: u32, task: quorate_model::TaskId) -> Action {
     let mut report = storage(node as usize, 1);
     report.found.push(Default::default());
     let volume = &mut report.found[0];
-    (volume.engine_name, volume.task_id) = ("a".repeat(64), task.0);
-    (volume.container, volume.path) = ("app".into(), "/data".into());
+    volume.engine_name = "a".repeat(64);
+    volume.task_id = task.0;
+    volume.container = "app".into();
+    volume.path = "/data".into();
     Action::Report(report)
 }
 
@@ -272,7 +277,8 @@ fn a_replica_follows_the_volume_of_its_image_unless_it_discards_it() {
 fn a_path_keeps_its_node_when_its_job_is_gone_and_no_node_hears_of_it() {
     let mut s = scenario(&[1, 1, 1]);
     let locate = |location: &str, node: &str| {
-        let (location, node) = (location.into(), node.into());
+        let location = location.into();
+        let node = node.into();
         Action::Locate(pb::VolumeLocate { namespace: "default".into(), location, node })
     };
     let following = |path: &str| {

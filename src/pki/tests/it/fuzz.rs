@@ -8,7 +8,8 @@ use quorate_pki::{
 
 fn mutations(valid: Vec<u8>, count: u64) -> impl Iterator<Item = Vec<u8>> {
     (0..count).map(move |seed| {
-        let (mut rng, mut bytes) = (Rng::seeded(seed), valid.clone());
+        let mut rng = Rng::seeded(seed);
+        let mut bytes = valid.clone();
         let at = usize::try_from(rng.below(bytes.len() as u64)).unwrap();
         match rng.below(6) {
             0 => bytes.truncate(at),
@@ -24,7 +25,8 @@ fn mutations(valid: Vec<u8>, count: u64) -> impl Iterator<Item = Vec<u8>> {
 fn mutated_pem(pem: &str) -> impl Iterator<Item = String> {
     let lines: Vec<&str> = pem.lines().collect();
     let [begin, body @ .., end] = &lines[..] else { panic!("not PEM") };
-    let (begin, end) = (*begin, *end);
+    let begin = *begin;
+    let end = *end;
     mutations(STANDARD.decode(body.concat()).unwrap(), 1000)
         .map(move |der| format!("{begin}\n{}\n{end}\n", STANDARD.encode(der)))
 }
@@ -49,7 +51,8 @@ fn a_changed_token_never_matches_and_is_never_echoed() {
 #[test]
 fn a_changed_certificate_or_request_yields_no_other_identity() {
     let admin = quorate_pki::init(tempfile::tempdir().unwrap().path(), "m1", DEFAULT_LIFETIME).unwrap();
-    let (tls, now) = (Tls::client(Some(&admin.ca), None).unwrap(), Clock::system().now());
+    let tls = Tls::client(Some(&admin.ca), None).unwrap();
+    let now = Clock::system().now();
     assert!(tls.trusts(&Certificate::from_pem(&admin.certificate).unwrap(), now));
     for pem in mutated_pem(&admin.certificate) {
         assert!(!Certificate::from_pem(&pem).is_ok_and(|parsed| tls.trusts(&parsed, now)), "{pem}");

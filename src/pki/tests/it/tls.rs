@@ -77,8 +77,10 @@ async fn coalesced_writes_arrive_in_full() {
 
 #[tokio::test]
 async fn the_operators_certificate_is_served_beside_the_clusters() {
-    let (manager, dir) = (holder(&authority(), Role::Manager, Duration::ZERO), tempfile::tempdir().unwrap());
-    let (certificate, key) = (dir.path().join("api.pem"), dir.path().join("api-key.pem"));
+    let manager = holder(&authority(), Role::Manager, Duration::ZERO);
+    let dir = tempfile::tempdir().unwrap();
+    let certificate = dir.path().join("api.pem");
+    let key = dir.path().join("api-key.pem");
     for (name, valid) in [("api.example.org", false), ("127.0.0.1", true)] {
         let own = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         std::fs::write(&certificate, own.cert.pem()).unwrap();
@@ -99,7 +101,8 @@ async fn stalled_handshakes_block_nobody_and_time_out() {
     let clients = async {
         let mut stalled = TcpStream::connect(address).await.unwrap();
         stalled.write_all(&[0x16, 3, 1]).await.unwrap();
-        let (mut plain, mut response) = (TcpStream::connect(address).await.unwrap(), String::new());
+        let mut plain = TcpStream::connect(address).await.unwrap();
+        let mut response = String::new();
         plain.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         plain.read_to_string(&mut response).await.unwrap();
         assert!(response.contains("requires TLS"), "{response}");

@@ -120,7 +120,8 @@ impl Follower {
 
 /// An earlier deployment of the same job, or only its name if it cannot be read.
 async fn fetch(context: &Context, latest: &Deployment, version: u32) -> Deployment {
-    let (namespace, job) = (latest.namespace.clone(), latest.job.clone());
+    let namespace = latest.namespace.clone();
+    let job = latest.job.clone();
     let request =
         GetDeploymentRequest { namespace: namespace.clone(), job: job.clone(), version, read: None };
     let found = context.client.get_deployment(request).await.ok().and_then(|response| response.deployment);
@@ -129,7 +130,8 @@ async fn fetch(context: &Context, latest: &Deployment, version: u32) -> Deployme
 
 /// The error for a deployment, with its reason and the last output of the task that failed.
 async fn explain(context: &Context, deployment: &Deployment, outcome: &str) -> Failure {
-    let (reason, task) = (reason(deployment), &deployment.failed_task);
+    let reason = reason(deployment);
+    let task = &deployment.failed_task;
     let mut failure = Failure::new(FAILED, format!("deployment {} {outcome}", name(deployment)));
     if !reason.is_empty() {
         failure = failure.detail(reason);
@@ -158,7 +160,8 @@ async fn last_output(context: &Context, task: &str) -> Vec<String> {
         tail: Some(LOG_LINES),
         ..ReadLogsRequest::default()
     };
-    let (mut logs, mut out) = (context.client.read_logs(request), Vec::new());
+    let mut logs = context.client.read_logs(request);
+    let mut out = Vec::new();
     while let Ok(Some(event)) = logs.next().await {
         if let LogEvent::Lines(lines) = event {
             let texts = lines.iter().map(|line| printable(&String::from_utf8_lossy(&line.data)));

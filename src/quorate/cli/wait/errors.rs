@@ -59,7 +59,8 @@ pub(super) fn key(waiting: &Waiting<'_>) -> String {
 }
 
 pub(super) fn timed_out(context: &Context, waiting: &Waiting<'_>, last: Option<&Observation>) -> Failure {
-    let (key, now) = (key(waiting), context.now());
+    let key = key(waiting);
+    let now = context.now();
     let Some(observed) = last else {
         return Failure::new(TIMED_OUT, format!("job {key}: accepted, but no manager reported its progress"))
             .hint("quorate cluster status    check which managers are reachable");

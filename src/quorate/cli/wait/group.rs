@@ -60,7 +60,8 @@ struct Row<'a> {
 pub(crate) async fn wait(context: &Context, members: &[Member], revision: u64) -> Result<Vec<Job>, Failure> {
     let start = context.clock.monotonic();
     let deadline = &Cell::new(start.saturating_add(context.wait_timeout()));
-    let (mut rows, mut displays) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut displays = Vec::new();
     for member in members {
         let (sender, observed) = channel(Observation::default());
         rows.push(Row { member, observed, end: RefCell::default() });
@@ -70,7 +71,8 @@ pub(crate) async fn wait(context: &Context, members: &[Member], revision: u64) -
     let waits = all.iter().zip(displays).map(|(row, mut display)| async move {
         let Member { ref key, goal, version, stable, may_exit, .. } = *row.member;
         let waiting = Waiting { key, revision, goal, start, version, deadline };
-        let (mut follower, judge) = (Follower::new(&waiting), Judge::new(goal).with(stable, may_exit));
+        let mut follower = Follower::new(&waiting);
+        let judge = Judge::new(goal).with(stable, may_exit);
         let end = tokio::select! {
             end = Box::pin(watch(context, &waiting, &mut display, &mut follower, judge)) => end,
             failure = hopeless(context, row, all, revision) => Err(failure),
@@ -93,7 +95,8 @@ pub(crate) async fn wait(context: &Context, members: &[Member], revision: u64) -
         }
     }
     table.frame(context, frame(context, all));
-    let (mut jobs, mut failures) = (Vec::new(), Vec::new());
+    let mut jobs = Vec::new();
+    let mut failures = Vec::new();
     for end in all.iter().filter_map(|row| row.end.take()) {
         match end {
             Ok(job) => jobs.extend(job),
@@ -188,7 +191,8 @@ fn frame(context: &Context, all: &[Row<'_>]) -> Vec<String> {
     let style = context.global.style();
     let height =
         terminal_size::terminal_size_of(std::io::stderr()).map_or(24, |(_, height)| usize::from(height.0));
-    let (room, mut rows) = (height.saturating_sub(2), all.iter().collect::<Vec<_>>());
+    let room = height.saturating_sub(2);
+    let mut rows = all.iter().collect::<Vec<_>>();
     if rows.len() > room {
         rows.sort_by_key(|row| matches!(*row.end.borrow(), Some(Ok(_))));
     }

@@ -251,7 +251,8 @@ mod tests {
         for (status, desired) in [(JobStatus::Active, 1), (JobStatus::Active, 0), (JobStatus::Stopped, 0)] {
             let counts = TaskCounts { desired, running: desired, pending: 999_999, ..TaskCounts::default() };
             let mut shrinking = observed(counts, vec![unplaced.clone()]);
-            (shrinking.job.status, shrinking.job.converged) = (status.into(), false);
+            shrinking.job.status = status.into();
+            shrinking.job.converged = false;
             assert_eq!(verdicts(&[(0, &shrinking), (60_000, &shrinking)])[1], Verdict::Pending);
         }
     }

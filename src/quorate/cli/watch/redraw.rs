@@ -66,7 +66,9 @@ async fn draw_on(
     refresh: Refresh,
     mut draw: impl AsyncFnMut() -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (mut feed, mut began, mut reported): (Option<Feed>, _, _) = (None, false, BTreeSet::new());
+    let mut feed: Option<Feed> = None;
+    let mut began: _ = false;
+    let mut reported: _ = BTreeSet::new();
     loop {
         // Re-establish a failed watch.
         if !feed.as_ref().is_some_and(Feed::is_active) {

@@ -59,7 +59,8 @@ pub(super) fn login(global: &Global) -> Result<(), Failure> {
     let contexts = Contexts::load()?;
     let existing = requested(global).filter(|name| contexts.contexts.contains_key(*name));
     let base = contexts.choose(existing)?;
-    let (namespace, security) = (base.namespace.filter(|_| existing.is_some()), Some(Mode::Mtls.to_string()));
+    let namespace = base.namespace.filter(|_| existing.is_some());
+    let security = Some(Mode::Mtls.to_string());
     let base = Saved { token: None, cert: None, key: None, namespace, security, ..base };
     let mut saved = connection::overridden(global, base)?;
     if connection::security(&saved)?.tls().is_none() {

@@ -72,7 +72,8 @@ pub(super) async fn run(context: &Context, command: PolicyCommand) -> Result<(),
             _ => Err(Failure::new(2, format!("{file} is a directory: apply one policy file at a time"))),
         },
         PolicyCommand::Ls => {
-            let (response, layout) = (list().await?, context.printer.layout(&ListArgs::default()));
+            let response = list().await?;
+            let layout = context.printer.layout(&ListArgs::default());
             let table = || draw(POLICIES, &response.policies, &layout, context.now());
             context.printer.list(&response, &response.policies, |policy| policy.name.clone(), table)
         }

@@ -117,10 +117,11 @@ mod tests {
         for empty in ["[]", "~"] {
             assert!(read(&CLEAN.replace("[shop]", empty), Format::Yaml).is_err());
         }
-        let (mut rng, typos) =
-            (Rng::seeded(5), ["", " ", "\n", ":", ",", "[", "}", "#", "'", "é", "x", "\t", "-"]);
+        let mut rng = Rng::seeded(5);
+        let typos = ["", " ", "\n", ":", ",", "[", "}", "#", "'", "é", "x", "\t", "-"];
         for _ in 0..1000 {
-            let (mut text, at) = (CLEAN.to_owned(), rng.below(CLEAN.len() as u64) as usize);
+            let mut text = CLEAN.to_owned();
+            let at = rng.below(CLEAN.len() as u64) as usize;
             text.replace_range(at..at + rng.below(2) as usize, rng.pick(&typos).unwrap());
             match read(&text, Format::Yaml) {
                 Ok(policy) => assert!(policy.rules.iter().all(|rule| !rule.namespaces.is_empty()), "{text}"),

@@ -105,8 +105,8 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), Failure> {
     let response = register(&context.client, &generate()?, request).await?;
     context.written(&response, &response.token, || {
         if let Some(info) = &response.info {
-            let (policies, expiry) =
-                (info.policies.join(", "), expiry(info.expire_time.as_ref(), context.now()));
+            let policies = info.policies.join(", ");
+            let expiry = expiry(info.expire_time.as_ref(), context.now());
             say(&format!(
                 "token {} created (policies: {policies}; expires: {expiry}); it is shown only once:",
                 info.name
@@ -133,9 +133,11 @@ async fn register(
 /// Creates an admin token that does not expire. A number is appended to `name` if it is taken.
 #[cfg(feature = "server")]
 pub(crate) async fn create_admin_token(client: &Client, name: &str) -> Result<String, Failure> {
-    let (token, mut names) = (generate()?, numbered(name));
+    let token = generate()?;
+    let mut names = numbered(name);
     loop {
-        let (name, policies) = (names.next().unwrap_or_default(), vec!["admin".to_owned()]);
+        let name = names.next().unwrap_or_default();
+        let policies = vec!["admin".to_owned()];
         match register(client, &token, CreateTokenRequest { name, policies, ..Default::default() }).await {
             Err(error) if error.api().is_some_and(|error| error.reason == Reason::ResourceExists) => {}
             result => return Ok(result?.token),

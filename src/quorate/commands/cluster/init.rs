@@ -67,7 +67,8 @@ async fn finish(
         let request = CreateJoinTokenRequest { role: role.into(), ..CreateJoinTokenRequest::default() };
         client.create_join_token(request).await
     };
-    let (agent, manager) = (token(CertificateRole::Agent).await?, token(CertificateRole::Manager).await?);
+    let agent = token(CertificateRole::Agent).await?;
+    let manager = token(CertificateRole::Manager).await?;
     let unlock_key = if is_new {
         Some(client.get_unlock_key(GetUnlockKeyRequest::default()).await?.unlock_key)
     } else {

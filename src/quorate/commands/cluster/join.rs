@@ -73,7 +73,8 @@ async fn enroll(
     token: &JoinToken,
     addresses: &[String],
 ) -> Result<(), Failure> {
-    let (mut signals, dir) = (Signals::new()?, setup.dir.tls());
+    let mut signals = Signals::new()?;
+    let dir = setup.dir.tls();
     let former = kept_volumes::former_identity(&setup.config()?, token);
     let former = former.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
     tokio::select! {

@@ -80,12 +80,13 @@ pub(crate) fn dispatch(global: Global, command: KeyringCommand) -> Result<(), Fa
 async fn autolock(context: &Context, setting: Option<Switch>) -> Result<(), Failure> {
     let Some(setting) = setting else {
         let found = context.client.get_keyring(GetKeyringRequest { read: context.read() }).await?;
-        let (word, manager) =
-            (if found.autolock { "on" } else { "off" }, found.meta.clone().unwrap_or_default().manager);
+        let word = if found.autolock { "on" } else { "off" };
+        let manager = found.meta.clone().unwrap_or_default().manager;
         let state = if found.locked { "locked: run quorate cluster unlock" } else { "unlocked" };
         return context.written(&found, word, || format!("autolock is {word}; manager {manager} is {state}"));
     };
-    let (autolock, request_id) = (Some(setting == Switch::On), context.request_id(1)?);
+    let autolock = Some(setting == Switch::On);
+    let request_id = context.request_id(1)?;
     let request = UpdateKeyringRequest { autolock, request_id, rotate_unlock_key: false };
     let mut done = context.client.update_keyring(request).await?;
     if setting == Switch::Off {

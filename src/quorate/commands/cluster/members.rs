@@ -174,7 +174,8 @@ pub(super) async fn add(context: &Context, args: AddArgs) -> Result<(), Failure>
     let still = |name: &&String| rows.iter().any(|row| row.manager.name == **name && !row.votes());
     let learners: Vec<String> = names.iter().filter(still).cloned().collect();
     if args.allow_even && !learners.is_empty() {
-        let (allow_even, dry_run) = (true, false);
+        let allow_even = true;
+        let dry_run = false;
         return set_role(context, ManagerRole::Voter, MembersArgs { names: learners, allow_even, dry_run })
             .await;
     }
@@ -212,7 +213,8 @@ pub(super) async fn replace(context: &Context, args: ReplaceArgs) -> Result<(), 
         validate_only: args.write.dry_run,
     };
     let response = context.client.replace_manager(request).await?;
-    let (old, new) = (&args.old, response.name.clone());
+    let old = &args.old;
+    let new = response.name.clone();
     if args.write.dry_run || args.write.detach {
         let what = if args.write.dry_run { "can replace" } else { "will replace" };
         let rest = if args.write.dry_run { "; nothing was changed" } else { " once it has caught up" };

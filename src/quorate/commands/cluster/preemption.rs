@@ -36,7 +36,8 @@ pub(super) async fn run(context: &Context, args: PreemptionArgs) -> Result<(), F
         let (word, text) = describe(found.enabled());
         return context.written(&found, word, || text);
     };
-    let (enabled, request_id) = (Some(setting == Setting::On), context.request_id(1)?);
+    let enabled = Some(setting == Setting::On);
+    let request_id = context.request_id(1)?;
     let request = UpdatePreemptionRequest { enabled, request_id, validate_only: false };
     let done = context.client.update_preemption(request).await?;
     let (word, text) = describe(done.enabled());

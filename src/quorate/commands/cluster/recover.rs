@@ -56,7 +56,8 @@ pub(crate) async fn run(global: &Global, args: &RecoverArgs) -> Result<(), Failu
         return Err(failure);
     };
     if let Some(other) = all.iter().find(|one| one.cluster != all[best].cluster) {
-        let (one, two) = (all[best].path.display(), other.path.display());
+        let one = all[best].path.display();
+        let two = other.path.display();
         return Err(Failure::new(5, format!("{one} and {two} belong to different clusters"))
             .hint("pass data directories from a single cluster"));
     }
@@ -146,7 +147,8 @@ pub(crate) fn cannot_check_peers(why: &EndpointError) -> Failure {
 
 /// Explains why recovery is unnecessary, if it is. Membership may have changed since the directory was written.
 fn still_available(answering: &[Voter], leader: Option<String>, best: &OfflineStore) -> Option<String> {
-    let (run, voters) = (answering.len(), best.voters.len());
+    let run = answering.len();
+    let voters = best.voters.len();
     if run >= best.quorum() {
         return Some(format!("the cluster still has quorum: {run} of {voters} managers are running"));
     }
@@ -170,7 +172,8 @@ type Unusable = (String, String);
 /// Reads all directories and separates usable from unusable ones. Fails if one is locked or temporarily
 /// unreadable, because it may hold the newest data.
 fn inspect_all(args: &RecoverArgs) -> Result<(Vec<OfflineStore>, Vec<Unusable>), Failure> {
-    let (mut found, mut unusable) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut unusable = Vec::new();
     for path in &args.data_dirs {
         match OfflineStore::open(&manager_dir(path)) {
             Ok(store) => found.push(store),

@@ -53,7 +53,8 @@ impl Images {
             if let Some(reference) =
                 container.image.as_deref().and_then(|image| self.references.get(&tagged(image)))
             {
-                (container.image, container.pull) = (Some(reference.clone()), ImagePull::Never);
+                container.image = Some(reference.clone());
+                container.pull = ImagePull::Never;
             }
         }
     }

@@ -56,7 +56,8 @@ impl Stack {
 
     /// The jobs of the named services, or all of them if none is named.
     pub(super) async fn jobs(&self, context: &Context, services: &[String]) -> Result<Vec<Job>, Failure> {
-        let (namespace, stack) = (self.namespace.clone(), self.name.clone());
+        let namespace = self.namespace.clone();
+        let stack = self.name.clone();
         let request = ListJobsRequest { namespace, stack, read: context.read(), ..Default::default() };
         let mut jobs = pages::jobs(context, request).await?.jobs;
         // An older manager ignores the filter.
@@ -71,7 +72,8 @@ impl Stack {
     }
 
     pub(super) async fn volumes(&self, context: &Context) -> Result<Vec<Volume>, Failure> {
-        let (namespace, stack) = (self.namespace.clone(), self.name.clone());
+        let namespace = self.namespace.clone();
+        let stack = self.name.clone();
         let request = ListVolumesRequest { namespace, stack, read: context.read(), ..Default::default() };
         Ok(pages::volumes(context, request).await?.volumes)
     }

@@ -76,9 +76,11 @@ impl Kind {
 pub(super) async fn run(context: &Context, args: DownArgs) -> Result<(), Failure> {
     let stack = Stack::select(context, &args.project)?;
     let jobs = stack.jobs(context, &args.services).await?;
-    let (mut objects, mut kept) = (Vec::new(), Vec::new());
+    let mut objects = Vec::new();
+    let mut kept = Vec::new();
     if args.services.is_empty() {
-        (objects, kept) = (owned(context, &stack, true).await?, stack.volumes(context).await?);
+        objects = owned(context, &stack, true).await?;
+        kept = stack.volumes(context).await?;
     }
     let names = kept.iter().map(|volume| volume.name.clone());
     let directories: Vec<String> = names.filter(|name| holds_directory(&stack, &jobs, name)).collect();
@@ -138,7 +140,8 @@ async fn remove_jobs(context: &Context, stack: &Stack, mut jobs: Vec<Job>) -> Re
         let needed: Vec<String> =
             options.flat_map(|options| &options.depends_on).map(|one| one.job.clone()).collect();
         let cycle = jobs.iter().all(|job| needed.contains(&job.name));
-        let (mut wave, mut revision) = (Vec::new(), 0);
+        let mut wave = Vec::new();
+        let mut revision = 0;
         for Job { namespace, name, .. } in jobs.extract_if(.., |job| cycle || !needed.contains(&job.name)) {
             wave.push(Member::purged(stack.key(&name)));
             let request = api::DeleteJobRequest { namespace, name, purge: true, ..Default::default() };
@@ -174,7 +177,8 @@ pub(super) async fn prune(context: &Context, stack: &Stack, wanted: &[StackChang
 async fn owned(context: &Context, stack: &Stack, all: bool) -> Result<Vec<(Kind, String)>, Failure> {
     macro_rules! list {
         ($items:ident, $request:ident) => {{
-            let (namespace, selector) = (stack.namespace.clone(), format!("quorate.stack={}", stack.name));
+            let namespace = stack.namespace.clone();
+            let selector = format!("quorate.stack={}", stack.name);
             pages::$items(context, api::$request { namespace, selector, ..Default::default() }).await?.$items
         }};
     }
@@ -196,7 +200,8 @@ async fn owned(context: &Context, stack: &Stack, all: bool) -> Result<Vec<(Kind,
 async fn delete(context: &Context, stack: &Stack, kind: Kind, name: &str) -> Result<(), ClientError> {
     macro_rules! call {
         ($method:ident, $request:ident) => {{
-            let (namespace, name) = (stack.namespace.clone(), name.to_owned());
+            let namespace = stack.namespace.clone();
+            let name = name.to_owned();
             Box::pin(context.client.$method(api::$request { namespace, name, ..Default::default() })).await
         }};
     }

@@ -49,7 +49,8 @@ pub(crate) struct PsArgs {
 
 pub(super) async fn ps(context: &Context, args: PsArgs) -> Result<(), Failure> {
     let stack = Stack::select(context, &args.project)?;
-    let (jobs, list) = (stack.jobs(context, &args.names).await?, ListArgs::default());
+    let jobs = stack.jobs(context, &args.names).await?;
+    let list = ListArgs::default();
     if args.services {
         return jobs.iter().try_for_each(|job| print(service_name(job)));
     }

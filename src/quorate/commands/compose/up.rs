@@ -153,7 +153,8 @@ pub(crate) async fn deploy(context: &Context, project: Project, args: &UpArgs) -
             Failure::new(5, "no service is selected").hint("name a service, or enable one with --profile")
         );
     }
-    let (began, name) = (context.clock.monotonic(), plan::full_name(&project));
+    let began = context.clock.monotonic();
+    let name = plan::full_name(&project);
     let Prepared { project, images, files, spec, plan } = Box::pin(prepare(context, &project, args)).await?;
     plan::check_host_ports(&project, &plan)?;
     let text = !context.json() && !context.names_only();

@@ -33,7 +33,8 @@ pub(crate) struct LogLevelArgs {
 pub(super) async fn run(context: &Context, args: LogLevelArgs) -> Result<(), Failure> {
     let during = args.during.map(|span| format!("?for={}", quorate_base::format_duration(span)));
     let path = format!("/log-level{}", during.unwrap_or_default());
-    let (mut levels, mut failures) = (Vec::new(), Vec::new());
+    let mut levels = Vec::new();
+    let mut failures = Vec::new();
     for address in &args.admin.find(context).await {
         let response = match &args.filter {
             None => admin::get(context, address, &path).await,

@@ -10,8 +10,10 @@ use crate::cli::print::quoted;
 ///
 /// The commands always pass `-m`, so that a saved context cannot send them to another cluster.
 pub(super) fn ready(cluster: &DevCluster, args: &DevArgs) -> String {
-    let (api, admin) = (cluster.manager.addresses().api, cluster.manager.addresses().admin);
-    let (quorate, dir) = (program(), cluster.dir.display());
+    let api = cluster.manager.addresses().api;
+    let admin = cluster.manager.addresses().admin;
+    let quorate = program();
+    let dir = cluster.dir.display();
     let gateway = cluster.manager.node().view().network_settings().http_port;
     let moved = match args.listen {
         None if api != DEFAULT_API => format!(" ({DEFAULT_API} is in use)"),

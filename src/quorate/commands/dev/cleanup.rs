@@ -26,7 +26,8 @@ pub(super) async fn purge_jobs(cluster: &DevCluster) {
         let client = Client::new(&[cluster.manager.addresses().api.to_string()], Options::default())?;
         let node = cluster.manager.node();
         for job in node.view().jobs() {
-            let (namespace, name) = (job.namespace.to_string(), job.name.to_string());
+            let namespace = job.namespace.to_string();
+            let name = job.name.to_string();
             let request = DeleteJobRequest { namespace, name, purge: true, ..DeleteJobRequest::default() };
             if let Err(error) = client.delete_job(request).await {
                 tracing::warn!(job = %job.name, %error, "cannot purge the job");
@@ -45,7 +46,8 @@ pub(super) async fn purge_jobs(cluster: &DevCluster) {
 pub(super) fn leftovers(cluster: &DevCluster) -> Option<Leftovers> {
     let status =
         cluster.agent.as_ref().map(|agent| agent.status()).filter(|status| !status.cluster.is_empty())?;
-    let (dir, shim) = (cluster.agent_dir().join("tasks"), cluster.shim.clone());
+    let dir = cluster.agent_dir().join("tasks");
+    let shim = cluster.shim.clone();
     let processes = ProcessRuntime::new(dir, shim, LogLimits::default(), Clock::system(), group("cleanup"));
     let mut runtimes: Vec<Box<dyn Runtime>> = vec![Box::new(processes)];
     if cluster.docker.is_ok() || status.runtimes.contains_key(&RuntimeKind::Docker) {

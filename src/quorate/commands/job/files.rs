@@ -44,7 +44,8 @@ impl JobFileArgs {
     /// Loads and validates the jobs, and prints any warnings.
     pub(super) fn load(&self, global: &Global, namespace: Option<Name>) -> Result<Input, Failure> {
         let variables = Variables::from_flags(&self.vars, &self.var_files, self.env)?;
-        let (paths, mut sources) = (self.paths(), Vec::new());
+        let paths = self.paths();
+        let mut sources = Vec::new();
         for path in &paths {
             match Source::read_all(path, self.format) {
                 Ok(found) => sources.extend(found.into_iter().map(Ok)),

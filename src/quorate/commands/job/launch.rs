@@ -55,7 +55,8 @@ fn parameter(text: &str) -> Result<(String, String), String> {
 
 /// Reads up to one byte beyond the size limit.
 fn read_payload(path: &Path) -> Result<Vec<u8>, Failure> {
-    let (mut payload, limit) = (Vec::new(), MAX_PAYLOAD_BYTES as u64 + 1);
+    let mut payload = Vec::new();
+    let limit = MAX_PAYLOAD_BYTES as u64 + 1;
     let read = if path == Path::new("-") {
         io::stdin().take(limit).read_to_end(&mut payload)
     } else {
@@ -77,7 +78,8 @@ pub(super) async fn run(context: &Context, args: LaunchArgs) -> Result<(), Failu
         }
     }
     let payload = args.payload.as_deref().map(read_payload).transpose()?.unwrap_or_default().into();
-    let (start, request_id) = (context.clock.monotonic(), context.request_id(1)?);
+    let start = context.clock.monotonic();
+    let request_id = context.request_id(1)?;
     let request =
         DispatchJobRequest { namespace, name, parameters, payload, request_id, validate_only: dry_run };
     let response = context.client.dispatch_job(request).await?;

@@ -80,7 +80,8 @@ async fn add_managers(context: &Context, zones: &[String], lost: &mut Vec<String
         return None;
     }
     let responses = context.client.cluster_status_each().await;
-    let (voters, mut unknown) = (View::new(&responses).voter_zones(), Vec::new());
+    let voters = View::new(&responses).voter_zones();
+    let mut unknown = Vec::new();
     if voters.is_empty() {
         return Some("cannot read the cluster status: dedicated managers are assumed to survive".to_owned());
     }

@@ -60,7 +60,8 @@ pub(super) async fn run(context: &Context, args: PlanArgs) -> Result<(), Failure
 
 /// Shows the plans. Returns whether anything would change, and whether any task would be unplaced.
 async fn preview(context: &Context, jobs: &[Loaded], arguments: &[String]) -> Result<(bool, bool), Failure> {
-    let (mut changes, mut unplaced) = (false, false);
+    let mut changes = false;
+    let mut unplaced = false;
     for (at, job) in jobs.iter().enumerate() {
         let plan = request_plan(context, job).await?;
         if at > 0 && !context.json() && !context.names_only() {
@@ -75,7 +76,8 @@ async fn preview(context: &Context, jobs: &[Loaded], arguments: &[String]) -> Re
 
 /// Shows the plans, asks for confirmation and returns the etags that pin them.
 pub(super) async fn agreed(context: &Context, jobs: &[Loaded]) -> Result<Vec<String>, Failure> {
-    let (mut etags, mut changes) = (Vec::new(), 0);
+    let mut etags = Vec::new();
+    let mut changes = 0;
     for job in jobs {
         let plan = request_plan(context, job).await?;
         if !context.json() && !context.names_only() {

@@ -49,7 +49,8 @@ pub(crate) struct RestartArgs {
 }
 
 pub(super) async fn revert(context: &Context, args: RevertArgs) -> Result<(), Failure> {
-    let (start, key) = (context.clock.monotonic(), context.job(&args.job)?);
+    let start = context.clock.monotonic();
+    let key = context.job(&args.job)?;
     let request = RevertJobRequest {
         namespace: key.namespace.clone(),
         name: key.name.clone(),
@@ -72,7 +73,8 @@ pub(super) async fn revert(context: &Context, args: RevertArgs) -> Result<(), Fa
 }
 
 pub(super) async fn restart(context: &Context, args: RestartArgs) -> Result<(), Failure> {
-    let (start, key) = (context.clock.monotonic(), context.job(&args.job)?);
+    let start = context.clock.monotonic();
+    let key = context.job(&args.job)?;
     let request = RestartJobRequest {
         namespace: key.namespace.clone(),
         name: key.name.clone(),

@@ -61,7 +61,8 @@ pub(super) async fn run(context: &Context, args: StopArgs) -> Result<(), Failure
         let them = if names.len() == 1 { "it" } else { "them" };
         confirm(&context.global, &format!("Stop {} and delete all records of {them}?", names.join(", ")))?;
     }
-    let (mut accepted, mut failures) = (Vec::new(), Vec::new());
+    let mut accepted = Vec::new();
+    let mut failures = Vec::new();
     for key in keys {
         let request = DeleteJobRequest {
             namespace: key.namespace.clone(),

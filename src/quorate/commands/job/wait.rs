@@ -32,7 +32,8 @@ pub(crate) struct WaitArgs {
 pub(super) async fn run(context: &Context, args: WaitArgs) -> Result<(), Failure> {
     let start = context.clock.monotonic();
     let keys = args.jobs.iter().map(|text| context.job(text)).collect::<Result<Vec<_>, _>>()?;
-    let (goal, mut accepted) = (if args.gone { Goal::Purged } else { Goal::Settled }, Vec::new());
+    let goal = if args.gone { Goal::Purged } else { Goal::Settled };
+    let mut accepted = Vec::new();
     for key in keys {
         // Establish the minimum revision for the stale reads that follow.
         let revision = match context.client.get_job(get_request(context, key.clone())).await {

@@ -100,11 +100,13 @@ pub(crate) async fn finish(
 /// Waits for each job in turn under a shared deadline.
 pub(crate) async fn settle(context: &Context, accepted: Vec<Accepted>, start: Mono) -> Result<(), Failure> {
     let deadline = &Cell::new(start.saturating_add(context.wait_timeout()));
-    let (mut failures, mut failed) = (Vec::new(), Vec::new());
+    let mut failures = Vec::new();
+    let mut failed = Vec::new();
     for Accepted { key, revision, goal, version, after } in accepted {
         let end = match after.iter().find(|dependency| failed.contains(*dependency)) {
             Some(dependency) => {
-                let (job, dependency) = (full_name(&key), full_name(dependency));
+                let job = full_name(&key);
+                let dependency = full_name(dependency);
                 Err(Failure::new(1, format!("job {job} was accepted, but depends on {dependency}")))
             }
             None => {
@@ -127,12 +129,13 @@ pub(crate) async fn settle(context: &Context, accepted: Vec<Accepted>, start: Mo
 }
 
 fn outcome(key: &JobKey, job: Option<&Job>, took: Duration) -> String {
-    let (name, took) = (full_name(key), format!("after {:.1}s", took.as_secs_f64()));
+    let name = full_name(key);
+    let took = format!("after {:.1}s", took.as_secs_f64());
     let Some(job) = job else { return format!("job {name}: purged {took}") };
     match job.deployment.as_ref().filter(|one| one.status() == DeploymentStatus::AwaitingPromotion) {
         Some(one) => {
-            let (counts, steps) =
-                (render::deployment::counts(one), render::deployment::next_steps(one).join("\n  "));
+            let counts = render::deployment::counts(one);
+            let steps = render::deployment::next_steps(one).join("\n  ");
             format!("job {name}: {counts} {took}, awaiting promotion\n  {steps}")
         }
         None => format!("job {name}: {}, {} {took}", render::job::status(job), render::job::tasks(job)),

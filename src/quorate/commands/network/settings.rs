@@ -149,7 +149,8 @@ pub(super) async fn configure(context: &Context, args: &ConfigureArgs) -> Result
     if change == NetworkSettings::default() {
         return Err(Failure::new(2, "no setting to change").hint("to enable networking, add --mode overlay"));
     }
-    let (request_id, validate_only) = (context.request_id(1)?, args.dry_run);
+    let request_id = context.request_id(1)?;
+    let validate_only = args.dry_run;
     let uses_safeguards = change.uses_safeguards();
     let request = UpdateNetworkSettingsRequest { settings: Some(change), request_id, validate_only };
     let done = context.client.update_network_settings(request).await?;

@@ -135,7 +135,9 @@ fn leaving(mut tasks: Vec<DrainTask>) -> Vec<DrainTask> {
 
 /// Shows the progress of each task until the drain is complete. Without `--timeout`, gives up only if no manager responds.
 async fn follow(context: &Context, node: &str, mut remaining: Vec<DrainTask>) -> Result<(), Failure> {
-    let (start, total, mut display) = (context.clock.monotonic(), remaining.len(), Display::new(context));
+    let start = context.clock.monotonic();
+    let total = remaining.len();
+    let mut display = Display::new(context);
     let mut counted_from = start;
     while context.clock.monotonic().since(counted_from) < context.wait_timeout() {
         context.clock.sleep(POLL_INTERVAL).await;

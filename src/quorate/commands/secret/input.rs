@@ -16,7 +16,8 @@ use crate::failure::Failure;
 /// Reads a file or standard input, up to one byte beyond the size limit. Without a file, a terminal is asked for one
 /// hidden line.
 pub(super) fn read(global: &Global, file: Option<&Path>, what: &str) -> Result<Vec<u8>, Failure> {
-    let (mut value, limit) = (Vec::new(), MAX_VALUE_BYTES as u64 + 1);
+    let mut value = Vec::new();
+    let limit = MAX_VALUE_BYTES as u64 + 1;
     let read = match file {
         Some(path) if path != Path::new("-") => {
             File::open(path).and_then(|file| file.take(limit).read_to_end(&mut value))
@@ -37,7 +38,8 @@ pub(super) fn read(global: &Global, file: Option<&Path>, what: &str) -> Result<V
 }
 
 fn prompt(what: &str) -> io::Result<Vec<u8>> {
-    let (stdin, mut line) = (io::stdin(), String::new());
+    let stdin = io::stdin();
+    let mut line = String::new();
     let normal = tcgetattr(&stdin)?;
     let mut hidden = normal.clone();
     hidden.local_modes.remove(LocalModes::ECHO);

@@ -160,7 +160,8 @@ async fn require_stopped(backup: &Backup, config: &ManagerConfig) -> Result<(), 
 
 /// Restoring starts a new epoch, which excludes the managers that are running.
 fn still_there(running: &[&str]) -> Failure {
-    let (names, verb) = (running.join(", "), if running.len() == 1 { "is running" } else { "are running" });
+    let names = running.join(", ");
+    let verb = if running.len() == 1 { "is running" } else { "are running" };
     Failure::new(CONFLICT, format!("this backup's cluster is still up: {names} {verb}"))
         .hint("to replace a manager, start it with an empty data directory: it joins the others")
         .hint(

@@ -73,9 +73,12 @@ impl TaskWriteArgs {
 
 /// Stops tasks, which their jobs then replace.
 pub(super) async fn stop(context: &Context, args: TaskWriteArgs) -> Result<(), Failure> {
-    let (request_id, etag) = (context.request_id(args.tasks.len())?, args.etag()?);
+    let request_id = context.request_id(args.tasks.len())?;
+    let etag = args.etag()?;
     for task in &args.tasks {
-        let (id, request_id, etag) = (context.task(task)?, request_id.clone(), etag.clone());
+        let id = context.task(task)?;
+        let request_id = request_id.clone();
+        let etag = etag.clone();
         let request = StopTaskRequest { id, request_id, validate_only: args.check.dry_run, etag };
         let response = context.client.stop_task(request).await?;
         context.observe(response.meta.as_ref());
@@ -87,9 +90,12 @@ pub(super) async fn stop(context: &Context, args: TaskWriteArgs) -> Result<(), F
 
 /// Restarts tasks in place.
 pub(super) async fn restart(context: &Context, args: TaskWriteArgs) -> Result<(), Failure> {
-    let (request_id, etag) = (context.request_id(args.tasks.len())?, args.etag()?);
+    let request_id = context.request_id(args.tasks.len())?;
+    let etag = args.etag()?;
     for task in &args.tasks {
-        let (id, request_id, etag) = (context.task(task)?, request_id.clone(), etag.clone());
+        let id = context.task(task)?;
+        let request_id = request_id.clone();
+        let etag = etag.clone();
         let request = RestartTaskRequest { id, request_id, validate_only: args.check.dry_run, etag };
         let response = context.client.restart_task(request).await?;
         context.observe(response.meta.as_ref());

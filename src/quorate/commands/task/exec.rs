@@ -101,8 +101,10 @@ pub(super) async fn run(context: &Context, args: ExecArgs) -> Result<(), Failure
 /// writes a lot before reading would deadlock.
 async fn relay(mut exec: Exec, stdin: bool, tty: bool) -> Result<i32, Failure> {
     let typed = if stdin { Some(read_stdin()?) } else { None };
-    let (winch, interrupt) = (signals(SignalKind::window_change())?, signals(SignalKind::interrupt())?);
-    let (keys, control) = (exec.input(), exec.input());
+    let winch = signals(SignalKind::window_change())?;
+    let interrupt = signals(SignalKind::interrupt())?;
+    let keys = exec.input();
+    let control = exec.input();
     tokio::select! {
         code = forward_output(&mut exec) => code,
         error = forward_input(&keys, typed) => Err(Failure::new(1, format!("cannot read standard input: {error}"))),

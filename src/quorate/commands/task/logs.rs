@@ -84,9 +84,11 @@ pub(crate) async fn read(
     let mut printer = LogPrinter::new(context, &args, &request);
     if let Some((label, color)) = label {
         printer.job = printer.job.and(Some(label));
-        (printer.color, printer.reported) = (Some(color), true);
+        printer.color = Some(color);
+        printer.reported = true;
     }
-    let (mut logs, mut unread) = (context.client.read_logs(request), 0_u32);
+    let mut logs = context.client.read_logs(request);
+    let mut unread = 0_u32;
     while let Some(event) = logs.next().await? {
         printer.reported = true;
         match event {
@@ -130,7 +132,8 @@ fn build_request(context: &Context, args: &LogsArgs) -> Result<ReadLogsRequest, 
         request.task = context.task(&args.what)?;
     } else {
         let key = context.job(&args.what)?;
-        (request.namespace, request.job) = (key.namespace, key.name);
+        request.namespace = key.namespace;
+        request.job = key.name;
     }
     Ok(request)
 }
@@ -199,7 +202,8 @@ impl<'a> LogPrinter<'a> {
         let job = Some(request.job.clone()).filter(|job| !job.is_empty() && !args.no_prefix);
         let is_terminal = io::stdout().is_terminal();
         let style = Style::new(context.global.color, is_terminal);
-        let (open, pauses) = (BTreeMap::new(), Pauses::default());
+        let open = BTreeMap::new();
+        let pauses = Pauses::default();
         Self {
             context,
             job,
@@ -291,7 +295,8 @@ mod tests {
             let notice = LogNotice { task: task.into(), text: text.into(), ended, kind: kind.into() };
             pauses.note(&notice)
         };
-        let (paused, resumed) = (LogNoticeKind::Paused, LogNoticeKind::Resumed);
+        let paused = LogNoticeKind::Paused;
+        let resumed = LogNoticeKind::Resumed;
         assert_eq!(note("t1", paused, "n1 is away", false).as_deref(), Some("waiting: n1 is away"));
         assert_eq!(note("t2", paused, "n1 is away", false), None);
         assert_eq!(note("t3", paused, "n2 is away", false).as_deref(), Some("waiting: n2 is away"));

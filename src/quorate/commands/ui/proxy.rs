@@ -46,7 +46,8 @@ pub(super) async fn serve(State(proxy): State<Arc<Proxy>>, request: Request) -> 
 
 impl Proxy {
     pub(super) fn new(context: &Context, token: Option<String>, key: TokenHash) -> Self {
-        let (client, security) = (context.client.clone(), context.security.clone());
+        let client = context.client.clone();
+        let security = context.security.clone();
         Self { client, security, token, key, channels: Mutex::default(), file_source: AtomicUsize::new(0) }
     }
 

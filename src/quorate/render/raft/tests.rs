@@ -23,7 +23,8 @@ fn compared(responses: &[ManagerResponse<ListStateDigestsResponse>]) -> (u64, St
 
 #[test]
 fn states_are_compared_at_the_newest_revision_that_most_managers_have() {
-    let (m1, m2) = (digests_of("m1", &[(7, "a"), (9, "b")]), digests_of("m2", &[(7, "a"), (9, "b")]));
+    let m1 = digests_of("m1", &[(7, "a"), (9, "b")]);
+    let m2 = digests_of("m2", &[(7, "a"), (9, "b")]);
     let all = |third| [m1.clone(), m2.clone(), third];
     let result = |revision, same: &str, other: &str, behind: &str| {
         (revision, same.to_owned(), other.to_owned(), behind.to_owned())
@@ -65,7 +66,8 @@ fn two_managers_that_find_each_other_different_are_one_line() {
     let differs = |other: &str| {
         vec![StateDivergence { manager: other.into(), revision: 9, ..StateDivergence::default() }]
     };
-    let (one, two) = (differs("m3"), differs("m1"));
+    let one = differs("m3");
+    let two = differs("m1");
     let lines = divergences([("m1".to_owned(), &one[..]), ("m3".to_owned(), &two[..])].into_iter());
     assert_eq!(
         lines,

@@ -98,7 +98,8 @@ fn temporary_files(home: &Home) -> usize {
 
 #[test]
 fn the_suggested_commands_work_despite_another_current_context() {
-    let (home, elsewhere) = (Home::new(), ReservedPort::new().unwrap());
+    let home = Home::new();
+    let elsewhere = ReservedPort::new().unwrap();
     home.ok(&format!("quorate context set prod -m {} -n shop", elsewhere.addr()));
     let contexts = home.read(".config/quorate/contexts.toml");
     let dev = Dev::start(&home, home.command(DEV));
@@ -192,7 +193,8 @@ fn startup_errors_name_the_cause_and_leave_nothing() {
 
 #[test]
 fn connection_errors_suggest_dev() {
-    let (home, closed) = (Home::new(), ReservedPort::new().unwrap());
+    let home = Home::new();
+    let closed = ReservedPort::new().unwrap();
     home.ok("quorate job init");
     for args in ["ps", "run example.yaml", "cluster status", "cluster members", "raft status"] {
         home.fails(9, &format!("quorate -m {} --timeout 1s {args}", closed.addr()), "quorate dev");

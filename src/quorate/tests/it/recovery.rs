@@ -168,7 +168,8 @@ fn a_backup_is_saved_checked_and_restored_and_never_over_data() {
 #[test]
 fn the_most_recent_data_directory_is_chosen() {
     let mut manager = Manager::start();
-    let (data, copied) = (manager.path("m1"), manager.path("copy"));
+    let data = manager.path("m1");
+    let copied = manager.path("copy");
     copy(&data, &copied);
     let job = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/jobs/web-process.yaml");
     assert_eq!(quorate(&["-m", &manager.api, "run", "-d", job]).0, 0);
@@ -176,7 +177,8 @@ fn the_most_recent_data_directory_is_chosen() {
     let mut other = Manager::start();
     other.kill();
     let text = |path: &Path| path.to_str().unwrap().to_owned();
-    let (older, newer) = (text(&copied), text(&data));
+    let older = text(&copied);
+    let newer = text(&data);
     fs::create_dir(manager.path("strange")).unwrap();
     let strange = text(&manager.path("strange"));
     let of = |dirs: &[&str], more: &[&str]| {
@@ -202,7 +204,8 @@ fn the_most_recent_data_directory_is_chosen() {
 #[test]
 fn recovery_requires_the_cluster_to_be_down() {
     let mut manager = Manager::start();
-    let (data, copied) = (manager.path("m1"), manager.path("copy"));
+    let data = manager.path("m1");
+    let copied = manager.path("copy");
     let recover = |dir: &Path, more: &[&str]| {
         let args = ["cluster", "recover", "--data-dir", dir.to_str().unwrap()];
         quorate(&[args.as_slice(), more].concat())

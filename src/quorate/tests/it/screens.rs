@@ -225,8 +225,11 @@ fn cluster() -> GetClusterStatusResponse {
 }
 
 fn fill(state: &mut State) {
-    (state.jobs, state.tasks, state.nodes) = (jobs(), tasks(), nodes());
-    (state.plan, state.status) = (Some(plan()), cluster());
+    state.jobs = jobs();
+    state.tasks = tasks();
+    state.nodes = nodes();
+    state.plan = Some(plan());
+    state.status = cluster();
     state.raft = raft::state_of("m1", &[("m1", "")]);
 }
 
@@ -338,7 +341,8 @@ async fn what_runs_prints_what_the_screens_show() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_lost_a_manager_prints_what_the_screens_show() {
     let group = group();
-    let (leader, follower) = (Fake::start(&group).await, Fake::start(&group).await);
+    let leader = Fake::start(&group).await;
+    let follower = Fake::start(&group).await;
     let known = cluster().managers.swap_remove(0);
     let manager =
         |name: &str, at: &str| Manager { name: name.into(), api_address: at.into(), ..known.clone() };
@@ -346,11 +350,13 @@ async fn a_cluster_that_lost_a_manager_prints_what_the_screens_show() {
     let managers =
         vec![manager("m1", &leader.address), manager("m2", &follower.address), manager("m3", &down)];
     let mut status = GetClusterStatusResponse { managers, quorum: 2, ..cluster() };
-    (lock(&leader.state).status, lock(&leader.state).jobs) = (status.clone(), jobs());
+    lock(&leader.state).status = status.clone();
+    lock(&leader.state).jobs = jobs();
     let raft = status.raft.as_mut().unwrap();
     raft.state = ManagerState::Follower.into();
     status.meta.as_mut().unwrap().manager = "m2".into();
-    (lock(&follower.state).status, lock(&follower.state).jobs) = (status, jobs());
+    lock(&follower.state).status = status;
+    lock(&follower.state).jobs = jobs();
     let members = [("m1", &*leader.address), ("m2", &*follower.address), ("m3", &down)];
     lock(&leader.state).raft = raft::state_of("m1", &members);
     lock(&follower.state).raft = raft::state_of("m2", &members);
@@ -373,7 +379,9 @@ async fn changes_of_the_managers_print_what_the_screens_show() {
         let status = &mut lock(&fake.state).status;
         *status = cluster();
         let first = &mut status.managers[0];
-        (first.leader, first.matched_index, first.raft_address) = (true, Some(0), "m1:7422".into());
+        first.leader = true;
+        first.matched_index = Some(0);
+        first.raft_address = "m1:7422".into();
     }
     tokio::task::spawn_blocking(move || screens(&fake, "tests/screens/members/*.trycmd")).await.unwrap();
 }

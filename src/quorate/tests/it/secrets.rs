@@ -82,7 +82,8 @@ impl Bed {
     }
 
     fn set_up(&self, node: &str, command: &str) -> (Daemon, Value) {
-        let (mut daemon, out) = (self.spawn(node, command), format!("{node}.out"));
+        let mut daemon = self.spawn(node, command);
+        let out = format!("{node}.out");
         self.until("the node is ready", || {
             assert!(daemon.0.try_wait().unwrap().is_none(), "{}", self.home.read("nodes.log"));
             self.home.read(&out).ends_with('\n')
@@ -268,7 +269,8 @@ mod docker {
     fn a_container_gets_read_only_files_in_memory_again_after_a_reboot() {
         let socket = std::env::var("DOCKER_HOST").unwrap_or_else(|_| "/var/run/docker.sock".to_owned());
         let (bed, _manager, _agent) = Bed::start(&format!("docker --docker-socket {socket}"));
-        let (home, _purge) = (&bed.home, Purge(&bed.home));
+        let home = &bed.home;
+        let _purge = Purge(&bed.home);
         let container =
             "image: quorate-test/busybox:1\nimagePull: never\nuser: '1000'\ncommand: [sleep, '300']";
         home.write("web.yaml", &format!("{JOB}{container}"));

@@ -155,7 +155,8 @@ impl JobService for Fake {
             state.applied.push(request.into_inner());
             state.unchanged
         };
-        let (meta, job) = (self.write()?, Some(job(0, 2)));
+        let meta = self.write()?;
+        let job = Some(job(0, 2));
         Ok(Response::new(ApplyJobResponse {
             meta,
             job,
@@ -249,7 +250,8 @@ impl TaskService for Fake {
         request: Request<StopTaskRequest>,
     ) -> Result<Response<StopTaskResponse>, Status> {
         let StopTaskRequest { id, validate_only, .. } = request.into_inner();
-        let (task, revision) = (Some(self.named(&id)?), if validate_only { 0 } else { WRITTEN });
+        let task = Some(self.named(&id)?);
+        let revision = if validate_only { 0 } else { WRITTEN };
         Ok(Response::new(StopTaskResponse { meta: self.write()?, task, revision }))
     }
 
@@ -258,7 +260,8 @@ impl TaskService for Fake {
         request: Request<RestartTaskRequest>,
     ) -> Result<Response<RestartTaskResponse>, Status> {
         let RestartTaskRequest { id, validate_only, .. } = request.into_inner();
-        let (task, revision) = (Some(self.named(&id)?), if validate_only { 0 } else { WRITTEN });
+        let task = Some(self.named(&id)?);
+        let revision = if validate_only { 0 } else { WRITTEN };
         Ok(Response::new(RestartTaskResponse { meta: self.write()?, task, revision }))
     }
 
@@ -267,7 +270,8 @@ impl TaskService for Fake {
         request: Request<SignalTaskRequest>,
     ) -> Result<Response<SignalTaskResponse>, Status> {
         let SignalTaskRequest { id, validate_only, .. } = request.into_inner();
-        let (task, revision) = (Some(self.named(&id)?), if validate_only { 0 } else { WRITTEN });
+        let task = Some(self.named(&id)?);
+        let revision = if validate_only { 0 } else { WRITTEN };
         Ok(Response::new(SignalTaskResponse { meta: self.write()?, task, revision }))
     }
 

@@ -170,7 +170,9 @@ async fn of_a_verb(collector: &Collector, endpoint: String, manager: String, hom
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_trace_goes_from_the_callers_span_to_the_running_task() {
-    let (dir, clock, root) = (tempfile::tempdir().unwrap(), Clock::system(), group("test"));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Clock::system();
+    let root = group("test");
     let collector = Collector::default();
     let endpoint = collector.serve(&root).await;
     let exporter = start_to(&endpoint, "quorate-test", "all").unwrap();

@@ -18,7 +18,8 @@ fn file(dir: &tempfile::TempDir) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn run_waits_for_a_view_that_includes_its_write_and_has_converged() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     // The first view predates the write and must be ignored.
     fake.respond_with([Ok((WRITTEN - 1, job(2, 2))), Ok((WRITTEN, job(1, 2))), Ok((WRITTEN + 1, job(2, 2)))]);
@@ -55,7 +56,8 @@ async fn progress_is_json_for_programs_and_silent_where_it_is_not_wanted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unplaceable_tasks_are_explained() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     fake.respond_with([Ok((WRITTEN, job(1, 2)))]);
     let summary = "3 of 3 nodes: need 64 CPU, best free 2".to_owned();
@@ -77,7 +79,8 @@ async fn unplaceable_tasks_are_explained() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_that_gave_up_are_named_with_the_reason_and_what_helps() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     let counts = TaskCounts { desired: 2, running: 1, given_up: 1, failed: 4, ..TaskCounts::default() };
     fake.respond_with([Ok((WRITTEN, Job { counts: Some(counts), ..job(1, 2) }))]);
@@ -105,7 +108,8 @@ async fn replicas_that_gave_up_are_named_with_the_reason_and_what_helps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_job_and_one_that_takes_too_long_have_their_own_exit_codes() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     let failed = Job { status: JobStatus::Failed.into(), ..job(0, 2) };
     fake.respond_with([Ok((WRITTEN, failed))]);
@@ -135,7 +139,8 @@ async fn a_purged_job_is_gone_when_a_quorum_says_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusal_points_into_the_file() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     let mut violations = InvalidList::default();
     violations.push("containers.app.image", "is on the list of forbidden images");
@@ -151,7 +156,8 @@ async fn a_refusal_points_into_the_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn detached_and_dry_runs_do_not_poll() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     let name = file(&dir);
     let (code, _, err) = fake.quorate(&["run", &name, "-d", "--request-id", "mine", "--etag", "0"]).await;
@@ -167,7 +173,8 @@ async fn detached_and_dry_runs_do_not_poll() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupt_stops_waiting_but_not_the_operation() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     fake.respond_with([Ok((WRITTEN, job(1, 2)))]);
     let child = fake.command(&["run", &file(&dir)]).spawn().unwrap();
@@ -187,7 +194,8 @@ async fn an_interrupt_stops_waiting_but_not_the_operation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_interruptions_end_it_like_one() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     fake.respond_with([Ok((WRITTEN, job(1, 2)))]);
     let child = fake.command(&["run", &file(&dir)]).spawn().unwrap();
@@ -321,7 +329,8 @@ async fn exec_returns_the_exit_code_or_an_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exec_does_not_deadlock_on_large_input_and_output() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     let said = (0..64).map(|_| exec_response::Body::Stdout(vec![b'x'; 64 << 10].into()));
     let said = said.chain([exec_response::Body::ExitCode(0)]);
@@ -341,7 +350,8 @@ async fn exec_does_not_deadlock_on_large_input_and_output() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_detached_run_warns_about_pending_tasks() {
-    let (group, dir) = (group(), tempfile::tempdir().unwrap());
+    let group = group();
+    let dir = tempfile::tempdir().unwrap();
     let fake = Fake::start(&group).await;
     let file = file(&dir);
     let (code, _, err) = fake.quorate(&["run", &file, "-d"]).await;

@@ -36,7 +36,8 @@ fn outcome(roster: &Roster, plan: Result<Plan, MembershipError>) -> String {
         Ok(plan) => plan,
         Err(e) => return format!("{e:?}").split([' ', '(']).next().unwrap().to_owned(),
     };
-    let (mut voters, mut members) = (roster.voters(), roster.members.clone());
+    let mut voters = roster.voters();
+    let mut members = roster.members.clone();
     for step in plan.steps {
         match step {
             C::AddVoterIds(ids) => voters.extend(ids),

@@ -32,7 +32,8 @@ async fn managers(formed: usize, clocks: &[Clock], group: &TaskGroup) -> Vec<Mem
     let timers = Timers { heartbeat, election_min, election_max };
     let mut members = Vec::new();
     for (at, listener) in listeners.into_iter().enumerate() {
-        let (disk, mut rng) = (MemoryDisk::new(), Rng::seeded(at as u64 + 1));
+        let disk = MemoryDisk::new();
+        let mut rng = Rng::seeded(at as u64 + 1);
         let setup = Setup {
             opened: Storage::open_memory(&disk, &name(at), LogOptions::default(), &mut rng).unwrap(),
             addr: addrs[at].clone(),
@@ -121,7 +122,8 @@ async fn a_clock_that_is_far_off_keeps_a_manager_out_but_ends_no_membership() {
     let late = Clock::system().now().saturating_sub(Duration::from_secs(7_200));
     let members = managers(1, &[Clock::system(), Clock::manual(late), Clock::system()], &group).await;
     leader(&members).await;
-    let (first, options) = (&members[0].node, ChangeOptions::default());
+    let first = &members[0].node;
+    let options = ChangeOptions::default();
     let refused = first.add_manager(&members[1].addr, false, options).await.unwrap_err();
     assert!(matches!(refused, MembershipError::ClockOff { .. }), "{refused}");
     let message = refused.to_string();

@@ -162,7 +162,8 @@ fn score(state: &State, task: &Task, node: &Node) -> (i64, i64, i64, NodeId) {
 fn oracle(lab: &mut Lab) -> (Vec<(TaskId, NodeId)>, BTreeSet<TaskId>) {
     let mut tasks: Vec<_> = lab.state.unplaced().cloned().collect();
     tasks.sort_by_key(|t| (Reverse(lab.state.spec_of(t).unwrap().priority), t.job, t.id));
-    let (mut placed, mut left) = (Vec::new(), BTreeSet::new());
+    let mut placed = Vec::new();
+    let mut left = BTreeSet::new();
     for task in tasks {
         let best = lab
             .state

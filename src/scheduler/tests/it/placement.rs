@@ -299,7 +299,8 @@ fn tasks_are_spread_over_the_values_of_a_label_while_they_fit() {
     let mut lab = Lab::new();
     lab.done(Command::RaiseVersion { version: ClusterVersion::V2 }).unwrap();
     for (number, zone) in (1..).zip(["a", "a", "a", "b", "c"]) {
-        let (labels, hostname) = ([("zone".to_owned(), zone.to_owned())].into(), format!("host-{number}"));
+        let labels = [("zone".to_owned(), zone.to_owned())].into();
+        let hostname = format!("host-{number}");
         lab.node_with(number, NodeFacts { labels, hostname, ..facts(room(400, 1024)) }).unwrap();
     }
     let mut spec = constrain(service("web", room(100, 64)), "node.hostname != host-5");

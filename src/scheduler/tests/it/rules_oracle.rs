@@ -99,7 +99,8 @@ fn rank(state: &State, case: &Case, job: usize, node: &Node) -> (Vec<usize>, i64
     {
         points += f64::from(weight) * if attracts { 1.0 } else { -1.0 };
     }
-    let (mut plain, mut counts) = (Vec::new(), Vec::new());
+    let mut plain = Vec::new();
+    let mut counts = Vec::new();
     for &(over, weight, target) in &case.spreads {
         if weight == 0 {
             plain.push(over);
@@ -113,15 +114,18 @@ fn rank(state: &State, case: &Case, job: usize, node: &Node) -> (Vec<usize>, i64
         let used = tasks(state, job, node, &[over]) as f64 + 0.5;
         points += f64::from(weight) * (1.0 - used / (share * f64::from(case.replicas)));
     }
-    let (own, all) = (tasks(state, job, node, &["node.name"]) as i64, state.tasks_on(node.id).count() as i64);
+    let own = tasks(state, job, node, &["node.name"]) as i64;
+    let all = state.tasks_on(node.id).count() as i64;
     (counts, (-points * 1e6).round() as i64, if case.binpack { [-all, 0] } else { [own, all] }, node.id)
 }
 
 fn check_pass(lab: &mut Lab, cases: &[Case]) {
-    let (planned, mut placed) = (plan(lab), Vec::new());
+    let planned = plan(lab);
+    let mut placed = Vec::new();
     let pending: Vec<_> = lab.state.unplaced().cloned().collect();
     for task in pending {
-        let (state, job) = (lab.state.clone(), job_number(&lab.state, &task));
+        let state = lab.state.clone();
+        let job = job_number(&lab.state, &task);
         let mut nodes: Vec<_> = state.nodes().filter(|node| fits(&state, cases, job, node)).collect();
         nodes.sort_by_cached_key(|node| rank(&state, &cases[job], job, node));
         let order: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();

@@ -94,7 +94,8 @@ fn a_command_that_the_cluster_does_not_have_yet_is_refused_and_may_be_sent_again
     old.push(meta(0)).unwrap();
     let mut lab = Lab { state: old.finish().unwrap(), ..Lab::new() };
     let refused = refusal(&mut lab, Command::MarkState);
-    let (needs, version) = (ClusterVersion::V1, ClusterVersion(0));
+    let needs = ClusterVersion::V1;
+    let version = ClusterVersion(0);
     assert_eq!(refused, Rejection::NeedsVersion { needs, version });
     assert!(!refused.is_remembered());
 }
@@ -148,7 +149,8 @@ fn new_fields_are_refused_until_the_cluster_version_covers_them() {
         Command::ApplyJob { spec: spec.into(), expect: None },
         Command::RegisterNode { name: name("n1"), agent: "a1".into(), facts: facts.into() },
     ] {
-        let (mut lab, needs) = (Lab::new(), ClusterVersion::V2);
+        let mut lab = Lab::new();
+        let needs = ClusterVersion::V2;
         assert_eq!(command.needs(), needs, "an older manager stops at the entry");
         assert_eq!(
             refusal(&mut lab, command.clone()),

@@ -29,7 +29,9 @@ fn a_job_is_created_once_and_then_changed_by_version() {
     let applied = lab.apply(apply(service(2), None));
     let id = JobId(0);
     let receipt = |version, created, unchanged, edited| {
-        let (version, edited, status) = (JobVersion(version), Revision(edited), JobStatus::Active);
+        let version = JobVersion(version);
+        let edited = Revision(edited);
+        let status = JobStatus::Active;
         Ok(Receipt::Job { id, version, created, unchanged, edited, status })
     };
     assert_eq!(applied.outcome, receipt(1, true, false, 1));

@@ -54,7 +54,8 @@ fn tasks_are_created_for_active_jobs_and_known_versions_only() {
     let of = |job, version| Command::CreateTasks { job, version, groups: groups.clone() };
     assert!(matches!(refusal(&mut lab, of(JobId(9), JobVersion(1))), Rejection::Gone { what: "job", .. }));
     assert!(matches!(refusal(&mut lab, of(job, JobVersion(9))), Rejection::Gone { what: "job version", .. }));
-    let (namespace, name) = (crate::name("default"), crate::name("web"));
+    let namespace = crate::name("default");
+    let name = crate::name("web");
     lab.done(Command::DeleteJob { namespace, name, purge: false, expect: None }).unwrap();
     assert!(matches!(refusal(&mut lab, of(job, JobVersion(1))), Rejection::WrongJobStatus { .. }));
 }

@@ -43,7 +43,8 @@ impl Run {
     }
 
     fn new(seed: u64) -> Run {
-        let (mut rng, disk) = (Rng::seeded(seed), MemoryDisk::new());
+        let mut rng = Rng::seeded(seed);
+        let disk = MemoryDisk::new();
         let options = Run::options(&mut rng);
         let storage = Storage::open_memory(&disk, "m1", options, &mut rng).unwrap().storage;
         let states = vec![Model::default()];
@@ -75,7 +76,8 @@ impl Run {
             7 => {
                 let start = self.rng.between(next.start, next.end + 2);
                 next.entries = next.entries.split_off(&start);
-                (next.start, next.end) = (start.max(next.start), next.end.max(start));
+                next.start = start.max(next.start);
+                next.end = next.end.max(start);
                 Box::pin(async move { log.purge(start, Bytes::from(start.to_string())).await.map(drop) })
             }
             8 => {
@@ -132,7 +134,8 @@ impl Run {
         let options = Run::options(&mut self.rng);
         let opened = Storage::open_memory(&self.disk, "m1", options, &mut self.rng).unwrap();
         let (start, found) = opened.storage.log.read(0..u64::MAX, usize::MAX).await.unwrap();
-        let (start, end) = (start.max(opened.recovered.start), opened.recovered.end);
+        let start = start.max(opened.recovered.start);
+        let end = opened.recovered.end;
         assert_eq!(end - start, found.len() as u64, "seed {seed}");
         let possible = &self.states[self.acked..];
         let vote = &opened.recovered.vote;
@@ -150,7 +153,9 @@ impl Run {
         assert!(fits, "seed {seed}: recovered {start}..{end} is none of {states:?}");
         let entries = (start..).zip(found).collect();
         self.states = vec![Model { start, end, entries, vote: vote.clone() }];
-        (self.waiting, self.acked, self.storage) = (Vec::new(), 0, opened.storage);
+        self.waiting = Vec::new();
+        self.acked = 0;
+        self.storage = opened.storage;
     }
 }
 

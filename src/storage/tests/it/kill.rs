@@ -21,7 +21,8 @@ async fn write_until_killed(dir: &str) {
     eprintln!("seed {seed}");
     let mut rng = Rng::seeded(seed);
     let opened = Storage::open(dir.as_ref(), "m1", options, &mut rng).unwrap();
-    let (log, mut next) = (opened.storage.log, opened.recovered.end);
+    let log = opened.storage.log;
+    let mut next = opened.recovered.end;
     let mut out = std::io::stdout();
     loop {
         let count = rng.between(1, 60);
@@ -56,7 +57,10 @@ async fn acknowledged_entries_survive_sigkill() {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let (mut end, mut vote, mut start, mut seen) = (0, 0, 0, 0);
+        let mut end = 0;
+        let mut vote = 0;
+        let mut start = 0;
+        let mut seen = 0;
         for line in lines {
             let line = line.unwrap();
             let Some((what, number)) = line.rsplit_once(' ') else { continue };

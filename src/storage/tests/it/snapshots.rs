@@ -54,7 +54,8 @@ async fn the_newest_snapshot_is_read_back_and_two_are_kept() {
         };
         assert_eq!(names.iter().filter(|n| n.contains("image-")).count(), 2, "{names:?}");
         let headers = opened.storage.snapshots.headers().unwrap().into_iter().map(Result::unwrap);
-        let (newest, ids) = (opened.storage.snapshots.newest().unwrap(), [id(4), id(3)]);
+        let newest = opened.storage.snapshots.newest().unwrap();
+        let ids = [id(4), id(3)];
         assert!(headers.clone().map(|header| header.id).eq(ids));
         assert!(headers.clone().all(|header| header.state_bytes == 700_000));
         assert_eq!(headers.clone().next().map(|header| header.file_bytes), Some(newest.file_len()));
@@ -82,7 +83,8 @@ async fn a_damaged_snapshot_is_skipped_with_a_warning() {
 #[tokio::test]
 async fn a_snapshot_travels_in_chunks() {
     for place in Place::both() {
-        let (from, to) = (place.open(LogOptions::default()), MemoryDisk::new());
+        let from = place.open(LogOptions::default());
+        let to = MemoryDisk::new();
         let to = Place::Memory(to).open(LogOptions::default());
         write(&from.storage.snapshots, 9, 3_000_000).await;
         let snapshot = from.storage.snapshots.newest().unwrap();

@@ -57,7 +57,8 @@ fn seeds_that_combine_features_keep_every_invariant() {
 fn a_seed_gives_the_same_history_each_time() {
     let workloads = [Workload::Basic, Workload::Tenants, Workload::Combined];
     for seed in workloads.into_iter().flat_map(|workload| (workload.first_seed()..).take(4)) {
-        let (first, second) = (world::run(seed).unwrap(), world::run(seed).unwrap());
+        let first = world::run(seed).unwrap();
+        let second = world::run(seed).unwrap();
         assert_eq!(first, second, "seed {seed}");
     }
     assert_ne!(world::run(0).unwrap().trace, world::run(1).unwrap().trace);

@@ -185,8 +185,8 @@ fn etags_are_opaque_and_strict() {
 
 #[test]
 fn a_plans_etag_binds_the_images_that_are_known() {
-    let (old, new) =
-        (image_fingerprint("web:1", Some("sha256:aa")), image_fingerprint("web:1", Some("sha256:bb")));
+    let old = image_fingerprint("web:1", Some("sha256:aa"));
+    let new = image_fingerprint("web:1", Some("sha256:bb"));
     assert_ne!(old, new);
     assert!(
         matches_fingerprint(&old, "web:1", Some("sha256:aa"))
@@ -291,7 +291,8 @@ fn a_service_whose_node_is_down_or_that_has_tasks_too_many_has_not_converged() {
     assert!(!world.converged(id));
 
     let mut world = full;
-    let (namespace, text) = (name("shop"), name("web"));
+    let namespace = name("shop");
+    let text = name("web");
     world.run(Command::ScaleJob { namespace, name: text, replicas: 1, expect: None });
     assert!(!world.converged(id), "one too many");
     world.desire(TaskState::Shutdown, &[1]);
@@ -356,7 +357,8 @@ fn a_replica_whose_replacements_are_used_up_is_given_up_until_the_job_is_changed
     world.desire(TaskState::Remove, &[1]);
     assert_eq!(given_up(&world).0, 0, "a closed slot is no replica");
     let mut world = failed;
-    let (namespace, text) = (name("shop"), name("web"));
+    let namespace = name("shop");
+    let text = name("web");
     world.run(Command::DeleteJob { namespace, name: text, purge: false, expect: None });
     assert_eq!(given_up(&world).0, 0, "a stopped job tries nothing");
 }
@@ -382,7 +384,8 @@ fn a_stopped_job_has_converged_when_nothing_lives_and_a_batch_when_it_ended() {
     assert_eq!(world.job(id).status(), api::JobStatus::Complete);
 
     let mut world = before_end;
-    let (namespace, text) = (name("default"), name("nap"));
+    let namespace = name("default");
+    let text = name("nap");
     world.run(Command::DeleteJob { namespace, name: text, purge: false, expect: None });
     assert!(!world.converged(id));
     world.desire(TaskState::Shutdown, &[1]);

@@ -44,7 +44,8 @@ fn read(folder: &Path, product: &mut String, tests: &mut String) -> io::Result<(
 }
 
 fn names(text: &str, reason: Reason) -> bool {
-    let (variant, word) = (format!("Reason::{reason:?}"), format!("\"{reason}\""));
+    let variant = format!("Reason::{reason:?}");
+    let word = format!("\"{reason}\"");
     let ends = |at: usize| !text[at + variant.len()..].starts_with(|c: char| c.is_alphanumeric());
     text.match_indices(&variant).any(|(at, _)| ends(at)) || text.contains(&word)
 }
@@ -52,7 +53,8 @@ fn names(text: &str, reason: Reason) -> bool {
 #[test]
 fn every_reason_is_given_somewhere_and_seen_by_a_test() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let (mut product, mut tests) = (String::new(), String::new());
+    let mut product = String::new();
+    let mut tests = String::new();
     read(&sources, &mut product, &mut tests).unwrap();
     for reason in Reason::ALL.iter().copied().filter(|reason| !FOREIGN.contains(reason)) {
         assert!(names(&product, reason), "{reason} is in the catalogue, but nothing gives it");

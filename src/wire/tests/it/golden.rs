@@ -155,7 +155,8 @@ mod tests {
 
     #[test]
     fn this_release_writes_every_command_and_the_snapshot_as_its_golden_bytes_say() {
-        let (log, snapshot) = (log(), snapshot(&ending()));
+        let log = log();
+        let snapshot = snapshot(&ending());
         let directory = golden().join(RELEASE);
         if writes() {
             write(&directory.join(LOG), "The log of a small cluster, an entry for each command", &log);
@@ -173,8 +174,10 @@ mod tests {
     fn the_log_and_the_snapshot_of_every_release_still_give_the_state_of_then() {
         for directory in releases() {
             let release = directory.file_name().unwrap().to_str().unwrap();
-            let (log, stored) = (read(&directory.join(LOG)), read(&directory.join(SNAPSHOT)));
-            let (mut state, mut written) = (State::new(), Vec::new());
+            let log = read(&directory.join(LOG));
+            let stored = read(&directory.join(SNAPSHOT));
+            let mut state = State::new();
+            let mut written = Vec::new();
             for (section, index) in log.iter().zip(1..) {
                 let at = Position { term: Term(2), index: Revision(index) };
                 let batch = decode_batch(&section.bytes, at.index)

@@ -55,7 +55,8 @@ fn the_api_has_the_defaults_of_job_files() {
 
 #[test]
 fn the_version_error_names_the_fields_and_the_managers_to_upgrade() {
-    let (v1, v2) = (ClusterVersion::V1, ClusterVersion::V2);
+    let v1 = ClusterVersion::V1;
+    let v2 = ClusterVersion::V2;
     let managers = [("m3", v1), ("m2", v2), ("m1", v1)];
     check_managers_support(&rich_service(), v1, managers).unwrap();
     let error = check_managers_support(&service_with_options(), v1, managers).unwrap_err();

@@ -61,7 +61,8 @@ proptest! {
 
 #[test]
 fn commands_of_two_kinds_with_one_payload_have_two_fingerprints() {
-    let (namespace, name) = (crate::common::name("default"), crate::common::name("web"));
+    let namespace = crate::common::name("default");
+    let name = crate::common::name("web");
     let scale =
         Command::ScaleJob { namespace: namespace.clone(), name: name.clone(), replicas: 1, expect: None };
     let delete = Command::DeleteJob { namespace, name, purge: true, expect: None };
@@ -181,7 +182,8 @@ fn a_thousand_new_tasks_on_a_hundred_nodes_are_a_few_kilobytes() {
     let create = by(Command::CreateTasks { job: JobId(7), version: JobVersion(3), groups: vec![run] });
     let placements = (0..1000).map(|i| (TaskId(5_000_000 + i), NodeId((i * 37 % 100) as u32))).collect();
     let assign = by(Command::AssignTasks { placements });
-    let (create, assign) = (encode_batch(&[create], NEWEST).len(), encode_batch(&[assign], NEWEST).len());
+    let create = encode_batch(&[create], NEWEST).len();
+    let assign = encode_batch(&[assign], NEWEST).len();
     assert!(create < 64, "{create} bytes for a thousand new tasks");
     assert!(create + assign < 4 << 10, "{create} + {assign} bytes");
 }

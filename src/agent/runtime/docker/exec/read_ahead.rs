@@ -22,7 +22,10 @@ pub(super) async fn read_ahead<E>(
 ) {
     let size = |item: &Result<LogOutput, E>| item.as_ref().map_or(0, |output| output.as_ref().len());
     let mut exits = std::pin::pin!(exits);
-    let (mut queue, mut bytes, mut allowance, mut open) = (VecDeque::new(), 0, 0_usize, true);
+    let mut queue = VecDeque::new();
+    let mut bytes = 0;
+    let mut allowance = 0_usize;
+    let mut open = true;
     while open || !queue.is_empty() {
         tokio::select! {
             permit = sink.reserve(), if !queue.is_empty() => {
@@ -33,7 +36,8 @@ pub(super) async fn read_ahead<E>(
             item = stream.next(), if open && (queue.is_empty() || (allowance > 0 && bytes < MAX_BYTES)) => {
                 open = matches!(item, Some(Ok(_)));
                 let added = item.as_ref().map_or(0, size);
-                (bytes, allowance) = (bytes + added, allowance.saturating_sub(added));
+                bytes = bytes + added;
+                allowance = allowance.saturating_sub(added);
                 queue.extend(item);
             }
             Some(()) = exits.next(), if open && !queue.is_empty() => allowance = ENGINE_BYTES,

@@ -59,7 +59,8 @@ pub(super) async fn provide(engine: &Docker) -> Result<(), Fault> {
 }
 
 fn archive(program: &[u8]) -> std::io::Result<Vec<u8>> {
-    let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    let mut archive = tar::Builder::new(Vec::new());
+    let mut header = tar::Header::new_gnu();
     header.set_size(program.len() as u64);
     header.set_mode(0o555);
     archive.append_data(&mut header, PROGRAM, program)?;

@@ -76,7 +76,8 @@ async fn health_event(conn: &mut Conn, kind: u32) -> (Vec<u32>, String) {
 
 #[tokio::test]
 async fn health_checks_become_task_events() {
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let image = Checked::build("HEALTHCHECK --interval=300ms --retries=1 CMD echo sick; test ! -e /sick");
     let cluster = Cluster::new();
     let agent = start(&manager, dir.path()).await;
@@ -114,8 +115,10 @@ async fn health_checks_become_task_events() {
 
 #[tokio::test]
 async fn probes_reach_the_container_and_do_not_wait_for_the_engines_first_check() {
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
-    let (image, cluster) = (Checked::build("HEALTHCHECK --interval=1h CMD test -e /www/up"), Cluster::new());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let image = Checked::build("HEALTHCHECK --interval=1h CMD test -e /www/up");
+    let cluster = Cluster::new();
     let _agent = start(&manager, dir.path()).await;
     let mut conn = welcomed(&manager, &cluster).await;
     let mut container = super::recovery::container("exec httpd -f -p 80 -h /www");
@@ -135,11 +138,14 @@ async fn probes_reach_the_container_and_do_not_wait_for_the_engines_first_check(
 
 #[tokio::test]
 async fn the_images_stop_signal_applies_unless_the_job_sets_one() {
-    let (image, cluster, runtime) = (Checked::build("STOPSIGNAL SIGINT"), Cluster::new(), engine());
+    let image = Checked::build("STOPSIGNAL SIGINT");
+    let cluster = Cluster::new();
+    let runtime = engine();
     for (task, signal, code) in [(1, "", 2), (2, "SIGTERM", 15)] {
         let mut work =
             cluster.shell(task, "trap 'exit 2' INT; trap 'exit 15' TERM; echo ready; sleep 600 & wait");
-        (work.spec.image, work.spec.stop.signal) = (Some(image.0.clone()), signal.to_owned());
+        work.spec.image = Some(image.0.clone());
+        work.spec.stop.signal = signal.to_owned();
         run(&runtime, &work).await;
         ready(&work).await;
         assert_eq!(exit(runtime.stop(&work.unit, Some(&work.spec.stop)).await.unwrap()).code, Some(code));

@@ -15,7 +15,8 @@ use crate::support::{name, soon};
 
 pub(super) fn pulled(cluster: &Cluster, image: &str) -> Work {
     let mut work = cluster.shell(1, "");
-    (work.spec.image, work.spec.pull) = (Some(image.to_owned()), ImagePull::Always);
+    work.spec.image = Some(image.to_owned());
+    work.spec.pull = ImagePull::Always;
     work
 }
 
@@ -29,8 +30,10 @@ pub(super) fn with_logins(file: &Path, text: &str) -> DockerRuntime {
 async fn basic_authentication_works_and_failures_have_a_reason() {
     // ann:secret
     let registry = Registry::start_behind(Some("YW5uOnNlY3JldA==")).await;
-    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (work, file) = (pulled(&cluster, &registry.image), dir.path().join("config.json"));
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let work = pulled(&cluster, &registry.image);
+    let file = dir.path().join("config.json");
     let auths = |auth: &str| format!(r#"{{"auths":{{{:?}:{{"auth":{auth:?}}}}}}}"#, registry.address);
     let runtime = with_logins(&file, "{}");
     let refused = soon("the pull", runtime.pull(&work)).await.unwrap_err();
@@ -52,8 +55,10 @@ async fn basic_authentication_works_and_failures_have_a_reason() {
 async fn token_authentication_accepts_passwords_and_identity_tokens() {
     // ann:secret
     let registry = Registry::start_behind_tokens("YW5uOnNlY3JldA==", "identity-of-ann").await;
-    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (work, file) = (pulled(&cluster, &registry.image), dir.path().join("config.json"));
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let work = pulled(&cluster, &registry.image);
+    let file = dir.path().join("config.json");
     let auths = |entry: &str| format!(r#"{{"auths":{{{:?}:{{{entry}}}}}}}"#, registry.address);
     let runtime = with_logins(&file, "{}");
     let identity = |token: &str| auths(&format!(r#""auth":"YW5uOg==","identitytoken":{token:?}"#));
@@ -73,8 +78,10 @@ async fn token_authentication_accepts_passwords_and_identity_tokens() {
 #[tokio::test]
 async fn a_reference_stands_for_a_digest_on_the_node_or_in_its_registry() {
     let registry = Registry::start_behind(Some("YW5uOnNlY3JldA==")).await;
-    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (work, file) = (pulled(&cluster, &registry.image), dir.path().join("config.json"));
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let work = pulled(&cluster, &registry.image);
+    let file = dir.path().join("config.json");
     let runtime = with_logins(&file, "{}");
     let refused = soon("the digest", runtime.resolve(&registry.image, false)).await.unwrap_err();
     assert!(refused.message.contains("login"), "{refused}");
@@ -100,7 +107,9 @@ async fn a_reference_stands_for_a_digest_on_the_node_or_in_its_registry() {
 
 #[tokio::test]
 async fn an_image_with_a_digest_is_run_by_it_and_never_another() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
     let mut work = pulled(&cluster, &registry.image);
     soon("the pull", runtime.pull(&work)).await.unwrap();
     let named = docker(&["inspect", "--format", "{{index .RepoDigests 0}}", &registry.image]);
@@ -144,7 +153,9 @@ async fn a_registry_that_refuses_is_named_as_such_and_does_not_block_a_digest_on
 
 #[tokio::test]
 async fn tasks_that_want_one_image_at_once_share_its_pull() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
     let work = pulled(&cluster, &registry.image);
     soon("the pull", runtime.pull(&work)).await.unwrap();
     let before = registry.asked();
@@ -159,8 +170,10 @@ async fn tasks_that_want_one_image_at_once_share_its_pull() {
 
 #[tokio::test]
 async fn only_unused_images_that_the_agent_brought_are_collected() {
-    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (ours, theirs) = (Registry::start().await, Registry::start().await);
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let ours = Registry::start().await;
+    let theirs = Registry::start().await;
     let runtime = || engine().with_image_list(dir.path().join("images.json"));
     let exists = |image: &str| !docker(&["images", "--quiet", image]).is_empty();
     let work = pulled(&cluster, &ours.image);
@@ -195,7 +208,8 @@ async fn is_withheld(runtime: &DockerRuntime, work: &Work) -> bool {
 #[tokio::test]
 async fn an_image_that_took_a_secret_is_only_for_those_who_can_pull_it() {
     let registry = Registry::start_behind(Some("YW5uOnNlY3JldA==")).await;
-    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
     // Each call stands for a restarted agent.
     let runtime = || engine().with_image_access(dir.path().join("access.json"), []);
     let mut own = pulled(&cluster, &registry.image);
@@ -218,7 +232,9 @@ async fn an_image_that_took_a_secret_is_only_for_those_who_can_pull_it() {
 
 #[tokio::test]
 async fn a_public_image_stays_public_when_it_is_pulled_with_a_secret() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
     let mut own = pulled(&cluster, &registry.image);
     own.secrets.registry = RegistrySecret::new(b"ann:secret");
     runtime.pull(&own).await.unwrap();
@@ -229,7 +245,9 @@ async fn a_public_image_stays_public_when_it_is_pulled_with_a_secret() {
 
 #[tokio::test]
 async fn an_uploaded_image_is_withheld_from_other_namespaces_under_every_name() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start().await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start().await;
     runtime.pull(&pulled(&cluster, &registry.image)).await.unwrap();
     let id = docker(&["inspect", "--format", "{{.Id}}", &registry.image]);
     let uploaded = format!("quorate.internal/shop/web:{}", &id[7..23]);
@@ -244,7 +262,9 @@ async fn an_uploaded_image_is_withheld_from_other_namespaces_under_every_name() 
 
 #[tokio::test]
 async fn a_pull_for_another_platform_leaves_the_shared_tag_alone() {
-    let (cluster, runtime, registry) = (Cluster::new(), engine(), Registry::start_for("riscv64").await);
+    let cluster = Cluster::new();
+    let runtime = engine();
+    let registry = Registry::start_for("riscv64").await;
     let id = |image: &str| docker(&["inspect", "--format", "{{.Id}}", image]);
     let mut work = pulled(&cluster, &registry.image);
     work.spec.options.engine.get_or_insert_default().platform = "linux/riscv64".to_owned();
@@ -262,7 +282,8 @@ async fn a_pull_for_another_platform_leaves_the_shared_tag_alone() {
 
 #[tokio::test]
 async fn a_running_container_is_measured() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "while :; do :; done");
     runtime.create(&work).await.unwrap();
     runtime.start(&work).await.unwrap();

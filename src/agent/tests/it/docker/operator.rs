@@ -11,7 +11,9 @@ use crate::support::manager::{Manager, assignment, desired, is};
 
 #[tokio::test]
 async fn the_status_follows_every_docker_command() {
-    let (manager, dir, cluster) = (Manager::start().await, tempfile::tempdir().unwrap(), Cluster::new());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new();
     let _agent = start(&manager, dir.path()).await;
     let mut conn = welcomed(&manager, &cluster).await;
     let mut spec = container("exec sleep 600");
@@ -20,7 +22,8 @@ async fn the_status_follows_every_docker_command() {
     task.spec.as_mut().unwrap().restart.as_mut().unwrap().attempts = Some(99);
     conn.complete(vec![task.clone()]).await;
     let mut last = conn.reaches(1, TaskState::Running).await;
-    let (id, name) = (last.instance.clone(), cluster.shell(1, "").unit.to_string());
+    let id = last.instance.clone();
+    let name = cluster.shell(1, "").unit.to_string();
     let shows = async |container: &str, format: &str, value: &str| {
         until(format, || (docker(&["inspect", "--format", format, container]) == value).then_some(())).await;
     };

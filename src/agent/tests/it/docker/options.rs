@@ -87,7 +87,8 @@ async fn namespace_and_confinement_options_take_effect() {
 
 /// Reserves a port and the one after it.
 fn two_ports() -> Option<(ReservedPort, TcpSocket)> {
-    let (first, second) = (ReservedPort::new().unwrap(), TcpSocket::new_v4().unwrap());
+    let first = ReservedPort::new().unwrap();
+    let second = TcpSocket::new_v4().unwrap();
     // Bind before allowing reuse, or this could share another test's reservation.
     second.bind((first.addr().ip(), first.addr().port().checked_add(1)?).into()).ok()?;
     second.set_reuseaddr(true).unwrap();
@@ -96,7 +97,8 @@ fn two_ports() -> Option<(ReservedPort, TcpSocket)> {
 
 #[tokio::test]
 async fn port_and_volume_options_take_effect() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let reserved = until("two consecutive ports", two_ports).await;
     let host = reserved.0.addr().port();
     let mut work = cluster.shell(1, "stat -f -c %T /data >/data/index.html; exec httpd -f -p 81 -h /data");
@@ -119,7 +121,8 @@ async fn port_and_volume_options_take_effect() {
 
 #[tokio::test]
 async fn terminal_logs_resume_across_long_lines_and_restarts() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let script = "tty; echo err >&2; printf '%020000d\\n' 0; printf end";
     let work = with_options(cluster.shell(1, script), json!({"tty": true}));
     outcome(&runtime, &work).await;
@@ -139,7 +142,8 @@ async fn terminal_logs_resume_across_long_lines_and_restarts() {
 
 #[tokio::test]
 async fn exec_works_with_a_terminal_and_an_unreadable_log_driver_is_named() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let options = json!({"tty": true, "logs": {"driver": "none"}});
     let work = with_options(cluster.shell(1, "exec sleep 600"), options);
     run(&runtime, &work).await;
@@ -157,7 +161,8 @@ async fn exec_works_with_a_terminal_and_an_unreadable_log_driver_is_named() {
 
 #[tokio::test]
 async fn options_that_the_engine_refuses_are_permanent_faults() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let cases = [
         (json!({"logs": {"options": {"colour": "red"}}}), "colour"),
         (json!({"devices": ["/dev/no-such-device"]}), "/dev/no-such-device"),

@@ -77,7 +77,8 @@ enum Engine {
 
 /// Passes connections on to the engine while the switch says that it is up.
 fn proxy(socket: &Path) -> watch::Sender<Engine> {
-    let (listener, (switch, state)) = (UnixListener::bind(socket).unwrap(), watch::channel(Engine::Up));
+    let listener = UnixListener::bind(socket).unwrap();
+    let (switch, state) = watch::channel(Engine::Up);
     let tasks = group();
     let connections = tasks.clone();
     tasks.spawn::<std::io::Error>(TaskKind::critical("proxy"), async move {
@@ -105,7 +106,8 @@ fn proxy(socket: &Path) -> watch::Sender<Engine> {
 #[tokio::test]
 async fn tasks_survive_an_engine_outage() {
     let cluster = Cluster::new();
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");
     let switch = proxy(&socket);
     let runtimes = RuntimeConfig {
@@ -142,7 +144,9 @@ async fn tasks_survive_an_engine_outage() {
 
 #[tokio::test]
 async fn a_hung_engine_is_withdrawn_and_its_tasks_are_given_up_and_later_stopped() {
-    let (cluster, manager, dir) = (Cluster::new(), Manager::start().await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::new();
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("docker.sock");
     let switch = proxy(&socket);
     let engine = DockerConfig {

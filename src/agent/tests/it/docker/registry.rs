@@ -57,8 +57,10 @@ async fn serve(dir: &Path, address: &str, image: &str) -> Child {
 
 #[tokio::test]
 async fn a_password_works_from_a_file_a_secret_and_a_helper() {
-    let (cluster, dir) = (Cluster::new(), tempfile::tempdir().unwrap());
-    let (address, file) = (ReservedPort::new().unwrap().leak().to_string(), dir.path().join("config.json"));
+    let cluster = Cluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let address = ReservedPort::new().unwrap().leak().to_string();
+    let file = dir.path().join("config.json");
     let image = format!("{address}/acme/app:1");
     let _registry = serve(dir.path(), &address, &image).await;
     let mut work = pulled(&cluster, &image);
@@ -81,7 +83,8 @@ async fn a_password_works_from_a_file_a_secret_and_a_helper() {
     std::fs::write(dir.path().join("docker-credential-test"), helper).unwrap();
     std::fs::write(&file, json!({"credHelpers": {address: "test"}}).to_string()).unwrap();
     shell(dir.path(), "chmod +x docker-credential-test; mkdir .docker; mv config.json .docker").await;
-    let (manager, mut agent) = (Manager::start().await, Command::new(crate::support::shim().program));
+    let manager = Manager::start().await;
+    let mut agent = Command::new(crate::support::shim().program);
     agent.arg("agent").arg(dir.path().join("data")).arg(&manager.address).env_remove("DOCKER_CONFIG");
     let _agent = agent.env("HOME", dir.path()).env("PATH", dir.path()).kill_on_drop(true).spawn().unwrap();
     let mut conn = super::health::welcomed(&manager, &cluster).await;

@@ -34,7 +34,9 @@ fn task(id: u64, script: &str, networks: &[u32], alias: &str) -> Assignment {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_is_found_by_name_survives_its_holder_and_leaves_nothing_as_an_orphan() {
-    let (cluster, manager, dir) = (Cluster::new(), Manager::start().await, tempfile::tempdir().unwrap());
+    let cluster = Cluster::new();
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let runtimes = RuntimeConfig { docker: Some(DockerConfig::default()), ..RuntimeConfig::default() };
     let start = async |tasks| {
         let config = config(dir.path(), &manager.address, runtimes.clone());

@@ -51,7 +51,8 @@ pub(super) fn text(line: &LogLine) -> String {
 
 #[tokio::test]
 async fn logs_separate_streams_and_resume_across_restarts() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "echo one; usleep 50000; echo two >&2; usleep 50000; printf three");
     let absent = read(&runtime, &work, LogRead::default()).await.unwrap_err();
     assert_eq!(absent.reason, Reason::LogNotFound);
@@ -156,7 +157,8 @@ impl Caller {
 
     /// The rest: standard output and standard error.
     pub(super) async fn rest(mut self) -> (String, String) {
-        let (mut stdout, mut stderr) = (String::new(), String::new());
+        let mut stdout = String::new();
+        let mut stderr = String::new();
         while let Some(received) = self.received.recv().await {
             match received {
                 ExecOutput::Started => {}
@@ -192,14 +194,16 @@ pub(super) async fn exec<T>(
 
 #[tokio::test]
 async fn a_command_has_its_input_output_and_exit_code() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "exec sleep 600");
     let idle = exec(&runtime, &work, order(&["true"]), Caller::rest).await.0;
     assert_eq!(idle.unwrap_err().reason, Reason::TaskNotRunning);
     run(&runtime, &work).await;
     let shell = |script: &'static str| order(&["sh", "-c", script]);
     let mut with = shell("echo $A; pwd; echo err >&2; exit 3");
-    (with.env, with.workdir) = ([("A".to_owned(), "b c".to_owned())].into(), "/tmp".to_owned());
+    with.env = [("A".to_owned(), "b c".to_owned())].into();
+    with.workdir = "/tmp".to_owned();
     let (code, (stdout, stderr)) = exec(&runtime, &work, with, Caller::rest).await;
     assert_eq!((code.unwrap(), stdout.as_str(), stderr.as_str()), (3, "b c\n/tmp\n", "err\n"));
     let (code, (stdout, _)) = exec(&runtime, &work, order(&["cat"]), async |caller: Caller| {
@@ -229,7 +233,8 @@ async fn a_command_has_its_input_output_and_exit_code() {
 
 #[tokio::test]
 async fn a_command_in_a_terminal_has_its_size_and_its_keys() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "exec sleep 600");
     run(&runtime, &work).await;
     let script = "tty; until [ \"$(stty size)\" = '50 132' ]; do sleep 0.1; done; stty size; exit 4";
@@ -253,7 +258,8 @@ async fn a_command_in_a_terminal_has_its_size_and_its_keys() {
 
 #[tokio::test]
 async fn signals_reach_a_command_and_all_of_it_ends_with_its_caller() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "exec sleep 600");
     run(&runtime, &work).await;
     let script = "trap 'exit 9' INT; echo ready; while :; do sleep 0.1; done";
@@ -288,7 +294,8 @@ async fn signals_reach_a_command_and_all_of_it_ends_with_its_caller() {
 
 #[tokio::test]
 async fn a_signal_reaches_the_main_process() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "trap 'exit 8' USR1; echo ready; while :; do sleep 0.05; done");
     let idle = runtime.signal(&work.unit, Signal::SIGUSR1).await.unwrap_err();
     assert_eq!(idle.reason, Reason::TaskNotRunning);
@@ -302,7 +309,8 @@ async fn a_signal_reaches_the_main_process() {
 
 #[tokio::test]
 async fn exec_delivers_every_byte_to_a_slow_reader() {
-    let (cluster, runtime) = (Cluster::new(), engine());
+    let cluster = Cluster::new();
+    let runtime = engine();
     let work = cluster.shell(1, "exec sleep 600");
     run(&runtime, &work).await;
     // Around the amount that the engine buffers.

@@ -15,7 +15,8 @@ fn mount(work: &mut Work, name: &str, volume: Volume) {
 
 #[tokio::test]
 async fn tuning_and_mount_options_take_effect() {
-    let (root, cluster) = (tempfile::tempdir().unwrap(), Cluster::new());
+    let root = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new();
     let script = "cat /proc/sys/kernel/domainname /proc/self/oom_score_adj; test -p /dev/stdin && echo open
         stat -c %a /scratch; grep -c 'scratch.*noexec' /proc/mounts; touch /host/made";
     let mut work = cluster.shell(1, script);
@@ -32,7 +33,8 @@ async fn tuning_and_mount_options_take_effect() {
 
 #[tokio::test]
 async fn a_copy_is_updated_until_the_container_changes_it() {
-    let (root, cluster) = (tempfile::tempdir().unwrap(), Cluster::new());
+    let root = tempfile::tempdir().unwrap();
+    let cluster = Cluster::new();
     let value = root.path().join("value");
     for (task, content, expected) in [(1, "one", "oneone"), (2, "two", "twoone+")] {
         std::fs::write(&value, content).unwrap();
@@ -53,12 +55,14 @@ async fn a_copy_is_updated_until_the_container_changes_it() {
 async fn a_new_volume_gets_the_owner_of_its_copied_files() {
     use std::os::unix::fs::{MetadataExt as _, chown};
 
-    let (file, cluster) = (tempfile::NamedTempFile::new().unwrap(), Cluster::new());
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let cluster = Cluster::new();
     let owner = || file.as_file().metadata().unwrap().uid();
     if owner() == 0 {
         chown(file.path(), Some(1234), None).unwrap();
     }
-    let (source, mut seen) = (format!("quorate-test-{}", cluster.0.to_lowercase()), Vec::new());
+    let source = format!("quorate-test-{}", cluster.0.to_lowercase());
+    let mut seen = Vec::new();
     // The second task gets the file again, but keeps the owner that the first one chose.
     for task in [1, 2] {
         let mut work = cluster.shell(task, "stat -c '%u %a' /data; chown 77 /data; rm /data/a");

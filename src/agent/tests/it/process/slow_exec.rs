@@ -11,7 +11,8 @@ use tokio::sync::mpsc;
 /// How many of the `size` bytes that a successful command writes arrive.
 pub(crate) async fn bytes_for_a_slow_reader(runtime: &dyn Runtime, work: &Work, size: usize) -> usize {
     let command = ["head", "-c", &size.to_string(), "/dev/zero"].map(str::to_owned).to_vec();
-    let ((_open, input), (output, mut received)) = (mpsc::channel(1), mpsc::channel(1));
+    let (_open, input) = mpsc::channel(1);
+    let (output, mut received) = mpsc::channel(1);
     let order = ExecOrder { command, ..ExecOrder::default() };
     let reading = async {
         assert_eq!(received.recv().await, Some(ExecOutput::Started));

@@ -38,7 +38,8 @@ async fn a_restart_that_was_asked_for_is_done_once_also_over_restarts_of_the_age
     let (agent, _) = start(config).await;
     let mut conn = manager.accept_as_leader(2).await;
     let mut known = asked(1);
-    (known.observed_state, known.observed_seq) = (back.state, back.seq);
+    known.observed_state = back.state;
+    known.observed_seq = back.seq;
     conn.complete(vec![known]).await;
     let adopted = conn.status(1, |status| status.running_since.is_some()).await;
     assert_eq!(adopted.events.last().map(|event| event.kind), Some(14), "adopted");
@@ -126,7 +127,8 @@ async fn tasks_get_a_grace_period_after_a_restore() {
 
 #[tokio::test]
 async fn a_stable_session_reconnects_immediately() {
-    let (first, second) = (Manager::start().await, Manager::start().await);
+    let first = Manager::start().await;
+    let second = Manager::start().await;
     // Timers fire only when the test advances this clock.
     let clock = Clock::manual(quorate_base::Timestamp::from_millis(1_000_000));
     let config = config(Storage::Memory, &FakeStore::new(), &[&first.address]);

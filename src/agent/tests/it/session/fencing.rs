@@ -28,7 +28,9 @@ async fn grant(conn: &Conn, lease_granted: u64) {
 /// The mock's node lease is 120 s, so a grant lasts 360 s.
 #[tokio::test]
 async fn a_lease_counts_from_its_request_and_only_a_grant_extends_it() {
-    let (manager, store, clock) = (Manager::start().await, FakeStore::new(), Clock::manual(Timestamp::EPOCH));
+    let manager = Manager::start().await;
+    let store = FakeStore::new();
+    let clock = Clock::manual(Timestamp::EPOCH);
     let config = config(Storage::Memory, &store, &[&manager.address]);
     let _agent = Agent::start(config, clock.clone(), group()).await.unwrap();
     let mut conn = manager.accept_as_leader(1).await;
@@ -55,9 +57,11 @@ async fn a_lease_counts_from_its_request_and_only_a_grant_extends_it() {
 
 #[tokio::test]
 async fn a_restarted_agent_enforces_the_lease_without_a_manager() {
-    let (manager, dir, store) = (Manager::start().await, tempfile::tempdir().unwrap(), FakeStore::new());
-    let (config, clock) =
-        (config(in_dir(dir.path()), &store, &[&manager.address]), Clock::manual(Timestamp::EPOCH));
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = FakeStore::new();
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
+    let clock = Clock::manual(Timestamp::EPOCH);
     let agent = Agent::start(config.clone(), clock.clone(), group()).await.unwrap();
     let mut conn = manager.accept_as_leader(1).await;
     conn.complete(vec![single(1)]).await;
@@ -78,7 +82,9 @@ async fn a_restarted_agent_enforces_the_lease_without_a_manager() {
 #[tokio::test]
 async fn a_refused_clone_stops_its_copies_but_not_the_originals_containers() {
     for same_machine in [false, true] {
-        let (manager, dir, store) = (Manager::start().await, tempfile::tempdir().unwrap(), FakeStore::new());
+        let manager = Manager::start().await;
+        let dir = tempfile::tempdir().unwrap();
+        let store = FakeStore::new();
         let config = config(in_dir(dir.path()), &store, &[&manager.address]);
         let agent = Agent::start(config.clone(), Clock::manual(Timestamp::EPOCH), group()).await.unwrap();
         let mut conn = manager.accept_as_leader(1).await;
@@ -102,7 +108,8 @@ async fn a_refused_clone_stops_its_copies_but_not_the_originals_containers() {
 
 #[tokio::test]
 async fn after_a_restore_an_orphan_gives_way_to_the_task_of_its_slot() {
-    let (manager, store) = (Manager::start().await, FakeStore::new());
+    let manager = Manager::start().await;
+    let store = FakeStore::new();
     let config = config(Storage::Memory, &store, &[&manager.address]);
     let _agent = start(AgentConfig { orphan_grace: Duration::from_secs(3600), ..config }).await;
     let mut conn = manager.accept_as_leader(1).await;

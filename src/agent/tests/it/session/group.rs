@@ -47,7 +47,8 @@ fn serves(restarts: u32) -> impl Fn(&TaskStatus) -> bool {
 
 #[tokio::test]
 async fn processes_start_and_stop_in_order_and_share_a_directory() {
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let _agent =
         start(crate::recovery::config(dir.path(), &manager.address, crate::recovery::processes())).await;
     let mut conn = manager.accept_as_leader(1).await;
@@ -121,9 +122,11 @@ async fn the_result_names_the_container_that_failed() {
 
 #[tokio::test]
 async fn adoption_repeats_nothing_and_a_hanging_poststop_times_out() {
-    let (manager, dir, store) = (Manager::start().await, tempfile::tempdir().unwrap(), FakeStore::new());
-    let (config, mut task) =
-        (config(in_dir(dir.path()), &store, &[&manager.address]), full_task("poststop", &[]));
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = FakeStore::new();
+    let config = config(in_dir(dir.path()), &store, &[&manager.address]);
+    let mut task = full_task("poststop", &[]);
     for lose_ledger in [false, true, false] {
         let (agent, _) = start(config.clone()).await;
         let mut conn = manager.accept_as_leader(1).await;

@@ -9,7 +9,9 @@ use crate::support::manager::{is, process_task, with_options};
 
 #[tokio::test]
 async fn readiness_restarts_nothing_and_survives_an_agent_restart() {
-    let (manager, dir, store) = (Manager::start().await, tempfile::tempdir().unwrap(), FakeStore::new());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let store = FakeStore::new();
     let config = config(in_dir(dir.path()), &store, &[&manager.address]);
     let (agent, _) = start(config.clone()).await;
     let mut conn = manager.accept_as_leader(1).await;
@@ -44,7 +46,8 @@ async fn readiness_restarts_nothing_and_survives_an_agent_restart() {
 
 #[tokio::test]
 async fn liveness_waits_for_startup_and_restarts_a_process_after_its_hook() {
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let config =
         crate::recovery::config(&dir.path().join("data"), &manager.address, crate::recovery::processes());
     let _agent = start(config).await;
@@ -81,7 +84,8 @@ async fn liveness_waits_for_startup_and_restarts_a_process_after_its_hook() {
 
 #[tokio::test]
 async fn hanging_commands_time_out_and_a_failed_startup_uses_the_restart_policy() {
-    let (manager, dir) = (Manager::start().await, tempfile::tempdir().unwrap());
+    let manager = Manager::start().await;
+    let dir = tempfile::tempdir().unwrap();
     let _agent =
         start(crate::recovery::config(dir.path(), &manager.address, crate::recovery::processes())).await;
     let mut conn = manager.accept_as_leader(1).await;

@@ -25,7 +25,8 @@ async fn lead(conn: &mut Conn, lease: Duration, managers: &[&str]) {
 
 #[tokio::test]
 async fn a_leader_that_is_slow_to_welcome_is_not_left_for_a_follower_that_names_it() {
-    let (follower, leader) = (Manager::start().await, Manager::start().await);
+    let follower = Manager::start().await;
+    let leader = Manager::start().await;
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&follower.address])).await;
     follower.accept().await.redirect(&leader.address, &[]).await;
     let mut conn = leader.accept().await;
@@ -40,7 +41,9 @@ async fn a_leader_that_is_slow_to_welcome_is_not_left_for_a_follower_that_names_
 
 #[tokio::test]
 async fn a_leader_that_falls_silent_is_left_for_the_one_that_the_others_name() {
-    let (old, follower, new) = (Manager::start().await, Manager::start().await, Manager::start().await);
+    let old = Manager::start().await;
+    let follower = Manager::start().await;
+    let new = Manager::start().await;
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&old.address])).await;
     let mut conn = old.accept().await;
     lead(&mut conn, Duration::from_secs(2), &[&old.address, &follower.address]).await;
@@ -56,7 +59,8 @@ async fn a_leader_that_falls_silent_is_left_for_the_one_that_the_others_name() {
 
 #[tokio::test]
 async fn a_silent_leader_that_the_others_name_is_kept() {
-    let (leader, follower) = (Manager::start().await, Manager::start().await);
+    let leader = Manager::start().await;
+    let follower = Manager::start().await;
     let (_agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&leader.address])).await;
     let mut conn = leader.accept().await;
     lead(&mut conn, Duration::from_secs(2), &[&leader.address, &follower.address]).await;
@@ -118,7 +122,8 @@ async fn a_silent_leader_that_takes_no_second_session_is_left() {
 
 #[tokio::test]
 async fn managers_that_came_during_a_session_are_dialled_when_its_leader_is_gone() {
-    let (old, new) = (Manager::start().await, Manager::start().await);
+    let old = Manager::start().await;
+    let new = Manager::start().await;
     let (_agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&old.address])).await;
     let mut conn = old.accept().await;
     lead(&mut conn, Duration::from_secs(30), &[&old.address]).await;

@@ -21,7 +21,8 @@ async fn lead(conn: &mut Conn, term: u64, managers: &[&Manager]) {
 
 #[tokio::test]
 async fn a_new_leader_uses_its_standby_stream() {
-    let (old, next) = (Manager::start().await, Manager::start().await);
+    let old = Manager::start().await;
+    let next = Manager::start().await;
     let (agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&old.address])).await;
     let mut conn = old.accept().await;
     lead(&mut conn, 1, &[&old, &next]).await;
@@ -42,11 +43,14 @@ async fn a_new_leader_uses_its_standby_stream() {
 
 #[tokio::test]
 async fn a_leader_that_does_not_know_of_its_successor_is_left_and_an_older_one_is_not_followed() {
-    let (first, frozen, next) = (Manager::start().await, Manager::start().await, Manager::start().await);
+    let first = Manager::start().await;
+    let frozen = Manager::start().await;
+    let next = Manager::start().await;
     let (_agent, _) = start(config(Storage::Memory, &FakeStore::new(), &[&first.address])).await;
     let mut conn = first.accept().await;
     lead(&mut conn, 5, &[&first, &frozen, &next]).await;
-    let (mut older, mut newer) = (frozen.accept_standby().await, next.accept_standby().await);
+    let mut older = frozen.accept_standby().await;
+    let mut newer = next.accept_standby().await;
     older.fence.term = 4;
     older.welcome(&[]).await;
     older.ended().await;
@@ -59,7 +63,8 @@ async fn a_leader_that_does_not_know_of_its_successor_is_left_and_an_older_one_i
 
 #[tokio::test]
 async fn a_session_that_breaks_although_its_manager_is_there_is_not_waited_for() {
-    let (leader, other) = (Manager::start().await, Manager::start().await);
+    let leader = Manager::start().await;
+    let other = Manager::start().await;
     // Timers fire only when the test advances this clock.
     let clock = Clock::manual(Timestamp::from_millis(1_000_000));
     let config = config(Storage::Memory, &FakeStore::new(), &[&leader.address]);

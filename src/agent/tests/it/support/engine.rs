@@ -149,7 +149,8 @@ impl Registry {
         let address = listener.local_addr().unwrap().to_string();
         let saved = Contents::read(&dir.path().join("saved"));
         let contents = Contents { auth, address: address.clone(), ..saved };
-        let (tasks, contents) = (super::group(), Arc::new(contents));
+        let tasks = super::group();
+        let contents = Arc::new(contents);
         let served = Arc::clone(&contents);
         let connections = tasks.clone();
         tasks.spawn::<std::io::Error>(TaskKind::critical("registry"), async move {
@@ -217,7 +218,8 @@ impl Contents {
             }],
         });
         let blobs = [(digest, config), (layer_digest, layer)].into();
-        let (auth, address) = (Auth::Open, String::new());
+        let auth = Auth::Open;
+        let address = String::new();
         Self {
             auth,
             address,
@@ -283,7 +285,9 @@ async fn connection(stream: TcpStream, contents: Arc<Contents>) -> std::io::Resu
     }
     let mut request = String::new();
     stream.read_line(&mut request).await?;
-    let (mut header, mut authorization, mut length) = (String::new(), String::new(), 0);
+    let mut header = String::new();
+    let mut authorization = String::new();
+    let mut length = 0;
     while stream.read_line(&mut header).await? > 2 {
         if let Some((name, value)) = header.split_once(": ") {
             match name.to_ascii_lowercase().as_str() {
@@ -297,7 +301,8 @@ async fn connection(stream: TcpStream, contents: Arc<Contents>) -> std::io::Resu
     let mut form = vec![0; length];
     stream.read_exact(&mut form).await?;
     let mut words = request.split_whitespace();
-    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let path = words.next().unwrap_or_default();
     if path.ends_with("/manifests/1") {
         contents.asked.fetch_add(1, Ordering::SeqCst);
     }

@@ -224,7 +224,8 @@ impl Relay {
 
     /// A command's whole output, and its exit code.
     pub(crate) async fn outcome(&mut self) -> (String, String, i32) {
-        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+        let mut stdout = Vec::new();
+        let mut stderr = Vec::new();
         loop {
             match self.next().await.expect("an exit code") {
                 relay_request::Body::Started(_) => {}
@@ -314,7 +315,8 @@ impl Conn {
         let wanted = Wanted { desired: TaskState::Running, restarts_asked: 0 };
         self.members = tasks.iter().map(|id| (TaskId(*id), wanted)).collect();
         self.number += 1;
-        let (fence, set_hash) = (Some(self.fence), set_hash(self.members.clone()));
+        let fence = Some(self.fence);
+        let set_hash = set_hash(self.members.clone());
         let check = SetCheck { fence, results_in: self.number, set_hash };
         self.send(session_response::Body::Check(check)).await;
     }

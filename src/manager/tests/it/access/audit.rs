@@ -9,7 +9,8 @@ use crate::{ca::cluster::SecureCluster, cluster::until};
 /// Waits for at least `count` events, and reads them in small pages.
 async fn events(api: &Api, filter: Value, count: usize) -> Vec<AuditEvent> {
     until("audit events", async || {
-        let (mut request, mut all) = (filter.clone(), Vec::new());
+        let mut request = filter.clone();
+        let mut all = Vec::new();
         request["pageSize"] = json!(3);
         loop {
             let mut page = api.call("ListAuditEvents", request.clone()).await.ok()?;
@@ -35,9 +36,10 @@ fn lines(events: &[AuditEvent]) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forwarded_calls_keep_their_caller_and_the_log_outlives_the_leader() {
     let mut cluster = SecureCluster::start(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let (admin, user) =
-        (Api::admin(&cluster, follower), Api::user(&cluster, follower, "ci", &["operator:shop"]).await);
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    let admin = Api::admin(&cluster, follower);
+    let user = Api::user(&cluster, follower, "ci", &["operator:shop"]).await;
     let apply = json!({"spec": spec("shop", "web"), "requestId": "once"});
     for _ in 0..2 {
         assert_eq!(user.ok("ApplyJob", apply.clone()).await["job"]["editedBy"], "ci");

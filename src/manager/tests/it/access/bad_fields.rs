@@ -95,7 +95,8 @@ fn bad(method: &str, field: &str) -> Vec<(Value, Code)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_bad_field_is_refused_and_changes_nothing() {
-    let (cluster, set) = (SecureCluster::start(1).await, descriptors());
+    let cluster = SecureCluster::start(1).await;
+    let set = descriptors();
     let api = Api { channel: cluster.api(0, &cluster.manager_security(0)), headers: Vec::new() };
     api.ok("ApplyJob", json!({"spec": spec("default", "web"), "requestId": "used"})).await;
     for method in ["CreateSecret", "CreateConfig"] {
@@ -105,7 +106,8 @@ async fn each_bad_field_is_refused_and_changes_nothing() {
     api.ok("UploadImageBlob", json!({"blob": blob(UPLOADED), "data": "eA=="})).await;
     let changes =
         async || api.ok("ListAuditEvents", json!({"result": "AUDIT_RESULT_OK"})).await["events"].take();
-    let (before, mut wrong) = (changes().await, Vec::new());
+    let before = changes().await;
+    let mut wrong = Vec::new();
     for method in METHODS.iter().filter(|method| !has_rows(method)).map(|method| name_of(method.path)) {
         let fields = fields(&set, method);
         assert!(

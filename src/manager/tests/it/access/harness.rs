@@ -41,8 +41,8 @@ impl Api {
     }
 
     pub(super) async fn open(&self, path: &str, message: Bytes) -> Result<Streaming<Bytes>, ApiError> {
-        let (mut grpc, mut request) =
-            (Grpc::new(self.channel.clone()), Request::new(stream::iter([message])));
+        let mut grpc = Grpc::new(self.channel.clone());
+        let mut request = Request::new(stream::iter([message]));
         for (name, value) in &self.headers {
             request.metadata_mut().insert(*name, value.parse().unwrap());
         }

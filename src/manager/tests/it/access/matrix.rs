@@ -129,11 +129,13 @@ async fn identities(cluster: &SecureCluster) -> Vec<Identity> {
     admin.ok("ApplyPolicy", json!({"policy": {"name": "minimal", "rules": [rule]}})).await;
     let foreign = quorate_pki::init(&cluster.tls_dir("foreign"), "m1", DEFAULT_LIFETIME).unwrap();
     let foreign = Tls::client(Some(&cluster.root_pem()), Some((&foreign.certificate, &foreign.key))).unwrap();
-    let (revoked, removed) = (cluster.user("gone", &["admin"]).await, cluster.agent("n2").await);
+    let revoked = cluster.user("gone", &["admin"]).await;
+    let removed = cluster.agent("n2").await;
     for security in [&revoked, &removed] {
         admin.ok("RevokeCertificate", json!({"id": security.tls().unwrap().identity().unwrap().id})).await;
     }
-    let (reader, manager) = (cluster.user("reader", &["reader"]).await, cluster.manager_security(0));
+    let reader = cluster.user("reader", &["reader"]).await;
+    let manager = cluster.manager_security(0);
     let forged = ("quorate-caller", "manager m1 127.0.0.1:1".to_owned());
     let wrong = ("authorization", format!("Bearer qrt_{}", "0".repeat(64)));
     let mut all = vec![
@@ -229,9 +231,11 @@ async fn attempt(api: &Api, protocol: &str, method: &Method, request: &Value) ->
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_api_method_and_route_admits_exactly_the_expected_identities() {
-    let (cluster, set) = (SecureCluster::start(1).await, descriptors());
+    let cluster = SecureCluster::start(1).await;
+    let set = descriptors();
     assert_eq!(Api::admin(&cluster, 0).run(&spec("default", "web")).await, "t0");
-    let (identities, mut wrong) = (identities(&cluster).await, Vec::new());
+    let identities = identities(&cluster).await;
+    let mut wrong = Vec::new();
     for (protocol, who) in
         identities.iter().flat_map(|who| ["grpc", "grpc-web", "connect"].map(|one| (one, who)))
     {
@@ -260,7 +264,8 @@ async fn every_api_method_and_route_admits_exactly_the_expected_identities() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_agent_raft_and_ca_method_admits_only_its_nodes() {
-    let (cluster, set) = (SecureCluster::start(1).await, descriptors());
+    let cluster = SecureCluster::start(1).await;
+    let set = descriptors();
     let files = set.file.iter().filter(|file| file.package() != "quorate.api.v1");
     let services = files.flat_map(|file| file.service.iter().map(move |service| (file.package(), service)));
     let methods: Vec<_> = services
@@ -326,7 +331,8 @@ async fn the_admin_port_serves_only_health_and_metrics() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unauthenticated_loopback_refuses_a_browser_with_a_foreign_host() {
     let cluster = Cluster::start(1).await;
-    let (api, admin) = (cluster.members[0].addresses.api, cluster.members[0].addresses.admin);
+    let api = cluster.members[0].addresses.api;
+    let admin = cluster.members[0].addresses.admin;
     for (method, uri) in [
         ("POST", format!("http://{api}/api/quorate.api.v1.JobService/ListJobs")),
         ("GET", format!("http://{api}/api/watch")),

@@ -13,7 +13,8 @@ use crate::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_confined_user_sees_nothing_of_another_namespace() {
     let cluster = SecureCluster::start(1).await;
-    let (admin, user) = (Api::admin(&cluster, 0), Api::user(&cluster, 0, "dev", &["operator:shop"]).await);
+    let admin = Api::admin(&cluster, 0);
+    let user = Api::user(&cluster, 0, "dev", &["operator:shop"]).await;
     let foreign = admin.run(&spec("bank", "vault")).await;
     let own = user.run(&spec("shop", "web")).await;
     for method in ["CreateConfig", "CreateSecret"] {
@@ -43,9 +44,11 @@ async fn a_confined_user_sees_nothing_of_another_namespace() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_root_equivalent_job_cannot_be_made_or_controlled_indirectly() {
     let cluster = SecureCluster::start(1).await;
-    let (admin, user) = (Api::admin(&cluster, 0), Api::user(&cluster, 0, "ops", &["operator"]).await);
+    let admin = Api::admin(&cluster, 0);
+    let user = Api::user(&cluster, 0, "ops", &["operator"]).await;
     user.ok("CreateConfig", json!({"name": "script", "value": "eA=="})).await;
-    let (plain, mut root) = (spec("default", "web"), spec("default", "web"));
+    let plain = spec("default", "web");
+    let mut root = spec("default", "web");
     root["containers"]["app"] = json!({"runtime": "RUNTIME_PROCESS", "command": ["true"], "options": {"configs": [{"name": "script"}]}});
     for method in ["ApplyJob", "PlanJob"] {
         user.denied(method, json!({"spec": root}), "containers.app.runtime").await;
@@ -111,7 +114,8 @@ async fn an_open_stream_ends_when_its_token_or_permission_is_taken_away() {
     let watch = async |name, policy| {
         Api::user(&cluster, 0, name, &[policy]).await.stream("Watch", json!({})).await.unwrap()
     };
-    let (revoked, narrowed) = (watch("revoked", "reader").await, watch("narrowed", "p").await);
+    let revoked = watch("revoked", "reader").await;
+    let narrowed = watch("narrowed", "p").await;
     admin.ok("RevokeToken", json!({"name": "revoked"})).await;
     admin.ok("ApplyPolicy", policy("node")).await;
     for (stream, reason) in [(revoked, Reason::Unauthenticated), (narrowed, Reason::PermissionDenied)] {

@@ -8,7 +8,8 @@ use crate::ca::cluster::SecureCluster;
 
 /// A service with a secret and a config, which depends on a batch with that config, and a service with neither.
 fn shop() -> Value {
-    let (mut web, mut setup) = (spec("default", "web"), spec("default", "setup"));
+    let mut web = spec("default", "web");
+    let mut setup = spec("default", "setup");
     web["containers"]["app"]["options"] =
         json!({"secrets": [{"name": "key"}], "configs": [{"name": "site"}]});
     web["jobOptions"] = json!({"dependsOn": [{"job": "setup", "condition": "completed"}]});
@@ -40,7 +41,8 @@ async fn version(api: &Api, job: &str) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stack_writes_only_what_differs() {
     let cluster = SecureCluster::start(1).await;
-    let (api, mut stack) = (Api::admin(&cluster, 0), shop());
+    let api = Api::admin(&cluster, 0);
+    let mut stack = shop();
     for method in ["PlanStack", "ApplyStack"] {
         let created = "create key, create site, create setup, create web, create db";
         assert_eq!(changes(&api, method, &stack).await, created);
@@ -83,7 +85,8 @@ async fn a_stack_writes_only_what_differs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_bad_object_stops_the_whole_stack() {
     let cluster = SecureCluster::start(1).await;
-    let (admin, user) = (Api::admin(&cluster, 0), Api::user(&cluster, 0, "ops", &["operator"]).await);
+    let admin = Api::admin(&cluster, 0);
+    let user = Api::user(&cluster, 0, "ops", &["operator"]).await;
     let other = json!({"name": "other", "jobs": [spec("default", "taken")], "configs": [{"name": "taken"}]});
     admin.ok("ApplyStack", json!({"spec": other})).await;
     let exists = Reason::from(quorate_state::ErrorKind::AlreadyExists);

@@ -29,8 +29,8 @@ pub(crate) struct Renewal(TaskGroup);
 
 impl Renewal {
     pub(crate) fn start(security: &Security) -> Self {
-        let (group, tls) =
-            (TaskGroup::new("renewal", |failure| eprintln!("{failure}")), security.tls().unwrap().clone());
+        let group = TaskGroup::new("renewal", |failure| eprintln!("{failure}"));
+        let tls = security.tls().unwrap().clone();
         group.spawn(
             TaskKind::critical("renew"),
             futures::FutureExt::map(tls.renew(Vec::new()), Err::<(), Infallible>),

@@ -60,7 +60,8 @@ async fn only_a_valid_token_of_this_cluster_joins() {
 #[tokio::test]
 async fn a_name_is_taken_over_only_with_a_token_for_it() {
     let cluster = SecureCluster::start(1).await;
-    let (old, token) = (cluster.agent("n1").await, cluster.token(Manager, "").await);
+    let old = cluster.agent("n1").await;
+    let token = cluster.token(Manager, "").await;
     let again = cluster.join("n1", &token).await.unwrap();
     assert_eq!(
         again.tls().unwrap().identity(),

@@ -63,7 +63,8 @@ async fn set_role(cluster: &SecureCluster, name: &str, role: CertificateRole) ->
 async fn a_cluster_that_was_off_past_expiry_comes_back() {
     let mut cluster = SecureCluster::start(3).await;
     let (_, _, ca) = (cluster.agent("n1").await, cluster.agent("n2").await, authority(&cluster));
-    let (expired, halfway) = (age(&cluster, &ca, "n1", 400), age(&cluster, &ca, "n2", 46));
+    let expired = age(&cluster, &ca, "n1", 400);
+    let halfway = age(&cluster, &ca, "n2", 46);
     assert!(session(&cluster, 0, &expired, "n1").await.unwrap_err().message().contains("expired"));
     for at in (0..3).rev() {
         cluster.power_off(at).await;
@@ -83,8 +84,9 @@ async fn a_cluster_that_was_off_past_expiry_comes_back() {
 #[tokio::test]
 async fn nodes_that_missed_rotations_come_back_even_without_a_quorum() {
     let mut cluster = SecureCluster::start(3).await;
-    let (agent, token, old) =
-        (cluster.agent("n1").await, cluster.token(Agent, "").await, authority(&cluster));
+    let agent = cluster.agent("n1").await;
+    let token = cluster.token(Agent, "").await;
+    let old = authority(&cluster);
     cluster.power_off(2).await;
     let client = cluster.admin_client();
     let mut root = String::new();
@@ -144,8 +146,9 @@ async fn roles_change_in_place_down_to_the_last_manager() {
 #[tokio::test]
 async fn a_manager_with_a_restored_identity_registers_its_new_key() {
     let mut cluster = SecureCluster::start(1).await;
-    let (state, old, dir) =
-        (cluster.manager(0).node().view(), cluster.manager_security(0), cluster.tls_dir("m1"));
+    let state = cluster.manager(0).node().view();
+    let old = cluster.manager_security(0);
+    let dir = cluster.tls_dir("m1");
     cluster.power_off(0).await;
     fs::remove_dir_all(&dir).unwrap();
     quorate_manager::ca::restore_identity(&state, &data_key(&cluster), &dir, "m1").unwrap();
@@ -162,7 +165,8 @@ async fn a_plaintext_cluster_migrates_one_manager_at_a_time() {
     cluster.run_in(0, Mode::MtlsPermissive).await;
     let transfer = api::TransferLeadershipRequest { name: "m1".into(), ..Default::default() };
     until("m1 to lead", async || cluster.cluster(1).transfer_leadership(transfer.clone()).await.ok()).await;
-    let (agents, managers) = (cluster.token(Agent, "").await, cluster.token(Manager, "").await);
+    let agents = cluster.token(Agent, "").await;
+    let managers = cluster.token(Manager, "").await;
     session(&cluster, 0, &plaintext, "n1").await.unwrap();
     let agent = cluster.join("n1", &agents).await.unwrap();
     assert!(cluster.join("m2", &agents).await.unwrap_err().to_string().contains("needs a manager token"));

@@ -63,7 +63,8 @@ pub(super) fn unregistered(
 async fn each_port_admits_only_its_roles() {
     let cluster = SecureCluster::start(1).await;
     let other = Authority::generate(Clock::system().now()).unwrap();
-    let (agent, manager) = (cluster.agent("n1").await, cluster.manager_security(0));
+    let agent = cluster.agent("n1").await;
+    let manager = cluster.manager_security(0);
     // The API, agent and peer ports.
     for (node, security, expected) in [
         ("m1", manager.clone(), [true, true, true]),
@@ -117,7 +118,8 @@ async fn breaks<T>(mut stream: Streaming<T>) {
 #[tokio::test]
 async fn revocation_ends_open_streams() {
     let cluster = SecureCluster::start(1).await;
-    let (agent, user) = (cluster.agent("n1").await, cluster.user("ci", &["reader"]).await);
+    let agent = cluster.agent("n1").await;
+    let user = cluster.user("ci", &["reader"]).await;
     let _renewal = Renewal::start(&agent);
     let assignments = session(&cluster, 0, &agent, "n1").await.unwrap();
     let watch =
@@ -141,7 +143,8 @@ async fn revocation_ends_open_streams() {
 
 #[tokio::test]
 async fn a_user_cannot_extend_a_certificate_by_signing_it_again() {
-    let (cluster, key) = (SecureCluster::start(1).await, PrivateKey::generate().unwrap());
+    let cluster = SecureCluster::start(1).await;
+    let key = PrivateKey::generate().unwrap();
     let ttl = Some(quorate_wire::common::duration(std::time::Duration::from_secs(1)));
     let request = api::IssueCertificateRequest {
         name: "ci".into(),
@@ -151,7 +154,8 @@ async fn a_user_cannot_extend_a_certificate_by_signing_it_again() {
         ..Default::default()
     };
     let issued = cluster.admin_client().issue_certificate(request).await.unwrap();
-    let (now, public) = (Clock::system().now(), key.public());
+    let now = Clock::system().now();
+    let public = key.public();
     let subject = Subject { name: "admin", role: Role::User, key: &public, hosts: &[], revision: None };
     let own = Authority::generate(now).unwrap().issue(subject, now, DEFAULT_LIFETIME).unwrap();
     for pem in [issued.certificate, own] {

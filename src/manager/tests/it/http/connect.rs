@@ -72,7 +72,8 @@ async fn unary_calls_accept_protobuf_and_gzip() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn server_streams_accept_plain_and_compressed_envelopes() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_11);
     for body in [envelope(0, b""), envelope(1, b""), envelope(1, &gzip(b""))] {
         let path = "/quorate.api.v1.SnapshotService/SaveSnapshot";
         let response = http.send(request(to, path, &STREAM, body.into())).await;
@@ -95,7 +96,8 @@ async fn exec_streams_in_both_directions() {
     use pb::{exec_request::Body as Input, exec_response::Body as Output};
     let mut stage = Stage::set(1, 1).await;
     let to = stage.cluster.members[0].addresses.api;
-    let (task, command) = (format!("t{}", stage.tasks[0]), vec!["cat".to_owned()]);
+    let task = format!("t{}", stage.tasks[0]);
+    let command = vec!["cat".to_owned()];
     let start = pb::ExecStart { task, command, stdin: true, ..Default::default() };
     let input = [Input::Start(start), Input::Stdin("in".into())];
     let body = input.map(|body| compressed(&pb::ExecRequest { body: Some(body) })).concat();
@@ -118,7 +120,8 @@ async fn exec_streams_in_both_directions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_payloads_get_the_same_code_in_every_protocol() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_2));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_2);
     for (encoding, data, status, reason) in [
         ("gzip", b"this is not gzip".to_vec(), 400, Reason::ArgumentInvalid),
         ("gzip", gzip(b"truncated")[..14].to_vec(), 400, Reason::ArgumentInvalid),
@@ -126,7 +129,8 @@ async fn bad_payloads_get_the_same_code_in_every_protocol() {
         ("gzip", gzip(&vec![0; 5 << 20]), 413, Reason::ArgumentInvalid),
         ("br", vec![1], 415, Reason::Unsupported),
     ] {
-        let (code, framed) = (quorate_wire::json::code_word(reason.code()), Bytes::from(envelope(1, &data)));
+        let code = quorate_wire::json::code_word(reason.code());
+        let framed = Bytes::from(envelope(1, &data));
         let unary = http.send(request(to, GET, &[UNARY[0], (UNARY[1].0, encoding)], data.into())).await;
         assert_eq!((unary.status.as_u16(), unary.reason().as_str()), (status, reason.as_str()));
         assert_eq!(unary.header("accept-encoding") == "gzip", status == 415);
@@ -150,7 +154,8 @@ async fn bad_payloads_get_the_same_code_in_every_protocol() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_method_decompresses_grpc_and_grpc_web_requests() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_2));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_2);
     for path in METHODS.iter().map(|method| method.path).chain(["/grpc.health.v1.Health/Check"]) {
         for content_type in ["application/grpc", "application/grpc-web+proto"] {
             // Only a service that decompressed this can report the invalid tag, and no method takes effect.
@@ -165,7 +170,8 @@ async fn every_method_decompresses_grpc_and_grpc_web_requests() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cross_origin_browser_requests_are_refused() {
     let cluster = Cluster::start(1).await;
-    let (to, http) = (cluster.members[0].addresses.api, Http::over(Version::HTTP_11));
+    let to = cluster.members[0].addresses.api;
+    let http = Http::over(Version::HTTP_11);
     for path in [APPLY, WATCH, EXEC] {
         // Browsers send these content types without a preflight.
         for simple in

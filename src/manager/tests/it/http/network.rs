@@ -15,7 +15,8 @@ use crate::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_is_attached_discovered_and_withdrawn() {
-    let (cluster, http) = (Cluster::start(1).await, Http::over(Version::HTTP_11));
+    let cluster = Cluster::start(1).await;
+    let http = Http::over(Version::HTTP_11);
     let addresses = &cluster.members[0].addresses;
     let call = async |method: &str, body: Value| {
         let response = http.json(addresses.api, &format!("/quorate.api.v1.{method}"), &body).await;

@@ -36,7 +36,8 @@ async fn files_are_served_under_a_strict_policy_and_revalidated() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_manager_reports_replication_and_admits_only_pages_of_managers() {
     let cluster = Cluster::start(3).await;
-    let (http, path) = (Http::over(Version::HTTP_11), "/api/quorate.api.v1.RaftService/GetReplication");
+    let http = Http::over(Version::HTTP_11);
+    let path = "/api/quorate.api.v1.RaftService/GetReplication";
     let origin = format!("http://{}", cluster.members[0].addresses.api);
     for api in cluster.members.iter().map(|member| member.addresses.api) {
         until("the leader's view, and the first manager in the policy", async || {

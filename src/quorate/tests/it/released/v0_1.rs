@@ -28,8 +28,10 @@ impl Released {
         for (kind, count, args) in
             [("jobs", 4, ["job", "ls"]), ("tasks", 7, ["ps", "-a"]), ("nodes", 1, ["node", "ls"])]
         {
-            let (expected, listed) = (self.expected(kind), self.json(&args));
-            let (expected, actual) = (expected.as_array().unwrap(), listed[kind].as_array().unwrap());
+            let expected = self.expected(kind);
+            let listed = self.json(&args);
+            let expected = expected.as_array().unwrap();
+            let actual = listed[kind].as_array().unwrap();
             assert_eq!((expected.len(), actual.len()), (count, count), "{kind}");
             for (expected, actual) in expected.iter().zip(actual) {
                 // Heartbeats are not stored, and a new leader explains pending tasks again.

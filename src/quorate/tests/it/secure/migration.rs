@@ -14,7 +14,8 @@ fn start(machine: &Machine, name: &str, mode: &str) {
         let members = MANAGERS.map(|one| format!("{one}={}", machine.address(one, "raft")));
         format!("quorate manager run {} --managers {}", ports.join(" "), members.join(","))
     } else {
-        let (admin, manager) = (machine.address(name, "admin"), machine.address("m1", "agents"));
+        let admin = machine.address(name, "admin");
+        let manager = machine.address("m1", "agents");
         format!("env QUORATE_AGENT_ADMIN__LISTEN={admin} quorate agent run --managers {manager}")
     };
     machine.spawn(name, &format!("{daemon} --name {name} --data-dir {name} --security {mode}"));

@@ -35,7 +35,8 @@ pub(super) fn add(fake: &Fake, request: AddManagerRequest) -> Result<Response<Ad
         let waiting = || managers.iter().filter(|manager| manager.to_vote).count();
         if waiting() == 2 {
             for manager in managers.iter_mut().filter(|manager| manager.to_vote) {
-                (manager.role, manager.to_vote) = (ManagerRole::Voter.into(), false);
+                manager.role = ManagerRole::Voter.into();
+                manager.to_vote = false;
             }
         }
     })?;
@@ -48,7 +49,8 @@ pub(super) fn set_role(
 ) -> Result<Response<SetManagerRoleResponse>, Status> {
     let managers = change(fake, request.validate_only, |managers| {
         for manager in managers.iter_mut().filter(|manager| request.names.contains(&manager.name)) {
-            (manager.role, manager.to_vote) = (request.role, false);
+            manager.role = request.role;
+            manager.to_vote = false;
         }
     })?;
     Ok(Response::new(SetManagerRoleResponse { meta: Some(meta(super::WRITTEN)), managers }))
@@ -70,7 +72,8 @@ pub(super) fn replace(
     let name = request.replacement.split(':').next().unwrap_or_default().to_owned();
     let managers = change(fake, request.validate_only, |managers| {
         for manager in managers.iter_mut().filter(|manager| manager.name == request.name) {
-            (manager.name, manager.raft_address) = (name.clone(), request.replacement.clone());
+            manager.name = name.clone();
+            manager.raft_address = request.replacement.clone();
         }
     })?;
     Ok(Response::new(ReplaceManagerResponse { meta: Some(meta(super::WRITTEN)), name, managers }))

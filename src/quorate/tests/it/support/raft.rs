@@ -126,7 +126,8 @@ impl RaftService for Fake {
     ) -> Result<Response<ListLogEntriesResponse>, Status> {
         let request = request.into_inner();
         let log = lock(&self.state).raft.log.clone();
-        let (first_index, last_index) = (log[0].index, log[log.len() - 1].index);
+        let first_index = log[0].index;
+        let last_index = log[log.len() - 1].index;
         let from =
             request.first_index.unwrap_or_else(|| (last_index + 1).saturating_sub(request.limit.into()));
         let entries =

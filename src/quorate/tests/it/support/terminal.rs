@@ -50,7 +50,8 @@ impl Terminal {
 
     /// Waits for exit and returns the code and the output, with normalized line endings.
     pub(crate) fn end(mut self) -> (i32, String) {
-        let (mut text, mut part) = (std::mem::take(&mut self.seen), [0; 4096]);
+        let mut text = std::mem::take(&mut self.seen);
+        let mut part = [0; 4096];
         // Reading fails once the child's end is closed.
         while let Ok(count @ 1..) = self.ours.read(&mut part) {
             text.extend(&part[..count]);

@@ -186,7 +186,9 @@ fn members() -> Vec<Command> {
 }
 
 fn work() -> Vec<Command> {
-    let (web, nap, old) = (JobId(0), JobId(1), JobId(2));
+    let web = JobId(0);
+    let nap = JobId(1);
+    let old = JobId(2);
     let run = |first, count, attempt| NewTasks {
         first: Slot(first),
         count,

@@ -377,7 +377,8 @@ pub(crate) fn facts() -> impl Strategy<Value = NodeFacts> {
     let capabilities = prop::collection::btree_set(filled(), 0..3);
     (words, texts(), runtimes, room, conditions, capabilities).prop_map(
         |(words, labels, runtimes, room, conditions, capabilities)| {
-            let ((hostname, os, arch, agent_version), (capacity, reserved, max_tasks)) = (words, room);
+            let (hostname, os, arch, agent_version) = words;
+            let (capacity, reserved, max_tasks) = room;
             NodeFacts {
                 kernel: os.chars().rev().collect(),
                 hostname,

@@ -37,7 +37,8 @@ fn exhausted_ranges_are_explained_and_can_be_widened() {
     let lab = &mut cluster(
         json!({"mode": "overlay", "taskRange": "10.1.0.0/29", "nodePrefix": 29, "serviceRange": "10.2.0.0/30"}),
     );
-    let (first, second) = (join(lab, 1), join(lab, 2));
+    let first = join(lab, 1);
+    let second = join(lab, 2);
     let job = lab.job(spec("a/web", "")).unwrap();
     expect(lab, run("a/db", ""), "");
     expect(lab, run("a/more", ""), "no virtual address is free in 10.2.0.0/30");

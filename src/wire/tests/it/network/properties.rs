@@ -30,7 +30,8 @@ const WORDS: [&str; 13] = [
 
 /// Changes the cluster at random. A job gets two of the `words`.
 pub(super) fn step(lab: &mut Lab, rng: &mut Rng, words: &[&str]) {
-    let (key, number) = (*rng.pick(&JOBS).unwrap(), rng.between(1, 3) as u32);
+    let key = *rng.pick(&JOBS).unwrap();
+    let number = rng.between(1, 3) as u32;
     let node = rng.pick(&Vec::from_iter(lab.state.nodes().map(|node| node.id))).copied();
     let task =
         rng.pick(&Vec::from_iter(lab.state.tasks().filter(|t| t.holds_resources()).map(|t| t.id))).copied();
@@ -118,7 +119,8 @@ fn nothing_is_held_twice_or_leaked_and_updates_add_up_to_the_map() {
         let lab = &mut cluster(json!({
             "mode": mode, "taskRange": "10.1.0.0/28", "nodePrefix": 29, "serviceRange": "10.2.0.0/30", "dynamicPorts": "3000-3007",
         }));
-        let (mut rng, mut map) = (Rng::seeded(seed), network_map(&lab.state));
+        let mut rng = Rng::seeded(seed);
+        let mut map = network_map(&lab.state);
         for _ in 0..80 {
             let before = lab.state.clone();
             (0..rng.between(1, 4)).for_each(|_| step(lab, &mut rng, &WORDS));

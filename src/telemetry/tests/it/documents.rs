@@ -1,10 +1,10 @@
-//! The README, the alert rules and the dashboard match the metric definitions.
+//! The metrics reference, the alert rules and the dashboard match the metric definitions.
 
 use std::collections::BTreeSet;
 
 use quorate_telemetry::metrics::{ALL, Kind};
 
-const README: &str = include_str!("../../README.md");
+const REFERENCE: &str = include_str!("../../../../docs/reference/metrics.md");
 const ALERTS: &str = include_str!("../../../../config/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../../config/grafana.json");
 
@@ -15,17 +15,22 @@ fn named(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn the_readme_describes_each_metric_and_no_other() {
+fn the_reference_describes_each_metric_and_no_other() {
+    let rows: BTreeSet<&str> = REFERENCE.lines().filter(|line| line.starts_with("| `quorate_")).collect();
     for metric in ALL {
-        let row = README.lines().find(|line| line.starts_with(&format!("| `{}` |", metric.name)));
-        let row = row.unwrap_or_else(|| panic!("README.md has no row for {}", metric.name));
-        assert!(row.ends_with(&format!("| {} |", metric.help)), "{row}\ndiffers from: {}", metric.help);
-        for label in metric.labels {
-            assert!(row.contains(&format!("`{label}`")), "{row}\nlacks the label {label}");
-        }
+        let kind = match metric.kind {
+            Kind::Counter => "counter",
+            Kind::Gauge => "gauge",
+            Kind::Histogram => "histogram",
+        };
+        let labels = match metric.labels {
+            [] => String::new(),
+            labels => format!("{{{}}}", labels.join(",")),
+        };
+        let row = format!("| `{}{labels}` | {kind} | {} |", metric.name, metric.help);
+        assert!(rows.contains(row.as_str()), "docs/reference/metrics.md lacks this row:\n{row}");
     }
-    let rows = README.lines().filter(|line| line.starts_with("| `quorate_")).count();
-    assert_eq!(rows, ALL.len(), "README.md has rows of metrics that there are not");
+    assert_eq!(rows.len(), ALL.len(), "docs/reference/metrics.md lists a metric that does not exist");
 }
 
 #[test]

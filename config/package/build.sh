@@ -31,8 +31,17 @@ mkdir -p "$usr"/share/{bash-completion/completions,zsh/site-functions,fish/vendo
 "$quorate" completion bash >"$usr/share/bash-completion/completions/quorate"
 "$quorate" completion zsh >"$usr/share/zsh/site-functions/_quorate"
 "$quorate" completion fish >"$usr/share/fish/vendor_completions.d/quorate.fish"
-cp -r "$ROOT"/{README.md,LICENSE-APACHE,LICENSE-MIT,docs,config} "$usr/share/doc/quorate"
-rm -r "$usr/share/doc/quorate/config/package"
+
+# The manual, and what it links to. chaos/layout.py reads these commands to check those links.
+cp -r "$ROOT"/{README.md,CONTRIBUTING.md,SECURITY.md,LICENSE-APACHE,LICENSE-MIT,docs,config,proto} "$usr/share/doc/quorate"
+rm "$usr/share/doc/quorate/proto/baseline.binpb"
+rm "$usr/share/doc/quorate/config/package/"*.sh
+# The contributors' pages link to sources, which are not installed. Keep only the text of those links.
+find "$usr/share/doc/quorate" -name '*.md' -exec perl -MFile::Basename -0777 -pi -e '
+    s{\[([^][]+)\]\((?!\w+:)([^)#]+)[^)]*\)}{
+        my ($link, $text, $target) = ($&, $1, $2);
+        -e (dirname($ARGV) . "/$target") ? $link : $text
+    }ge' {} +
 
 name=quorate-$version-linux-$(uname -m)
 tar --create --gzip --file "$out/$name.tar.gz" --sort=name --owner=0 --group=0 --numeric-owner \

@@ -1,260 +1,97 @@
-//! `WatchService`.
-//!
-//! Responses are raw bytes, so that a change is encoded only once for thousands of watchers.
+//! A custom gRPC service, because tonic's generated one cannot send pre-encoded responses.
 
-mod body;
-mod follow;
-mod message;
-mod server;
-mod snapshot;
+use std::{
+    convert::Infallible,
+    task::{Context, Poll},
+};
 
-use std::{sync::Arc, time::Duration};
-
-use bytes::Bytes;
-use quorate_base::tasks::{TaskGroup, TaskKind};
-use quorate_model::Revision;
-use quorate_raft::ReadError;
-use quorate_state::access::Grants;
-use quorate_telemetry::metrics;
+use axum::{body::Body as AxumBody, response::IntoResponse as _};
+use futures::future::BoxFuture;
+use prost::Message as _;
 use quorate_wire::{
-    api as pb,
-    common::timestamp,
+    api::{self as pb, watch_service_server::SERVICE_NAME},
+    json::Encoded,
     status::{ApiError, Reason},
 };
-use tokio::sync::{oneshot, watch};
-
-use crate::{
-    access,
-    api::{
-        output::Output,
-        slots::{Slot, Slots},
-    },
-    config::WatchLimits,
-    core::{Core, RETRY_AFTER},
-    hub::{Hub, filter::Filter, registry::WatchHandle},
+use tonic::{
+    Status, Streaming,
+    body::Body,
+    codec::CompressionEncoding,
+    codegen::{Service, http},
+    metadata::{GRPC_CONTENT_TYPE, MetadataValue},
+    server::NamedService,
 };
-use body::WatchStream;
-pub(crate) use server::WatchServer;
-use snapshot::Opening;
 
-/// How long a lagging manager may take to reach the start revision.
-const LAG_DEADLINE: Duration = Duration::from_secs(2);
-/// Limits per message.
-const MAX_CHANGES: usize = 500;
-const MAX_BYTES: usize = 1 << 20;
+use super::{
+    WatchApi,
+    body::{WatchBody, WatchStream},
+};
 
-/// Serves watches.
+/// The one call of the service.
+const PATH: &str = "/quorate.api.v1.WatchService/Watch";
+
+/// Serves [`WatchApi`].
 #[derive(Clone)]
-pub(crate) struct WatchApi {
-    core: Core,
-    hub: Hub,
-    limits: WatchLimits,
-    group: TaskGroup,
-    open: Slots,
+pub(crate) struct WatchServer(WatchApi);
+
+impl WatchServer {
+    /// The service, to be added to a server.
+    pub(crate) const fn new(api: WatchApi) -> Self {
+        Self(api)
+    }
+
+    /// Reads the one message of a request, and opens the watch.
+    async fn watch(&self, request: http::Request<Body>) -> Result<WatchStream, Status> {
+        if request.uri().path() != PATH {
+            return Err(Status::unimplemented(""));
+        }
+        let compression = compression(request.headers())?;
+        let mut messages = Streaming::new_request(Encoded, request.into_body(), compression, None);
+        let message = messages.message().await?;
+        let message = message.ok_or_else(|| Status::invalid_argument("the request has no message"))?;
+        let request = pb::WatchRequest::decode(message);
+        let request = request.map_err(|error| Status::internal(error.to_string()))?;
+        Ok(self.0.watch(&request).await?)
+    }
 }
 
-impl WatchApi {
-    /// The service; `group` ends with the manager.
-    pub(crate) fn new(core: Core, hub: Hub, limits: WatchLimits, group: TaskGroup) -> Self {
-        Self { core, hub, limits, group, open: Slots::new(limits.open) }
-    }
-
-    /// Acquires a permit for one watch.
-    fn permit(&self) -> Result<WatchPermit, ApiError> {
-        let slot = self.open.acquire(access::caller_key()).map_err(|limit| {
-            ApiError::new(Reason::TooManyWatches, limit.describe("watches")).after(Duration::from_secs(1))
-        })?;
-        let permit = WatchPermit { slot: Some(slot), open: self.open.clone() };
-        permit.measure();
-        Ok(permit)
-    }
-
-    /// Makes sure that this manager has the changes after `cursor`.
-    async fn check(&self, cursor: Revision) -> Result<(), ApiError> {
-        let oldest = self.hub.oldest();
-        if cursor < oldest {
-            return Err(compacted(cursor, oldest));
-        }
-        let mut head = self.hub.head();
-        let reached = head.wait_for(|head| *head >= cursor);
-        if tokio::time::timeout(self.core.at_most(LAG_DEADLINE), reached).await.is_ok() {
-            return Ok(());
-        }
-        // Does it lag, or is there no such revision?
-        let asked = tokio::time::timeout(self.core.at_most(LAG_DEADLINE), self.core.node.read_index()).await;
-        let applied = *self.core.node.applied().borrow();
-        match asked {
-            Ok(Ok(confirmed)) if confirmed < cursor => {
-                let text = format!("revision {cursor} is in the future: the latest revision is {confirmed}");
-                let error = ApiError::new(Reason::RevisionInFuture, text).with("revision", cursor);
-                Err(error.with("applied", confirmed))
-            }
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(ReadError::NoLeader)) => Err(self.core.no_leader()),
-            Ok(Err(_)) | Err(_) => {
-                let text = format!("this manager is at revision {applied} and has not caught up to {cursor}");
-                let error = ApiError::new(Reason::StaleRead, text).with("manager", &self.core.name);
-                Err(error.with("applied", applied).with("wanted", cursor).after(RETRY_AFTER))
-            }
+/// Parses `grpc-encoding`, accepting the same formats as the generated services.
+fn compression(headers: &http::HeaderMap) -> Result<Option<CompressionEncoding>, Status> {
+    match headers.get("grpc-encoding").filter(|encoding| *encoding != "identity") {
+        None => Ok(None),
+        Some(encoding) if encoding == "gzip" => Ok(Some(CompressionEncoding::Gzip)),
+        Some(encoding) => {
+            let message = format!("unsupported grpc-encoding {encoding:?}: use gzip or identity");
+            let mut status = Status::from(ApiError::new(Reason::Unsupported, message));
+            status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("gzip,identity"));
+            Err(status)
         }
     }
 }
 
-/// A permit for one watch, which also maintains the open-watches gauge.
-struct WatchPermit {
-    slot: Option<Slot>,
-    open: Slots,
+impl NamedService for WatchServer {
+    const NAME: &'static str = SERVICE_NAME;
 }
 
-impl WatchPermit {
-    fn measure(&self) {
-        metrics::api_watch_streams(self.open.in_use());
-    }
-}
+impl Service<http::Request<Body>> for WatchServer {
+    type Response = http::Response<AxumBody>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
-impl Drop for WatchPermit {
-    fn drop(&mut self) {
-        drop(self.slot.take());
-        self.measure();
-    }
-}
-
-fn compacted(cursor: Revision, oldest: Revision) -> ApiError {
-    let text =
-        format!("revision {cursor} has been compacted; the oldest revision to resume from is {oldest}");
-    ApiError::new(Reason::RevisionCompacted, text).with("revision", cursor).with("oldest", oldest)
-}
-
-impl WatchApi {
-    /// Opens a watch.
-    ///
-    /// # Errors
-    /// An invalid filter, an unavailable revision, no leader, or too many watches.
-    async fn watch(&self, request: &pb::WatchRequest) -> Result<WatchStream, ApiError> {
-        let filter = Filter::read(request)?;
-        let permit = self.permit()?;
-        let snapshot = if request.start_revision == 0 {
-            Some(self.core.view(request.read.as_ref()).await?)
-        } else {
-            self.check(Revision(request.start_revision)).await?;
-            None
-        };
-        let (output, responses) = Output::new(self.limits.stall_timeout);
-        let (follow, changes) = oneshot::channel();
-        let begins =
-            snapshot.as_ref().map_or(Revision(request.start_revision), |state| state.applied().index);
-        let open = self.hub.register(begins);
-        let watch = Watch {
-            core: self.core.clone(),
-            handle: open.handle(),
-            head: self.hub.head(),
-            hub: self.hub.clone(),
-            cursor: Revision(request.start_revision),
-            filter,
-            grants: access::grants(),
-            limits: self.limits,
-        };
-        let group = self.group.clone();
-        self.group.spawn(TaskKind::best_effort("watch").drains(), async move {
-            Opening { watch, output }.run(snapshot, follow, &group).await;
-            drop((permit, open));
-            Ok::<(), std::convert::Infallible>(())
-        });
-        Ok(WatchStream::Opening(responses, changes))
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
-    /// Opens a watch and decodes its messages, for in-process callers.
-    ///
-    /// # Errors
-    /// As [`Self::watch`].
-    #[cfg(quorate_sim)]
-    pub(crate) async fn watch_decoded(
-        &self,
-        request: &pb::WatchRequest,
-    ) -> Result<impl futures::Stream<Item = Result<pb::WatchResponse, tonic::Status>> + use<>, ApiError> {
-        use {futures::StreamExt as _, prost::Message as _};
-        let decoded = |message: Bytes| {
-            pb::WatchResponse::decode(message.slice(message::PREFIX..))
-                .map_err(|error| tonic::Status::internal(error.to_string()))
-        };
-        Ok(self.watch(request).await?.map(move |item| item.and_then(decoded)))
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move {
+            Ok(match service.watch(request).await {
+                Ok(stream) => {
+                    let headers = [(http::header::CONTENT_TYPE, GRPC_CONTENT_TYPE)];
+                    (headers, AxumBody::new(WatchBody::new(stream))).into_response()
+                }
+                Err(status) => status.into_http::<Body>().into_response(),
+            })
+        })
     }
 }
-
-/// One watch.
-struct Watch {
-    core: Core,
-    hub: Hub,
-    head: watch::Receiver<Revision>,
-    /// The last revision sent in full. Zero until the snapshot has been sent.
-    cursor: Revision,
-    /// Publishes the position for the lag metric. During the snapshot it holds the snapshot's revision.
-    handle: Arc<WatchHandle>,
-    filter: Filter,
-    /// What the caller could do when the watch began.
-    grants: Grants,
-    limits: WatchLimits,
-}
-
-/// Why a watch ends.
-#[derive(Debug, Clone, Copy)]
-enum End {
-    TooSlow,
-    Compacted(Revision),
-    Stopping,
-}
-
-impl End {
-    /// The metric label.
-    const fn label(self) -> &'static str {
-        match self {
-            Self::TooSlow => "slow",
-            Self::Compacted(_) => "compacted",
-            Self::Stopping => "stopping",
-        }
-    }
-}
-
-impl Watch {
-    fn reach(&mut self, cursor: Revision) {
-        self.cursor = cursor;
-        self.handle.reach(cursor);
-    }
-
-    /// A bookmark at the current position.
-    fn bookmark(&self) -> Bytes {
-        let view = self.core.node.view();
-        let message = pb::WatchResponse {
-            revision: self.cursor.0,
-            bookmark: true,
-            time: Some(timestamp(view.now())),
-            meta: Some(self.core.meta(&view)),
-            ..pb::WatchResponse::default()
-        };
-        message::encoded(&message)
-    }
-
-    /// The error that ends the stream.
-    fn error(&self, end: End) -> ApiError {
-        let error = match end {
-            End::TooSlow => {
-                let text = match self.cursor {
-                    Revision(0) => {
-                        "the snapshot was read too slowly; narrow the filter or read faster".to_owned()
-                    }
-                    cursor => format!("the watch was read too slowly; resume after revision {cursor}"),
-                };
-                ApiError::new(Reason::WatchTooSlow, text).with("revision", self.cursor)
-            }
-            End::Compacted(oldest) => compacted(self.cursor, oldest),
-            End::Stopping => {
-                let error = ApiError::new(Reason::ShuttingDown, "this manager is stopping");
-                error.with("revision", self.cursor).after(RETRY_AFTER)
-            }
-        };
-        error.with("manager", &self.core.name)
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -174,14 +174,11 @@ async fn a_staged_store_from_a_store_that_was_set_aside_takes_the_place_of_the_p
 }
 
 #[tokio::test]
-async fn what_root_writes_belongs_to_the_owner_of_the_directory() {
+async fn a_new_store_belongs_to_the_owner_of_the_directory_when_written_as_root() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path(), 10).await;
     let owner = 12_345;
-    if std::os::unix::fs::chown(dir.path(), Some(owner), Some(owner)).is_err() {
-        eprintln!("only root gives files away: nothing to see here");
-        return;
-    }
+    std::os::unix::fs::chown(dir.path(), Some(owner), Some(owner)).expect("this test needs root");
     StagedStore::begin(dir.path(), "m1", &mut next_rng()).unwrap().install().await.unwrap();
     let mut directories = vec![dir.path().to_owned()];
     while let Some(directory) = directories.pop() {

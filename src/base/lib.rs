@@ -1,10 +1,11 @@
-//! Clock, seeded randomness, ids, backoff, supervised task groups and a coalescing queue.
+//! Clock, seeded randomness, ids, backoff, supervised task groups, a coalescing queue and durable files.
 //!
 //! This is the lowest layer. Only this crate reads a clock ([`time`]), obtains entropy ([`rand`]) or spawns
 //! work ([`tasks`]), so tests and the simulation can replace all three and replay a run from its seed.
 
 pub mod backoff;
 pub mod coalesce;
+pub mod durable;
 pub mod id;
 pub mod rand;
 pub mod sync;

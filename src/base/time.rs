@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::civil;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -54,33 +55,16 @@ impl Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0 / 1_000;
-        let millis = self.0 % 1_000;
-        let days = seconds / 86_400;
-        let second_of_day = seconds % 86_400;
-        let (year, month, day) = civil_from_days(days);
-        let hour = second_of_day / 3_600;
-        let minute = second_of_day / 60 % 60;
-        let second = second_of_day % 60;
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}Z")
+        // jiff ends with the year 9999 and a timestamp does not. The calendar repeats every 400 years, so whole cycles
+        // are set aside and added to the year afterwards.
+        const CYCLE_YEARS: u64 = 400;
+        const CYCLE_MILLIS: u64 = 146_097 * 86_400_000;
+        const EPOCH: civil::DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+        let time = EPOCH.saturating_add(Duration::from_millis(self.0 % CYCLE_MILLIS));
+        let year = u64::from(time.year().unsigned_abs()) + self.0 / CYCLE_MILLIS * CYCLE_YEARS;
+        write!(f, "{year:04}-{:02}-{:02}", time.month(), time.day())?;
+        write!(f, "T{:02}:{:02}:{:02}.{:03}Z", time.hour(), time.minute(), time.second(), time.millisecond())
     }
-}
-
-/// Proleptic Gregorian date of the day `days` after 1970-01-01.
-///
-/// The well-known civil-from-days algorithm: shift the epoch to 0000-03-01 so that the leap day ends a year, then
-/// split into 400-year eras of 146,097 days.
-const fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = era * 400 + year_of_era + if month <= 2 { 1 } else { 0 };
-    (year, month, day)
 }
 
 /// Monotonic time of one process: comparable and subtractable, meaningless to any other process.
@@ -230,11 +214,12 @@ mod tests {
             (4_107_542_399_000, "2100-02-28T23:59:59.000Z"),
             (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
             (253_402_300_799_999, "9999-12-31T23:59:59.999Z"),
+            (253_402_300_800_000, "10000-01-01T00:00:00.000Z"),
+            (u64::MAX, "584556019-04-03T14:25:51.615Z"),
         ];
         for (millis, text) in table {
             assert_eq!(Timestamp::from_millis(millis).to_string(), text);
         }
-        assert!(Timestamp::MAX.to_string().ends_with('Z'));
     }
 
     #[test]

@@ -39,13 +39,7 @@ pub fn directory_key<'a>(stack: &str, volume: &'a str) -> Option<&'a str> {
 }
 
 pub(crate) fn hash(text: &str) -> String {
-    digest(&SHA256, text.as_bytes())
-        .as_ref()
-        .iter()
-        .take(HASH_BYTES)
-        .map(|byte| format!("{byte:02x}"))
-        .collect::<Vec<_>>()
-        .concat()
+    hex::encode(&digest(&SHA256, text.as_bytes()).as_ref()[..HASH_BYTES])
 }
 
 /// Compose's form of a project name.

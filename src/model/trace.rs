@@ -58,7 +58,7 @@ impl TraceContext {
     /// The trace's identity in lower-case hexadecimal, as log lines name it.
     #[must_use]
     pub fn trace_id_text(&self) -> String {
-        self.trace_id.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.trace_id)
     }
 
     /// Whether the trace is recorded.
@@ -75,24 +75,18 @@ impl TraceContext {
 impl fmt::Display for TraceContext {
     /// As a `traceparent` header.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("00-")?;
-        self.trace_id.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_str("-")?;
-        self.span_id.iter().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        write!(f, "-{:02x}", self.flags)
+        write!(f, "00-{}-{}-{:02x}", hex::encode(self.trace_id), hex::encode(self.span_id), self.flags)
     }
 }
 
 /// Exactly `N` bytes of lower-case hexadecimal digits.
 fn bytes<const N: usize>(text: &str) -> Option<[u8; N]> {
-    let lower = |c: u8| c.is_ascii_digit() || (b'a'..=b'f').contains(&c);
-    if text.len() != 2 * N || !text.bytes().all(lower) {
+    // The standard forbids upper case, which `hex` accepts.
+    if text.bytes().any(|digit| digit.is_ascii_uppercase()) {
         return None;
     }
     let mut out = [0; N];
-    for (i, byte) in out.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(2 * i..2 * i + 2)?, 16).ok()?;
-    }
+    hex::decode_to_slice(text, &mut out).ok()?;
     Some(out)
 }
 

@@ -15,6 +15,7 @@ use hickory_proto::op::ResponseCode;
 use quorate_base::TaskGroup;
 use quorate_base::sync::lock;
 use quorate_proto::Restricted;
+use resolv_conf::ScopedIp;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
@@ -239,10 +240,9 @@ async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()>
 
 /// The name servers in the text of a `resolv.conf`.
 pub(crate) fn name_servers(text: &str) -> Vec<SocketAddr> {
-    let server = |line: &str| match line.split(['#', ';']).next()?.split_whitespace().collect::<Vec<_>>()[..]
-    {
-        ["nameserver", address, ..] => Some(SocketAddr::new(address.parse().ok()?, 53)),
-        _ => None,
-    };
-    text.lines().filter_map(server).collect()
+    let (config, _unknown_lines) = resolv_conf::Config::parse_with_errors(text.as_bytes());
+    // An address such as `fe80::1%eth0` is unreachable without its interface, which the conversion drops.
+    let unscoped =
+        config.nameservers.into_iter().filter(|server| !matches!(server, ScopedIp::V6(_, Some(_))));
+    unscoped.map(|server| SocketAddr::new(server.into(), 53)).collect()
 }

@@ -1,6 +1,6 @@
 //! Bearer tokens for the API. Managers store only their hashes.
 
-use std::{fmt, fmt::Write as _, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use ring::{
     digest::{SHA256, digest},
@@ -42,7 +42,7 @@ impl AccessToken {
     pub fn generate() -> Result<Self, TokenError> {
         let mut secret = [0; SECRET_BYTES];
         SystemRandom::new().fill(&mut secret).map_err(|_| TokenError::NoEntropy)?;
-        Ok(Self(format!("{PREFIX}{}", hex(&secret))))
+        Ok(Self(format!("{PREFIX}{}", hex::encode(secret))))
     }
 
     /// The secret text.
@@ -86,20 +86,13 @@ pub struct TokenHash(pub [u8; 32]);
 impl TokenHash {
     /// The token's public ID: the start of the hash.
     pub fn id(&self) -> String {
-        hex(&self.0[..ID_BYTES])
+        hex::encode(&self.0[..ID_BYTES])
     }
 
     /// Compares in constant time.
     pub fn matches(&self, stored: &[u8]) -> bool {
         self.0[..].ct_eq(stored).into()
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        let _infallible = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 #[cfg(test)]

@@ -119,7 +119,7 @@ impl Certificate {
 
     /// The SHA-256 hash of the certificate, in hexadecimal.
     pub fn fingerprint(&self) -> String {
-        hex(digest(&SHA256, &self.leaf).as_ref())
+        hex::encode(digest(&SHA256, &self.leaf))
     }
 
     /// Whether it names the PEM `root` as its issuer. The signature is not checked.
@@ -206,9 +206,5 @@ pub(crate) fn parse_pem(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiEr
 
 /// The first 160 bits of the SHA-256 hash of a `SubjectPublicKeyInfo`.
 pub(crate) fn key_id(public_key: &[u8]) -> String {
-    hex(&digest(&SHA256, public_key).as_ref()[..20])
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest(&SHA256, public_key).as_ref()[..20])
 }

@@ -1,6 +1,6 @@
 //! SHA-256 of content that arrives in pieces.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 use ring::digest::{Context, SHA256};
 
@@ -28,9 +28,6 @@ impl Checksum {
     /// The digest so far, in lower-case hexadecimal.
     #[must_use]
     pub fn hex(&self) -> String {
-        self.0.clone().finish().as_ref().iter().fold(String::new(), |mut text, byte| {
-            let _infallible = write!(text, "{byte:02x}");
-            text
-        })
+        hex::encode(self.0.clone().finish())
     }
 }

@@ -1,14 +1,14 @@
 //! A node's TLS directory.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Read as _, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    fs::{self, DirBuilder, File},
+    io::{self, Read as _},
+    os::unix::fs::DirBuilderExt as _,
     path::Path,
     time::Duration,
 };
 
-use quorate_base::{Clock, Rng};
+use quorate_base::{Clock, durable};
 use zeroize::Zeroizing;
 
 use crate::{
@@ -161,18 +161,8 @@ pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), PkiError> 
     if read(&path).is_ok_and(|old| old == text) {
         return Ok(());
     }
-    // A manager and an agent process may share the directory.
-    let temporary = dir.join(format!(".{name}.{:x}", Rng::from_entropy().next_u64()));
-    let replace = || {
-        DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(dir)?.sync_all()
-    };
-    replace().map_err(|error| {
-        let _best_effort = fs::remove_file(&temporary);
-        PkiError::File { path: path.clone(), error }
-    })
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    // A manager and an agent process may share the directory, which `replace_private` allows for.
+    let written = created.and_then(|()| durable::replace_private(&path, text.as_bytes()));
+    written.map_err(|error| PkiError::File { path, error })
 }

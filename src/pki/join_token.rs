@@ -6,7 +6,7 @@ use quorate_base::Rng;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 
-use crate::{Certificate, PkiError, Role, certificate::hex};
+use crate::{Certificate, PkiError, Role};
 
 const PREFIX: &str = "QRT1";
 const ID_DIGITS: usize = 12;
@@ -25,7 +25,7 @@ pub struct JoinToken {
 impl JoinToken {
     pub(crate) fn new(role: Role, id: &str, root: &Certificate, secret: &[u8]) -> Self {
         let mut pin = root.fingerprint();
-        let mut secret = hex(secret);
+        let mut secret = hex::encode(secret);
         pin.truncate(PIN_DIGITS);
         secret.truncate(SECRET_DIGITS);
         Self { role, id: id.to_owned(), pin, secret }
@@ -33,7 +33,7 @@ impl JoinToken {
 
     /// A random token ID.
     pub fn new_id() -> String {
-        hex(&Rng::from_entropy().bytes::<{ ID_DIGITS / 2 }>())
+        hex::encode(Rng::from_entropy().bytes::<{ ID_DIGITS / 2 }>())
     }
 
     /// The role of the nodes that join with it.

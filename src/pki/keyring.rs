@@ -5,15 +5,16 @@
 
 use std::{
     fmt,
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, DirBuilder},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, fchown},
     path::Path,
     str::FromStr,
     sync::Arc,
 };
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use quorate_base::durable;
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey},
     hkdf, hmac,
@@ -26,6 +27,7 @@ pub use zeroize::Zeroizing;
 pub const KEY_FILE: &str = "keyring";
 
 const KEY_LEN: usize = 32;
+const ID_LEN: usize = 8;
 /// The first byte of a sealed value. The nonce, the ciphertext and the tag follow.
 const FORMAT: u8 = 1;
 const UNLOCK_PREFIX: &str = "QKEY-1-";
@@ -87,7 +89,7 @@ impl DataKey {
     /// [`KeyError::MalformedDataKey`]
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
         let root = Material::new(bytes.try_into().map_err(|_| KeyError::MalformedDataKey)?);
-        let id = derive(&root, "id")?.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(&derive(&root, "id")?[..ID_LEN]);
         Ok(Self(Arc::new(Subkeys { cipher: derive(&root, "cipher")?, mac: derive(&root, "mac")?, id, root })))
     }
 
@@ -163,17 +165,15 @@ impl DataKey {
     /// The operating system's error.
     pub fn store(&self, data_dir: &Path) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(data_dir)?;
-        let temporary = data_dir.join(KEY_FILE).with_extension("new");
-        remove_if_present(&temporary)?;
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        // Root may restore a directory for the manager's user.
-        if file.metadata()?.uid() == 0 {
-            fchown(&file, Some(fs::metadata(data_dir)?.uid()), None)?;
-        }
-        file.write_all(self.expose())?;
-        file.sync_all()?;
-        fs::rename(&temporary, data_dir.join(KEY_FILE))?;
-        File::open(data_dir)?.sync_all()
+        let path = data_dir.join(KEY_FILE);
+        // The temporary file has a fixed name, so that `erase` finds a copy of the key that a crash left.
+        durable::replace_private_via(&path, &path.with_extension("new"), |file| {
+            // Root may restore a directory for the manager's user.
+            if file.metadata()?.uid() == 0 {
+                fchown(&*file, Some(fs::metadata(data_dir)?.uid()), None)?;
+            }
+            file.write_all(self.expose())
+        })
     }
 
     /// Deletes the key file, if there is one.
@@ -183,7 +183,7 @@ impl DataKey {
     pub fn erase(data_dir: &Path) -> io::Result<()> {
         let path = data_dir.join(KEY_FILE);
         if remove_if_present(&path.with_extension("new"))? | remove_if_present(&path)? {
-            File::open(data_dir)?.sync_all()?;
+            durable::sync_directory(data_dir)?;
         }
         Ok(())
     }

@@ -6,7 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 
-use crate::fsync;
+use quorate_base::durable;
+
 use crate::reserve::Reserve;
 
 /// A file being written.
@@ -44,9 +45,9 @@ impl Directory {
     pub(crate) fn create(dir: &Path) -> io::Result<Directory> {
         if !dir.is_dir() {
             fs::create_dir_all(dir)?;
-            fsync::directory(dir)?;
+            durable::sync_directory(dir)?;
             if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
-                fsync::directory(parent)?;
+                durable::sync_directory(parent)?;
             }
         }
         Ok(Directory::at(dir))
@@ -112,7 +113,7 @@ impl Files for Directory {
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        fsync::directory(&self.path)
+        durable::sync_directory(&self.path)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -169,7 +170,7 @@ impl Files for ReadOnlyDirectory {
 }
 
 /// Replaces `name` so that after a power cut either the old or the new content
-/// is there, never a mixture.
+/// is there, never a mixture. Unlike `durable::replace`, it goes through [`Files`], where tests inject faults.
 pub(crate) fn replace(files: &dyn Files, name: &str, content: &[u8]) -> io::Result<()> {
     let tmp = format!("{name}.tmp");
     let mut file = files.create(&tmp)?;

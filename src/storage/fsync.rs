@@ -4,10 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// Makes the names in a directory durable (after a creation, rename or removal).
-pub(crate) fn directory(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
-}
+use quorate_base::durable::sync_directory;
 
 /// Makes every file below `dir`, the directories, and the name of `dir` durable.
 pub(crate) fn tree(dir: &Path) -> io::Result<()> {
@@ -19,9 +16,9 @@ pub(crate) fn tree(dir: &Path) -> io::Result<()> {
             File::open(&path)?.sync_all()?;
         }
     }
-    directory(dir)?;
+    sync_directory(dir)?;
     match dir.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => directory(parent),
+        Some(parent) if !parent.as_os_str().is_empty() => sync_directory(parent),
         _ => Ok(()),
     }
 }

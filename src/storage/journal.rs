@@ -197,7 +197,7 @@ impl Journal {
 
     /// Starts the next segment. It overwrites the previous one, which must be fully checkpointed.
     pub(crate) fn rotate(&mut self) {
-        self.segment = self.segment + 1;
+        self.segment += 1;
         self.before = self.frames;
         self.frames = 0;
         self.offset = 0;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_base::Rng;
+use quorate_base::{Rng, durable};
 
 use crate::backend::Backend;
 use crate::files::{Directory, Files};
@@ -450,15 +450,15 @@ fn quarantine(
         fs::copy(path.join(HEADER), place.join(HEADER))?;
         fs::write(place.join("reason"), &reason)?;
         fsync::tree(&place)?;
-        fsync::directory(&path.join(QUARANTINE))?;
+        durable::sync_directory(&path.join(QUARANTINE))?;
         for part in [LOG, SNAPSHOTS] {
             match fs::rename(path.join(part), place.join(part)) {
                 Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
                 _ => {}
             }
         }
-        fsync::directory(&place)?;
-        fsync::directory(path)
+        durable::sync_directory(&place)?;
+        durable::sync_directory(path)
     };
     moved().map_err(|e| StorageError::io_at("moving a damaged store aside", &place, e))?;
     let raft_id = new_header(&old.node, rng).raft_id;

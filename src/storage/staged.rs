@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use quorate_base::Rng;
+use quorate_base::{Rng, durable};
 
 use crate::files::{Directory, ReadOnlyDirectory};
 use crate::header::{self, HEADER, Header};
@@ -77,7 +77,7 @@ impl StagedStore {
         let decided = owned_as(&path, &staged)
             .and_then(|()| fsync::tree(&staged))
             .and_then(|()| fs::rename(&staged, path.join(NEXT)))
-            .and_then(|()| fsync::directory(&path));
+            .and_then(|()| durable::sync_directory(&path));
         decided.map_err(|e| StorageError::io_at("finishing a new store", &staged, e))?;
         complete(&path)?;
         let kept = old.exists();
@@ -143,10 +143,10 @@ fn swap(path: &Path, next: &Path) -> io::Result<()> {
                 fs::rename(next.join(part), path.join(part))?;
             }
         }
-        fsync::directory(path)?;
+        durable::sync_directory(path)?;
         fs::rename(next.join(HEADER), path.join(HEADER))?;
-        fsync::directory(path)?;
+        durable::sync_directory(path)?;
     }
     fs::remove_dir_all(next)?;
-    fsync::directory(path)
+    durable::sync_directory(path)
 }

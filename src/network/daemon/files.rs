@@ -3,12 +3,13 @@
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
+use quorate_base::durable;
 
 pub(super) const LOCK: &str = "lock";
 pub(super) const LOG: &str = "daemon.log";
@@ -19,23 +20,14 @@ const MAX_LOG_BYTES: u64 = 10 << 20;
 pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
     match fs::DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        result => result.and_then(|()| sync_parent(dir)),
+        result => result.and_then(|()| durable::sync_parent(dir)),
     }
-}
-
-/// Makes a new or renamed directory entry survive a power cut.
-fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))?
-        .sync_all()
 }
 
 /// Replaces a private file atomically and durably.
 pub(crate) fn replace(path: &Path, bytes: &[u8]) -> Result<(), String> {
-    let temporary = path.with_extension("tmp");
-    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
-    file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&temporary, path))
-        .and_then(|()| sync_parent(path))
+    // With a fixed temporary name, crashes do not leave more and more files behind.
+    durable::replace_private_via(path, &path.with_extension("tmp"), |file| file.write_all(bytes))
         .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 

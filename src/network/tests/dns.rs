@@ -121,4 +121,5 @@ async fn other_names_go_to_the_first_upstream_that_works() {
 fn resolv_conf_is_read_as_people_write_it() {
     let text = "# nameserver 192.0.2.9\r\n nameserver\t192.0.2.1 # first\r\nnameserver x\nsearch a\nnameserver fd00::1";
     assert_eq!(name_servers(text), ["192.0.2.1:53".parse().unwrap(), "[fd00::1]:53".parse().unwrap()]);
+    assert!(name_servers("nameserver fe80::1%eth0\noptions unknown").is_empty());
 }

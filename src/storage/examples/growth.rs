@@ -75,15 +75,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
         log.append(next, entries, Box::new(move |result| drop(done.send(result.map(drop))))).await?;
         flushed.await??;
         next += count;
-        written = written + bytes;
-        held = held + bytes;
-        purged = purged + bytes;
+        written += bytes;
+        held += bytes;
+        purged += bytes;
         groups.push_back((next, bytes));
         if held > live && purged > live / PURGES {
             let mut start = 0;
             while let Some((end, bytes)) = groups.pop_front_if(|_| held > live) {
                 start = end;
-                held = held - bytes;
+                held -= bytes;
             }
             let _proof = log.purge(start, Bytes::from_static(b"mark")).await?;
             purged = 0;

@@ -28,7 +28,7 @@ fn check(step: &Step<'_>) -> Verdict {
                 continue;
             }
             let (count, max) = copies.entry((task.job, task.version)).or_default();
-            *count = *count + 1;
+            *count += 1;
             *max = spec.placement.max_per_node;
         }
         let room = node.facts.allocatable();

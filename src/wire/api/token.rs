@@ -1,7 +1,5 @@
 //! Opaque page and session tokens.
 
-use std::fmt::Write as _;
-
 use quorate_model::{Invalid, Revision};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -74,25 +72,14 @@ impl Page {
     #[must_use]
     pub fn token(&self, manager: &str, revision: Revision, last: &str) -> String {
         let body = format!("{manager} {revision} {last}");
-        let mut text = format!("{:016x}", seal(&self.filter, body.as_bytes()));
-        for byte in body.bytes() {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "{byte:02x}");
-        }
-        text
+        format!("{:016x}{}", seal(&self.filter, body.as_bytes()), hex::encode(&body))
     }
 }
 
 fn open(filter: &[String], token: &str) -> Option<After> {
     let (sealed, body) = token.split_at_checked(CHECKSUM_LEN)?;
-    if !body.len().is_multiple_of(2) || !token.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    let body: Vec<u8> = (0..body.len())
-        .step_by(2)
-        .map(|at| u8::from_str_radix(body.get(at..at + 2)?, 16).ok())
-        .collect::<Option<_>>()?;
-    let sealed = u64::from_str_radix(sealed, 16).ok()?;
+    let body = hex::decode(body).ok()?;
+    let sealed = u64::from_be_bytes(hex::decode(sealed).ok()?.try_into().ok()?);
     let body = (sealed == seal(filter, &body)).then(|| String::from_utf8(body).ok()).flatten()?;
     let mut parts = body.splitn(3, ' ');
     let manager = parts.next()?;

@@ -73,8 +73,7 @@ mod tests {
                 sections.push(Section { title: title.to_owned(), bytes: Vec::new() });
             } else if !line.starts_with('#') {
                 let digits: String = line.split_whitespace().collect();
-                let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-                sections.last_mut().unwrap().bytes.extend((0..digits.len()).step_by(2).map(byte));
+                sections.last_mut().unwrap().bytes.extend(hex::decode(digits).unwrap());
             }
         }
         sections
@@ -85,10 +84,7 @@ mod tests {
         for Section { title, bytes } in sections {
             writeln!(text, "## {title}").unwrap();
             for line in bytes.chunks(32) {
-                let groups: Vec<String> = line
-                    .chunks(4)
-                    .map(|group| group.iter().map(|byte| format!("{byte:02x}")).collect())
-                    .collect();
+                let groups: Vec<String> = line.chunks(4).map(hex::encode).collect();
                 writeln!(text, "{}", groups.join(" ")).unwrap();
             }
         }

@@ -13,8 +13,8 @@ pub(crate) fn trace() -> impl Strategy<Value = Option<TraceContext>> {
     option::of((any::<([u8; 16], [u8; 8])>(), any::<u8>()).prop_map(
         |((mut trace_id, mut span_id), flags)| {
             // Never all zero.
-            trace_id[0] = trace_id[0] | 1;
-            span_id[0] = span_id[0] | 1;
+            trace_id[0] |= 1;
+            span_id[0] |= 1;
             TraceContext { trace_id, span_id, flags }
         },
     ))

@@ -14,10 +14,16 @@ within() { timeout --verbose --foreground --kill-after=30s "$@"; }
 # The tests and both executables in one build. Clippy checks the examples.
 build() { within 40m cargo build "${workspace[@]}" --bins --tests; }
 
+# run_tests [FILTER]: runs the tests that a nextest filter selects, by default all.
 run_tests() {
+    local filter=${1:-all()} status=0
     need_nextest
     need_registry
-    within 40m cargo nextest run "${workspace[@]}" --tests "$@"
+    # A test named *_as_root fails for any other user, rather than pass by checking less.
+    ((EUID == 0)) || filter="($filter) & not test(/_as_root\$/)"
+    within 40m cargo nextest run "${workspace[@]}" --tests -E "$filter" || status=$?
+    ((EUID == 0)) || say "note: the tests named *_as_root need root and were left out; run this stage as root to include them"
+    return "$status"
 }
 
 # Prints a nextest filter for the randomised tests: the modules that use proptest or read QUORATE_FRESH_SEEDS.
@@ -43,6 +49,7 @@ lint_python() {
     # The protobuf modules are generated when the drill runs.
     "$VENV/bin/mypy" --strict --ignore-missing-imports --follow-imports=skip --cache-dir "$TARGET/mypy" "${files[@]}"
     "$VENV/bin/python" -B -m doctest chaos/scheduling/soak_rule.py
+    "$VENV/bin/python" -B -m doctest chaos/layout.py
 }
 
 # Sets QUORATE and CHAOS to the release build, unless they name prebuilt executables.
@@ -69,6 +76,10 @@ case ${1:-} in
         find chaos config raft-tests src -name '*.sh' -exec "$VENV/bin/shellcheck" .ci/run {} +
         ;;
     python) lint_python ;;
+    layout)
+        have python3 || apt_install python3
+        within 2m python3 chaos/layout.py
+        ;;
     javascript) within 10m chaos/ui.sh lint ;;
     proto) within 5m chaos/proto.sh ;;
     alerts)
@@ -93,7 +104,7 @@ case ${1:-} in
     fresh-seeds)
         export QUORATE_FRESH_SEEDS=1 PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-$((RANDOM << 15 | RANDOM))}
         say "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-        run_tests -E "$(seeded_tests)"
+        run_tests "$(seeded_tests)"
         ;;
     rustdoc) RUSTDOCFLAGS="-D warnings" within 20m cargo doc "${workspace[@]}" --no-deps --document-private-items ;;
     simulation)

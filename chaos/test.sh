@@ -5,7 +5,7 @@ set -euo pipefail
 # shellcheck source=chaos/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-lints=(format shell python javascript proto alerts clippy client)
+lints=(format shell python layout javascript proto alerts clippy client)
 fast=("${lints[@]}" build tests smoke compose-quick)
 full=("${fast[@]}" fresh-seeds rustdoc simulation fuzz-parsers client-macos
     release demo walkthrough ui kill-leader foreign kill-agents watch overload pause recover balance

@@ -9,8 +9,6 @@ pub mod failover;
 pub mod fleet;
 pub mod https_load;
 pub mod load;
-pub mod machine;
-pub mod pair;
 pub mod placement;
 pub mod reads;
 pub mod recovery;
@@ -20,7 +18,6 @@ pub mod rollout;
 pub mod scale;
 pub mod slow_disk;
 pub mod syncs;
-pub mod target;
 pub mod tls;
 pub mod watches;
 pub mod writes;
@@ -28,16 +25,17 @@ pub mod writes;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::bench::machine::{cores, flushes};
-use crate::bench::pair::Pair;
-use crate::cluster::hosts::Hosts;
-use crate::cluster::{Cluster, Plan as ClusterPlan};
-use crate::drills::Run;
-use crate::report::{Spans, millis};
-use crate::term::Term;
+use crate::check::durations::{Spans, millis};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan};
+use crate::harness::system::machine::{cores, cores_and_load, flushes};
+use crate::harness::target::Target as _;
+use crate::harness::target::pair::Pair;
+use crate::harness::term::Term;
+use crate::harness::workload::run::Run;
 
 /// Start-up timeout.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -85,15 +83,7 @@ pub struct Plan {
 
 impl Plan {
     fn cluster(&self, managers: usize, agents: usize, runtimes: &[&'static str]) -> ClusterPlan {
-        ClusterPlan {
-            quorate: self.quorate.clone(),
-            managers,
-            agents,
-            runtimes: runtimes.to_vec(),
-            lease: Duration::from_secs(5),
-            documented_ports: false,
-            proxied: false,
-        }
+        ClusterPlan::new(&self.quorate, managers, agents, runtimes)
     }
 }
 
@@ -199,7 +189,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
 async fn beside_etcd(plan: &Plan, term: &Term) -> Result<()> {
     let mut pair = Pair::configure(&plan.quorate, &Hosts::default())?;
     pair.start(term).await?;
-    pair.introduce(term)?;
+    introduce(&pair, term)?;
     let asked = |part| plan.parts.contains(&part);
     if asked(Part::Failover) {
         Box::pin(failover::print(plan, &mut pair, term)).await?;
@@ -226,6 +216,21 @@ async fn beside_etcd(plan: &Plan, term: &Term) -> Result<()> {
     pair.stop().await
 }
 
+/// Prints the versions and the machine's properties.
+fn introduce(pair: &Pair, term: &Term) -> Result<()> {
+    let directory = pair.ours.cluster.directory();
+    let lines = [
+        format!("A  {}", pair.etcd.title()),
+        format!("B  {}", pair.ours.title()),
+        "3 members each, plaintext on loopback, local clients with the same gRPC library".to_owned(),
+        format!("{}; 4 KiB write + fdatasync:", cores_and_load()),
+        format!("  1 writer   {}", flushes(directory, 1)?.summary_of("flushes")),
+        format!("  3 writers  {}", flushes(directory, 3)?.summary_of("flushes")),
+    ];
+    term.quote(&lines.join("\n"));
+    Ok(())
+}
+
 /// The benchmarks on a small cluster.
 async fn few_agents(plan: &Plan, term: &Term) -> Result<()> {
     let mut cluster = Cluster::configure(plan.cluster(3, usize::try_from(plan.agents)?, &["fake"]))?;
@@ -243,7 +248,7 @@ async fn few_agents(plan: &Plan, term: &Term) -> Result<()> {
             Ok((cluster.ready(LIMIT, &note).await?, String::new()))
         })
         .await?;
-    let leader = cluster.apis().into_iter().nth(leader.index).context("the leader is not a known manager")?;
+    let leader = cluster.api(leader.index)?;
     placement::print(plan, &leader, &run, term).await?;
     cluster.stop().await
 }

@@ -4,9 +4,9 @@ use std::env;
 use std::error::Error;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let root = env::var("CARGO_MANIFEST_DIR")?;
-    println!("cargo:rerun-if-changed={root}/etcd.proto");
-    let set = protox::compile(["etcd.proto"], [&root])?;
+    let directory = env::var("CARGO_MANIFEST_DIR")? + "/harness/clients";
+    println!("cargo:rerun-if-changed={directory}/etcd.proto");
+    let set = protox::compile(["etcd.proto"], [&directory])?;
     tonic_prost_build::configure().build_server(false).build_transport(false).compile_fds(set)?;
     Ok(())
 }

@@ -3,6 +3,8 @@
 //! Each rule has a test with a deliberately incorrect history, to show that the checker can fail.
 
 pub mod availability;
+pub mod calls;
+pub mod durations;
 pub mod leaks;
 pub mod orphans;
 pub mod overload;
@@ -20,6 +22,12 @@ pub struct Violation {
     pub rule: Rule,
     /// The evidence.
     pub detail: String,
+}
+
+impl Violation {
+    const fn new(rule: Rule, detail: String) -> Self {
+        Self { rule, detail }
+    }
 }
 
 /// The invariants.

@@ -4,23 +4,25 @@
 
 mod application;
 pub mod cli;
-pub mod runtime;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use quorate_base::Clock;
 
-use crate::api::Api;
-use crate::cluster::{Cluster, Leader};
-use crate::demo::runtime::Chosen;
-use crate::drills::{Run, Standing, check_history, settled, watch_over_a_lease};
-use crate::probe::{Prober, Recorded};
-use crate::report::{columns, millis};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
-use crate::workload::{NAMESPACE, Plan as WritePlan, TaskRuntime, Writers};
+use crate::check::durations::millis;
+use crate::harness::clients::api::Api;
+use crate::harness::cluster::{Cluster, Leader};
+use crate::harness::runtime::{Chosen, TaskRuntime};
+use crate::harness::term::{Note, Term, columns};
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::jobs::settled;
+use crate::harness::workload::probe::{Prober, Recorded};
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::standing::{Standing, watch_over_a_lease};
+use crate::harness::workload::writers::{Plan as WritePlan, Writers};
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -61,7 +63,7 @@ pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Opt
     };
 
     term.heading("Run a job");
-    let api = api_of(cluster, &leader)?;
+    let api = cluster.api(leader.index)?;
     let file = job_file(plan.chosen.on);
     cli::quorate(cluster, &plan.root, &["run", file], term).await?;
     let standing = term
@@ -83,7 +85,7 @@ pub async fn show(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Opt
 
     term.heading("Check the tasks");
     let new_leader = agreed(cluster).await?;
-    let api = api_of(cluster, &new_leader)?;
+    let api = cluster.api(new_leader.index)?;
     prove_untouched(cluster, &api, &standing, term).await?;
 
     term.heading("Restart the killed manager");
@@ -139,7 +141,8 @@ async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
         .step("Starting six processes", async |note| {
             cluster.start()?;
             let leader = cluster.ready(LIMIT, &note).await?;
-            let summary = format!("{} is the leader in term {}", name_of(cluster, &leader), leader.seen.term);
+            let summary =
+                format!("{} is the leader in term {}", cluster.manager_name(leader.index), leader.seen.term);
             Ok((leader, summary))
         })
         .await?;
@@ -168,7 +171,7 @@ async fn start(cluster: &mut Cluster, term: &Term) -> Result<Leader> {
 async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &Term) -> Result<Leader> {
     let clock = Clock::system();
     let leader = agreed(cluster).await?;
-    let name = name_of(cluster, &leader);
+    let name = cluster.manager_name(leader.index);
     let pid =
         cluster.managers.get(leader.index).and_then(|manager| manager.process.pid()).unwrap_or_default();
     let writers = Writers::start(&plan.writes, &cluster.apis(), &run.history, &run.ids, &run.group)?;
@@ -205,7 +208,7 @@ async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &T
             if next.seen.term <= leader.seen.term {
                 bail!("term {} follows term {}: the leader was not lost", next.seen.term, leader.seen.term);
             }
-            let (tally, violations) = check_history(&api_of(cluster, &next)?, run).await?;
+            let (tally, violations) = check_history(&cluster.api(next.index)?, run).await?;
             let summary = format!(
                 "{} acknowledged, none lost, none duplicated; {} rejected, {} unknown",
                 tally.acknowledged, tally.refused, tally.unknown
@@ -213,7 +216,7 @@ async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &T
             if violations.is_empty() {
                 Ok(((tally, violations), summary))
             } else {
-                violations.iter().for_each(|violation| term.cross(&violation.to_string()));
+                term.violations(&violations);
                 bail!("{} invariant violations", violations.len())
             }
         })
@@ -231,14 +234,12 @@ async fn lose_the_leader(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &T
 /// Purges the writers' jobs, to leave a tidy cluster for the user.
 async fn clear_away(cluster: &mut Cluster, run: &Run, term: &Term) -> Result<()> {
     let leader = agreed(cluster).await?;
-    let api = api_of(cluster, &leader)?;
+    let api = cluster.api(leader.index)?;
     term.step("Deleting the clients' jobs", async |note| {
         let jobs = api.jobs(NAMESPACE).await?;
         for (number, job) in jobs.iter().enumerate() {
             note.set(format!("{number} of {}", jobs.len()));
-            api.delete(NAMESPACE, &job.name, &run.ids.generate(), LIMIT)
-                .await
-                .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
+            api.delete(NAMESPACE, &job.name, &run.ids.generate(), LIMIT).await?;
         }
         until("the jobs to be deleted", LIMIT, async || {
             let left = api.jobs(NAMESPACE).await?.len();
@@ -256,7 +257,7 @@ async fn prove_untouched(cluster: &mut Cluster, api: &Api, standing: &Standing, 
     term.step(&title, async |note| {
         let violations = watch_over_a_lease(cluster, api, JOB.0, standing, &note).await?;
         if !violations.is_empty() {
-            violations.iter().for_each(|violation| term.cross(&violation.to_string()));
+            term.violations(&violations);
             bail!("{} tasks were disrupted", violations.len());
         }
         Ok(((), "none was restarted, moved or lost".to_owned()))
@@ -273,12 +274,12 @@ async fn prove_untouched(cluster: &mut Cluster, api: &Api, standing: &Standing, 
             "same as before".to_owned(),
         ]);
     }
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }
 
 async fn bring_back(cluster: &mut Cluster, fallen: &Leader, term: &Term) -> Result<()> {
-    let name = name_of(cluster, fallen);
+    let name = cluster.manager_name(fallen.index);
     let target = agreed(cluster).await?.seen.applied;
     let title = format!("Restarting {name}, {} revisions behind", target.saturating_sub(fallen.seen.applied));
     term.step(&title, async |note: Note| {
@@ -288,7 +289,7 @@ async fn bring_back(cluster: &mut Cluster, fallen: &Leader, term: &Term) -> Resu
         let summary = format!(
             "pid {pid} is at revision {} and follows {} in term {}",
             seen.applied,
-            name_of(cluster, &leader),
+            cluster.manager_name(leader.index),
             seen.term
         );
         Ok(((), summary))
@@ -297,22 +298,7 @@ async fn bring_back(cluster: &mut Cluster, fallen: &Leader, term: &Term) -> Resu
 }
 
 async fn agreed(cluster: &mut Cluster) -> Result<Leader> {
-    until("a leader that all agree on", LIMIT, async || {
-        cluster.must_run()?;
-        Ok(match cluster.agreed_leader().await {
-            Ok(leader) => Poll::Done(leader),
-            Err(missing) => Poll::NotYet(missing),
-        })
-    })
-    .await
-}
-
-fn api_of(cluster: &Cluster, leader: &Leader) -> Result<Api> {
-    cluster.apis().into_iter().nth(leader.index).context("the leader is not a known manager")
-}
-
-fn name_of(cluster: &Cluster, leader: &Leader) -> String {
-    cluster.managers.get(leader.index).map_or_else(String::new, |manager| manager.files.name.clone())
+    cluster.elected("a leader that all agree on", LIMIT).await
 }
 
 const fn job_file(on: TaskRuntime) -> &'static str {

@@ -4,9 +4,9 @@ use anyhow::{Context as _, Result};
 use quorate_base::Clock;
 
 use crate::bench::{LIMIT, Plan};
-use crate::cluster::usage::Usage;
-use crate::cluster::{Cluster, secure};
-use crate::term::Term;
+use crate::harness::cluster::{Cluster, secure};
+use crate::harness::system::usage::Usage;
+use crate::harness::term::Term;
 
 /// Measures and prints.
 ///

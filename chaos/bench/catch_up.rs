@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use quorate_base::{Clock, RequestIds};
 
-use crate::api::Api;
-use crate::cluster::Cluster;
-use crate::report::{Spans, millis};
-use crate::term::Term;
-use crate::workload::{TaskRuntime, idle_service};
+use crate::check::durations::{Spans, millis};
+use crate::harness::clients::api::Api;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::Term;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -34,7 +34,7 @@ pub async fn measure(
     term: &Term,
 ) -> Result<Vec<[String; 2]>> {
     let clock = Clock::system();
-    let writer = cluster.apis().into_iter().nth(leader).context("the leader is not a known manager")?;
+    let writer = cluster.api(leader)?;
     let read = writer.create(idle_service(READ.0, READ.1, TaskRuntime::Fake, 0), &ids.generate(), TRY).await;
     read.map_err(|refused| anyhow::anyhow!("a write failed: {}", refused.error))?;
     let follower = (leader + 1) % cluster.managers.len();

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_base::Clock;
 
-use crate::bench::machine::processor;
-use crate::bench::target::Target;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
+use crate::check::durations::{Spans, millis};
+use crate::harness::system::machine::processor;
+use crate::harness::target::Target;
+use crate::harness::term::{Note, Term};
 
 /// What one side did in one round.
 #[derive(Clone, Debug, Default)]
@@ -134,7 +134,7 @@ pub fn print(term: &Term, heading: &str, what: &str, each: &str, comparisons: &[
     let rows: Vec<Vec<String>> =
         std::iter::once(head.to_vec()).chain(comparisons.iter().flat_map(Comparison::rows)).collect();
     term.heading(heading);
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
 }
 
 /// A median and the range around it.

@@ -7,16 +7,16 @@ use anyhow::Result;
 use quorate_base::Clock;
 use serde_json::{Value, json};
 
-use crate::api::Api;
 use crate::bench::Plan;
-use crate::cli::Cli;
-use crate::cluster::ports;
-use crate::cluster::scratch::Scratch;
-use crate::dev;
-use crate::drills::compose::docker_compose;
-use crate::report::{Spans, columns, millis};
-use crate::term::Term;
-use crate::workload::IMAGE;
+use crate::check::durations::{Spans, millis};
+use crate::harness::clients::api::Api;
+use crate::harness::clients::cli::Cli;
+use crate::harness::clients::docker::compose_executable;
+use crate::harness::cluster::dev;
+use crate::harness::runtime::IMAGE;
+use crate::harness::system::ports;
+use crate::harness::system::scratch::Scratch;
+use crate::harness::term::Term;
 
 /// The times of one tool.
 #[derive(Default)]
@@ -35,7 +35,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     let scratch = Scratch::create()?;
     let port = ports::any()?;
     let cli = Cli::local(&plan.quorate, scratch.path()).await?;
-    let docker = Cli { path: docker_compose()?, ..cli.clone() };
+    let docker = Cli { path: compose_executable()?, ..cli.clone() };
     let (mut process, quorate) = Box::pin(dev::start(&cli, scratch.path(), port)).await?;
     let api = Api::new("dev", &format!("127.0.0.1:{port}"))?;
     scratch.note_cluster(&api.status().await?.cluster_id)?;
@@ -72,7 +72,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         }
     }
     term.heading(&format!("quorate dev and Docker Compose on one engine, medians of {} rounds", plan.rounds));
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     process.stop(dev::LIMIT).await
 }
 

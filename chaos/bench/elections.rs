@@ -7,12 +7,11 @@ use anyhow::{Result, anyhow};
 use quorate_base::{Clock, TaskGroup, TaskKind};
 
 use crate::bench::Plan;
-use crate::bench::load::TRY;
-use crate::bench::machine::cores;
-use crate::bench::pair::Pair;
-use crate::bench::target::Member;
-use crate::report::{Spans, columns, millis};
-use crate::term::Term;
+use crate::check::durations::{Spans, millis};
+use crate::harness::system::machine::cores;
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{Member, TRY};
+use crate::harness::term::Term;
 
 /// Pause between writes: short enough to notice a leader change, long enough to add no load.
 const REST: Duration = Duration::from_millis(100);
@@ -48,7 +47,7 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
     let head = ["", "NEW TERMS", "WRITES", "FAILED", "P50", "P99", "MAX"].map(ToOwned::to_owned).to_vec();
     term.heading(&format!("{} s of full CPU load", plan.busy.as_secs()));
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }
 

@@ -3,18 +3,20 @@
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, anyhow};
 use nix::sys::signal::Signal;
 use quorate_base::{Clock, TaskGroup};
 
 use crate::bench::Plan;
-use crate::bench::pair::Pair;
-use crate::bench::target::Target;
-use crate::cluster::etcd::{EtcdCluster, Timing};
-use crate::cluster::hosts::Hosts;
-use crate::probe::Prober;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
+use crate::check::durations::{Spans, millis};
+use crate::harness::cluster::etcd::{EtcdCluster, Timing};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::system::procfs;
+use crate::harness::target::Target;
+use crate::harness::target::pair::Pair;
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, until_every};
+use crate::harness::workload::probe::Prober;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -90,7 +92,7 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
         "Loss of the leader, {} rounds of each, a write to each member every 5 ms and no other load",
         plan.kills
     ));
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     tuned.stop().await
 }
 
@@ -149,15 +151,9 @@ pub(super) async fn round<T: Target>(
 
 /// Waits until no thread of a process runs, so that it has no part in any later acknowledgement.
 async fn still(pid: u32) -> Result<()> {
-    let clock = Clock::system();
-    let deadline = clock.monotonic().saturating_add(LIMIT);
-    while runs(pid) {
-        if clock.monotonic() >= deadline {
-            anyhow::bail!("process {pid} is still running after the signal");
-        }
-        clock.sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+    let look = async || Ok(if runs(pid) { Poll::NotYet(String::new()) } else { Poll::Done(()) });
+    let stopped = until_every(POLL_INTERVAL, "the process to stop", LIMIT, look).await;
+    stopped.map_err(|_| anyhow!("process {pid} is still running after the signal"))
 }
 
 /// Whether a thread of a process is neither stopped nor dead.
@@ -165,16 +161,15 @@ fn runs(pid: u32) -> bool {
     let Ok(threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return false };
     threads.flatten().any(|thread| {
         let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
-        // The name, in brackets, may hold anything; the state follows its last bracket.
-        let state = stat.rfind(')').and_then(|end| stat.get(end + 1..)).unwrap_or_default().trim_start();
-        !matches!(state.chars().next(), None | Some('T' | 'Z' | 'X'))
+        let state = procfs::stat_fields(&stat).and_then(|mut fields| fields.next());
+        !matches!(state, None | Some("T" | "Z" | "X"))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wait::{Poll, until};
+    use crate::harness::wait::until;
     use nix::sys::signal::kill;
     use nix::unistd::Pid;
 

@@ -6,20 +6,19 @@ use anyhow::{Context as _, Result, bail};
 use clap::ValueEnum;
 use quorate_base::Clock;
 
-use crate::api::Api;
 use crate::bench::{Plan, catch_up, rate};
+use crate::check::durations::{Spans, millis};
 use crate::check::tasks::{TaskFact, untouched};
-use crate::cli::Cli;
-use crate::cluster::process::{Process, Program};
-use crate::cluster::usage::Usage;
-use crate::cluster::{Cluster, Plan as ClusterPlan};
-use crate::drills::Run;
-use crate::metrics;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::truth;
-use crate::wait::{Poll, until};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::harness::clients::api::Api;
+use crate::harness::clients::metrics;
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan, fleet};
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::system::process::Process;
+use crate::harness::system::usage::Usage;
+use crate::harness::term::{Note, Term};
+use crate::harness::truth;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::run::Run;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -103,41 +102,24 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         plan.fleet_map.name(),
         millis(LEASE / 5)
     ));
-    columns(&bench.rows).iter().for_each(|line| term.quote(line));
+    term.table(&bench.rows);
     bench.fleet.stop(LIMIT).await?;
     bench.cluster.stop().await
-}
-
-pub(super) fn program(agents: u32, cluster: &Cluster) -> Program {
-    let managers: Vec<&str> = cluster.managers.iter().map(|m| m.files.agents.as_str()).collect();
-    let words = ["agent", "fleet", "--count", &agents.to_string(), "--managers", &managers.join(",")]
-        .map(std::ffi::OsString::from);
-    let name = "fleet".to_owned();
-    let log = cluster.directory().join("fleet.log");
-    Program { name, path: cluster.plan.quorate.clone(), args: words.to_vec(), log }
 }
 
 impl Bench {
     /// Starts the managers.
     pub(super) async fn start(plan: &Plan, term: &Term) -> Result<Self> {
-        let mut cluster = Cluster::configure(ClusterPlan {
-            quorate: plan.quorate.clone(),
-            managers: 3,
-            agents: 0,
-            runtimes: Vec::new(),
-            lease: LEASE,
-            documented_ports: false,
-            proxied: false,
-        })?;
+        let mut cluster = Cluster::configure(ClusterPlan { lease: LEASE, ..plan.cluster(3, 0, &[]) })?;
         let leader = term
             .step("Starting 3 managers without agents", async |note| {
                 cluster.start()?;
                 Ok((cluster.ready(LIMIT, &note).await?, String::new()))
             })
             .await?;
-        let mut program = program(plan.fleet, &cluster);
+        let mut program = fleet::program(plan.fleet, &cluster);
         if plan.fleet_map != FleetMap::None {
-            Cli::new(&plan.quorate, &cluster).await?.run(&OVERLAY).await?;
+            cluster.cli(&plan.quorate).await?.run(&OVERLAY).await?;
             program.args.extend(["--network-map", plan.fleet_map.name()].map(Into::into));
         }
         let fleet = Process::new(program);
@@ -145,7 +127,7 @@ impl Bench {
     }
 
     pub(super) fn api(&self) -> Result<Api> {
-        self.cluster.apis().into_iter().nth(self.leader).context("the leader is not a known manager")
+        self.cluster.api(self.leader)
     }
 
     fn usage(&self) -> Result<Usage> {
@@ -267,9 +249,7 @@ impl Bench {
             .step(&title, async |note| {
                 let start = clock.monotonic();
                 let spec = idle_service(NAMESPACE, "fleet", TaskRuntime::Fake, plan.tasks);
-                api.create(spec, &run.ids.generate(), Duration::from_secs(30))
-                    .await
-                    .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
+                api.create(spec, &run.ids.generate(), Duration::from_secs(30)).await?;
                 until("all tasks to run", LIMIT + Duration::from_millis(1) * plan.tasks, async || {
                     // A machine without a core to spare may have no quorum for a moment.
                     let job = match api.job(NAMESPACE, "fleet").await {
@@ -322,10 +302,7 @@ impl Bench {
         let summary = term
             .step("Killing the leader", async |note| {
                 let at = self.cluster.kill_manager(self.leader).await?;
-                let next = until("a leader that the survivors agree on", LIMIT, async || {
-                    Ok(self.cluster.agreed_leader().await.map_or_else(Poll::NotYet, Poll::Done))
-                })
-                .await?;
+                let next = self.cluster.elected("a leader that the survivors agree on", LIMIT).await?;
                 let elected = clock.monotonic().since(at);
                 self.leader = next.index;
                 self.connected(&note).await?;

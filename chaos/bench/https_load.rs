@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::report::Spans;
+use crate::check::durations::Spans;
 
 /// Timeout of the whole load.
 const LIMIT: Duration = Duration::from_secs(150);

@@ -7,13 +7,11 @@ use anyhow::{Result, bail};
 use quorate_base::sync::lock;
 use quorate_base::{Clock, TaskGroup, TaskKind};
 
-use crate::bench::target::Member;
-use crate::report::Spans;
+use crate::check::durations::Spans;
+use crate::harness::target::{Member, TRY};
 
 /// Clients that share one connection: our managers take at most 200 calls at once on each.
 pub const PER_CONNECTION: usize = 64;
-/// Timeout of one call.
-pub const TRY: Duration = Duration::from_secs(10);
 
 /// The result of a call that did not fail.
 pub trait Served {

@@ -5,13 +5,13 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_base::Clock;
 
-use crate::api::Api;
 use crate::bench::Plan;
-use crate::drills::Run;
-use crate::report::{Spans, columns, millis};
-use crate::term::Term;
-use crate::wait::{Poll, until};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::check::durations::{Spans, millis};
+use crate::harness::clients::api::Api;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::Term;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::run::Run;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -58,7 +58,7 @@ pub async fn print(plan: &Plan, api: &Api, run: &Run, term: &Term) -> Result<()>
         row("create → all assigned", |round| round.assigned),
         row("create → all running (fake)", |round| round.running),
     ];
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }
 
@@ -68,9 +68,7 @@ async fn place(api: &Api, run: &Run, replicas: u32, number: u32) -> Result<Round
     let name = format!("round-{number}");
     let spec = idle_service(NAMESPACE, &name, TaskRuntime::Fake, replicas);
     let start = clock.monotonic();
-    api.create(spec, &run.ids.generate(), Duration::from_secs(10))
-        .await
-        .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
+    api.create(spec, &run.ids.generate(), Duration::from_secs(10)).await?;
     let acknowledged = clock.monotonic().since(start);
     let counts = async || Ok::<_, anyhow::Error>(api.job(NAMESPACE, &name).await?.counts.unwrap_or_default());
     // Poll without a pause: the response is tiny, and a pause would be part of the measurement.
@@ -93,9 +91,7 @@ async fn place(api: &Api, run: &Run, replicas: u32, number: u32) -> Result<Round
     })
     .await?;
     let running = clock.monotonic().since(start);
-    api.delete(NAMESPACE, &name, &run.ids.generate(), Duration::from_secs(10))
-        .await
-        .map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
+    api.delete(NAMESPACE, &name, &run.ids.generate(), Duration::from_secs(10)).await?;
     until("all tasks to be gone", LIMIT, async || {
         let left = api.tasks(NAMESPACE).await?.len();
         Ok(if left == 0 { Poll::Done(()) } else { Poll::NotYet(format!("{left} are left")) })

@@ -6,12 +6,12 @@ use anyhow::{Result, anyhow};
 use quorate_base::TaskGroup;
 
 use crate::bench::comparison::{self, Sample, compare};
-use crate::bench::load::{TRY, run};
-use crate::bench::pair::Pair;
-use crate::bench::target::{Freshness, Member, PAYLOAD, Target};
+use crate::bench::load::run;
 use crate::bench::{Plan, WARM_UP};
-use crate::probe::Writes as _;
-use crate::term::{Note, Term};
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{Freshness, Member, PAYLOAD, TRY, Target};
+use crate::harness::term::{Note, Term};
+use crate::harness::workload::probe::Writes as _;
 
 /// Objects that are read.
 const KEYS: usize = 1_000;

@@ -3,18 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 
 use crate::bench::failover::{self, Fault};
-use crate::bench::machine::{cores, load_average, version};
-use crate::bench::repair::time_repair;
-use crate::bench::target::Ours;
 use crate::bench::{LIMIT, Plan};
-use crate::cluster::{Cluster, Plan as ClusterPlan};
-use crate::drills::Run;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::check::durations::{Spans, millis};
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan};
+use crate::harness::repair::time_repair;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::system::machine::cores_and_load;
+use crate::harness::target::Ours;
+use crate::harness::term::{Note, Term};
 
 /// The highest acceptable ratio of this build's median to the release's.
 const TARGET_RATIO: f64 = 1.2;
@@ -70,7 +69,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
             side.cluster.start()?;
             side.cluster.ready(LIMIT, &note).await?;
         }
-        Ok(((), format!("{} cores, load average {}", cores(), load_average())))
+        Ok(((), cores_and_load()))
     })
     .await?;
 
@@ -91,7 +90,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         rows.push(row(failure, &before, &after));
     }
     term.heading(&format!("Recovery of {}, beside the release {}", current.version, release.version));
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     release.cluster.stop().await?;
     current.cluster.stop().await
 }
@@ -99,8 +98,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
 fn configure(plan: &Plan, quorate: &Path) -> Result<Ours> {
     let cluster =
         Cluster::configure(ClusterPlan { quorate: quorate.to_owned(), ..plan.cluster(3, 3, &["fake"]) })?;
-    let Run { ids, group, .. } = Run::begin(&cluster)?;
-    Ok(Ours { cluster, ids, group, version: version(quorate)? })
+    Ours::new(cluster)
 }
 
 fn row(failure: Failure, release: &Spans, current: &Spans) -> Vec<String> {
@@ -121,12 +119,10 @@ fn row(failure: Failure, release: &Spans, current: &Spans) -> Vec<String> {
 /// Silences the node of a new job's only task, and returns the time until the job runs on another node.
 async fn lose_node(side: &mut Ours, job: &str, note: &Note) -> Result<Duration> {
     let leader = side.cluster.ready(LIMIT, note).await?;
-    let api = side.cluster.apis().into_iter().nth(leader.index).context("the leader is unknown")?;
+    let api = side.cluster.api(leader.index)?;
     let spec = idle_service(NAMESPACE, job, TaskRuntime::Fake, 1);
-    api.create(spec, &side.ids.generate(), LIMIT).await.map_err(|refused| anyhow!(refused.error))?;
+    api.create(spec, &side.ids.generate(), LIMIT).await?;
     let elapsed = time_repair(&mut side.cluster, &api, NAMESPACE, job).await?;
-    api.delete(NAMESPACE, job, &side.ids.generate(), LIMIT)
-        .await
-        .map_err(|refused| anyhow!(refused.error))?;
+    api.delete(NAMESPACE, job, &side.ids.generate(), LIMIT).await?;
     Ok(elapsed)
 }

@@ -6,15 +6,15 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::Signal;
 use quorate_base::Clock;
 
-use crate::bench::pair::Pair;
-use crate::bench::target::{Freshness, Member as _, Target};
 use crate::bench::{Plan, catch_up, load};
-use crate::cluster::usage::Usage;
-use crate::probe::Writes as _;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::check::durations::{Spans, millis};
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::system::usage::Usage;
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{Freshness, Member as _, TRY, Target};
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::probe::Writes as _;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -77,8 +77,8 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
             memory(pair.ours.pids())?,
         ],
     ];
-    columns(&rows).iter().for_each(|line| term.quote(line));
-    columns(&beside.into_iter().map(Vec::from).collect::<Vec<_>>()).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
+    term.table(&beside.into_iter().map(Vec::from).collect::<Vec<_>>());
     term.quote(&format!("ours takes {ratio:.2} × the time of etcd"));
     Ok(())
 }
@@ -87,15 +87,14 @@ pub async fn print(plan: &Plan, pair: &mut Pair, term: &Term) -> Result<()> {
 async fn fill_ours(pair: &mut Pair, objects: u32, note: &Note) -> Result<Duration> {
     let clock = Clock::system();
     let index = pair.ours.leader(note).await?;
-    let api = pair.ours.cluster.apis().into_iter().nth(index).context("the leader is not a known manager")?;
+    let api = pair.ours.cluster.api(index)?;
     let start = clock.monotonic();
     let names = (0..objects.div_ceil(REPLICAS)).map(|number| format!("full-{number}"));
     let names: Vec<String> = names.chain(["read".to_owned()]).collect();
     for (number, name) in (0..).zip(&names) {
         let left = objects.saturating_sub(number * REPLICAS).min(REPLICAS);
         let spec = idle_service("restart", name, TaskRuntime::Fake, left);
-        let made = api.create(spec, &pair.ours.ids.generate(), LIMIT).await;
-        made.map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
+        api.create(spec, &pair.ours.ids.generate(), LIMIT).await?;
     }
     until("all tasks", LIMIT, async || {
         clock.sleep(POLL_INTERVAL).await;
@@ -128,7 +127,7 @@ async fn fill_etcd(pair: &mut Pair, objects: u32) -> Result<Duration> {
         let Some(member) = connections.get(number % connections.len().max(1)).cloned() else { continue };
         group.spawn(quorate_base::TaskKind::critical("client").drains(), async move {
             for key in 0..each {
-                member.write(&format!("restart/{number}-{key}"), load::TRY).await?;
+                member.write(&format!("restart/{number}-{key}"), TRY).await?;
             }
             Ok::<(), String>(())
         });
@@ -138,7 +137,7 @@ async fn fill_etcd(pair: &mut Pair, objects: u32) -> Result<Duration> {
         bail!("etcd rejected a key: {failure}");
     }
     let member = members.first().context("etcd has no member")?;
-    member.write(KEY, load::TRY).await.map_err(anyhow::Error::msg)?;
+    member.write(KEY, TRY).await.map_err(anyhow::Error::msg)?;
     Ok(clock.monotonic().since(start))
 }
 

@@ -10,14 +10,14 @@ use quorate_wire::api::{ObjectKind, TaskState, WatchRequest, WatchResponse, chan
 use tokio::net::TcpListener;
 use tonic::Streaming;
 
-use crate::bench::machine::processor;
-use crate::bench::{LIMIT, Plan, fleet};
-use crate::cli::Cli;
-use crate::cluster::process::Process;
-use crate::cluster::{Cluster, Plan as ClusterPlan};
-use crate::report::{Spans, millis};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
+use crate::bench::{LIMIT, Plan};
+use crate::check::durations::{Spans, millis};
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan, fleet};
+use crate::harness::system::machine::processor;
+use crate::harness::system::process::Process;
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, until};
 
 const JOB: &str = "rolling";
 /// Replicas of the job, and so steps of each rollout.
@@ -52,7 +52,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
     let mut cluster = Cluster::configure(ClusterPlan { lease, ..plan.cluster(3, 1, &["process", "fake"]) })?;
     cluster.start()?;
     cluster.ready(LIMIT, &Note::default()).await?;
-    let mut bench = Bench { cli: Cli::new(&plan.quorate, &cluster).await?, cluster, version: 0 };
+    let mut bench = Bench { cli: cluster.cli(&plan.quorate).await?, cluster, version: 0 };
     term.heading(&format!("Rollouts of {STEPS} fake tasks on one agent, one at a time, with 3 managers"));
     term.step("Passing probes", async |note| Ok(((), Box::pin(bench.probes(plan.window, &note)).await?)))
         .await?;

@@ -8,13 +8,12 @@ use quorate_base::Clock;
 
 use crate::bench::comparison::Median;
 use crate::bench::fleet::{Bench, FleetMap, SETTLE};
-use crate::bench::machine::{cores, load_average, version};
 use crate::bench::{LIMIT, Plan, rate};
-use crate::cluster::Cluster;
-use crate::cluster::usage::Usage;
-use crate::drills::Run;
-use crate::report::columns;
-use crate::term::Term;
+use crate::harness::cluster::Cluster;
+use crate::harness::system::machine::{cores_and_load, version};
+use crate::harness::system::usage::Usage;
+use crate::harness::term::Term;
+use crate::harness::workload::run::Run;
 
 const HEAD: [&str; 10] = [
     "",
@@ -34,7 +33,7 @@ const HEAD: [&str; 10] = [
 /// # Errors
 /// A cluster fails or times out.
 pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
-    term.say(&format!("{} cores, load average {}", cores(), load_average()));
+    term.say(&cores_and_load());
     // The fake agents of the last release cannot receive the network map.
     let baseline =
         plan.baseline.clone().map(|quorate| Plan { quorate, fleet_map: FleetMap::None, ..plan.clone() });
@@ -52,14 +51,14 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         let large = Plan { tasks: plan.tasks.saturating_mul(plan.growth), ..plan.clone() };
         rows.truncate(1);
         Box::pin(round(&large, &mut rows, term)).await?;
-        columns(&rows).iter().for_each(|line| term.quote(line));
+        term.table(&rows);
     }
     Ok(())
 }
 
 fn print_rows(plan: &Plan, rows: &[Vec<String>], ratios: Vec<f64>, term: &Term) {
     term.heading(&format!("Submission of one service until all tasks run on {} fake agents", plan.fleet));
-    columns(rows).iter().for_each(|line| term.quote(line));
+    term.table(rows);
     term.quote(&format!(
         "CPU and resident memory: first leader / follower / follower / all agents. Steady is {} s after the last start.",
         plan.window.as_secs()

@@ -7,16 +7,14 @@ use anyhow::{Context as _, Result};
 use futures::future::select_all;
 use quorate_base::{Clock, format_duration};
 
-use crate::bench::machine::version;
-use crate::bench::target::{Manager, Ours, Target as _};
 use crate::bench::{LIMIT, Plan};
-use crate::cluster::Cluster;
-use crate::cluster::hosts::Hosts;
-use crate::drills::Run;
-use crate::namespaces::run;
-use crate::probe::Writes as _;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
+use crate::check::durations::{Spans, millis};
+use crate::harness::cluster::Cluster;
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::system::namespaces::run;
+use crate::harness::target::{Manager, Ours, Target as _};
+use crate::harness::term::{Note, Term};
+use crate::harness::workload::probe::Writes as _;
 
 /// The flush times, each with the most rounds that it gets. Slow rounds are long.
 const DISKS: [(Duration, u32); 2] = [(Duration::from_millis(200), 4), (Duration::from_secs(1), 1)];
@@ -45,7 +43,7 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         rows.push(row(flush, spans.as_ref()));
     }
     term.heading("Loss of the leader on slow disks; the bound is 1 s plus ten flushes");
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }
 
@@ -102,8 +100,7 @@ fn configure(plan: &Plan) -> Result<Ours> {
         let library = manager.files.data.with_extension("so");
         run(&["cc", "-shared", "-fPIC", "-o", &library.to_string_lossy(), &source.to_string_lossy()])?;
     }
-    let Run { ids, group, .. } = Run::begin(&cluster)?;
-    Ok(Ours { cluster, ids, group, version: version(&plan.quorate)? })
+    Ours::new(cluster)
 }
 
 fn set_flush_delay(cluster: &Cluster, delay: Duration) -> Result<()> {

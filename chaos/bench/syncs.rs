@@ -9,14 +9,12 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::Signal;
 use quorate_base::Clock;
 
-use crate::bench::load::TRY;
-use crate::bench::pair::Pair;
-use crate::bench::target::Target;
-use crate::cluster::process::{Process, Program};
-use crate::probe::Writes as _;
-use crate::report::columns;
-use crate::term::Term;
-use crate::wait::{Poll, until};
+use crate::harness::system::process::{Process, Program};
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{TRY, Target};
+use crate::harness::term::Term;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::probe::Writes as _;
 
 /// Number of writes. They are sequential, so each flush belongs to one write.
 const WRITES: usize = 200;
@@ -52,7 +50,7 @@ pub async fn print(pair: &mut Pair, term: &Term) -> Result<()> {
     ));
     let head = ["", "FLUSHES PER WRITE", "ON A QUORUM"].map(ToOwned::to_owned).to_vec();
     let rows: Vec<_> = std::iter::once(head).chain(rows).collect();
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }
 

@@ -6,15 +6,14 @@ use anyhow::{Context as _, Result};
 
 use crate::bench::comparison::{Median, Sample, row};
 use crate::bench::failover::{self, Fault};
-use crate::bench::machine::{cores, load_average, version};
-use crate::bench::pair::leader;
-use crate::bench::target::Ours;
 use crate::bench::writes::write;
 use crate::bench::{LIMIT, Plan, WARM_UP};
-use crate::cluster::{Cluster, Plan as ClusterPlan, secure};
-use crate::drills::Run;
-use crate::report::{Spans, columns, millis};
-use crate::term::Term;
+use crate::check::durations::{Spans, millis};
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan, secure};
+use crate::harness::system::machine::cores_and_load;
+use crate::harness::target::Ours;
+use crate::harness::target::pair::leader;
+use crate::harness::term::Term;
 
 /// Measures and prints.
 ///
@@ -27,14 +26,10 @@ pub async fn print(plan: &Plan, term: &Term) -> Result<()> {
         plain.start()?;
         plain.ready(LIMIT, &note).await?;
         Box::pin(secure::form_on_loopback(&mut mtls, &note)).await?;
-        Ok(((), format!("{} cores, load average {}", cores(), load_average())))
+        Ok(((), cores_and_load()))
     })
     .await?;
-    let target = |cluster: Cluster| -> Result<Ours> {
-        let Run { ids, group, .. } = Run::begin(&cluster)?;
-        Ok(Ours { cluster, ids, group, version: version(&plan.quorate)? })
-    };
-    let mut sides = [target(plain)?, target(mtls)?];
+    let mut sides = [Ours::new(plain)?, Ours::new(mtls)?];
     Box::pin(failovers(plan, &mut sides, term)).await?;
     Box::pin(writes(plan, &mut sides, ["plaintext", "mtls"], term)).await?;
     for side in &mut sides {
@@ -61,15 +56,15 @@ pub async fn print_authorized(plan: &Plan, term: &Term) -> Result<()> {
 }
 
 async fn secure_side(plan: &Plan, quorate: &Path, term: &Term) -> Result<Ours> {
-    let mut cluster = Cluster::empty(ClusterPlan { quorate: quorate.to_owned(), ..plan.cluster(3, 0, &[]) })?;
-    let version = version(quorate)?;
-    term.step(&format!("Starting 3 managers of {version} with mTLS"), async |note| {
-        Box::pin(secure::form_on_loopback(&mut cluster, &note)).await?;
-        Ok(((), format!("{} cores, load average {}", cores(), load_average())))
+    let cluster = Cluster::empty(ClusterPlan { quorate: quorate.to_owned(), ..plan.cluster(3, 0, &[]) })?;
+    let mut side = Ours::new(cluster)?;
+    let title = format!("Starting 3 managers of {} with mTLS", side.version);
+    term.step(&title, async |note| {
+        Box::pin(secure::form_on_loopback(&mut side.cluster, &note)).await?;
+        Ok(((), cores_and_load()))
     })
     .await?;
-    let Run { ids, group, .. } = Run::begin(&cluster)?;
-    Ok(Ours { cluster, ids, group, version })
+    Ok(side)
 }
 
 async fn failovers(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()> {
@@ -98,7 +93,7 @@ async fn failovers(plan: &Plan, sides: &mut [Ours; 2], term: &Term) -> Result<()
         );
     }
     term.heading(&format!("Loss of the leader, {} rounds of each", plan.kills));
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }
 
@@ -129,6 +124,6 @@ async fn writes(plan: &Plan, sides: &mut [Ours; 2], names: [&str; 2], term: &Ter
         rows.push(row(String::new(), names[1], second, format!("{} {}", ratio.fine(), ratio.spread(2))));
     }
     term.heading("Durable writes at the leader; with mTLS, each is authorized by token and audited");
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     Ok(())
 }

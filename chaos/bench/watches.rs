@@ -9,12 +9,11 @@ use quorate_base::{Clock, Lane, TaskGroup, TaskKind};
 use tokio::sync::{mpsc, watch};
 
 use crate::bench::comparison::{self, Sample, compare};
-use crate::bench::load::TRY;
-use crate::bench::pair::Pair;
-use crate::bench::target::{Events, Member, Target};
 use crate::bench::{Plan, WARM_UP};
-use crate::report::Spans;
-use crate::term::{Note, Term};
+use crate::check::durations::Spans;
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{Events, Member, TRY, Target};
+use crate::harness::term::{Note, Term};
 
 /// Watchers that share one connection: our managers take at most 200 calls at once on each.
 const PER_CONNECTION: usize = 100;

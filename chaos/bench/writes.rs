@@ -9,12 +9,12 @@ use quorate_base::{Clock, TaskGroup};
 
 use crate::bench::comparison::{self, Comparison, Sample, compare};
 use crate::bench::load::run;
-use crate::bench::machine::{flushes, round_trips};
-use crate::bench::pair::Pair;
-use crate::bench::target::{Member, PAYLOAD, Target};
 use crate::bench::{Plan, WARM_UP};
-use crate::report::{Spans, millis};
-use crate::term::Term;
+use crate::check::durations::{Spans, millis};
+use crate::harness::system::machine::{flushes, round_trips};
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{Member, PAYLOAD, Target};
+use crate::harness::term::Term;
 
 /// Measures and prints.
 ///

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use crate::check::durations::millis;
 use crate::check::{Rule, Violation};
-use crate::report::millis;
 
 /// One count of a service's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Formatting of measurements.
+//! Percentiles of measured durations, and their format in violations and reports.
 
 use std::time::Duration;
 
@@ -61,23 +61,6 @@ pub fn millis(span: Duration) -> String {
     format!("{millis:.decimals$} ms")
 }
 
-/// Lines of columns, each as wide as its widest cell, two spaces between; the last column is not padded.
-pub fn columns(rows: &[Vec<String>]) -> Vec<String> {
-    let width = |column: usize| {
-        rows.iter()
-            .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count())
-            .max()
-            .unwrap_or_default()
-    };
-    let widths: Vec<usize> = (0..rows.iter().map(Vec::len).max().unwrap_or_default()).map(width).collect();
-    let line = |row: &Vec<String>| {
-        let padded = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
-    };
-    rows.iter().map(line).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,11 +80,5 @@ mod tests {
         assert_eq!(millis(Duration::from_micros(874)), "0.87 ms");
         assert_eq!(millis(Duration::from_micros(1_540)), "1.5 ms");
         assert_eq!(millis(Duration::from_micros(480_600)), "481 ms");
-    }
-
-    #[test]
-    fn columns_line_up_by_characters() {
-        let rows = [vec!["é".to_owned(), "x".to_owned()], vec!["long".to_owned(), "y".to_owned()]];
-        assert_eq!(columns(&rows), ["é     x", "long  y"]);
     }
 }

@@ -11,9 +11,8 @@ const GZIP: &[u8] = &[0x1f, 0x8b, 0x08];
 /// Whether `bytes`, or any zstd or gzip stream inside them, has `marker` as text, hex, base64 or a printed byte list.
 /// The marker must be ASCII, and long enough not to occur by chance.
 pub fn contains(bytes: &[u8], marker: &str) -> bool {
-    let hex: Vec<String> = marker.bytes().map(|byte| format!("{byte:02x}")).collect();
     let decimal: Vec<String> = marker.bytes().map(|byte| byte.to_string()).collect();
-    let mut forms = vec![marker.to_owned(), hex.concat(), decimal.join(","), decimal.join(", ")];
+    let mut forms = vec![marker.to_owned(), hex::encode(marker), decimal.join(","), decimal.join(", ")];
     // Base64 depends on where the marker starts within a group of three bytes.
     for rest in (0..3).filter_map(|skip| marker.as_bytes().get(skip..)) {
         forms.push(BASE64_STANDARD.encode(&rest[..rest.len() / 3 * 3]));

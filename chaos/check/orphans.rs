@@ -25,20 +25,20 @@ pub fn check(tasks: &[TaskFact], running: &BTreeSet<String>) -> Vec<Violation> {
     for task in tasks {
         let label = format!("task {} ({}) on {}", task.id, task.label, task.node);
         if !task.running {
-            found.push(violation(
+            found.push(Violation::new(
                 Rule::NoStatusLost,
                 format!("{label} does not run, and nothing is wrong with it"),
             ));
         } else if let Some(other) = wanted.insert(&task.instance, task) {
             let detail = format!("{label} and task {} are both {}", other.id, task.instance);
-            found.push(violation(Rule::NoOrphans, detail));
+            found.push(Violation::new(Rule::NoOrphans, detail));
         } else if !running.contains(&task.instance) {
             let detail = format!("{label} counts as running as {}, which does not run", task.instance);
-            found.push(violation(Rule::NoStatusLost, detail));
+            found.push(Violation::new(Rule::NoStatusLost, detail));
         }
     }
     for instance in running.iter().filter(|instance| !wanted.contains_key(instance.as_str())) {
-        found.push(violation(Rule::NoOrphans, format!("{instance} runs, and no task is it")));
+        found.push(Violation::new(Rule::NoOrphans, format!("{instance} runs, and no task is it")));
     }
     found
 }
@@ -51,18 +51,14 @@ pub fn check_batches(batches: &[BatchFact]) -> Vec<Violation> {
             let detail = format!(
                 "batch {name} has {reported} of {completions} runs after the end, and {real} were made"
             );
-            found.push(violation(Rule::NoStatusLost, detail));
+            found.push(Violation::new(Rule::NoStatusLost, detail));
         }
         if reported > real {
             let detail = format!("batch {name} counts {reported} runs, and {real} were made");
-            found.push(violation(Rule::NoUnrequestedChanges, detail));
+            found.push(Violation::new(Rule::NoUnrequestedChanges, detail));
         }
     }
     found
-}
-
-fn violation(rule: Rule, detail: String) -> Violation {
-    Violation { rule, detail }
 }
 
 #[cfg(test)]

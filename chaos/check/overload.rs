@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::check::durations::millis;
 use crate::check::{Rule, Violation};
-use crate::report::millis;
 
 /// A repair under load may take this many times as long as an idle one. The phase of the heartbeats alone varies it by
 /// a fifth.

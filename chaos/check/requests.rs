@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::check::calls::{Call, Op};
 use crate::check::{Rule, Violation};
-use crate::history::{Call, Op};
 
 /// Errors that show a retry conflicting with its own earlier attempt. Only one request writes each name.
 const MET_ITSELF: [(Op, &str); 2] = [(Op::Create, "ETAG_MISMATCH"), (Op::Delete, "JOB_NOT_FOUND")];
@@ -82,7 +82,7 @@ fn named(call: &Call) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Outcome;
+    use crate::check::calls::Outcome;
 
     fn call(request: &str, outcome: Outcome, revision: Option<u64>, span: (u64, u64)) -> Call {
         Call {

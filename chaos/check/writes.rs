@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::check::calls::{Call, Op, Outcome};
 use crate::check::{Rule, Violation, requests};
-use crate::history::{Call, Op, Outcome};
 
 /// A job of the final, linearizable listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,14 +24,15 @@ pub fn check(calls: &[Call], jobs: &[JobFact]) -> Vec<Violation> {
     let mut listed: BTreeMap<&str, &JobFact> = BTreeMap::new();
     for job in jobs {
         if listed.insert(&job.name, job).is_some() {
-            found.push(violation(Rule::DoneOnce, format!("job {} is listed twice", job.name)));
+            found.push(Violation::new(Rule::DoneOnce, format!("job {} is listed twice", job.name)));
         }
         if job.version != 1 && !job.ending {
             let detail = format!("job {} was created once and has version {}", job.name, job.version);
-            found.push(violation(Rule::DoneOnce, detail));
+            found.push(Violation::new(Rule::DoneOnce, detail));
         }
         if !fates.contains_key(job.name.as_str()) {
-            found.push(violation(Rule::NoUnrequestedChanges, format!("nobody created job {}", job.name)));
+            found
+                .push(Violation::new(Rule::NoUnrequestedChanges, format!("nobody created job {}", job.name)));
         }
     }
     for (name, fate) in &fates {
@@ -73,7 +74,7 @@ impl JobCalls<'_> {
                     call.manager.as_deref().unwrap_or("nobody")
                 )
             });
-            Some(violation(rule, text + &summary))
+            Some(Violation::new(rule, text + &summary))
         };
         match (created, deleted, job) {
             (Some(Outcome::Ok), None | Some(Outcome::Fail), None) => {
@@ -122,7 +123,7 @@ fn revisions_follow_time(calls: &[Call]) -> Vec<Violation> {
                 "job {} has revision {revision}, and {} was acknowledged before it began, at {high}",
                 call.key, earlier.key
             );
-            found.push(violation(Rule::RevisionsFollowTime, detail));
+            found.push(Violation::new(Rule::RevisionsFollowTime, detail));
         }
     }
     found
@@ -153,10 +154,6 @@ pub fn tally(calls: &[Call]) -> Tally {
         repeated: requests::repeats(calls),
         clients: calls.iter().map(|call| &call.client).collect::<BTreeSet<_>>().len(),
     }
-}
-
-fn violation(rule: Rule, detail: String) -> Violation {
-    Violation { rule, detail }
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum as _};
 use quorate_chaos::bench;
-use quorate_chaos::demo::runtime::Choice;
+use quorate_chaos::drills::bed::Script;
 use quorate_chaos::drills::faults::Kind;
 use quorate_chaos::drills::secure::Scenario;
-use quorate_chaos::queue::Impairment;
+use quorate_chaos::harness::faults::queue::Impairment;
+use quorate_chaos::harness::runtime::Choice;
 
 /// Run the demo, fault drills and benchmarks against a real local cluster.
 #[derive(Debug, Parser)]
@@ -50,7 +51,7 @@ pub(crate) enum Command {
     /// Run a command against the hosts of a test bed, empty or joined into a cluster.
     Bed {
         #[command(flatten)]
-        script: quorate_chaos::bed::script::Script,
+        script: Script,
         #[command(flatten)]
         bed: BedArgs,
     },

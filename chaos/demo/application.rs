@@ -7,12 +7,13 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use quorate_base::Clock;
 
-use crate::cluster::{Cluster, ports};
+use crate::check::durations::{Spans, millis};
 use crate::demo::{LIMIT, cli};
-use crate::http;
-use crate::report::{Spans, millis};
-use crate::term::Term;
-use crate::wait::{Poll, until};
+use crate::harness::clients::http;
+use crate::harness::cluster::Cluster;
+use crate::harness::system::ports;
+use crate::harness::term::Term;
+use crate::harness::wait::retry;
 
 /// The file, relative to the source tree.
 const FILE: &str = "config/compose/hello/compose.yaml";
@@ -38,10 +39,7 @@ pub(super) async fn deploy(cluster: &Cluster, root: &Path, term: &Term) -> Resul
     cli::quorate(cluster, root, &["compose", "-p", "hello", "ps"], term).await?;
     let address = format!("127.0.0.1:{port}");
     term.step(&format!("GET http://{address}/"), async |_| {
-        let look = async || {
-            Ok(page(&address).await.map_or_else(|error| Poll::NotYet(format!("{error:#}")), Poll::Done))
-        };
-        Ok(((), until("the page", LIMIT, look).await?))
+        Ok(((), retry("the page", LIMIT, async || page(&address).await).await?))
     })
     .await?;
     Ok(address)

@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
-use crate::cluster::Cluster;
-use crate::term::Term;
+use crate::harness::cluster::Cluster;
+use crate::harness::term::Term;
 
 /// Timeout of one command.
 const LIMIT: Duration = Duration::from_secs(90);

@@ -14,19 +14,21 @@ use quorate_base::{Clock, Rng, TaskGroup, TaskKind};
 use quorate_wire::api::{BatchSpec, Job, JobSpec, ServiceSpec, job_spec::Kind};
 use quorate_wire::common::{RestartCondition, RestartPolicy};
 
-use crate::api::Api;
+use crate::check::calls::Outcome;
+use crate::check::durations::{Spans, millis};
 use crate::check::orphans::{self, BatchFact};
 use crate::check::{Rule, Violation};
-use crate::cluster::Cluster;
-use crate::cluster::proxies::Cut;
-use crate::drills::kill_agents::STANDING;
-use crate::drills::{Run, Standing, check_history};
-use crate::history::Outcome;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::truth;
-use crate::wait::{Poll, until};
-use crate::workload::{Client, NAMESPACE, Resend, TaskRuntime, Write, idle_service};
+use crate::harness::clients::api::Api;
+use crate::harness::cluster::Cluster;
+use crate::harness::faults::proxies::Cut;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::{Note, Term};
+use crate::harness::truth;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::client::{Client, Resend, Write};
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::standing::{STANDING, Standing};
 
 /// Timeout of each wait; any difference that remains is a violation.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -133,7 +135,7 @@ pub async fn drill(
                 Ok((found, summary))
             })
             .await?;
-        found.iter().for_each(|violation| term.cross(&violation.to_string()));
+        term.violations(&found);
         violations.extend(found);
         if !violations.is_empty() {
             // What is wrong now would be found again in every round.
@@ -141,7 +143,7 @@ pub async fn drill(
         }
     }
     let (tally, found) = check_history(api, run).await?;
-    found.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&found);
     violations.extend(found);
     print(term, &rounds, lock(&batches).len(), tally.acknowledged);
     Ok(violations)
@@ -262,7 +264,9 @@ impl Load {
         for number in 0..CLIENTS {
             let name = format!("l{}-{number}", self.number);
             let client = Client::new(&name, &cluster.apis(), rng.fork("client"), &run.history, &run.ids)?;
-            let (load, directory, rng) = (self.clone(), cluster.directory().to_owned(), rng.fork("load"));
+            let load = self.clone();
+            let directory = cluster.directory().to_owned();
+            let rng = rng.fork("load");
             let stop = group.clone();
             let work = Churn { load, name, client, directory, rng };
             group.spawn(TaskKind::critical("client").drains(), work.run(stop));
@@ -362,7 +366,7 @@ fn print(term: &Term, rounds: &[Round], batches: usize, acknowledged: usize) {
     let head = ["AGENT", "WAS", "INSTANCES", "HEALED → CONVERGED"].map(ToOwned::to_owned).to_vec();
     let row = |r: &Round| vec![r.agent.clone(), r.fault.summary(), r.ran.to_string(), millis(r.recovery)];
     let rows: Vec<_> = std::iter::once(head).chain(rounds.iter().map(row)).collect();
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     let recovery: Spans = rounds.iter().map(|round| round.recovery).collect();
     term.quote(&format!("healed → converged  {}", recovery.summary()));
     term.quote(&format!(

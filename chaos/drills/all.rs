@@ -10,9 +10,8 @@ use nix::unistd::Pid;
 use quorate_base::{Clock, Rng, format_duration};
 use tokio::process::{Child, Command};
 
-use crate::cluster::scratch;
-use crate::report::columns;
-use crate::term::Term;
+use crate::harness::system::scratch;
+use crate::harness::term::Term;
 
 /// The command line of each drill.
 const DRILLS: [&str; 11] = [
@@ -124,7 +123,7 @@ fn print(turns: &[Turn], term: &Term) -> bool {
         rows.push(vec![format!("chaos {}", turn.command), turn.summary().to_owned(), took]);
     }
     term.heading("All drills");
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     let missed = DRILLS.iter().filter(|drill| !turns.iter().any(|turn| turn.command.starts_with(**drill)));
     let missed: Vec<&str> = missed.filter_map(|drill| drill.split(' ').next()).collect();
     if !missed.is_empty() {

@@ -12,20 +12,25 @@ use quorate_base::{Clock, Rng, TaskGroup, TaskKind};
 use quorate_client::Options;
 use serde_json::json;
 
-use crate::api::Api;
+use crate::check::calls::{Op, Outcome};
+use crate::check::durations::{Spans, millis};
 use crate::check::{Rule, Violation};
-use crate::cluster::balancer::{self, Kind};
-use crate::cluster::hosts::Hosts;
-use crate::cluster::process::Process;
-use crate::cluster::{Cluster, Plan as ClusterPlan};
-use crate::drills::{Run, check_history, submit_and_settle, watch};
-use crate::history::{End, Op, Outcome, PendingCall};
-use crate::http;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
-use crate::watcher::Watcher;
-use crate::workload::{Client, NAMESPACE, Resend, TaskRuntime, Write, idle_service};
+use crate::drills::watch;
+use crate::harness::clients::api::Api;
+use crate::harness::clients::http;
+use crate::harness::cluster::balancer::{self, Kind};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan};
+use crate::harness::history::{End, PendingCall};
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::system::process::Process;
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::client::{Client, Resend, Write};
+use crate::harness::workload::jobs::submit_and_settle;
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::watcher::Watcher;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -113,7 +118,7 @@ pub async fn drill(
         cluster.start()?;
         cluster.ready(LIMIT, &note).await?;
         balancers.start(&note).await?;
-        let api = first(cluster)?;
+        let api = cluster.api(0)?;
         submit_and_settle(&api, &run, idle_service(READ.0, READ.1, TaskRuntime::Fake, 1), LIMIT, &note)
             .await?;
         Ok(((), String::new()))
@@ -147,8 +152,8 @@ pub async fn drill(
         .step("Comparing what all clients saw", async |note| {
             note.set("waiting for calls in flight");
             calling.shutdown(LIMIT).await;
-            let found = watch::compare(&first(cluster)?, &run, &mut watchers).await?;
-            let (tally, history) = check_history(&first(cluster)?, &run).await?;
+            let found = watch::compare(&cluster.api(0)?, &run, &mut watchers).await?;
+            let (tally, history) = check_history(&cluster.api(0)?, &run).await?;
             let summary = format!(
                 "{} writes acknowledged, {} attempts failed",
                 tally.acknowledged,
@@ -163,7 +168,7 @@ pub async fn drill(
     violations.extend(leader_found(&lock(&answers), term));
     watching.shutdown(LIMIT).await;
     lose_two(cluster, balancers, term).await?;
-    violations.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&violations);
     Ok(violations)
 }
 
@@ -183,7 +188,7 @@ async fn lose_two(cluster: &mut Cluster, balancers: &Balancers, term: &Term) -> 
         for Frontend { api, .. } in &balancers.frontends {
             until(&format!("a stale read through {}", api.name), LIMIT, async || {
                 let read = api.stale_job(READ.0, READ.1).await;
-                Ok(read.map_or_else(|e| Poll::NotYet(format!("{e:#}")), Poll::Done).noted(&note))
+                Ok(Poll::of(read).noted(&note))
             })
             .await?;
         }
@@ -199,8 +204,7 @@ impl Balancers {
         for api in frontends.into_iter().chain([self.leader.clone()]) {
             until(&format!("a route through {}", api.name), LIMIT, async || {
                 self.must_run()?;
-                let look = api.status().await.map_or_else(|e| Poll::NotYet(format!("{e:#}")), Poll::Done);
-                Ok(look.noted(note))
+                Ok(Poll::of(api.status().await).noted(note))
             })
             .await?;
         }
@@ -303,7 +307,7 @@ async fn count_reads(balancers: &Balancers, term: &Term) -> Result<Vec<Violation
         rows.push([vec![api.name.clone()], answered.values().map(ToString::to_string).collect()].concat());
     }
     term.heading("Reads per manager");
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     found.extend(read_by_turns(balancers).await);
     Ok(found)
 }
@@ -473,10 +477,6 @@ fn broken_watches(watchers: &[Watcher], restarts: u32) -> Vec<Violation> {
             Violation { rule: Rule::WatchesAreComplete, detail }
         })
         .collect()
-}
-
-fn first(cluster: &Cluster) -> Result<Api> {
-    cluster.apis().into_iter().next().context("the cluster has no manager")
 }
 
 #[cfg(test)]

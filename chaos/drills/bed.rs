@@ -11,10 +11,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 
-use crate::bed::form::Formation;
 use crate::check::Violation;
-use crate::cluster::Cluster;
-use crate::term::Term;
+use crate::harness::cluster::Cluster;
+use crate::harness::cluster::formation::Formation;
+use crate::harness::term::Term;
 
 /// The hosts and the command.
 #[derive(Clone, Debug, Args)]

@@ -1,18 +1,20 @@
 //! Runs the example stack, unchanged, under Docker Compose, `quorate dev` and a cluster of three hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
-use crate::bed::form::Formation;
 use crate::check::Violation;
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::term::Term;
-use crate::workload::IMAGE;
-use crate::{dev, http, namespaces};
+use crate::harness::clients::cli::Cli;
+use crate::harness::clients::docker::compose_executable;
+use crate::harness::clients::http;
+use crate::harness::cluster::formation::Formation;
+use crate::harness::cluster::{Cluster, dev};
+use crate::harness::runtime::IMAGE;
+use crate::harness::system::namespaces;
+use crate::harness::term::Term;
 
 /// The example, relative to the source tree.
 const EXAMPLE: &str = "config/compose/notes";
@@ -33,10 +35,10 @@ pub async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Result<Ve
     host.run(&["docker", "load", "--input", &archive])?;
     host.run(&["cp", "-r", &root.join(EXAMPLE).to_string_lossy(), "notes"])?;
     let cli =
-        Cli::on(host).await?.with("COMPOSE_FILE", "notes/compose.yaml").with("DB_PASSWORD", "drill-password");
+        host.cli().await?.with("COMPOSE_FILE", "notes/compose.yaml").with("DB_PASSWORD", "drill-password");
 
     term.heading("Docker Compose");
-    let docker = Cli { path: docker_compose()?, ..cli.clone() };
+    let docker = Cli { path: compose_executable()?, ..cli.clone() };
     check(term, "up", async || docker.run(&["up", "--wait"]).await.map(drop)).await?;
     check(term, "The application works", async || use_application(&cli).await).await?;
     check(term, "down", async || docker.run(&["down", "--volumes"]).await.map(drop)).await?;
@@ -63,14 +65,6 @@ pub async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Result<Ve
     check(term, "down --volumes", async || remove_all(&cli).await).await?;
     check(term, "A writable directory keeps its changes", async || directory(&cli).await).await?;
     Ok(Vec::new())
-}
-
-/// Docker Compose's executable. The hosts have their own search path.
-pub(crate) fn docker_compose() -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found =
-        std::env::split_paths(&path).map(|dir| dir.join("docker-compose")).find(|file| file.is_file());
-    found.context("docker-compose is not on the PATH; chaos/drill.sh and chaos/bench.sh install it")
 }
 
 async fn check(term: &Term, title: &str, work: impl AsyncFnOnce() -> Result<()>) -> Result<()> {

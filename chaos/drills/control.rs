@@ -13,12 +13,13 @@ use nix::sys::signal::Signal;
 use quorate_base::sync::lock;
 use quorate_base::{Clock, Rng, TaskGroup, TaskKind};
 
-use crate::bench::pair::Pair;
-use crate::bench::target::{Freshness, Member, Target};
 use crate::check::{Rule, Violation};
-use crate::cluster::net::Net;
-use crate::probe::Writes as _;
-use crate::term::{Note, Term};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::faults::net::Net;
+use crate::harness::target::pair::Pair;
+use crate::harness::target::{Freshness, Member, Target};
+use crate::harness::term::{Note, Term};
+use crate::harness::workload::probe::Writes as _;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -56,13 +57,13 @@ impl Fault {
     }
 }
 
-/// Runs the drill on each system in turn. Needs [private namespaces](crate::namespaces).
+/// Runs the drill on each system in turn. Needs [private namespaces](crate::harness::system::namespaces).
 ///
 /// # Errors
 /// A tool or privilege is missing, or a cluster does not recover in time.
 pub async fn run(quorate: &Path, rounds: usize, term: &Term) -> Result<Vec<Violation>> {
     let net = Net::lay(3)?;
-    let mut pair = Pair::configure(quorate, &net.hosts())?;
+    let mut pair = Pair::configure(quorate, &Hosts::in_network(&net))?;
     pair.etcd.mount()?;
     pair.ours.mount()?;
     pair.start(term).await?;

@@ -7,12 +7,12 @@ use anyhow::{Result, ensure};
 use quorate_base::{Clock, Rng};
 
 use crate::check::{Violation, availability};
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::replicas::{self, JOB, REPLICAS, SERVE};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
-use crate::workload::IMAGE;
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::IMAGE;
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, retry, until};
+use crate::harness::workload::replicas::{self, JOB, REPLICAS, SERVE};
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -107,7 +107,7 @@ pub async fn drill(cluster: &mut Cluster, seed: u64, term: &Term) -> Result<Vec<
             }
             cluster.start()?;
             cluster.ready(LIMIT, &note).await?;
-            let cli = Cli::new(&cluster.plan.quorate, cluster).await?;
+            let cli = cluster.cli(&cluster.plan.quorate).await?;
             cli.job_file(JOB, &job("v1", IMAGE, SERVE, "minHealthy: 0s"))?;
             cli.run(RUN).await?;
             Ok((cli, String::new()))
@@ -130,7 +130,7 @@ pub async fn drill(cluster: &mut Cluster, seed: u64, term: &Term) -> Result<Vec<
             })
             .await;
         let found = availability::check(&samples, change.budget);
-        found.iter().for_each(|violation| term.cross(&violation.to_string()));
+        term.violations(&found);
         violations.extend(found);
         term.command(&format!("quorate {}", change.command.join(" ")));
         printed?.lines().filter(|line| !line.contains(" running=")).for_each(|line| term.quote(line));
@@ -153,12 +153,7 @@ async fn apply(
     }
     let leader = cluster.ready(LIMIT, note).await?.index;
     let api = cluster.managers[leader].api.clone();
-    let tasks = async || {
-        until("the tasks", LIMIT, async || {
-            Ok(api.all_tasks("").await.map_or_else(|error| Poll::NotYet(format!("{error:#}")), Poll::Done))
-        })
-        .await
-    };
+    let tasks = async || retry("the tasks", LIMIT, async || api.all_tasks("").await).await;
     let before = tasks().await?;
     let killed = Cell::new(false);
     let command = async {

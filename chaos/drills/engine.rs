@@ -7,16 +7,16 @@ use anyhow::{Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_base::Clock;
 
-use crate::bed::engine::Socket;
 use crate::check::Violation;
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::drills::Standing;
-use crate::replicas::{self, JOB, REPLICAS, SERVE};
-use crate::report::millis;
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
-use crate::workload::IMAGE;
+use crate::check::durations::millis;
+use crate::harness::bed::engine::Socket;
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::IMAGE;
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::replicas::{self, JOB, REPLICAS, SERVE};
+use crate::harness::workload::standing::Standing;
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -71,7 +71,7 @@ pub async fn drill(cluster: &mut Cluster, term: &Term) -> Result<Vec<Violation>>
             })
             .await?;
             let found = standing.violations(&api, "").await?;
-            found.iter().for_each(|violation| term.cross(&violation.to_string()));
+            term.violations(&found);
             violations.extend(found);
         }
     }
@@ -88,7 +88,7 @@ async fn start(cluster: &mut Cluster, note: &Note) -> Result<Cli> {
     }
     cluster.start()?;
     cluster.ready(LIMIT, note).await?;
-    let cli = Cli::new(&cluster.plan.quorate, cluster).await?;
+    let cli = cluster.cli(&cluster.plan.quorate).await?;
     let job = replicas::job("v1", IMAGE, SERVE) + "reschedule: {delay: 1s, maxDelay: 1s}\n";
     cli.run(&["run", &cli.job_file(JOB, &job)?]).await?;
     Ok(cli)

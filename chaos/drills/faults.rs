@@ -12,28 +12,31 @@ mod weather;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use quorate_base::{Clock, Rng, TaskGroup};
 use quorate_client::Options;
 
 use self::clock::Clocks;
 use self::disk::Disks;
 use self::weather::Weather;
-use crate::api::{Api, SECURITY};
+use crate::check::durations::{Spans, millis};
 use crate::check::{Rule, Violation};
-use crate::cluster::hosts::Hosts;
-use crate::cluster::net::Net;
-use crate::cluster::{Cluster, Leader, Plan as ClusterPlan};
-use crate::drills::{Run, Standing, check_history, submit_and_settle, watch, watch_over_a_lease};
-use crate::probe::{Prober, Recorded};
-use crate::readers::Readers;
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::watcher::Watcher;
-use crate::workload::{Client, NAMESPACE, Plan as WritePlan, TaskRuntime, Writers, idle_service};
+use crate::drills::watch;
+use crate::harness::clients::api::SECURITY;
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::cluster::{Cluster, Leader, Plan as ClusterPlan};
+use crate::harness::faults::net::Net;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::{Note, Term};
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::client::Client;
+use crate::harness::workload::probe::{Prober, Recorded};
+use crate::harness::workload::readers::Readers;
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::standing::{STANDING, Standing, watch_over_a_lease};
+use crate::harness::workload::watcher::Watcher;
+use crate::harness::workload::writers::{Plan as WritePlan, Writers};
 
-/// Namespace of the tasks that must survive the drill.
-const STANDING: &str = "standing";
 /// Number of long-running tasks.
 const TASKS: u32 = 6;
 /// Timeout of each wait.
@@ -65,7 +68,7 @@ impl Kind {
         if matches!(self, Self::Partition) { 5 } else { 3 }
     }
 
-    /// Whether it needs [private namespaces](crate::namespaces).
+    /// Whether it needs [private namespaces](crate::harness::system::namespaces).
     pub const fn needs_namespaces(self) -> bool {
         matches!(self, Self::Partition | Self::Weather | Self::Disk)
     }
@@ -120,7 +123,7 @@ pub fn configure(plan: ClusterPlan, kind: Kind) -> Result<(Cluster, Injector)> {
     let managers = kind.managers();
     let net = matches!(kind, Kind::Partition | Kind::Weather).then(|| Net::lay(managers)).transpose()?;
     let hosts = match (kind, &net) {
-        (_, Some(net)) => net.hosts(),
+        (_, Some(net)) => Hosts::in_network(net),
         (Kind::Clock, None) => Hosts { within: vec![clock::within(); managers], ..Hosts::default() },
         _ => Hosts::default(),
     };
@@ -179,10 +182,10 @@ pub async fn drill(
     let standing = term.step("Starting a cluster with long-running tasks", async |note| {
         cluster.start()?;
         let leader = cluster.ready(LIMIT, &note).await?;
-        let api = cluster.apis().get(leader.index).cloned().context("the leader is not a known manager")?;
+        let api = cluster.api(leader.index)?;
         let spec = idle_service(STANDING, "standing", TaskRuntime::Process, TASKS);
-        submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
-        Ok((Standing::look(&api, STANDING).await?, format!("{} managers", cluster.managers.len())))
+        let standing = Standing::start(cluster, &api, &run, spec, LIMIT, &note).await?;
+        Ok((standing, format!("{} managers", cluster.managers.len())))
     });
     let standing = standing.await?;
     let load = Load::start(cluster, &run, &mut rng)?;
@@ -195,13 +198,13 @@ pub async fn drill(
                 let (round, mut found) = round(cluster, means, &run, number, &mut rng, &note).await?;
                 load.must_run()?;
                 note.set("checking the tasks");
-                found.extend(standing.violations(&first(cluster)?, STANDING).await?);
+                found.extend(standing.violations(&cluster.api(0)?, STANDING).await?);
                 let summary = format!("{}; next write after {}", round.summary, millis(round.recovery));
                 rounds.push(round);
                 Ok((found, summary))
             })
             .await?;
-        found.iter().for_each(|violation| term.cross(&violation.to_string()));
+        term.violations(&found);
         violations.extend(found);
     }
     let last = term
@@ -209,15 +212,15 @@ pub async fn drill(
             "Comparing what all clients saw, and watching the tasks for longer than a lease",
             async |note| {
                 let (mut found, summary) = load.end(cluster, &run, &note).await?;
-                let api = first(cluster)?;
+                let api = cluster.api(0)?;
                 found.extend(watch_over_a_lease(cluster, &api, STANDING, &standing, &note).await?);
                 Ok((found, summary))
             },
         )
         .await?;
-    violations.extend(
-        last.into_iter().chain(disturbed(&rounds)).inspect(|violation| term.cross(&violation.to_string())),
-    );
+    let last: Vec<Violation> = last.into_iter().chain(disturbed(&rounds)).collect();
+    term.violations(&last);
+    violations.extend(last);
     print(term, &rounds);
     Ok(violations)
 }
@@ -264,8 +267,8 @@ impl Load {
         self.writers.stop().await;
         self.reading.shutdown(LIMIT).await;
         note.set("comparing");
-        let mut found = watch::compare(&first(cluster)?, run, &mut self.watchers).await?;
-        let (tally, history) = check_history(&first(cluster)?, run).await?;
+        let mut found = watch::compare(&cluster.api(0)?, run, &mut self.watchers).await?;
+        let (tally, history) = check_history(&cluster.api(0)?, run).await?;
         found.extend(history);
         found.extend(self.readers.violations());
         if tally.acknowledged == 0 {
@@ -355,10 +358,6 @@ fn disturbed(rounds: &[Round]) -> Option<Violation> {
     })
 }
 
-fn first(cluster: &Cluster) -> Result<Api> {
-    cluster.apis().into_iter().next().context("the cluster has no manager")
-}
-
 fn print(term: &Term, rounds: &[Round]) {
     let mut rows =
         vec![["FAULT", "FAULT → WRITE", "END → ALL BACK", "LEADER KEPT"].map(ToOwned::to_owned).to_vec()];
@@ -367,7 +366,7 @@ fn print(term: &Term, rounds: &[Round]) {
         rows.push(vec![round.summary.clone(), millis(round.recovery), millis(round.whole), kept.to_owned()]);
     }
     term.heading("Rounds");
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     let recovery: Spans = rounds.iter().map(|round| round.recovery).collect();
     term.quote(&format!("fault → next acknowledged write  {}", recovery.summary()));
 }

@@ -13,13 +13,16 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
 
 use crate::check::{Rule, Violation};
-use crate::cluster::Cluster;
-use crate::term::{Note, Term};
+use crate::harness::cluster::Cluster;
+use crate::harness::system::process::tail;
+use crate::harness::term::{Note, Term};
 
 /// Timeout of each wait for the cluster.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Timeout of the whole client.
 const PROGRAM: Duration = Duration::from_secs(300);
+/// Lines of the client's standard error that a failure shows.
+const LOG_LINES: usize = 12;
 
 /// What to run.
 #[derive(Clone, Debug)]
@@ -72,11 +75,11 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     let result = tokio::time::timeout(PROGRAM, listen(cluster, &mut child, term)).await;
     let violations = match result {
         Ok(result) => result?,
-        Err(_) => bail!("the client timed out; its standard error: {}", tail(&log)),
+        Err(_) => bail!("the client timed out; its standard error: {}", tail(&log, LOG_LINES)),
     };
     let status = child.wait().await?;
     let Some(violations) = violations.filter(|_| status.success()) else {
-        bail!("the client aborted ({status}): {}", tail(&log));
+        bail!("the client aborted ({status}): {}", tail(&log, LOG_LINES));
     };
     Ok(violations)
 }
@@ -154,10 +157,4 @@ async fn execute(cluster: &mut Cluster, request: &Request) -> Result<()> {
             }
         }
     }
-}
-
-fn tail(log: &Path) -> String {
-    let text = std::fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines.split_at(lines.len().saturating_sub(12)).1.join("\n")
 }

@@ -11,19 +11,19 @@ use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 use quorate_wire::api::{JobSpec, Placement};
 
-use crate::api::Api;
 use crate::check::Violation;
 use crate::check::tasks::same_instances;
-use crate::cluster::Cluster;
-use crate::drills::{Run, Standing, agent_faults, submit_and_settle};
-use crate::report::columns;
-use crate::term::{Note, Term};
-use crate::truth;
-use crate::wait::{Poll, until};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::drills::agent_faults;
+use crate::harness::clients::api::Api;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::{Note, Term};
+use crate::harness::truth;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::jobs::submit_and_settle;
+use crate::harness::workload::run::Run;
+use crate::harness::workload::standing::{STANDING, Standing};
 
-/// Namespace of the tasks that must survive the drill.
-pub(super) const STANDING: &str = "standing";
 /// Namespace of the jobs that show that an agent works.
 const PROOF: &str = "proof";
 /// Timeout of each wait.
@@ -56,15 +56,10 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             async |note| {
                 cluster.start()?;
                 let leader = cluster.ready(LIMIT, &note).await?;
-                let api = cluster
-                    .apis()
-                    .into_iter()
-                    .nth(leader.index)
-                    .context("the leader is not a known manager")?;
+                let api = cluster.api(leader.index)?;
                 let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
                 let spec = truth::marked(spec, cluster.directory());
-                submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
-                let standing = Standing::look(&api, STANDING).await?;
+                let standing = Standing::start(cluster, &api, &run, spec, LIMIT, &note).await?;
                 Ok(((api, standing), "all running".to_owned()))
             },
         )
@@ -80,7 +75,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
                 Ok((found, "its tasks kept running, and it adopted them".to_owned()))
             })
             .await?;
-        found.iter().for_each(|violation| term.cross(&violation.to_string()));
+        term.violations(&found);
         violations.extend(found);
     }
     let starts = cluster.directory().join("starts");
@@ -90,7 +85,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             Ok((standing.violations(&api, STANDING).await?, String::new()))
         })
         .await?;
-    found.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&found);
     violations.extend(found);
     print(term, &standing);
     let faults = agent_faults::Plan { rounds: plan.faults, on: plan.on, seed: plan.seed };
@@ -192,5 +187,5 @@ fn print(term: &Term, standing: &Standing) {
     rows.extend(
         standing.tasks.iter().map(|task| vec![task.id.clone(), task.node.clone(), task.instance.clone()]),
     );
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
 }

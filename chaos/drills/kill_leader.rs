@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use quorate_base::Clock;
 
 use crate::check::Violation;
-use crate::cluster::{Cluster, Leader};
-use crate::drills::{Run, Standing, check_history, submit_and_settle, watch_over_a_lease};
-use crate::probe::{Prober, Recorded, Recovery};
-use crate::report::{Spans, columns, millis};
-use crate::term::{Note, Term};
-use crate::workload::{Plan as WritePlan, TaskRuntime, Writers, idle_service};
+use crate::check::durations::{Spans, millis};
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::{Note, Term};
+use crate::harness::workload::probe::{Prober, Recorded, Recovery};
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::standing::{STANDING, Standing, watch_over_a_lease};
+use crate::harness::workload::writers::{Plan as WritePlan, Writers};
 
-/// Namespace of the tasks that must survive the drill.
-const STANDING: &str = "standing";
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -54,19 +54,19 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             cluster.start()?;
             let leader = cluster.ready(LIMIT, &note).await?;
             let summary =
-                format!("{} is the leader in term {}", leader_name(cluster, &leader), leader.seen.term);
+                format!("{} is the leader in term {}", cluster.manager_name(leader.index), leader.seen.term);
             Ok((leader, summary))
         })
         .await?;
-    let api = cluster.apis().get(leader.index).cloned().context("the leader is not a known manager")?;
+    let api = cluster.api(leader.index)?;
     let count = plan.standing;
     let runtime = plan.on.name();
     let title = format!("Starting {count} long-running tasks on the {runtime} runtime");
     let standing = term
         .step(&title, async |note| {
             let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
-            submit_and_settle(&api, &run, spec, LIMIT, &note).await?;
-            Ok((Standing::look_in(cluster.engines(), &api, STANDING).await?, "all running".to_owned()))
+            let standing = Standing::start(cluster, &api, &run, spec, LIMIT, &note).await?;
+            Ok((standing, "all running".to_owned()))
         })
         .await?;
 
@@ -78,7 +78,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
         let (round, touched) = term
             .step(&title, async |note| {
                 let round = round(cluster, &run, number, &note).await?;
-                let touched = standing.violations(&any_api(cluster)?, STANDING).await?;
+                let touched = standing.violations(&cluster.api(0)?, STANDING).await?;
                 let summary = format!(
                     "{} killed, next acknowledged write after {} ({} leads in term {})",
                     round.killed,
@@ -89,13 +89,13 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
                 Ok(((round, touched), summary))
             })
             .await?;
-        touched.iter().for_each(|violation| term.cross(&violation.to_string()));
+        term.violations(&touched);
         rounds.push(round);
         violations.extend(touched);
     }
 
     let touched = watch(cluster, &standing, term).await?;
-    touched.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&touched);
     violations.extend(touched);
 
     let (tally, found) = term
@@ -103,7 +103,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             note.set("waiting for calls in flight");
             writers.stop().await;
             note.set("comparing with the stored jobs");
-            let (tally, found) = check_history(&any_api(cluster)?, &run).await?;
+            let (tally, found) = check_history(&cluster.api(0)?, &run).await?;
             let summary = format!(
                 "{} acknowledged, {} refused, {} unknown, {} of them sent again elsewhere, by {} clients",
                 tally.acknowledged, tally.refused, tally.unknown, tally.repeated, tally.clients
@@ -111,7 +111,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             Ok(((tally, found), summary))
         })
         .await?;
-    found.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&found);
     violations.extend(found);
     if tally.acknowledged == 0 {
         bail!("no write was acknowledged: the drill proves nothing");
@@ -123,7 +123,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
 /// After the last kill: the standing tasks for longer than a lease.
 async fn watch(cluster: &mut Cluster, standing: &Standing, term: &Term) -> Result<Vec<Violation>> {
     term.step("Watching the long-running tasks for longer than a lease", async |note| {
-        let api = any_api(cluster)?;
+        let api = cluster.api(0)?;
         let touched = watch_over_a_lease(cluster, &api, STANDING, standing, &note).await?;
         let summary =
             if touched.is_empty() { "none was restarted, moved or lost" } else { "some were disrupted" };
@@ -137,7 +137,7 @@ pub(super) async fn round(cluster: &mut Cluster, run: &Run, number: u32, note: &
     let clock = Clock::system();
     note.set("waiting for a healthy cluster");
     let leader = cluster.ready(LIMIT, note).await?;
-    let killed = leader_name(cluster, &leader);
+    let killed = cluster.manager_name(leader.index);
     // Some writes under this leader first: a kill of an idle one proves little.
     let target = leader.seen.applied + 50;
     cluster.caught_up(leader.index, target, LIMIT, note).await?;
@@ -151,14 +151,7 @@ pub(super) async fn round(cluster: &mut Cluster, run: &Run, number: u32, note: &
     let Recovery { after, .. } = prober.next_acknowledged(&number.to_string(), at, LIMIT).await?;
 
     note.set("waiting for the new leader to settle");
-    let next = crate::wait::until("a leader that the survivors agree on", LIMIT, async || {
-        cluster.must_run()?;
-        Ok(match cluster.agreed_leader().await {
-            Ok(leader) => crate::wait::Poll::Done(leader),
-            Err(missing) => crate::wait::Poll::NotYet(missing),
-        })
-    })
-    .await?;
+    let next = cluster.elected("a leader that the survivors agree on", LIMIT).await?;
     if next.seen.term <= leader.seen.term {
         bail!(
             "{killed} was killed as leader of term {}, but the term is now {}",
@@ -173,21 +166,13 @@ pub(super) async fn round(cluster: &mut Cluster, run: &Run, number: u32, note: &
     let goal = next.seen.applied;
     let seen = cluster.caught_up(leader.index, goal, LIMIT, note).await?;
     Ok(Round {
-        leader: leader_name(cluster, &next),
+        leader: cluster.manager_name(next.index),
         term: next.seen.term,
         killed,
         recovery: after,
         catch_up: clock.monotonic().since(started),
         behind: seen.applied.saturating_sub(leader.seen.applied),
     })
-}
-
-fn leader_name(cluster: &Cluster, leader: &Leader) -> String {
-    cluster.managers.get(leader.index).map_or_else(String::new, |manager| manager.api.name.clone())
-}
-
-fn any_api(cluster: &Cluster) -> Result<crate::api::Api> {
-    cluster.apis().into_iter().next().context("the cluster has no manager")
 }
 
 fn print(term: &Term, rounds: &[Round]) {
@@ -208,7 +193,7 @@ fn print(term: &Term, rounds: &[Round]) {
         ]);
     }
     term.heading("Rounds");
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
     let recovery: Spans = rounds.iter().map(|round| round.recovery).collect();
     let catch_up: Spans = rounds.iter().map(|round| round.catch_up).collect();
     term.heading("Summary");

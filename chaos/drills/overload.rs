@@ -9,14 +9,14 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_base::Clock;
 
 use self::flood::Flood;
-use crate::bench::repair::Scene;
 use crate::check::Violation;
+use crate::check::durations::millis;
 use crate::check::overload::{Calls, Observed, check, peaks};
-use crate::cluster::Cluster;
-use crate::cluster::usage::Usage;
-use crate::drills::Run;
-use crate::report::millis;
-use crate::term::Term;
+use crate::harness::cluster::Cluster;
+use crate::harness::repair::Scene;
+use crate::harness::system::usage::Usage;
+use crate::harness::term::Term;
+use crate::harness::workload::run::Run;
 
 /// The runtimes of the cluster's agents.
 pub const RUNTIMES: [&str; 1] = Scene::RUNTIMES;
@@ -82,9 +82,7 @@ pub async fn drill(cluster: &mut Cluster, plan: Plan, term: &Term) -> Result<Vec
     }
     term.detail(&format!("{} elections", seen.elections));
     let violations = check(&seen);
-    for violation in &violations {
-        term.cross(&violation.to_string());
-    }
+    term.violations(&violations);
     ensure!(
         !violations.is_empty() || reached >= rate * MIN_OFFERED,
         "the harness offered only {reached:.0} of {rate:.0} jobs per second; raise --tasks-per-job"

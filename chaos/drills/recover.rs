@@ -9,14 +9,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use tokio::process::Command;
 
-use crate::api::Api;
 use crate::check::Violation;
-use crate::cluster::Cluster;
-use crate::drills::{Run, Standing, check_history, submit_and_settle, watch_over_a_lease};
-use crate::manual;
-use crate::term::Term;
-use crate::wait::{Poll, until};
-use crate::workload::{Plan as WritePlan, TaskRuntime, Writers, idle_service};
+use crate::drills::manual;
+use crate::harness::clients::cli::combined;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::Term;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::standing::{STANDING, Standing, watch_over_a_lease};
+use crate::harness::workload::writers::{Plan as WritePlan, Writers};
 
 /// The runbook for the loss of a majority.
 pub(super) const QUORUM_LOST: &str = "docs/operate/quorum-lost.md";
@@ -29,8 +31,6 @@ const DATA: &str = "/var/lib/quorate/manager";
 /// The configuration file and the backup directory in the runbooks.
 const CONFIG: &str = "/etc/quorate/manager.toml";
 const BACKUPS: &str = "/backup";
-/// Namespace of the tasks that must survive the drill.
-const STANDING: &str = "standing";
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(90);
 /// Writes before the loss.
@@ -98,10 +98,10 @@ pub(super) async fn begin(cluster: &mut Cluster, plan: &Plan, run: &Run, term: &
         .step(&title, async |note| {
             cluster.start()?;
             cluster.ready(LIMIT, &note).await?;
-            let api = first(cluster)?;
+            let api = cluster.api(0)?;
             let spec = idle_service(STANDING, "standing", plan.on, plan.standing);
-            submit_and_settle(&api, run, spec, LIMIT, &note).await?;
-            Ok((Standing::look_in(cluster.engines(), &api, STANDING).await?, "all running".to_owned()))
+            let standing = Standing::start(cluster, &api, run, spec, LIMIT, &note).await?;
+            Ok((standing, "all running".to_owned()))
         })
         .await?;
     term.step("Writing", async |note| {
@@ -216,8 +216,7 @@ async fn shell(cluster: &Cluster, step: &Step) -> Result<(i32, String)> {
         .kill_on_drop(true)
         .output();
     let output = tokio::time::timeout(LIMIT, output).await.context("the command timed out")??;
-    let text = [output.stdout, output.stderr].concat();
-    Ok((output.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).into_owned()))
+    Ok(combined(output))
 }
 
 /// Checks the tasks and the write history.
@@ -230,7 +229,7 @@ pub(super) async fn judge(
     let mut violations = term
         .step("Watching the long-running tasks for longer than a lease", async |note| {
             cluster.ready(LIMIT, &note).await?;
-            let api = first(cluster)?;
+            let api = cluster.api(0)?;
             let touched = watch_over_a_lease(cluster, &api, STANDING, standing, &note).await?;
             let text =
                 if touched.is_empty() { "none was restarted, moved or lost" } else { "some were disrupted" };
@@ -239,18 +238,14 @@ pub(super) async fn judge(
         .await?;
     let found = term
         .step("Checking the history", async |_| {
-            let (tally, found) = check_history(&first(cluster)?, run).await?;
+            let (tally, found) = check_history(&cluster.api(0)?, run).await?;
             ensure!(tally.acknowledged > 0, "no write was acknowledged: the drill proves nothing");
             Ok((found, format!("checked {} acknowledged writes", tally.acknowledged)))
         })
         .await?;
     violations.extend(found);
-    violations.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&violations);
     Ok(violations)
-}
-
-fn first(cluster: &Cluster) -> Result<Api> {
-    cluster.apis().into_iter().next().context("the cluster has no manager")
 }
 
 /// The commands of a runbook for a plaintext cluster.

@@ -12,13 +12,14 @@ use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 
 use crate::check::Violation;
-use crate::cli::Cli;
-use crate::cluster::{Cluster, secure};
-use crate::drills::kill_leader;
 use crate::drills::secure::console::Console;
-use crate::manual;
-use crate::term::Term;
-use crate::workload::{Plan as WritePlan, TaskRuntime};
+use crate::drills::{kill_leader, manual};
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::formation::Formation;
+use crate::harness::cluster::{Cluster, secure};
+use crate::harness::runtime::TaskRuntime;
+use crate::harness::term::Term;
+use crate::harness::workload::writers::Plan as WritePlan;
 
 /// The page whose section with the first `cluster init` forms the cluster.
 const MANUAL: &str = "docs/operate/cluster.md";
@@ -81,22 +82,14 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     let found = term
         .step("Searching for the secret", async |_| Box::pin(marker::search(cluster, &admin)).await)
         .await?;
-    found.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&found);
     violations.extend(found);
     Ok(violations)
 }
 
 /// Returns the CLI on the first manager, which has the admin context.
 async fn form(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Cli> {
-    term.step("Creating the hosts and their engines", async |_| {
-        let bed = cluster.create_bed().await?;
-        let names: Vec<String> = bed.hosts.iter().map(|host| host.name.clone()).collect();
-        for name in &names {
-            bed.add_engine(name, false).await?;
-        }
-        Ok(((), names.join(", ")))
-    })
-    .await?;
+    Box::pin(Formation::default().create_hosts(cluster, term)).await?;
     cluster.managers_are_nodes = true;
     let steps = manual::steps(&plan.root, MANUAL)?;
     let init = steps.iter().find(|step| step.command.starts_with("quorate cluster init"));
@@ -113,7 +106,7 @@ async fn form(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Cli> {
         formed == (cluster.plan.managers, cluster.plan.agents),
         "{MANUAL} starts {formed:?} managers and agents"
     );
-    let admin = Cli::on(cluster.bed()?.host(&init.host)?).await?;
+    let admin = cluster.bed()?.host(&init.host)?.cli().await?;
     term.step("Waiting for all voters and nodes", async |note| {
         Ok((Box::pin(secure::authorize(cluster, &admin, &note)).await?, String::new()))
     })

@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::api::Api;
 use crate::check::Violation;
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::cluster::process::Process;
-use crate::drills::{Run, Standing, check_history, watch_over_a_lease};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
-use crate::workload::{Plan as WritePlan, Writers};
+use crate::harness::clients::api::Api;
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::Cluster;
+use crate::harness::system::process::Process;
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, retry, until};
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::standing::{STANDING, Standing, watch_over_a_lease};
+use crate::harness::workload::writers::{Plan as WritePlan, Writers};
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -49,12 +50,12 @@ struct Upgrade<'a> {
 /// # Errors
 /// A compatibility check fails, or a wait times out.
 pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
-    let old = Cli::new(&cluster.plan.quorate, cluster).await?;
-    let new = Cli::new(&plan.new, cluster).await?;
+    let old = cluster.cli(&cluster.plan.quorate).await?;
+    let new = cluster.cli(&plan.new).await?;
     ensure!(old.version != new.version, "both executables are version {}", old.version);
     let run = Run::begin(cluster)?;
     let apis = cluster.apis();
-    let api = apis.first().cloned().context("the cluster has no manager")?;
+    let api = cluster.api(0)?;
     let mut upgrade = Upgrade { cluster, term, run: run.clone(), old, new, api };
 
     let standing = upgrade.start().await?;
@@ -63,7 +64,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
     Box::pin(upgrade.check_upgraded()).await?;
     writers.stop().await;
     let violations = upgrade.violations(&standing).await?;
-    violations.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&violations);
     Ok(violations)
 }
 
@@ -74,7 +75,7 @@ impl Upgrade<'_> {
             self.cluster.start()?;
             self.cluster.ready(LIMIT, &note).await?;
             jobs::start_standing(&self.old).await?;
-            let standing = Standing::look(&self.api, jobs::STANDING).await?;
+            let standing = Standing::look(&self.api, STANDING).await?;
             ensure!(standing.instances.len() == 6, "expected six running tasks: {standing:?}");
             Ok((standing, "each agent runs a container and a process".to_owned()))
         };
@@ -116,7 +117,7 @@ impl Upgrade<'_> {
             restart_as(&mut self.cluster.agents[index].process, &self.new.path).await?;
             until("the agent to register", LIMIT, async || {
                 self.cluster.must_run()?;
-                let nodes = retry("the nodes", async || self.api.nodes().await).await?;
+                let nodes = retry("the nodes", LIMIT, async || self.api.nodes().await).await?;
                 let node = nodes.into_iter().find(|node| node.name == name);
                 let version = node.context("the node is gone")?.agent_version;
                 let summary = format!("it reports version {version}");
@@ -212,8 +213,7 @@ impl Upgrade<'_> {
 
     async fn violations(&mut self, standing: &Standing) -> Result<Vec<Violation>> {
         let work = async |note| {
-            let mut found =
-                watch_over_a_lease(self.cluster, &self.api, jobs::STANDING, standing, &note).await?;
+            let mut found = watch_over_a_lease(self.cluster, &self.api, STANDING, standing, &note).await?;
             let (tally, lost) = check_history(&self.api, &self.run).await?;
             ensure!(tally.acknowledged > 0, "no write was acknowledged: the drill proves nothing");
             found.extend(lost);
@@ -227,12 +227,4 @@ async fn restart_as(process: &mut Process, executable: &Path) -> Result<()> {
     process.stop(LIMIT).await?;
     process.set_executable(executable);
     process.start().map(drop)
-}
-
-/// Repeats a call that may fail during an election or until the cluster has settled.
-async fn retry<T>(what: &str, call: impl AsyncFn() -> Result<T>) -> Result<T> {
-    until(what, LIMIT, async || {
-        Ok(call().await.map_or_else(|error| Poll::NotYet(format!("{error:#}")), Poll::Done))
-    })
-    .await
 }

@@ -6,15 +6,18 @@ use anyhow::{Context as _, Result, bail};
 use quorate_base::{Clock, RequestId, Rng, TaskGroup};
 use quorate_client::Options;
 
-use crate::api::Api;
 use crate::check::Violation;
+use crate::check::durations::millis;
 use crate::check::watches::{self, Objects, Watched};
-use crate::cluster::Cluster;
-use crate::drills::{Run, check_history, kill_leader};
-use crate::report::{columns, millis};
-use crate::term::Term;
-use crate::watcher::{Watcher, of_job, of_task};
-use crate::workload::{NAMESPACE, Plan as WritePlan, TaskRuntime, Writers, idle_service};
+use crate::drills::kill_leader;
+use crate::harness::clients::api::Api;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::Term;
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::run::{Run, check_history};
+use crate::harness::workload::watcher::{Watcher, of_job, of_task};
+use crate::harness::workload::writers::{Plan as WritePlan, Writers};
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -80,7 +83,7 @@ pub async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Ve
             Ok((found, format!("{events} changes")))
         })
         .await?;
-    violations.iter().for_each(|violation| term.cross(&violation.to_string()));
+    term.violations(&violations);
     if watchers.iter().all(|watcher| watcher.broken() == 0) {
         bail!("no watcher lost its manager: the drill proves nothing");
     }
@@ -107,8 +110,7 @@ pub(super) async fn compare(api: &Api, run: &Run, watchers: &mut [Watcher]) -> R
     for number in 0..LISTS {
         let id: RequestId = run.ids.generate();
         let spec = idle_service("last", &format!("last-{number}"), TaskRuntime::Fake, 0);
-        let last = api.create(spec, &id, Duration::from_secs(10)).await;
-        let last = last.map_err(|refused| anyhow::anyhow!("{}", refused.error))?;
+        let last = api.create(spec, &id, Duration::from_secs(10)).await?;
         for watcher in watchers.iter_mut() {
             watcher.reached(last.revision, LIMIT).await?;
         }
@@ -132,5 +134,5 @@ fn print(term: &Term, watchers: &[Watcher]) {
         let numbers = [seen.since, seen.events.len() as u64, watcher.broken()].map(|n| n.to_string());
         rows.push([vec![seen.name], numbers.to_vec()].concat());
     }
-    columns(&rows).iter().for_each(|line| term.quote(line));
+    term.table(&rows);
 }

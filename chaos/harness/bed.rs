@@ -1,21 +1,20 @@
 //! The multi-host test bed: hosts are sets of namespaces on one bridge, and each can run its own Docker engine.
 //!
-//! The bridge is in the harness's [private namespaces](crate::namespaces) and has no uplink, so the machine's own
-//! routes, firewall and engine are untouched.
+//! The bridge is in the harness's [private namespaces](crate::harness::system::namespaces) and has no uplink,
+//! so the machine's own routes, firewall and engine are untouched.
 
 pub mod engine;
-pub mod form;
 pub mod host;
-pub mod script;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::bed::engine::Engine;
-use crate::bed::host::Host;
-use crate::namespaces::{self, run};
+use crate::harness::bed::engine::Engine;
+use crate::harness::bed::host::Host;
+use crate::harness::runtime::IMAGE;
+use crate::harness::system::namespaces::{self, run};
 
 /// The harness's own address on the bridge.
 pub const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 254);
@@ -29,13 +28,13 @@ pub struct Bed {
     /// The hosts, at 10.0.0.1 and up, as in the manual.
     pub hosts: Vec<Host>,
     /// The images that each engine gets.
-    images: Vec<String>,
+    pub(crate) images: Vec<String>,
     directory: PathBuf,
 }
 
 impl Bed {
-    /// Creates hosts with these names. `directory` must be a [run's directory](crate::cluster::scratch), whose clean-up
-    /// also ends the hosts' containers and removes their cgroups.
+    /// Creates hosts with these names. `directory` must be a [run's directory](crate::harness::system::scratch),
+    /// whose clean-up also ends the hosts' containers and removes their cgroups.
     ///
     /// # Errors
     /// The harness is not in private namespaces, or a host cannot be set up.
@@ -49,7 +48,7 @@ impl Bed {
             let address = Ipv4Addr::new(10, 0, 0, number);
             hosts.push(Host::create(name, address, directory.join("hosts").join(name)).await?);
         }
-        let images = vec![crate::workload::IMAGE.to_owned()];
+        let images = vec![IMAGE.to_owned()];
         Ok(Self { engines: Vec::new(), hosts, images, directory: directory.to_owned() })
     }
 

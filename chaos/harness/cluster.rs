@@ -2,17 +2,12 @@
 
 pub mod balancer;
 pub mod config;
-pub mod disk;
+pub(crate) mod dev;
 pub mod etcd;
+pub(crate) mod fleet;
+pub mod formation;
 pub mod hosts;
-pub mod net;
-pub mod ports;
-pub mod process;
-pub mod proxies;
-pub mod scratch;
 pub(crate) mod secure;
-pub mod sweep;
-pub mod usage;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -22,17 +17,18 @@ use nix::sys::signal::Signal;
 use quorate_base::Clock;
 use quorate_base::time::Mono;
 
-use crate::api::{Api, ManagerStatus};
-use crate::bed::Bed;
-use crate::bed::engine::Socket;
-use crate::cluster::config::{AgentFiles, ManagerFiles};
-use crate::cluster::disk::Disk;
-use crate::cluster::hosts::Hosts;
-use crate::cluster::process::Process;
-use crate::cluster::proxies::{End, Proxies};
-use crate::cluster::scratch::Scratch;
-use crate::term::Note;
-use crate::wait::{Poll, until};
+use crate::harness::bed::Bed;
+use crate::harness::bed::engine::Socket;
+use crate::harness::clients::api::{Api, ManagerStatus};
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::config::{AgentFiles, ManagerFiles};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::faults::disk::Disk;
+use crate::harness::faults::proxies::{End, Proxies};
+use crate::harness::system::process::Process;
+use crate::harness::system::scratch::Scratch;
+use crate::harness::term::Note;
+use crate::harness::wait::{Poll, until};
 
 /// Timeout of a graceful shutdown.
 const STOP: Duration = Duration::from_secs(20);
@@ -56,6 +52,21 @@ pub struct Plan {
     pub documented_ports: bool,
     /// Whether agents connect through proxies that can cut the connection. Needs an async runtime.
     pub proxied: bool,
+}
+
+impl Plan {
+    /// A cluster on any free ports, without proxies and with a lease of five seconds.
+    pub fn new(quorate: &Path, managers: usize, agents: usize, runtimes: &[&'static str]) -> Self {
+        Self {
+            quorate: quorate.to_owned(),
+            managers,
+            agents,
+            runtimes: runtimes.to_vec(),
+            lease: Duration::from_secs(5),
+            documented_ports: false,
+            proxied: false,
+        }
+    }
 }
 
 /// One manager.
@@ -252,6 +263,25 @@ impl Cluster {
         self.managers.iter().map(|manager| manager.api.clone()).collect()
     }
 
+    /// The API of the manager at `index`.
+    ///
+    /// # Errors
+    /// There is no such manager.
+    pub fn api(&self, index: usize) -> Result<Api> {
+        Ok(self.managers.get(index).context("no such manager")?.api.clone())
+    }
+
+    /// The name of the manager at `index`; empty if there is none.
+    pub fn manager_name(&self, index: usize) -> String {
+        self.managers.get(index).map_or_else(String::new, |manager| manager.files.name.clone())
+    }
+
+    /// The CLI `executable`, set up for this plaintext cluster.
+    pub(crate) async fn cli(&self, executable: &Path) -> Result<Cli> {
+        let cli = Cli::local(executable, self.directory()).await?.with("QUORATE_MANAGERS", &self.addresses());
+        Ok(if self.bed.is_some() { cli.with("QUORATE_SECURITY", "plaintext-anywhere") } else { cli })
+    }
+
     /// The addresses of all managers' APIs.
     pub fn api_addresses(&self) -> Vec<String> {
         self.managers.iter().map(|manager| manager.files.api.clone()).collect()
@@ -291,6 +321,18 @@ impl Cluster {
         .await?;
         self.scratch.note_cluster(&leader.seen.cluster_id)?;
         Ok(leader)
+    }
+
+    /// Waits until all running managers agree on a leader. Unlike [`Cluster::ready`], it does not wait for agents.
+    ///
+    /// # Errors
+    /// `limit` expires while it waits for `what`, or a process exits.
+    pub async fn elected(&mut self, what: &str, limit: Duration) -> Result<Leader> {
+        until(what, limit, async || {
+            self.must_run()?;
+            Ok(self.agreed_leader().await.map_or_else(Poll::NotYet, Poll::Done))
+        })
+        .await
     }
 
     /// The leader, if all running managers agree on it.
@@ -359,7 +401,7 @@ impl Cluster {
         limit: Duration,
         note: &Note,
     ) -> Result<ManagerStatus> {
-        let api = self.managers.get(index).context("no such manager")?.api.clone();
+        let api = self.api(index)?;
         until(&format!("{} to catch up", api.name), limit, async || {
             self.must_run()?;
             let look = match api.status().await {

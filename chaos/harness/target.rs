@@ -1,4 +1,6 @@
-//! The common interface through which Quorate and etcd are benchmarked.
+//! The common interface through which Quorate and etcd are benchmarked and given the same faults.
+
+pub mod pair;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +13,26 @@ use quorate_base::{Clock, RequestIds, TaskGroup};
 use quorate_wire::api::{JobSpec, ObjectKind, WatchRequest};
 use quorate_wire::status::{ApiError, Reason};
 use tonic::Streaming;
+use tonic::transport::Endpoint;
 
-use crate::api::{Ack, Api};
-use crate::bench::load::TRY;
-use crate::bench::machine;
-use crate::cluster::Cluster;
-use crate::cluster::disk::Disk;
-use crate::cluster::etcd::EtcdCluster;
-use crate::cluster::process::Process;
-use crate::etcd::{Etcd, Watching};
-use crate::probe::Writes;
-use crate::term::Note;
-use crate::workload::{TaskRuntime, idle_service};
+use crate::harness::clients::api::{Ack, Api};
+use crate::harness::clients::etcd::{Etcd, Watching};
+use crate::harness::cluster::Cluster;
+use crate::harness::cluster::etcd::EtcdCluster;
+use crate::harness::faults::disk::Disk;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::system::machine;
+use crate::harness::system::process::Process;
+use crate::harness::term::Note;
+use crate::harness::workload::probe::Writes;
+use crate::harness::workload::run::Run;
 
 /// Bytes of what one write stores: a job's specification, a key's value.
 pub const PAYLOAD: usize = 256;
+/// Timeout of one call.
+pub const TRY: Duration = Duration::from_secs(10);
+/// Flow-control window of a narrow connection, in bytes.
+const NARROW: u32 = 4 << 10;
 /// Timeout for recovery after a fault.
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -132,6 +139,18 @@ pub struct Ours {
     pub version: String,
 }
 
+impl Ours {
+    /// Takes over a cluster, running or not.
+    ///
+    /// # Errors
+    /// The history cannot be created, or the executable cannot be run.
+    pub fn new(cluster: Cluster) -> Result<Self> {
+        let Run { ids, group, .. } = Run::begin(&cluster)?;
+        let version = machine::version(&cluster.plan.quorate)?;
+        Ok(Self { cluster, ids, group, version })
+    }
+}
+
 impl Target for Ours {
     type Member = Manager;
 
@@ -211,7 +230,7 @@ impl Member for Manager {
     }
 
     fn narrow(&self) -> Result<Self> {
-        let api = Api::through(&self.api.name, &self.api.address, &self.api.credentials, machine::narrow)?;
+        let api = Api::through(&self.api.name, &self.api.address, &self.api.credentials, narrow_window)?;
         Ok(Self { api, ids: Arc::clone(&self.ids) })
     }
 
@@ -290,6 +309,11 @@ fn job(key: &str) -> JobSpec {
     spec
 }
 
+/// Sets flow-control windows so small that a stalled reader causes backpressure at once.
+fn narrow_window(endpoint: Endpoint) -> Endpoint {
+    endpoint.initial_stream_window_size(NARROW)
+}
+
 fn split(key: &str) -> (&str, &str) {
     key.split_once('/').unwrap_or(("default", key))
 }
@@ -361,7 +385,7 @@ impl Member for EtcdMember {
     }
 
     fn narrow(&self) -> Result<Self> {
-        let api = Etcd::through(&self.api.name, &self.api.address, machine::narrow)?;
+        let api = Etcd::through(&self.api.name, &self.api.address, narrow_window)?;
         Ok(Self { api, bytes: self.bytes })
     }
 

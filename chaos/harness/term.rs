@@ -9,6 +9,8 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_base::{Clock, format_duration};
 
+use crate::check::Violation;
+
 const FRAMES: [char; 8] = ['⠋', '⠙', '⠹', '⠸', '⠴', '⠦', '⠧', '⠇'];
 /// Redraw interval on a terminal.
 const REDRAW: Duration = Duration::from_millis(100);
@@ -89,6 +91,16 @@ impl Term {
         self.say(&format!("  {} {text}", self.paint(Style::Bad, "✘")));
     }
 
+    /// Prints rows as aligned columns, indented below a step.
+    pub fn table(&self, rows: &[Vec<String>]) {
+        columns(rows).iter().for_each(|line| self.quote(line));
+    }
+
+    /// Prints each violation as a failure.
+    pub fn violations(&self, violations: &[Violation]) {
+        violations.iter().for_each(|violation| self.cross(&violation.to_string()));
+    }
+
     /// Runs one step, showing its progress and then its result and duration. `work` returns a value and a summary.
     ///
     /// # Errors
@@ -162,6 +174,23 @@ impl Term {
     }
 }
 
+/// Lines of columns, each as wide as its widest cell, two spaces between; the last column is not padded.
+pub fn columns(rows: &[Vec<String>]) -> Vec<String> {
+    let width = |column: usize| {
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count())
+            .max()
+            .unwrap_or_default()
+    };
+    let widths: Vec<usize> = (0..rows.iter().map(Vec::len).max().unwrap_or_default()).map(width).collect();
+    let line = |row: &Vec<String>| {
+        let padded = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
+        padded.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}
+
 /// Truncates to one terminal line, so that it can be erased.
 fn cut(line: &str) -> String {
     line.chars().take(100).collect()
@@ -188,6 +217,12 @@ mod tests {
     fn times_are_short() {
         assert_eq!(rounded(Duration::from_micros(4_321)), "4ms");
         assert_eq!(rounded(Duration::from_millis(12_345)), "12s300ms");
+    }
+
+    #[test]
+    fn columns_line_up_by_characters() {
+        let rows = [vec!["é".to_owned(), "x".to_owned()], vec!["long".to_owned(), "y".to_owned()]];
+        assert_eq!(columns(&rows), ["é     x", "long  y"]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -3,21 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use quorate_wire::api::{JobSpec, Task, TaskState};
 use quorate_wire::common::Runtime;
-use tokio::process::Command;
 
-use crate::bed::engine::Socket;
 use crate::check::tasks::{InstanceFact, TaskFact};
-use crate::cluster::scratch::began;
-use crate::cluster::sweep::container_prefix;
-
-/// Timeout of a Docker command.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::harness::bed::engine::Socket;
+use crate::harness::clients::docker;
+use crate::harness::system::procfs::{began, pids};
+use crate::harness::system::sweep::container_prefix;
 
 /// Environment variable that tags a process with its run directory.
 const MARK: &str = "CHAOS_RUN";
@@ -107,17 +102,15 @@ pub fn marked(mut spec: JobSpec, directory: &Path) -> JobSpec {
 /// When the engine does not respond.
 pub async fn running(directory: &Path, engine_of: Option<&str>) -> Result<BTreeSet<String>> {
     let mark = format!("{MARK}={}", directory.display());
-    let entries = fs::read_dir("/proc")?.flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     let is_marked = |pid: &u32| {
         let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         environ.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
     };
-    let marked = pids.filter(is_marked).filter_map(|pid| Some(format!("{pid}:{}", began(pid)?)));
+    let marked = pids().filter(is_marked).filter_map(|pid| Some(format!("{pid}:{}", began(pid)?)));
     let mut found: BTreeSet<String> = marked.collect();
     if let Some(cluster_id) = engine_of {
         let name = format!("name=^/{}", container_prefix(cluster_id));
-        let listed = docker(&["ps", "--no-trunc", "--quiet", "--filter", &name]).await?;
+        let listed = docker::run(&["ps", "--no-trunc", "--quiet", "--filter", &name]).await?;
         found.extend(listed.split_whitespace().map(ToOwned::to_owned));
     }
     Ok(found)
@@ -126,10 +119,10 @@ pub async fn running(directory: &Path, engine_of: Option<&str>) -> Result<BTreeS
 async fn inspect(ids: &[&str], engines: &[Socket]) -> Result<BTreeMap<String, InstanceFact>> {
     const FORMAT: &str = "{{.Id}} {{.State.Running}} {{.State.StartedAt}} pid={{.State.Pid}}";
     let command = [&["inspect", "--format", FORMAT], ids].concat();
-    let mut listed = if engines.is_empty() { docker(&command).await? } else { String::new() };
+    let mut listed = if engines.is_empty() { docker::run(&command).await? } else { String::new() };
     for engine in engines {
         let host = format!("--host=unix://{}", engine.path.display());
-        listed += &docker(&[&[host.as_str()], command.as_slice()].concat()).await?;
+        listed += &docker::run(&[&[host.as_str()], command.as_slice()].concat()).await?;
     }
     let mut facts: BTreeMap<String, InstanceFact> =
         ids.iter().map(|id| ((*id).to_owned(), InstanceFact::Gone)).collect();
@@ -142,46 +135,10 @@ async fn inspect(ids: &[&str], engines: &[Socket]) -> Result<BTreeMap<String, In
     Ok(facts)
 }
 
-/// The host name that the engine gave a container.
-///
-/// # Errors
-/// The engine does not respond.
-pub async fn hostname(container: &str) -> Result<String> {
-    Ok(docker(&["inspect", "--format", "{{.Config.Hostname}}", container]).await?.trim().to_owned())
-}
-
-/// The engine's version.
-///
-/// # Errors
-/// No engine responds.
-pub async fn engine_version() -> Result<String> {
-    Ok(docker(&["version", "--format", "{{.Server.Version}}"]).await?.trim().to_owned())
-}
-
-/// Whether the engine has an image.
-pub async fn has_image(image: &str) -> bool {
-    docker(&["image", "inspect", "--format", "{{.Id}}", image]).await.is_ok_and(|id| !id.trim().is_empty())
-}
-
-/// Runs `docker` and returns its output. Unknown ids are omitted from the output and are not an error.
-async fn docker(args: &[&str]) -> Result<String> {
-    let mut command = Command::new("docker");
-    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(REQUEST_TIMEOUT, command.output())
-        .await
-        .context("the Docker engine does not respond")?
-        .context("cannot run docker")?;
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    if !output.status.success() && !stderr.contains("No such object") {
-        bail!("docker {}: {}", args.first().copied().unwrap_or_default(), stderr.trim());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::workload::{TaskRuntime, idle_service};
+    use crate::harness::runtime::{TaskRuntime, idle_service};
 
     fn task_as(instance: &str) -> TaskFact {
         TaskFact {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use quorate_base::{Clock, format_duration};
 
-use crate::term::Note;
+use crate::harness::term::Note;
 
-/// Poll interval.
+/// The pause between polls, unless the caller chooses one.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result of one poll.
@@ -19,6 +19,11 @@ pub enum Poll<T> {
 }
 
 impl<T> Poll<T> {
+    /// Done once a call succeeds; its error is what is missing.
+    pub fn of(attempt: Result<T>) -> Self {
+        attempt.map_or_else(|error| Self::NotYet(format!("{error:#}")), Self::Done)
+    }
+
     /// Shows what is missing as the running step's progress.
     pub fn noted(self, note: &Note) -> Self {
         if let Self::NotYet(missing) = &self {
@@ -32,7 +37,24 @@ impl<T> Poll<T> {
 ///
 /// # Errors
 /// `look` fails, or `limit` expires. A timeout includes what was missing at the last poll.
-pub async fn until<T>(
+pub async fn until<T>(what: &str, limit: Duration, look: impl AsyncFnMut() -> Result<Poll<T>>) -> Result<T> {
+    until_every(POLL_INTERVAL, what, limit, look).await
+}
+
+/// Repeats a call until it succeeds, for example across an election.
+///
+/// # Errors
+/// `limit` expires. The error includes that of the last call.
+pub async fn retry<T>(what: &str, limit: Duration, call: impl AsyncFn() -> Result<T>) -> Result<T> {
+    until(what, limit, async || Ok(Poll::of(call().await))).await
+}
+
+/// Like [`until`], with a pause of `interval` between polls.
+///
+/// # Errors
+/// As [`until`].
+pub async fn until_every<T>(
+    interval: Duration,
     what: &str,
     limit: Duration,
     mut look: impl AsyncFnMut() -> Result<Poll<T>>,
@@ -47,7 +69,7 @@ pub async fn until<T>(
         if clock.monotonic() >= deadline {
             bail!("timed out waiting for {what} after {}: {missing}", format_duration(limit));
         }
-        clock.sleep(POLL_INTERVAL).await;
+        clock.sleep(interval).await;
     }
 }
 
@@ -64,6 +86,13 @@ mod tests {
         })
         .await;
         assert_eq!(seen.unwrap(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_retry_gives_up_with_the_last_error_and_its_cause() {
+        let call = async || Err::<(), _>(anyhow::anyhow!("no leader").context("cannot ask m1"));
+        let error = retry("the nodes", Duration::from_secs(1), call).await.unwrap_err();
+        assert_eq!(error.to_string(), "timed out waiting for the nodes after 1s: cannot ask m1: no leader");
     }
 
     #[tokio::test(start_paused = true)]

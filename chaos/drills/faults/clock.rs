@@ -8,8 +8,9 @@ use anyhow::{Context as _, Result};
 use quorate_base::Rng;
 
 use super::{ActiveFault, LIMIT};
-use crate::cluster::Cluster;
-use crate::wait::{Poll, until};
+use crate::harness::cluster::Cluster;
+use crate::harness::term::Note;
+use crate::harness::wait::{Poll, until};
 
 /// How long a fault lasts, in milliseconds.
 const SPAN: (u64, u64) = (2_000, 4_000);
@@ -179,5 +180,5 @@ async fn restart(cluster: &mut Cluster, index: usize) -> Result<()> {
     manager.process.stop(LIMIT).await?;
     manager.process.start()?;
     let goal = cluster.leader_of(|other| other != index).await.map_or(0, |leader| leader.seen.applied);
-    cluster.caught_up(index, goal, LIMIT, &crate::term::Note::default()).await.map(drop)
+    cluster.caught_up(index, goal, LIMIT, &Note::default()).await.map(drop)
 }

@@ -9,8 +9,8 @@ use nix::sys::signal::Signal;
 use quorate_base::Rng;
 
 use super::{ActiveFault, LIMIT};
-use crate::cluster::{Cluster, Manager};
-use crate::wait::{Poll, until};
+use crate::harness::cluster::{Cluster, Manager};
+use crate::harness::wait::{Poll, until};
 
 /// How long a fault lasts, in milliseconds.
 const SPAN: (u64, u64) = (1_000, 3_000);

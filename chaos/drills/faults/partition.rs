@@ -7,7 +7,7 @@ use anyhow::Result;
 use quorate_base::Rng;
 
 use super::ActiveFault;
-use crate::cluster::net::Net;
+use crate::harness::faults::net::Net;
 
 /// How long a partition lasts, in milliseconds.
 const SPAN: (u64, u64) = (1_500, 4_000);

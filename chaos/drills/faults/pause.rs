@@ -8,9 +8,9 @@ use quorate_base::{Clock, Rng};
 
 use super::{ActiveFault, LIMIT};
 use crate::check::{Rule, Violation};
-use crate::cluster::{Cluster, Leader};
-use crate::metrics;
-use crate::wait::{Poll, until};
+use crate::harness::clients::metrics;
+use crate::harness::cluster::{Cluster, Leader};
+use crate::harness::wait::{Poll, until};
 
 /// Metric: assignments sent to agents.
 const ORDERS: &str = "quorate_agent_assignments_sent_total";

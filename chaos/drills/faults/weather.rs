@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result};
 use quorate_base::Rng;
 
 use super::{ActiveFault, LIMIT};
-use crate::cluster::net::Net;
-use crate::cluster::process::{Process, Program};
-use crate::queue::{Impairment, NUMBER};
+use crate::harness::faults::net::Net;
+use crate::harness::faults::queue::{Impairment, NUMBER};
+use crate::harness::system::process::{Process, Program};
 
 /// How long it lasts, in milliseconds.
 const SPAN: (u64, u64) = (2_000, 5_000);

@@ -13,11 +13,11 @@ use quorate_base::{Clock, RequestIds};
 use quorate_wire::api::{BatchSpec, JobSpec, JobStatus, job_spec::Kind};
 use quorate_wire::status::{ApiError, Reason};
 
-use crate::api::Api;
 use crate::check::overload::Calls;
-use crate::term::Note;
-use crate::wait::{Poll, until};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::harness::clients::api::Api;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::term::Note;
+use crate::harness::wait::{Poll, until};
 
 const NAMESPACE: &str = "flood";
 /// Submissions in flight at most.

@@ -6,13 +6,13 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use super::LIMIT;
-use crate::api::Api;
 use crate::check::{Rule, Violation};
-use crate::cli::Cli;
-use crate::cluster::balancer::{self, Kind};
-use crate::cluster::{Cluster, secure};
-use crate::term::{Note, Term};
-use crate::wait::{Poll, until};
+use crate::harness::clients::api::Api;
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::balancer::{self, Kind};
+use crate::harness::cluster::{Cluster, secure};
+use crate::harness::term::{Note, Term};
+use crate::harness::wait::{Poll, until};
 
 /// The load balancers run in the harness's own network namespace.
 const BALANCERS: [(Kind, Ipv4Addr); 2] =
@@ -44,7 +44,7 @@ pub(super) async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Re
         let api = Api::through(kind.name(), &format!("{own}:7443"), &credentials, |endpoint| endpoint)?;
         until(&format!("a route through {}", api.name), LIMIT, async || {
             process.must_run()?;
-            Ok(api.status().await.map_or_else(|error| Poll::NotYet(format!("{error:#}")), Poll::Done))
+            Ok(Poll::of(api.status().await))
         })
         .await?;
         processes.push(process);
@@ -52,10 +52,7 @@ pub(super) async fn drill(cluster: &mut Cluster, root: &Path, term: &Term) -> Re
     }
     let mut violations = check(&cli, &routes, "before", term).await?;
     cluster.kill_manager(leader).await?;
-    until("a new leader", LIMIT, async || {
-        Ok(cluster.agreed_leader().await.map_or_else(Poll::NotYet, Poll::Done))
-    })
-    .await?;
+    cluster.elected("a new leader", LIMIT).await?;
     violations.extend(check(&cli, &routes[1..], "after", term).await?);
     cluster.start_manager(leader)?;
     cluster.ready(LIMIT, &note).await?;

@@ -3,11 +3,10 @@
 use anyhow::{Context as _, Result, ensure};
 
 use super::LIMIT;
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::cluster::secure::{Site, all_vote, join_tokens};
-use crate::manual::Step;
-use crate::term::Term;
+use crate::drills::manual::Step;
+use crate::harness::cluster::Cluster;
+use crate::harness::cluster::secure::{Site, all_vote, join_tokens};
+use crate::harness::term::Term;
 
 /// The manual's backup directory, which outlives every host.
 const BACKUPS: &str = "/backup/";
@@ -28,7 +27,7 @@ impl Console {
     pub(super) async fn execute(&mut self, cluster: &mut Cluster, step: &Step, term: &Term) -> Result<()> {
         term.command(&format!("{}$ {}", step.host, step.command));
         let command = step.command.replace(BACKUPS, &format!("{}/", cluster.directory().display()));
-        let cli = Cli::on(cluster.bed()?.host(&step.host)?).await?;
+        let cli = cluster.bed()?.host(&step.host)?.cli().await?;
         let printed = match command.as_str() {
             "systemctl stop quorate" => return cluster.process(&step.host)?.stop(LIMIT).await,
             "systemctl start quorate" => return cluster.process(&step.host)?.start().map(drop),

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, ensure};
 
 use crate::check::{Rule, Violation, leaks};
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::workload::IMAGE;
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::Cluster;
+use crate::harness::runtime::IMAGE;
 
 const SECRET: &str = "secret-7f3a9c1e5b2d8046-Zq";
 /// An ordinary environment value of the same job. Finding it shows that the search can read a format.

@@ -8,13 +8,12 @@ use nix::sys::signal::Signal;
 use super::LIMIT;
 use super::console::Console;
 use crate::check::Violation;
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::drills::Run;
+use crate::drills::manual::{self, Step};
 use crate::drills::recover::{PLAINTEXT, Plan, QUORUM_LOST, RESTORE, begin, judge};
-use crate::manual::{self, Step};
-use crate::term::Term;
-use crate::wait::{Poll, until};
+use crate::harness::cluster::Cluster;
+use crate::harness::term::Term;
+use crate::harness::wait::{Poll, until};
+use crate::harness::workload::run::Run;
 
 pub(super) async fn drill(cluster: &mut Cluster, plan: &Plan, term: &Term) -> Result<Vec<Violation>> {
     let run = Run::begin(cluster)?;
@@ -54,7 +53,7 @@ fn steps(plan: &Plan, runbook: &str) -> Result<Vec<Step>> {
 
 /// The runbook's first command must report the loss.
 async fn confirm_loss(cluster: &mut Cluster, step: &Step) -> Result<()> {
-    let cli = Cli::on(cluster.bed()?.host(&step.host)?).await?;
+    let cli = cluster.bed()?.host(&step.host)?.cli().await?;
     until(&format!("`{}` to report no quorum", step.command), LIMIT, async || {
         let (code, printed) = cli.shell(&step.command).await?;
         Ok(if code == 9 && printed.contains("no quorum") { Poll::Done(()) } else { Poll::NotYet(printed) })

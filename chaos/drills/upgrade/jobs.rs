@@ -3,14 +3,13 @@
 use anyhow::{Result, ensure};
 use quorate_wire::api::{Task, TaskState};
 
-use super::{LIMIT, retry};
-use crate::api::Api;
-use crate::cli::Cli;
-use crate::wait::{Poll, until};
-use crate::workload::IMAGE;
+use super::LIMIT;
+use crate::harness::clients::api::Api;
+use crate::harness::clients::cli::Cli;
+use crate::harness::runtime::IMAGE;
+use crate::harness::wait::{Poll, retry, until};
+use crate::harness::workload::standing::STANDING;
 
-/// Namespace of the tasks that the upgrade must not restart.
-pub(super) const STANDING: &str = "standing";
 /// `${HOME}` and `$$` are for the task's shell: a CLI that interpolated them would change the spec.
 const COMMAND: &str = r#"command: [/bin/sh, -c, 'echo "home=${HOME} pid=$$"; exec sleep 1000000']
 stop: {signal: SIGKILL}
@@ -29,7 +28,7 @@ pub(super) fn container_on(node: &str) -> String {
 
 /// The live tasks of a job in the default namespace.
 pub(super) async fn tasks_of(api: &Api, job: &str) -> Result<Vec<Task>> {
-    Ok(retry("the tasks", async || api.tasks("default").await)
+    Ok(retry("the tasks", LIMIT, async || api.tasks("default").await)
         .await?
         .into_iter()
         .filter(|task| task.job == job)
@@ -77,7 +76,7 @@ pub(super) async fn check_commands(cli: &Cli, api: &Api, node: &str) -> Result<(
 
     // The listing includes tasks with new fields, and one that is pending for a reason the release does not know.
     let listed = cli.run(&["ps"]).await?;
-    for task in retry("the tasks", async || api.tasks("default").await).await? {
+    for task in retry("the tasks", LIMIT, async || api.tasks("default").await).await? {
         ensure!(listed.split_whitespace().any(|word| word == task.id), "ps lacks {}:\n{listed}", task.id);
     }
     for (namespace, job, lines) in [("default", "legacy", 2), (STANDING, "containers", 3)] {

@@ -6,14 +6,14 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_wire::api::TaskState;
 use quorate_wire::common::ContainerOptions;
 
+use super::LIMIT;
 use super::jobs::{container, container_on, tasks_of};
-use super::{LIMIT, retry};
-use crate::api::Api;
-use crate::cli::Cli;
-use crate::drills::Run;
-use crate::truth;
-use crate::wait::{Poll, until};
-use crate::workload::{TaskRuntime, idle_service};
+use crate::harness::clients::api::Api;
+use crate::harness::clients::cli::Cli;
+use crate::harness::clients::docker;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::wait::{Poll, retry, until};
+use crate::harness::workload::run::Run;
 
 const JOB: &str = "named";
 const HOSTNAME: &str = "custom-host";
@@ -47,7 +47,7 @@ pub(super) async fn check_refused(cli: &Cli, new: &[Api], old: &[Api], run: &Run
     for manager in new.iter().chain(old) {
         check(&cli.error(&["-m", &manager.address, "run", "-d", &file]).await?)?;
         check(&cli.error(&["-m", &manager.address, "--balanced", "run", "-d", &file]).await?)?;
-        let stored = retry("a read", async || manager.sees("default", JOB, LIMIT).await).await?;
+        let stored = retry("a read", LIMIT, async || manager.sees("default", JOB, LIMIT).await).await?;
         ensure!(!stored, "{} stored the refused job", manager.name);
     }
     Ok(())
@@ -56,13 +56,14 @@ pub(super) async fn check_refused(cli: &Cli, new: &[Api], old: &[Api], run: &Run
 /// Once all managers are new, the job runs on exactly `nodes`, and the engine has the field.
 pub(super) async fn check_runs_on(cli: &Cli, api: &Api, nodes: [&str; 2]) -> Result<()> {
     let file = job_file(cli)?;
-    retry("the leader to raise the cluster version", async || cli.run(&["run", "-d", &file]).await).await?;
+    retry("the leader to raise the cluster version", LIMIT, async || cli.run(&["run", "-d", &file]).await)
+        .await?;
     cli.run(&["run", &file]).await?;
     let tasks = tasks_of(api, JOB).await?;
     let used: BTreeSet<&str> = tasks.iter().map(|task| task.node.as_str()).collect();
     ensure!(used == BTreeSet::from(nodes), "the job runs on {used:?}, expected {nodes:?}");
     for task in &tasks {
-        let hostname = truth::hostname(&task.instance).await?;
+        let hostname = docker::hostname(&task.instance).await?;
         ensure!(hostname == HOSTNAME, "the container of task {} has hostname {hostname:?}", task.id);
     }
     Ok(())

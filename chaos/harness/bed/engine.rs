@@ -8,10 +8,10 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
-use crate::bed::host::{Host, Network};
-use crate::cluster::process::Process;
-use crate::http;
-use crate::wait::{Poll, until};
+use crate::harness::bed::host::{Host, Network};
+use crate::harness::clients::http;
+use crate::harness::system::process::Process;
+use crate::harness::wait::{Poll, until};
 
 /// Start-up timeout. After a crash, the engine first stops the containers that it left behind.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -82,8 +82,7 @@ impl Engine {
         until(&format!("the engine of {}", self.socket.host), LIMIT, async || {
             self.containerd.must_run()?;
             self.process.must_run()?;
-            let listed = self.socket.containers().await;
-            Ok(listed.map_or_else(|error| Poll::NotYet(format!("{error:#}")), |_| Poll::Done(())))
+            Ok(Poll::of(self.socket.containers().await.map(drop)))
         })
         .await
     }

@@ -9,10 +9,12 @@ use anyhow::{Context as _, Result};
 use nix::sched::{CloneFlags, setns};
 use tokio::net::TcpSocket;
 
-use crate::bed::{BRIDGE, HARNESS};
-use crate::cluster::process::{Process, Program};
-use crate::namespaces::run;
-use crate::wait::{Poll, until};
+use crate::harness::bed::{BRIDGE, HARNESS};
+use crate::harness::clients::cli::Cli;
+use crate::harness::system::namespaces::run;
+use crate::harness::system::process::{Process, Program};
+use crate::harness::system::sweep;
+use crate::harness::wait::{Poll, until};
 
 /// Start-up timeout.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -112,6 +114,11 @@ impl Host {
         nsenter.into_iter().chain(env).chain(settings).collect()
     }
 
+    /// The CLI in a root shell of this host.
+    pub(crate) async fn cli(&self) -> Result<Cli> {
+        Cli::create("quorate".into(), self.path("/root"), self.enter()).await
+    }
+
     /// A daemon on this host, which logs to `LOG.log` in the host's directory.
     pub fn program(&self, log: &str, words: &[&str]) -> Program {
         let words = self.enter().into_iter().chain(words.iter().map(|word| (*word).to_owned()));
@@ -133,7 +140,7 @@ impl Host {
     /// Its link cannot be changed.
     pub fn power_off(&self) -> Result<()> {
         run(&["ip", "link", "set", &format!("to-{}", self.name), "down"])?;
-        crate::cluster::sweep::end_processes(&self.directory);
+        sweep::end_processes(&self.directory);
         Ok(())
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Drills need to know which manager responded, so this bypasses the leader-aware client.
 
+use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -26,8 +27,9 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use crate::credentials::{Bearer, Credentials};
-use crate::history::Outcome;
+use crate::check::calls::Outcome;
+use crate::harness::clients::credentials::{Bearer, Credentials};
+use crate::harness::clients::with_deadline;
 
 /// Some drills put managers on non-loopback addresses.
 pub const SECURITY: Security = Security::PlaintextAnywhere;
@@ -69,6 +71,14 @@ pub struct Refused {
     /// The error: the reason first.
     pub error: String,
 }
+
+impl fmt::Display for Refused {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.error)
+    }
+}
+
+impl std::error::Error for Refused {}
 
 impl Refused {
     fn of(status: &Status) -> Self {
@@ -164,12 +174,7 @@ impl Api {
     /// # Errors
     /// The call's status.
     pub async fn try_create(&self, spec: JobSpec, id: &RequestId, deadline: Duration) -> Result<Ack, Status> {
-        let request = ApplyJobRequest {
-            spec: Some(spec),
-            etag: "0".to_owned(),
-            request_id: id.to_string(),
-            ..ApplyJobRequest::default()
-        };
+        let request = create_request(spec, id);
         let mut client = JobServiceClient::new(self.channel.clone());
         let response = client.apply_job(with_deadline(request, deadline)).await?.into_inner();
         Ok(self.ack(response.meta, response.revision))
@@ -186,13 +191,7 @@ impl Api {
         id: &RequestId,
         deadline: Duration,
     ) -> Result<Ack, Refused> {
-        let request = DeleteJobRequest {
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            purge: true,
-            request_id: id.to_string(),
-            ..DeleteJobRequest::default()
-        };
+        let request = delete_request(namespace, name, id);
         let call = async {
             let mut client = JobServiceClient::new(self.channel.clone());
             let response = client.delete_job(with_deadline(request, deadline)).await?.into_inner();
@@ -495,12 +494,6 @@ pub fn delete_request(namespace: &str, name: &str, id: &RequestId) -> DeleteJobR
 
 fn fresh() -> Option<ReadOptions> {
     Some(ReadOptions { consistency: Consistency::Linearizable.into(), ..ReadOptions::default() })
-}
-
-fn with_deadline<T>(message: T, deadline: Duration) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(deadline);
-    request
 }
 
 /// Enforces the deadline on the client too, because a dead connection does not.

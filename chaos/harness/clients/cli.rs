@@ -8,9 +8,6 @@ use anyhow::{Context as _, Result, ensure};
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::bed::host::Host;
-use crate::cluster::Cluster;
-
 /// Timeout of one command.
 const LIMIT: Duration = Duration::from_secs(180);
 
@@ -26,25 +23,14 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The CLI of a plaintext cluster.
-    pub(crate) async fn new(path: &Path, cluster: &Cluster) -> Result<Self> {
-        let cli =
-            Self::local(path, cluster.directory()).await?.with("QUORATE_MANAGERS", &cluster.addresses());
-        Ok(if cluster.bed.is_some() { cli.with("QUORATE_SECURITY", "plaintext-anywhere") } else { cli })
-    }
-
     /// A CLI that keeps its contexts in `dir`.
     pub(crate) async fn local(path: &Path, dir: &Path) -> Result<Self> {
         let prefix = vec!["env".to_owned(), format!("XDG_CONFIG_HOME={}", dir.display())];
         Self::create(path.to_owned(), dir.to_owned(), prefix).await
     }
 
-    /// The CLI in a root shell of a test-bed host.
-    pub(crate) async fn on(host: &Host) -> Result<Self> {
-        Self::create("quorate".into(), host.path("/root"), host.enter()).await
-    }
-
-    async fn create(path: PathBuf, dir: PathBuf, prefix: Vec<String>) -> Result<Self> {
+    /// A CLI whose commands run in `dir`, after `prefix`.
+    pub(crate) async fn create(path: PathBuf, dir: PathBuf, prefix: Vec<String>) -> Result<Self> {
         let cli = Self { path, version: String::new(), dir, prefix };
         let printed = cli.run(&["--version"]).await?;
         let version = printed.split_whitespace().nth(1).context("--version printed no version")?;
@@ -114,7 +100,8 @@ impl Cli {
     }
 }
 
-fn combined(output: Output) -> (i32, String) {
+/// The exit code and all that was printed.
+pub(crate) fn combined(output: Output) -> (i32, String) {
     let text = [output.stdout, output.stderr].concat();
     (output.status.code().unwrap_or(-1), String::from_utf8_lossy(&text).into_owned())
 }

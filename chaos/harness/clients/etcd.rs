@@ -7,9 +7,10 @@ use quorate_pki::Profile;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status, Streaming};
+use tonic::{Status, Streaming};
 
-use crate::api::SECURITY;
+use crate::harness::clients::api::SECURITY;
+use crate::harness::clients::with_deadline;
 use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
 use pb::watch_client::WatchClient;
@@ -162,12 +163,6 @@ fn behind(prefix: &[u8]) -> Vec<u8> {
         }
     }
     vec![0]
-}
-
-fn with_deadline<T>(message: T, deadline: Duration) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(deadline);
-    request
 }
 
 #[cfg(test)]

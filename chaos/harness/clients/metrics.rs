@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::http;
+use crate::harness::clients::http;
 
 /// The value of a metric without labels at a manager's admin address; `None` when it was never set.
 ///

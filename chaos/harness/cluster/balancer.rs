@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::cluster::process::{Process, Program};
+use crate::harness::system::process::{Process, Program, find_on_path};
 
 /// The addresses that the shipped files name.
 const SHIPPED: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];
@@ -84,11 +84,9 @@ pub fn configure(
 }
 
 fn find(program: &str) -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
-    directories
-        .map(|directory| directory.join(program))
-        .find(|file| file.is_file())
+    let in_sbin = Path::new("/usr/sbin").join(program);
+    find_on_path(program)
+        .or_else(|| in_sbin.is_file().then_some(in_sbin))
         .with_context(|| format!("{program} is not installed; chaos/drill.sh installs what the drills need"))
 }
 

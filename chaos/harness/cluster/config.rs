@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use quorate_base::format_duration;
 
-use crate::cluster::Plan;
-use crate::cluster::hosts::Hosts;
-use crate::cluster::ports;
-use crate::cluster::process::Program;
+use crate::harness::cluster::Plan;
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::system::ports;
+use crate::harness::system::process::Program;
 
 /// The default ports, for the first manager. Each further manager adds ten.
 pub(super) const DOCUMENTED: [u16; 4] = [7_420, 7_421, 7_422, 7_480];

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::cli::Cli;
-use crate::cluster::process::{Process, Program};
-use crate::wait::{Poll, until};
+use crate::harness::clients::cli::Cli;
+use crate::harness::system::process::{Process, Program};
+use crate::harness::wait::{Poll, until};
 
 /// Timeout of its start and of its clean-up.
 pub(crate) const LIMIT: Duration = Duration::from_secs(90);

@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result};
 
-use crate::cluster::disk::Disk;
-use crate::cluster::hosts::Hosts;
-use crate::cluster::ports;
-use crate::cluster::process::{Process, Program};
-use crate::cluster::stop_all;
-use crate::etcd::{Etcd, MemberStatus};
-use crate::term::Note;
-use crate::wait::{Poll, until};
+use crate::harness::clients::etcd::{Etcd, MemberStatus};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::cluster::stop_all;
+use crate::harness::faults::disk::Disk;
+use crate::harness::system::ports;
+use crate::harness::system::process::{Process, Program, find_on_path};
+use crate::harness::term::Note;
+use crate::harness::wait::{Poll, until};
 
 /// Members.
 const MEMBERS: usize = 3;
@@ -165,14 +165,8 @@ impl EtcdCluster {
 
 /// Where the executable is.
 fn find() -> Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found =
-        std::env::split_paths(&path).map(|directory| directory.join("etcd")).find(|file| file.is_file());
-    let Some(found) = found else {
-        bail!(
-            "there is no etcd on the PATH to measure against; install it (Debian: apt-get install etcd-server), or \
-             measure without: --parts placement,fleet"
-        );
-    };
-    Ok(found)
+    find_on_path("etcd").context(
+        "there is no etcd on the PATH to measure against; install it (Debian: apt-get install etcd-server), or \
+         measure without: --parts placement,fleet",
+    )
 }

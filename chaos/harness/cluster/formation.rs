@@ -3,10 +3,10 @@
 use anyhow::{Context as _, Result};
 use clap::Args;
 
-use crate::cli::Cli;
-use crate::cluster::Cluster;
-use crate::cluster::secure::{Site, authorize, join_tokens};
-use crate::term::Term;
+use crate::harness::clients::cli::Cli;
+use crate::harness::cluster::Cluster;
+use crate::harness::cluster::secure::{Site, authorize, join_tokens};
+use crate::harness::term::Term;
 
 /// How the hosts are set up.
 #[derive(Clone, Debug, Default, Args)]
@@ -38,7 +38,7 @@ impl Formation {
         }
         term.step("Forming the cluster", async |note| {
             let first = cluster.bed()?.host("m1")?;
-            let admin = Cli::on(first).await?;
+            let admin = first.cli().await?;
             let first = first.address;
             let mut tokens: Vec<String> = Vec::new();
             for index in 0..cluster.bed()?.hosts.len() {

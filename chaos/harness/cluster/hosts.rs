@@ -6,8 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use quorate_base::Rng;
 
-use crate::cluster::config::DOCUMENTED;
-use crate::cluster::process::Program;
+use crate::harness::cluster::config::DOCUMENTED;
+use crate::harness::faults::net::Net;
+use crate::harness::system::process::Program;
 
 /// Maximum number of subnets to try.
 const TRIES: usize = 100;
@@ -42,6 +43,12 @@ impl Hosts {
         let (managers, guests) = all.split_at(usize::from(managers));
         let hosts = Self { addresses: managers.to_vec(), ..Self::default() };
         Ok((hosts, guests.to_vec()))
+    }
+
+    /// Each manager in its namespace of `net`.
+    pub fn in_network(net: &Net) -> Self {
+        let within = (0..net.managers()).map(Net::inside).collect();
+        Self { addresses: net.addresses(), within, ..Self::default() }
     }
 
     /// Whether any manager has a non-loopback address.

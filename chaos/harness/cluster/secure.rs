@@ -9,16 +9,16 @@ use anyhow::{Context as _, Result};
 use quorate_base::{Rng, format_duration};
 use quorate_pki::{Security, Tls};
 
-use crate::api::Api;
-use crate::bed::host::Host;
-use crate::cli::Cli;
-use crate::cluster::config::{AgentFiles, DOCUMENTED, ManagerFiles};
-use crate::cluster::hosts::Hosts;
-use crate::cluster::process::{Process, Program};
-use crate::cluster::{Agent, Cluster, Manager};
-use crate::credentials::Credentials;
-use crate::term::Note;
-use crate::wait::{Poll, until};
+use crate::harness::bed::host::Host;
+use crate::harness::clients::api::Api;
+use crate::harness::clients::cli::Cli;
+use crate::harness::clients::credentials::Credentials;
+use crate::harness::cluster::config::{AgentFiles, DOCUMENTED, ManagerFiles};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::cluster::{Agent, Cluster, Manager};
+use crate::harness::system::process::{Process, Program};
+use crate::harness::term::Note;
+use crate::harness::wait::{Poll, until};
 
 /// Timeout of each wait.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -41,7 +41,7 @@ impl Site {
     /// A test-bed host, on which a node uses the default paths.
     pub(crate) async fn on(host: &Host) -> Result<Self> {
         let name = host.name.clone();
-        let cli = Cli::on(host).await?;
+        let cli = host.cli().await?;
         let restart = vec!["node".to_owned(), "run".to_owned()];
         Ok(Self { name, address: host.address, data: host.path(DATA), cli, restart })
     }

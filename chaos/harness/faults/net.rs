@@ -1,13 +1,12 @@
 //! One network namespace per manager, joined by a bridge, so that traffic between any two can be dropped.
 //!
-//! Agents, clients and the harness use the bridge itself. Needs [private namespaces](crate::namespaces).
+//! Agents, clients and the harness use the bridge itself. Needs [private namespaces](crate::harness::system::namespaces).
 
 use std::net::Ipv4Addr;
 
 use anyhow::Result;
 
-use crate::cluster::hosts::Hosts;
-use crate::namespaces::run;
+use crate::harness::system::namespaces::run;
 
 /// The network's name for manager `index`.
 fn name(index: usize) -> String {
@@ -36,7 +35,8 @@ impl Net {
         run(&["ip", "address", "add", "10.77.0.254/24", "dev", "switch"])?;
         run(&["ip", "link", "set", "switch", "up"])?;
         for index in 0..managers {
-            let (name, cable) = (name(index), format!("to-{}", name(index)));
+            let name = name(index);
+            let cable = format!("to-{name}");
             let address = format!("{}/24", address(index));
             run(&["ip", "netns", "add", &name])?;
             run(&["ip", "link", "add", &cable, "type", "veth", "peer", "name", "eth0", "netns", &name])?;
@@ -53,11 +53,9 @@ impl Net {
         self.managers
     }
 
-    /// The managers' hosts in this network.
-    pub fn hosts(&self) -> Hosts {
-        let addresses = (0..self.managers).map(address).collect();
-        let within = (0..self.managers).map(Self::inside).collect();
-        Hosts { addresses, within, ..Hosts::default() }
+    /// The managers' addresses.
+    pub fn addresses(&self) -> Vec<Ipv4Addr> {
+        (0..self.managers).map(address).collect()
     }
 
     /// The command prefix that runs a program in a manager's namespace.

@@ -12,6 +12,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, tcp};
 use tokio::sync::watch;
 
+use crate::harness::system::procfs;
+use crate::harness::task_group;
+
 /// Bytes buffered in each direction while a connection is cut.
 const BUFFER: usize = 16 << 10;
 /// Timeout for connecting to a manager.
@@ -48,7 +51,7 @@ pub struct Proxies {
 impl Proxies {
     /// Creates an empty set of proxies for these agents.
     pub fn new(agents: Vec<End>) -> Self {
-        Self { cuts: watch::Sender::default(), group: crate::task_group("wires"), agents }
+        Self { cuts: watch::Sender::default(), group: task_group("wires"), agents }
     }
 
     /// Forwards connections from `from` to `to`. Needs an async runtime.
@@ -151,19 +154,12 @@ fn owner(near: &TcpStream, agents: &[End]) -> Option<String> {
     let own = near.local_addr().ok()?.port();
     let peer = near.peer_addr().ok()?.port();
     let socket = format!("socket:[{}]", inode(&fs::read_to_string("/proc/net/tcp").ok()?, peer, own)?);
-    let pids = fs::read_dir("/proc").ok()?.flatten().filter_map(|entry| {
-        entry
-            .file_name()
-            .to_str()
-            .filter(|name| name.bytes().all(|b| b.is_ascii_digit()))
-            .map(ToOwned::to_owned)
-    });
-    pids.into_iter().find_map(|pid| {
+    procfs::pids().find_map(|pid| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
         let agent = agents
             .iter()
             .find(|agent| line.split(|b| *b == 0).any(|arg| arg == agent.argument.as_bytes()))?;
-        holds(&Path::new("/proc").join(&pid).join("fd"), &socket).then(|| agent.name.clone())
+        holds(&Path::new("/proc").join(pid.to_string()).join("fd"), &socket).then(|| agent.name.clone())
     })
 }
 
@@ -214,7 +210,7 @@ mod tests {
             }
             Ok::<(), io::Error>(())
         });
-        let free = format!("127.0.0.1:{}", crate::cluster::ports::any().unwrap());
+        let free = format!("127.0.0.1:{}", crate::harness::system::ports::any().unwrap());
         proxies.lead(&free, &to).unwrap();
         let near = TcpStream::connect(free).await.unwrap();
         (proxies, near, TcpStream::connect(to).await.unwrap())

@@ -11,27 +11,25 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use quorate_base::Clock;
 use quorate_base::tasks::spawn_thread;
-use tonic::transport::Endpoint;
 
-use crate::cluster::usage::Usage;
-use crate::report::Spans;
+use crate::check::durations::Spans;
+use crate::harness::system::usage::Usage;
 
 /// Flushes of the disk probe, by each writer.
 const FLUSHES: usize = 200;
 /// Messages of the network probe.
 const MESSAGES: usize = 2_000;
-/// Flow-control window of a narrow connection, in bytes.
-const NARROW: u32 = 4 << 10;
 
 /// How many processors there are.
 pub fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// The one-minute load average.
-pub fn load_average() -> String {
+/// The number of processors and the one-minute load average, for a report.
+pub fn cores_and_load() -> String {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    text.split_whitespace().next().unwrap_or("unknown").to_owned()
+    let load = text.split_whitespace().next().unwrap_or("unknown");
+    format!("{} cores, load average {load}", cores())
 }
 
 /// The minimum cost of a durable write on the managers' disk: 4 KiB and fdatasync, by concurrent writers on separate
@@ -120,11 +118,6 @@ pub fn version(program: &Path) -> Result<String> {
         .with_context(|| format!("cannot run {} --version", program.display()))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     Ok(text.lines().next().unwrap_or_default().trim().to_owned())
-}
-
-/// Sets flow-control windows so small that a stalled reader causes backpressure at once.
-pub fn narrow(endpoint: Endpoint) -> Endpoint {
-    endpoint.initial_stream_window_size(NARROW)
 }
 
 /// Total CPU time of these processes so far.

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 
-use crate::wait::{Poll, until};
+use crate::harness::wait::{Poll, until};
 
 /// How to start a process.
 #[derive(Clone, Debug)]
@@ -189,6 +189,12 @@ impl Drop for Process {
             drop(child.wait());
         }
     }
+}
+
+/// The first file of this name on the `PATH`.
+pub fn find_on_path(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path).map(|directory| directory.join(program)).find(|file| file.is_file())
 }
 
 /// A command that dies with the harness, if `setpriv` (util-linux) is available.

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context as _, Result};
 
-use crate::cluster::sweep;
+use crate::harness::system::procfs::began;
+use crate::harness::system::sweep;
 
 /// Name prefix of run directories.
 const PREFIX: &str = "quorate-run-";
@@ -105,16 +106,6 @@ fn end(path: &Path) {
     }
 }
 
-/// A running process's start time in clock ticks since boot. With the pid, it identifies the process.
-pub fn began(pid: u32) -> Option<String> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The second field is in brackets and may contain spaces. The state follows it; the start time is field 22.
-    let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace();
-    let state = fields.next()?;
-    // A zombie counts as exited.
-    if state == "Z" { None } else { fields.nth(18).map(ToOwned::to_owned) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,16 +133,6 @@ mod tests {
         let run = left_behind(directory.path(), &format!("{pid} {}", began(pid).unwrap()));
         assert!(!sweep_one(&run));
         assert!(run.exists());
-    }
-
-    #[test]
-    fn a_process_that_has_ended_has_no_begin_any_more() {
-        let mut child = std::process::Command::new("/bin/sleep").arg("1000").spawn().unwrap();
-        assert!(began(child.id()).is_some_and(|ticks| ticks.parse::<u64>().is_ok_and(|ticks| ticks > 0)));
-        child.kill().unwrap();
-        // It remains a zombie until it is reaped.
-        while began(child.id()).is_some() {}
-        child.wait().unwrap();
     }
 
     #[test]

@@ -9,6 +9,8 @@ use std::time::Duration;
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 
+use crate::harness::system::procfs;
+
 /// Maximum number of passes: a process may fork while it is being killed.
 const PASSES: usize = 20;
 
@@ -28,7 +30,8 @@ pub fn end_processes(directory: &Path) {
 
 /// Removes the cgroups of a test bed, which are named after its directory, and kills what is left in them.
 pub fn remove_cgroups(directory: &Path) {
-    let (root, Some(name)) = (Path::new("/sys/fs/cgroup"), directory.file_name()) else { return };
+    let root = Path::new("/sys/fs/cgroup");
+    let Some(name) = directory.file_name() else { return };
     // Version 1 has a hierarchy per controller; version 2 has one at the root.
     let hierarchies = fs::read_dir(root).into_iter().flatten().flatten().map(|entry| entry.path());
     hierarchies.chain([root.to_owned()]).for_each(|hierarchy| remove_cgroup(&hierarchy.join(name)));
@@ -103,12 +106,10 @@ pub fn processes_of(directory: &Path) -> BTreeSet<i32> {
 
 /// Maps each process to its parent, excluding zombies.
 fn parents() -> BTreeMap<i32, i32> {
-    let Ok(entries) = fs::read_dir("/proc") else { return BTreeMap::new() };
-    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let pids = procfs::pids().filter_map(|pid| i32::try_from(pid).ok());
     pids.filter_map(|pid| {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // The name, in brackets, may hold anything; state and parent follow its last bracket.
-        let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace();
+        let mut fields = procfs::stat_fields(&stat)?;
         let state = fields.next()?;
         let parent = fields.next()?.parse().ok()?;
         (state != "Z").then_some((pid, parent))

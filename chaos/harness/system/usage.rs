@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
+use crate::harness::system::procfs;
+
 /// Clock ticks per second in `/proc`.
 const TICKS: u64 = 100;
 
@@ -61,9 +63,9 @@ impl Usage {
     }
 }
 
-/// The 14th and 15th field; the second one, in brackets, may hold anything.
+/// User and system time: the 14th and 15th field.
 fn ticks(stat: &str) -> Option<u64> {
-    let mut fields = stat.get(stat.rfind(')')? + 1..)?.split_whitespace().skip(11);
+    let mut fields = procfs::stat_fields(stat)?.skip(11);
     let user: u64 = fields.next()?.parse().ok()?;
     let system: u64 = fields.next()?.parse().ok()?;
     Some(user + system)

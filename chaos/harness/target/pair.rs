@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::bench::LIMIT;
-use crate::bench::machine::{cores, flushes, load_average, version};
-use crate::bench::target::{Member, Ours, Target};
-use crate::cluster::etcd::{EtcdCluster, Timing};
-use crate::cluster::hosts::Hosts;
-use crate::cluster::{Cluster, Plan as ClusterPlan};
-use crate::drills::Run;
-use crate::term::{Note, Term};
+use crate::harness::cluster::etcd::{EtcdCluster, Timing};
+use crate::harness::cluster::hosts::Hosts;
+use crate::harness::cluster::{Cluster, Plan as ClusterPlan};
+use crate::harness::target::{Member as _, Ours, Target};
+use crate::harness::term::{Note, Term};
+
+/// Start-up timeout.
+const LIMIT: Duration = Duration::from_secs(120);
 
 /// Three of each.
 #[derive(Debug)]
@@ -29,20 +29,9 @@ impl Pair {
     /// # Errors
     /// A program is missing, or files or ports cannot be set up.
     pub fn configure(quorate: &Path, hosts: &Hosts) -> Result<Self> {
-        let plan = ClusterPlan {
-            quorate: quorate.to_owned(),
-            managers: 3,
-            agents: 0,
-            runtimes: Vec::new(),
-            lease: Duration::from_secs(5),
-            documented_ports: false,
-            proxied: false,
-        };
-        let cluster = Cluster::configure_on(plan, hosts)?;
+        let cluster = Cluster::configure_on(ClusterPlan::new(quorate, 3, 0, &[]), hosts)?;
         let etcd = EtcdCluster::configure(&cluster.directory().join("etcd"), Timing::Defaults, hosts)?;
-        let run = Run::begin(&cluster)?;
-        let ours = Ours { version: version(quorate)?, cluster, ids: run.ids, group: run.group };
-        Ok(Self { etcd, ours })
+        Ok(Self { etcd, ours: Ours::new(cluster)? })
     }
 
     /// Starts both.
@@ -57,24 +46,6 @@ impl Pair {
             Ok(((), String::new()))
         })
         .await
-    }
-
-    /// Prints the versions and the machine's properties.
-    ///
-    /// # Errors
-    /// When the disk cannot be measured.
-    pub fn introduce(&self, term: &Term) -> Result<()> {
-        let directory = self.ours.cluster.directory();
-        let lines = [
-            format!("A  {}", self.etcd.title()),
-            format!("B  {}", self.ours.title()),
-            "3 members each, plaintext on loopback, local clients with the same gRPC library".to_owned(),
-            format!("{} cores, load average {}; 4 KiB write + fdatasync:", cores(), load_average()),
-            format!("  1 writer   {}", flushes(directory, 1)?.summary_of("flushes")),
-            format!("  3 writers  {}", flushes(directory, 3)?.summary_of("flushes")),
-        ];
-        term.quote(&lines.join("\n"));
-        Ok(())
     }
 
     async fn settle(&mut self, note: &Note) -> Result<()> {
@@ -104,7 +75,8 @@ impl Pair {
 type EtcdLeader = <EtcdCluster as Target>::Member;
 type OurLeader = <Ours as Target>::Member;
 
-pub(super) async fn leader<T: Target>(target: &mut T, note: &Note) -> Result<T::Member> {
+/// A new connection to the leader.
+pub(crate) async fn leader<T: Target>(target: &mut T, note: &Note) -> Result<T::Member> {
     let index = target.leader(note).await?;
     let member = target.members().into_iter().nth(index);
     member.ok_or_else(|| anyhow::anyhow!("the leader is not a known member"))?.again()

@@ -9,10 +9,12 @@ use quorate_base::time::Mono;
 use quorate_base::{Clock, RequestIds, TaskGroup, TaskKind};
 use tokio::sync::{Semaphore, mpsc, watch};
 
-use crate::api::{Ack, Api};
-use crate::drills::Run;
-use crate::history::{End, History, Op, PendingCall};
-use crate::workload::{NAMESPACE, TaskRuntime, idle_service};
+use crate::check::calls::Op;
+use crate::harness::clients::api::{Ack, Api};
+use crate::harness::history::{End, History, PendingCall};
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::run::Run;
 
 /// Interval between writes to one member.
 const EVERY: Duration = Duration::from_millis(5);

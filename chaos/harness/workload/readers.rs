@@ -9,10 +9,12 @@ use quorate_base::sync::lock;
 use quorate_base::{Clock, Rng, TaskGroup, TaskKind};
 use tokio::sync::{Semaphore, watch};
 
-use crate::api::Api;
+use crate::check::calls::Outcome;
 use crate::check::{Rule, Violation};
-use crate::history::Outcome;
-use crate::workload::{Client, NAMESPACE, Resend, TaskRuntime, Write, idle_service};
+use crate::harness::clients::api::Api;
+use crate::harness::runtime::{TaskRuntime, idle_service};
+use crate::harness::workload::NAMESPACE;
+use crate::harness::workload::client::{Client, Resend, Write};
 
 /// Interval between reads at one manager. They overlap, so reads queue up at a paused manager.
 const EVERY: Duration = Duration::from_millis(40);

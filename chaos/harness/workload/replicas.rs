@@ -8,13 +8,14 @@ use anyhow::{Context as _, Result};
 use quorate_base::Clock;
 use quorate_wire::api::ListTasksResponse;
 
-use crate::bed::engine::Socket;
 use crate::check::availability::Sample;
 use crate::check::orphans;
-use crate::cli::Cli;
-use crate::wait::Poll;
-use crate::workload::IMAGE;
-use crate::{http, truth};
+use crate::harness::bed::engine::Socket;
+use crate::harness::clients::cli::Cli;
+use crate::harness::clients::http;
+use crate::harness::runtime::IMAGE;
+use crate::harness::truth;
+use crate::harness::wait::Poll;
 
 /// The job's name.
 pub(crate) const JOB: &str = "web";

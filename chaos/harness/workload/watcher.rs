@@ -14,8 +14,8 @@ use quorate_wire::api::{
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::api::Api;
 use crate::check::watches::{Event, Kind, Watched};
+use crate::harness::clients::api::Api;
 
 /// Pause before reconnecting.
 const REST: Duration = Duration::from_millis(20);

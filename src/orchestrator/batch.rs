@@ -15,7 +15,7 @@ use crate::{
     bounds::{self, NewTask},
     deferral,
     restart::{self, Next},
-    slot::{self, SlotTasks, abandon_at, ends_at_once, is_current, is_evicted},
+    slot::{self, SlotTasks, abandon_at, ends_at_once, is_current, is_draining, is_evicted},
     successors::{RECHECK_INTERVAL, can_run_elsewhere},
     victims::victims,
 };
@@ -81,13 +81,14 @@ fn abandoned(
     let mut found = BTreeSet::new();
     for task in tasks.iter().filter(|task| task.is_live()) {
         let Some(mut due) = abandon_at(view, spec, task) else { continue };
-        let draining = view.node_of(task).is_some_and(|node| node.drain.is_some());
-        if view.has_deployments() && !draining && due <= now {
-            if let Some(fenced) = tick.fenced_at(view, task) {
-                due = fenced;
+        let needs_replacement_first = view.has_deployments() && !is_draining(view, task);
+        if needs_replacement_first && due <= now {
+            if let Some(fenced_at) = tick.fenced_at(view, task) {
+                due = fenced_at;
             } else if view.is_bound_to_node(task) {
                 continue;
             } else if !has_room || !can_run_elsewhere(view, tick, &mut relocation, task) {
+                // The other tasks need the same room.
                 has_room = false;
                 due = now.saturating_add(RECHECK_INTERVAL);
             }
@@ -123,7 +124,7 @@ pub(crate) fn may_run(view: &State, job: &Job, now: Timestamp, outcome: &mut Out
 }
 
 fn stop_tasks(view: &State, job: &Job, outcome: &mut Outcome) {
-    let live: Vec<TaskId> = view.tasks_of(job.id).filter(|t| t.is_live()).map(|t| t.id).collect();
+    let live: Vec<TaskId> = view.tasks_of(job.id).filter(|task| task.is_live()).map(|task| task.id).collect();
     outcome.commands.extend(bounds::desire(TaskState::Shutdown, &live));
 }
 
@@ -137,49 +138,58 @@ struct BatchPlan<'a> {
     job: &'a Job,
     spec: &'a JobSpec,
     now: Timestamp,
+    /// The number of slots.
     width: u32,
     abandoned: BTreeSet<TaskId>,
 }
 
+/// What a pass does about the slots without a useful task.
+struct Starts {
+    new_tasks: Vec<NewTask>,
+    /// Whether a slot's successor must wait for its previous task.
+    any_waits: bool,
+}
+
 impl BatchPlan<'_> {
     fn plan(&self, slots: &[SlotTasks<'_>], wanted: usize) -> Vec<Command> {
-        let is_open = |s: &SlotTasks<'_>| s.id.0 < self.width && !self.view.index_succeeded(self.job, s.id);
-        let (inside, outside): (Vec<_>, Vec<_>) = slots.iter().copied().partition(is_open);
-        let close = live_tasks(outside.iter());
-        // Tasks of an old version or on a lost node do not count. Any others beyond `wanted` are surplus.
-        let (useful, useless): (Vec<_>, Vec<_>) =
-            inside.iter().copied().filter(|s| s.live().is_some()).partition(|s| self.is_useful(s));
+        let is_open =
+            |slot: &SlotTasks<'_>| slot.id.0 < self.width && !self.view.index_succeeded(self.job, slot.id);
+        let (open, closed): (Vec<_>, Vec<_>) = slots.iter().copied().partition(is_open);
+        let occupied = open.iter().copied().filter(|slot| slot.live().is_some());
+        let (useful, useless): (Vec<_>, Vec<_>) = occupied.partition(|slot| self.is_useful(slot));
         let surplus = victims(self.view, self.tick, &useful, useful.len().saturating_sub(wanted), false);
         let kept = useful.len() - surplus.len();
-        let stopped = useless.iter().chain(useful.iter().filter(|s| surplus.contains(&s.id)));
-        let stop = live_tasks(stopped);
-        let (new_tasks, waiting) = self.new_tasks(&inside, wanted.saturating_sub(kept));
+        let starts = self.starts(&open, wanted.saturating_sub(kept));
+
+        let close = live_tasks(closed.iter());
+        let stop = live_tasks(useless.iter().chain(useful.iter().filter(|slot| surplus.contains(&slot.id))));
         let mut commands: Vec<Command> = bounds::desire(TaskState::Remove, &close).collect();
         commands.extend(bounds::desire(TaskState::Shutdown, &stop));
-        if kept == 0 && new_tasks.is_empty() && !waiting {
+        let every_slot_gave_up = kept == 0 && starts.new_tasks.is_empty() && !starts.any_waits;
+        if every_slot_gave_up {
             commands.push(ended(self.job, JobStatus::Failed));
         }
-        commands.extend(bounds::create(self.job.id, self.job.version, new_tasks));
+        commands.extend(bounds::create(self.job.id, self.job.version, starts.new_tasks));
         commands
     }
 
+    /// Whether the slot has a task that counts towards the parallelism.
     fn is_useful(&self, slot: &SlotTasks<'_>) -> bool {
-        slot.live().is_some_and(|live| {
-            let abandoned = self.abandoned.contains(&live.id);
-            is_current(self.job, live) && !is_evicted(self.view, live) && (!abandoned || self.at_most_once())
-        })
+        let Some(live) = slot.live() else { return false };
+        // A task that may not run twice cannot be replaced, so it waits for its node.
+        let is_given_up = self.abandoned.contains(&live.id) && !self.at_most_once();
+        is_current(self.job, live) && !is_evicted(self.view, live) && !is_given_up
     }
 
     fn at_most_once(&self) -> bool {
         self.view.has_deployments() && self.spec.runs_at_most_once()
     }
 
-    /// Up to `count` new tasks in the lowest free slots, and whether any slot is still stopping.
-    fn new_tasks(&self, inside: &[SlotTasks<'_>], count: usize) -> (Vec<NewTask>, bool) {
+    /// Up to `count` new tasks, in the lowest free slots.
+    fn starts(&self, open: &[SlotTasks<'_>], count: usize) -> Starts {
         let mut new_tasks = Vec::new();
         let mut waiting = 0;
-        let used: BTreeSet<Slot> = inside.iter().map(|s| s.id).collect();
-        for slot in inside.iter().filter(|s| !self.is_useful(s)) {
+        for slot in open.iter().filter(|slot| !self.is_useful(slot)) {
             match self.next(slot) {
                 Next::Start(new_task) => new_tasks.push(new_task),
                 Next::Wait => waiting += 1,
@@ -188,28 +198,31 @@ impl BatchPlan<'_> {
         }
         // An indexed batch has spare slots, so stopping tasks must be counted against its parallelism.
         let count = if self.spec.job_options.indexed { count.saturating_sub(waiting) } else { count };
+        let used: BTreeSet<Slot> = open.iter().map(|slot| slot.id).collect();
         let unused = self.view.open_indexes(self.job.id, self.width).filter(|slot| !used.contains(slot));
-        let fresh = unused.map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
         let allowance = deferral::allowance(self.view, self.tick, self.job, self.job.version, count);
         // Only unused slots are deferred. The others have had room, and may be bound to their node.
-        new_tasks.extend(fresh.take(allowance.saturating_sub(new_tasks.len())));
+        new_tasks.extend(unused.map(NewTask::first).take(allowance.saturating_sub(new_tasks.len())));
         new_tasks.sort_unstable();
         new_tasks.truncate(count);
-        (new_tasks, waiting > 0)
+        Starts { new_tasks, any_waits: waiting > 0 }
     }
 
+    /// The next step for a slot without a useful task. If it has a live one, this pass stops that.
     fn next(&self, slot: &SlotTasks<'_>) -> Next {
         let Some(live) = slot.live() else {
             return restart::next(self.view, self.job, self.spec, slot, self.now);
         };
-        if !ends_at_once(self.view, live) || slot.is_stopping(self.view) || self.at_most_once() {
+        let is_freed_at_once = ends_at_once(self.view, live) && !slot.is_stopping(self.view);
+        if !is_freed_at_once || self.at_most_once() {
             return Next::Wait;
         }
+        // The task is not to blame, so no attempt is used. A new version starts its own count.
         let attempt = if is_current(self.job, live) { live.attempt } else { 0 };
         Next::Start(NewTask { slot: slot.id, attempt, not_before: Timestamp::EPOCH })
     }
 }
 
 fn live_tasks<'a>(slots: impl Iterator<Item = &'a SlotTasks<'a>>) -> Vec<TaskId> {
-    slots.flat_map(|s| s.tasks.iter().filter(|t| t.is_live()).map(|t| t.id)).collect()
+    slots.flat_map(|slot| slot.tasks.iter().filter(|task| task.is_live()).map(|task| task.id)).collect()
 }

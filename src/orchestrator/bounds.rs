@@ -21,6 +21,13 @@ pub(crate) struct NewTask {
     pub(crate) not_before: Timestamp,
 }
 
+impl NewTask {
+    /// A first attempt, without backoff.
+    pub(crate) fn first(slot: Slot) -> Self {
+        Self { slot, attempt: 0, not_before: Timestamp::EPOCH }
+    }
+}
+
 /// Builds `CreateTasks` commands, grouping consecutive slots with equal settings.
 pub(crate) fn create(
     job: JobId,

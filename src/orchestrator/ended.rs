@@ -22,17 +22,19 @@ impl Reconciler for Ended {
                 JobStatus::Active => {}
                 JobStatus::Complete | JobStatus::Failed | JobStatus::Stopped => {
                     // A global batch ends without its down nodes, and is reopened for a task that returns with one.
-                    let reopens = job.status != JobStatus::Stopped
+                    let may_reopen = job.status != JobStatus::Stopped
                         && job.spec().is_some_and(|spec| spec.kind.is_global())
                         && !view.is_final(job);
-                    stop.extend(view.tasks_of(job.id).filter(|t| t.is_live() && !reopens).map(|t| t.id));
+                    if !may_reopen {
+                        stop.extend(view.tasks_of(job.id).filter(|task| task.is_live()).map(|task| task.id));
+                    }
                 }
                 JobStatus::Purging if view.tasks_of(job.id).next().is_none() && !view.has_runs(job.id) => {
                     outcome.commands.push(Command::ForgetJob { job: job.id });
                 }
                 JobStatus::Purging => {
-                    let left = view.tasks_of(job.id).filter(|t| t.desired < TaskState::Remove);
-                    purge.extend(left.map(|t| t.id));
+                    let remaining = view.tasks_of(job.id).filter(|task| task.desired < TaskState::Remove);
+                    purge.extend(remaining.map(|task| task.id));
                 }
             }
         }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use quorate_base::time::format_duration;
-use quorate_model::{JobStatus, Node, NodeId, NodeStatus, TaskId};
+use quorate_base::time::{Timestamp, format_duration};
+use quorate_model::{JobStatus, Node, NodeId, NodeStatus, Task, TaskId};
 use quorate_state::{
     Command, State,
     pb::{self, rollout_operation::Kind},
@@ -26,16 +26,14 @@ impl Reconciler for Nodes {
         let mut any_down = false;
         let overdue: BTreeSet<NodeId> = tick.overdue.iter().copied().collect();
         for node in view.nodes() {
+            // The other track judges the nodes. This one still looks after the abandoned tasks of its own jobs.
             if !tick.track.owns_nodes() {
                 any_down |= node.status == NodeStatus::Down;
                 continue;
             }
             match node.status {
                 NodeStatus::Ready if overdue.contains(&node.id) => {
-                    let lease = format_duration(stretched_lease(view));
-                    let reason = format!("its agent was not heard for {lease}");
-                    let status = NodeStatus::Down;
-                    outcome.commands.push(Command::SetNodeStatus { node: node.id, status, reason });
+                    outcome.commands.push(mark_down(view, node))
                 }
                 NodeStatus::Ready => {}
                 NodeStatus::Down if view.is_collectable(node, now) => {
@@ -47,13 +45,7 @@ impl Reconciler for Nodes {
                     orphans.extend(orphaned(view, node, tick, &mut outcome));
                 }
             }
-            let Some(drain) = node.drain.as_ref().filter(|drain| drain.completed_at.is_none()) else {
-                continue;
-            };
-            if view.advanced_drain(node, now).is_some() {
-                outcome.commands.push(Kind::DrainProgress(pb::NodeDrainProgress { node: node.id.0 }).into());
-            }
-            drain.deadline.into_iter().filter(|at| *at > now).for_each(|at| outcome.wake(at));
+            advance_drain(view, node, now, &mut outcome);
         }
         if any_down {
             orphans.extend(abandoned(view, tick, &mut outcome));
@@ -62,6 +54,21 @@ impl Reconciler for Nodes {
         let lists = orphans.chunks(MAX_TASKS).map(|tasks| Command::OrphanTasks { tasks: tasks.to_vec() });
         outcome.commands.extend(lists);
         outcome
+    }
+}
+
+fn mark_down(view: &State, node: &Node) -> Command {
+    let reason = format!("its agent was not heard for {}", format_duration(stretched_lease(view)));
+    Command::SetNodeStatus { node: node.id, status: NodeStatus::Down, reason }
+}
+
+fn advance_drain(view: &State, node: &Node, now: Timestamp, outcome: &mut Outcome) {
+    let Some(drain) = node.drain.as_ref().filter(|drain| drain.completed_at.is_none()) else { return };
+    if view.advanced_drain(node, now).is_some() {
+        outcome.commands.push(Kind::DrainProgress(pb::NodeDrainProgress { node: node.id.0 }).into());
+    }
+    if let Some(deadline) = drain.deadline.filter(|deadline| *deadline > now) {
+        outcome.wake(deadline);
     }
 }
 
@@ -77,6 +84,7 @@ fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -
         return found;
     }
     for task in view.tasks_on(node.id).filter(|task| task.holds_resources()) {
+        // Orphaning a single instance lets its successor start, so it waits for the fence.
         match tick.fenced_at(view, task).filter(|at| *at > now) {
             Some(at) => outcome.wake(at),
             None => found.push(task.id),
@@ -89,11 +97,14 @@ fn orphaned(view: &State, node: &Node, tick: &Tick<'_>, outcome: &mut Outcome) -
 fn abandoned(view: &State, tick: &Tick<'_>, outcome: &mut Outcome) -> Vec<TaskId> {
     let mut found = Vec::new();
     for job in tick.jobs(view) {
-        for task in view.tasks_of(job.id).filter(|t| t.holds_resources() && !t.is_live() && view.is_lost(t)) {
+        let cannot_report_its_end =
+            |task: &Task| task.holds_resources() && !task.is_live() && view.is_lost(task);
+        for task in view.tasks_of(job.id).filter(|task| cannot_report_its_end(task)) {
             match tick.fenced_at(view, task) {
-                Some(at) if at > tick.moment(view) => outcome.wake_job(job.id, at),
-                None if job.status != JobStatus::Purging => {}
-                Some(_) | None => found.push(task.id),
+                Some(fenced_at) if fenced_at > tick.moment(view) => outcome.wake_job(job.id, fenced_at),
+                Some(_) => found.push(task.id),
+                None if job.status == JobStatus::Purging => found.push(task.id),
+                None => {}
             }
         }
     }

@@ -67,7 +67,9 @@ impl Plan<'_> {
         }
         let exclusive = policy.overlap != Overlap::Allow;
         let tenure = now.since(takeover);
-        if exclusive && tenure < REPORT_GRACE && view.unfinished_runs(job.id).next().is_some() {
+        let has_unfinished_run = || view.unfinished_runs(job.id).next().is_some();
+        let awaits_reports = exclusive && tenure < REPORT_GRACE && has_unfinished_run();
+        if awaits_reports {
             return Some(now.saturating_add(RECHECK));
         }
         // That wait does not count against a tick.
@@ -79,6 +81,7 @@ impl Plan<'_> {
         match due[..] {
             [.., previous, latest] if exclusive => {
                 self.skip(previous, due.len() - 1, "a later tick was also due, and runs may not overlap");
+                // A list that was cut short may not end with the latest tick. The next pass continues.
                 if due.len() < MAX_COUNTED {
                     self.start(latest);
                 }

@@ -42,9 +42,10 @@ impl Reconciler for Placement {
         plan.placed.truncate(limit);
         crate::locality::group_by_node(view, &mut plan.placed);
         let placements = plan.placed.chunks(MAX_TASKS);
-        outcome.commands.extend(placements.map(|p| Command::AssignTasks { placements: p.to_vec() }));
+        outcome.commands.extend(placements.map(|chunk| Command::AssignTasks { placements: chunk.to_vec() }));
         // A full pass has left placements out, and is repeated.
-        if plan.placed.len() < limit && tick.allows_preemption() {
+        let is_full = plan.placed.len() >= limit;
+        if !is_full && tick.allows_preemption() {
             let preemptions = quorate_scheduler::preempt(view, &plan, now, &vacated, tick.jobs);
             preemptions.deferred.into_iter().for_each(|job| outcome.wake_job(job, now));
             if !preemptions.nominations.is_empty() {
@@ -103,7 +104,8 @@ fn to_explain(view: &State, why: &Arc<Explanation>, tasks: Vec<TaskId>) -> Vec<T
         let Some(old) = &task.explanation else { return true };
         let is_large =
             || view.job(task.job).and_then(|job| job.spec()).is_some_and(|spec| spec.kind.defers_replicas());
-        old != why && (is_first || !same_cause(old) || !is_large())
+        let follows_counts = || is_first || !is_large();
+        old != why && (!same_cause(old) || follows_counts())
     };
     tasks.into_iter().filter_map(|id| view.task(id)).filter(is_outdated).map(|task| task.id).collect()
 }

@@ -38,26 +38,33 @@ impl Reconciler for Reaper {
     }
 }
 
+/// The ended tasks of a slot that nothing needs any more, newest first.
 fn expired(view: &State, job: &Job, slot: &SlotTasks<'_>, history: usize) -> Vec<TaskId> {
-    let old_index =
+    let is_old_index =
         slot.id.0 < job.succeeded.saturating_sub(KEPT_INDEXES) && view.index_succeeded(job, slot.id);
-    let closed = old_index || is_beyond(job, slot);
-    let keep = if closed { 0 } else { history };
+    let is_closed = is_old_index || is_beyond(job, slot);
+    let history = if is_closed { 0 } else { history };
+
     // The newest task of each role determines its replacement. In a global batch it records that the node has run it.
-    let global = job.spec().is_some_and(|spec| spec.kind.is_global());
-    let finished = matches!(job.status, JobStatus::Complete | JobStatus::Failed);
-    let decides = (job.status.wants_tasks() || (global && finished)) && !closed;
+    let is_global = job.spec().is_some_and(|spec| spec.kind.is_global());
+    let may_reopen = is_global && matches!(job.status, JobStatus::Complete | JobStatus::Failed);
+    let needs_heads = (job.status.wants_tasks() || may_reopen) && !is_closed;
     let heads = slot.heads();
     let is_head = |id| heads.primary.id == id || heads.surge.is_some_and(|surge| surge.id == id);
+
     // The last placed task records where the slot's volume is, even after scaling down.
-    let stateful =
-        !global && job.status != JobStatus::Purging && job.spec().is_some_and(|s| s.has_engine_volume());
-    let locator = slot.tasks.iter().rfind(|task| stateful && task.node.is_some()).map(|task| task.id);
+    let keeps_volume = !is_global
+        && job.status != JobStatus::Purging
+        && job.spec().is_some_and(|spec| spec.has_engine_volume());
+    let volume_locator =
+        slot.tasks.iter().rfind(|task| keeps_volume && task.node.is_some()).map(|task| task.id);
+
     let mut kept = 0;
     let mut dead = Vec::new();
-    for task in slot.tasks.iter().rev().filter(|t| t.status.state.is_terminal()) {
-        let needed = kept < keep || (decides && is_head(task.id));
-        if locator == Some(task.id) || (needed && task.desired < TaskState::Remove) {
+    for task in slot.tasks.iter().rev().filter(|task| task.status.state.is_terminal()) {
+        let is_removed = task.desired >= TaskState::Remove;
+        let is_needed = kept < history || (needs_heads && is_head(task.id));
+        if volume_locator == Some(task.id) || (is_needed && !is_removed) {
             kept += 1;
         } else {
             dead.push(task.id);

@@ -35,13 +35,16 @@ impl Reconciler for Retention {
                 let run = view.run(job.id);
                 templates.extend(run.map(|run| JobId(run.template)));
                 // A stopped batch stays until its user submits or removes it.
-                let keep = spec.keep_finished().filter(|_| run.is_some() || job.status != JobStatus::Stopped);
-                expiring.extend(keep.map(|keep| (job.id, (job, keep.max(MIN_RETENTION)))));
+                let stays = job.status == JobStatus::Stopped && run.is_none();
+                if !stays && let Some(keep) = spec.keep_finished() {
+                    expiring.insert(job.id, (job, keep.max(MIN_RETENTION)));
+                }
             }
         }
         for job in templates.into_iter().flat_map(|template| surplus(view, template)) {
             let scheduled = view.run(job.id).is_some_and(|run| run.scheduled);
-            expiring.insert(job.id, (job, if scheduled { Duration::ZERO } else { MIN_RETENTION }));
+            let keep = if scheduled { Duration::ZERO } else { MIN_RETENTION };
+            expiring.insert(job.id, (job, keep));
         }
         let mut outcome = Outcome::default();
         let now = tick.moment(view);
@@ -68,12 +71,15 @@ fn has_ended(job: &Job) -> bool {
 fn surplus(view: &State, template: JobId) -> Vec<&Arc<Job>> {
     let Some(spec) = view.job(template).and_then(|job| job.spec()) else { return Vec::new() };
     let policy = spec.run_policy();
-    let successful = policy.keep_successful;
-    let failed = policy.keep_failed;
-    if view.template(template).is_none_or(|known| known.retained <= successful.min(failed)) {
+    let lower_limit = policy.keep_successful.min(policy.keep_failed);
+    let may_have_surplus = view.template(template).is_some_and(|record| record.retained > lower_limit);
+    if !may_have_surplus {
         return Vec::new();
     }
-    let ended = view.runs_of(template).rev().filter(|run| has_ended(run));
-    let (complete, others): (Vec<_>, Vec<_>) = ended.partition(|run| run.status == JobStatus::Complete);
-    complete.into_iter().skip(successful as usize).chain(others.into_iter().skip(failed as usize)).collect()
+    let newest_first = view.runs_of(template).rev().filter(|run| has_ended(run));
+    let (successful, failed): (Vec<_>, Vec<_>) =
+        newest_first.partition(|run| run.status == JobStatus::Complete);
+    let old_successful = successful.into_iter().skip(policy.keep_successful as usize);
+    let old_failed = failed.into_iter().skip(policy.keep_failed as usize);
+    old_successful.chain(old_failed).collect()
 }

@@ -1,20 +1,30 @@
 //! Reconciles services and global jobs.
 //!
-//! A pass makes at most one change per slot. `scale` decides which slots exist, `repair` looks after each on its own, with
-//! `node_loss` for those on down nodes, and `turns` spends the job's disruption budget on updates and moves. `removals` paces
-//! the tasks that a global job's update takes away. `assess` and `failure` judge the deployment. `rebalance` gets the budget
-//! when nothing else uses it.
+//! A pass makes at most one change per slot, in these steps:
+//!
+//! 1. `scale` decides which slots stay, and `survey` describes each as a `Replica`.
+//! 2. `repair` looks after each slot on its own, with `surge` for its surge task and `node_loss` for a down node.
+//! 3. `turns` spends the job's disruption budget, first on `updates` and then on `moves`.
+//! 4. `removals` paces the tasks that a global job's update takes away.
+//! 5. `assess` judges the deployment, by its `progress` and the rules in `failure`.
+//! 6. `new_slots` opens the missing slots, and `rebalance` gets the budget if nothing else uses it.
+//!
+//! Read `context` before reordering a condition: one that depends on the time also sets the job's timer.
 
 mod assess;
 mod context;
 mod failure;
 mod moves;
+mod new_slots;
 mod node_loss;
+mod progress;
 mod rebalance;
 mod removals;
 mod repair;
 mod replica;
 mod scale;
+mod surge;
+mod survey;
 mod turns;
 mod updates;
 mod v1;
@@ -41,9 +51,11 @@ impl Reconciler for Service {
         for job in tick.jobs(view).filter(|job| job.status.wants_tasks()) {
             let Some(spec) = job.spec().filter(|spec| !spec.kind.is_batch()) else { continue };
             if view.has_deployments() {
-                let cx = Context::new(view, tick, job, spec);
-                outcome.commands.extend(plan(&cx, &mut balancer));
-                cx.wake_at().into_iter().for_each(|at| outcome.wake_job(job.id, at));
+                let context = Context::new(view, tick, job, spec);
+                outcome.commands.extend(plan(&context, &mut balancer));
+                if let Some(at) = context.wake_at() {
+                    outcome.wake_job(job.id, at);
+                }
             } else {
                 v1::reconcile(view, job, spec, tick.moment(view), &mut outcome);
             }
@@ -52,41 +64,49 @@ impl Reconciler for Service {
     }
 }
 
-fn plan<'a>(cx: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
-    let tasks = slot::tasks(cx.view, cx.job.id);
+/// The commands for one job, in the order in which they must be proposed.
+fn plan<'a>(context: &Context<'a>, balancer: &mut Balancer<'a>) -> Vec<Command> {
+    let tasks = slot::tasks(context.view, context.job.id);
     // Growing the list would hold two copies of it for a moment.
     let mut slots = Vec::with_capacity(tasks.len());
     slots.extend(slot::slots(&tasks));
-    let roster = scale::roster(cx, &slots);
-    let mut replicas = replica::survey(cx, &roster.kept);
+    let roster = scale::roster(context, &slots);
+    let mut replicas = survey::survey(context, &roster.kept);
+
     for replica in &mut replicas {
-        replica.change = repair::repair(cx, replica).map(Box::new);
+        replica.change = repair::repair(context, replica).map(Box::new);
     }
-    let obstacle = turns::take(cx, &mut replicas);
+    let obstacle = turns::take(context, &mut replicas);
     // Closing any of them changes the job, so the next pass continues.
-    let closing = roster.surplus.len().min(cx.tick.track.limit());
+    let closing = roster.surplus.len().min(context.tick.track.limit());
     let mut changes = scale::close(&roster.surplus[..closing]);
-    changes.extend(scale::close(removals::due(cx, &replicas, &roster.leaving)));
+    changes.extend(scale::close(removals::due(context, &replicas, &roster.leaving)));
     // This has the least claim to a slot's one change.
     for replica in replicas.iter_mut().filter(|replica| replica.change.is_none()) {
-        replica.change = repair::confirm_stable(cx, replica).map(Box::new);
+        replica.change = repair::confirm_stable(context, replica).map(Box::new);
     }
-    let assessment = assess::assess(cx, &replicas, &roster, obstacle);
+
+    let assessment = assess::assess(context, &replicas, &roster, obstacle);
+    let status_changes =
+        assessment.as_ref().zip(context.deployment).is_some_and(|(new, old)| new.status != old.status);
+
     let mut commands = Vec::new();
     // A change of status overrules what was planned under the old one.
-    if assessment.as_ref().zip(cx.deployment).is_none_or(|(new, old)| new.status == old.status) {
+    if !status_changes {
         changes.extend(replicas.iter().filter_map(|replica| replica.change.as_deref().copied()));
-        let job = cx.job.id.0;
-        let seen = cx.view.applied().index.0;
-        let steps =
-            changes.chunks(MAX_TASKS).map(|some| pb::RolloutStep { job, seen, changes: some.to_vec() });
-        commands.extend(steps.map(|step| Command::from(Kind::Step(step))));
-        commands.extend(scale::open(cx, &slots, &replicas));
+        for chunk in changes.chunks(MAX_TASKS) {
+            let step =
+                pb::RolloutStep { job: context.job.id.0, seen: context.seen(), changes: chunk.to_vec() };
+            commands.push(Command::from(Kind::Step(step)));
+        }
+        commands.extend(new_slots::open(context, &slots, &replicas));
     }
-    commands.extend(
-        rebalance::plan(cx, &replicas, balancer).map(|step| Command::from(Kind::RebalanceStep(step))),
-    );
+    if let Some(step) = rebalance::plan(context, &replicas, balancer) {
+        commands.push(Command::from(Kind::RebalanceStep(step)));
+    }
     // Last, because it makes the steps of this view stale.
-    commands.extend(assessment.map(|assessment| Command::from(Kind::Assessment(assessment))));
+    if let Some(assessment) = assessment {
+        commands.push(Command::from(Kind::Assessment(assessment)));
+    }
     commands
 }

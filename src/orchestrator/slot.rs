@@ -76,7 +76,12 @@ pub(crate) fn is_pinned(view: &State, spec: &JobSpec, task: &Task) -> bool {
 /// When to give up on a task whose node is down. Draining the node ends the wait.
 pub(crate) fn abandon_at(view: &State, spec: &JobSpec, task: &Task) -> Option<Timestamp> {
     let since = view.lost_since(task)?;
-    Some(if view.node_of(task)?.drain.is_some() { since } else { since.saturating_add(spec.replace_after()) })
+    Some(if is_draining(view, task) { since } else { since.saturating_add(spec.replace_after()) })
+}
+
+/// Whether the task's node is being drained.
+pub(crate) fn is_draining(view: &State, task: &Task) -> bool {
+    view.node_of(task).is_some_and(|node| node.drain.is_some())
 }
 
 /// Whether the drain deadline of the task's node has passed.

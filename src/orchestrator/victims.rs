@@ -10,7 +10,7 @@ use quorate_state::{State, pb::DeploymentStatus};
 
 use crate::{
     Tick,
-    slot::{SlotTasks, is_lost},
+    slot::{SlotTasks, is_draining, is_lost},
 };
 
 /// The cost of removing a slot.
@@ -30,8 +30,19 @@ enum Loss {
     Work,
 }
 
-/// `count` slots to close in this order: unplaced, not running, unreliable, unproven, about to be replaced, surplus to the spread, the last copy
-/// on the most crowded node, then the highest slot. If `checks` is set, a task must pass them to count as running.
+/// A slot's place in the order of removal. The fields are compared in order, and the least goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RemovalOrder {
+    loss: Loss,
+    /// The replica's number among those on its node, counted from the most valuable. A high one means a crowded node.
+    copy: Reverse<u32>,
+    slot: Reverse<Slot>,
+    /// Never decides, because the slots differ.
+    node: Option<NodeId>,
+}
+
+/// `count` slots to close: by [`Loss`], then those surplus to the spread, then the last copy on the most crowded node, then
+/// the highest slot. If `checks` is set, a task must pass them to count as running.
 pub(crate) fn victims(
     view: &State,
     tick: &Tick<'_>,
@@ -42,40 +53,41 @@ pub(crate) fn victims(
     if count == 0 {
         return BTreeSet::new();
     }
-    let mut ranked: Vec<(Loss, Option<NodeId>, Slot)> =
-        slots.iter().map(|slot| rank(view, tick, slot, checks)).collect();
-    // Rank each node's replicas, most valuable first. A high rank means a crowded node.
-    ranked.sort_unstable_by_key(|(loss, _, slot)| (Reverse(*loss), *slot));
     let spec = slots.first().and_then(|slot| view.job(slot.tasks.first()?.job)?.spec());
+    let mut order: Vec<RemovalOrder> = slots.iter().map(|slot| rank(view, tick, slot, checks)).collect();
     // Others know named replicas by their numbers, so the highest go first, as under Compose.
     let is_numbered = spec.is_some_and(|spec| spec.replica_name().is_some());
-    let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
-    let mut order: Vec<_> = ranked
-        .into_iter()
-        .map(|(loss, node, slot)| {
-            let copy = node.filter(|_| !is_numbered).map_or(0, |node| {
-                let copy = copies.entry(node).or_default();
-                *copy += 1;
-                *copy
-            });
-            (loss, Reverse(copy), Reverse(slot), node)
-        })
-        .collect();
+    if !is_numbered {
+        number_copies(&mut order);
+    }
     order.sort_unstable();
     if let Some(spec) = spec {
-        crate::keep_spread::reorder(spec, &mut order, |(loss, _, _, node)| {
-            (*loss, node.and_then(|id| view.node(id)).map(|node| &**node))
+        crate::keep_spread::reorder(spec, &mut order, |replica| {
+            (replica.loss, replica.node.and_then(|id| view.node(id)).map(|node| &**node))
         });
     }
-    order.into_iter().take(count).map(|(_, _, Reverse(slot), _)| slot).collect()
+    order.into_iter().take(count).map(|replica| replica.slot.0).collect()
 }
 
-fn rank(view: &State, tick: &Tick<'_>, slot: &SlotTasks<'_>, checks: bool) -> (Loss, Option<NodeId>, Slot) {
+/// Numbers each node's replicas, the most valuable and then the lowest slot first.
+fn number_copies(replicas: &mut [RemovalOrder]) {
+    replicas.sort_unstable_by_key(|replica| (Reverse(replica.loss), replica.slot.0));
+    let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
+    for replica in replicas {
+        let Some(node) = replica.node else { continue };
+        let copy = copies.entry(node).or_default();
+        *copy += 1;
+        replica.copy = Reverse(*copy);
+    }
+}
+
+/// Ranks a slot by its most valuable task.
+fn rank(view: &State, tick: &Tick<'_>, slot: &SlotTasks<'_>, checks: bool) -> RemovalOrder {
     let placed =
         slot.tasks.iter().filter(|task| task.is_live() && task.node.is_some() && !is_lost(view, task));
     let losses = placed.map(|task| (loss(view, tick, task, checks), task.node));
     let (loss, node) = losses.max().unwrap_or((Loss::Nothing, None));
-    (loss, node, slot.id)
+    RemovalOrder { loss, copy: Reverse(0), slot: Reverse(slot.id), node }
 }
 
 fn loss(view: &State, tick: &Tick<'_>, task: &Task, checks: bool) -> Loss {
@@ -90,16 +102,19 @@ fn loss(view: &State, tick: &Tick<'_>, task: &Task, checks: bool) -> Loss {
     }
     let outdated = view.job(task.job).filter(|job| !job.is_current(task.version));
     let rolled_back = outdated.is_some_and(|job| job.also_current.iter().any(|older| *older < task.version));
-    let draining = view.node_of(task).is_some_and(|node| node.drain.is_some());
-    if rolled_back || draining { Loss::Leaving } else { Loss::Work }
+    if rolled_back || is_draining(view, task) { Loss::Leaving } else { Loss::Work }
 }
 
 fn is_unproven(view: &State, tick: &Tick<'_>, task: &Task) -> bool {
     let Some(job) = view.job(task.job) else { return false };
-    let update =
-        view.deployment(job).filter(|one| one.is_open() && !one.initial && task.version.0 >= one.version);
-    let (Some(update), Some(spec)) = (update, job.spec()) else { return false };
+    let Some(deployment) = view.deployment(job) else { return false };
+    let is_open_update = deployment.is_open() && !deployment.initial;
+    let created_the_task = task.version.0 >= deployment.version;
+    if !is_open_update || !created_the_task {
+        return false;
+    }
+    let Some(spec) = job.spec() else { return false };
     let min_healthy = view.update_policy(job, spec).min_healthy.unwrap_or(MIN_HEALTHY);
     let ready_for = tick.moment(view).since(task.tracking.ready_changed);
-    update.status() == DeploymentStatus::Failed || ready_for < min_healthy
+    deployment.status() == DeploymentStatus::Failed || ready_for < min_healthy
 }

@@ -8,48 +8,62 @@ use crate::successors::RECHECK_INTERVAL;
 
 /// Sets the change of each slot whose move begins now.
 pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
-    let cx = turns.cx;
-    let limit = cx.migrate.parallelism.of(cx.desired).max(1) as usize;
-    let mut openings = limit.saturating_sub(replicas.iter().filter(|replica| is_moving(cx, replica)).count());
-    let mut relocation = Relocation::avoiding(cx.view, cx.tick.suspected);
-    for replica in replicas.iter_mut().filter(|replica| replica.change.is_none() && replica.surge.is_none()) {
-        let task = replica.primary;
-        let version = cx.same_version(task);
-        // The moves that a deployment's own rules ask for halt with it.
-        let only_new_rules_object = !replica.draining && cx.is_current(task) && !cx.is_new(task);
-        let halted = only_new_rules_object && !cx.advances();
-        let stranded = replica.misplaced && !halted && turns.is_stranded(replica, cx.spec);
-        if openings == 0 || halted || stranded || !replica.must_move(cx) || cx.view.is_lost(task) {
+    let context = turns.context;
+    let parallelism = context.migrate.parallelism.of(context.desired).max(1) as usize;
+    let moving = replicas.iter().filter(|replica| is_moving(context, replica)).count();
+    let mut openings = parallelism.saturating_sub(moving);
+    let mut relocation = Relocation::avoiding(context.view, context.tick.suspected);
+
+    for replica in replicas {
+        let is_busy = replica.change.is_some() || replica.surge.is_some();
+        if is_busy || halts_with_deployment(context, replica) {
             continue;
         }
-        if !is_single(cx, replica) {
+        // Before the openings are checked, so that the obstacle is reported even if none is left.
+        if replica.misplaced && turns.report_if_stranded(replica, context.spec) {
+            continue;
+        }
+        let task = replica.primary;
+        // A task on a down node is left to `node_loss`.
+        if openings == 0 || !replica.must_move(context) || context.view.is_lost(task) {
+            continue;
+        }
+
+        let version = context.same_version(task);
+        if !is_single_instance(context, replica) {
             replica.change = Some(Box::new(replica.start(SlotAction::Surge, version)));
             openings -= 1;
         } else if let Err(why) = relocation.reserve(task) {
             turns.no_room(format!("task {} cannot move: {why}", task.id));
-            cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
+            context.recheck_after(RECHECK_INTERVAL);
             // The other replicas need the same room.
             openings = 0;
-        } else {
-            replica.change = turns.stop_first(replica, version).map(Box::new);
-            openings -= usize::from(replica.change.is_some());
+        } else if let Some(change) = turns.stop_first(replica, version) {
+            replica.change = Some(Box::new(change));
+            openings -= 1;
         }
     }
 }
 
-/// Whether the slot's task must stop before its replacement starts.
-fn is_single(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
-    cx.spec.single_instance() || cx.view.fencing_delay(replica.primary).is_some()
+/// The moves that only a deployment's own rules ask for halt with it, because those rules may be the mistake. A drain goes on.
+fn halts_with_deployment(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    let only_new_rules_object = !replica.draining && context.is_carried_over(replica.primary);
+    only_new_rules_object && !context.advances()
+}
+
+/// Whether the slot's task must stop before its replacement starts, by the newest spec or by its own.
+fn is_single_instance(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    context.spec.single_instance() || context.view.fencing_delay(replica.primary).is_some()
 }
 
 /// Whether the slot counts against `migrate.parallelism`.
-fn is_moving(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
+fn is_moving(context: &Context<'_>, replica: &Replica<'_>) -> bool {
     if let Some(surge) = replica.surge {
-        let is_move = replica.must_move(cx) || cx.rebalances_to(surge);
-        return is_move && (surge.is_live() || replica.change.is_some());
+        let is_move = replica.must_move(context) || context.rebalances_to(surge);
+        let is_under_way = surge.is_live() || replica.change.is_some();
+        return is_move && is_under_way;
     }
     // A single instance leaves no trace of its move but a task that has not settled yet.
-    is_single(cx, replica)
-        && !replica.must_move(cx)
-        && !cx.is_ready_for(replica.primary, cx.migrate.min_healthy)
+    let may_have_moved = is_single_instance(context, replica) && !replica.must_move(context);
+    may_have_moved && !context.is_ready_for(replica.primary, context.migrate.min_healthy)
 }

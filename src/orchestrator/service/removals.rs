@@ -1,28 +1,34 @@
 //! Paces the removal of a global job's tasks from the nodes that its new constraints exclude.
 
-use quorate_base::time::Timestamp;
-
-use super::{Context, assess, replica::Replica};
+use super::{Context, progress::all_replicas_done, replica::Replica};
 use crate::slot::SlotTasks;
 
 /// The `leaving` slots to close now. They go last, so that an update that fails has taken nothing away, and in batches, so that
 /// an operator can still pause a mistake.
 pub(super) fn due<'a, 'b>(
-    cx: &Context<'_>,
+    context: &Context<'_>,
     replicas: &[Replica<'_>],
     leaving: &'b [SlotTasks<'a>],
 ) -> &'b [SlotTasks<'a>] {
-    let Some(deployment) = cx.deployment.filter(|_| !leaving.is_empty()) else { return &[] };
-    let Some(recorded) = &deployment.progress else { return &[] };
-    let advances = cx.advances() && cx.is_promoted() && cx.refresh.is_none() && cx.confirmed();
-    let rest_is_updated = cx.desired > 0 && assess::all_replicas_done(cx, replicas, recorded);
-    // The deployment records the time of a batch together with the new count.
-    let last_batch_is_recorded = recorded.leaving as usize == leaving.len();
-    let progressed = Timestamp::from_millis(deployment.progressed_ms).max(cx.deadlines_from);
-    let next_batch = progressed.saturating_add(cx.min_healthy + cx.update.delay);
-    if !(advances && rest_is_updated && last_batch_is_recorded && cx.reached(next_batch)) {
+    if leaving.is_empty() {
         return &[];
     }
-    let batch = cx.update.budget(cx.desired.saturating_add(recorded.leaving)) as usize;
+    let Some(deployment) = context.deployment else { return &[] };
+    let Some(recorded) = &deployment.progress else { return &[] };
+
+    let may_proceed = context.spreads_newest_version() && context.confirmed();
+    // Constraints that leave no node remove nothing: they fail the deployment.
+    let rest_is_updated = context.desired > 0 && all_replicas_done(context, replicas, recorded);
+    // The deployment records the time of a batch together with the new count.
+    let last_batch_is_recorded = recorded.leaving as usize == leaving.len();
+    let pause = context.min_healthy + context.update.delay;
+    let next_batch = context.progressed_at(deployment).saturating_add(pause);
+    let is_due = may_proceed && rest_is_updated && last_batch_is_recorded && context.reached(next_batch);
+    if !is_due {
+        return &[];
+    }
+
+    let all_slots = context.desired.saturating_add(recorded.leaving);
+    let batch = context.update.budget(all_slots) as usize;
     &leaving[..batch.min(leaving.len())]
 }

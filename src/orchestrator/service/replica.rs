@@ -1,8 +1,6 @@
 //! The situation of one slot.
 
-use std::collections::BTreeMap;
-
-use quorate_model::{JobVersion, NodeId, Task};
+use quorate_model::{JobVersion, Task};
 use quorate_state::pb::{SlotAction, SlotChange};
 
 use super::Context;
@@ -10,8 +8,11 @@ use crate::slot::{SlotTasks, is_pinned};
 
 pub(super) struct Replica<'a> {
     pub(super) slot: &'a SlotTasks<'a>,
+    /// The newest primary task, live or not.
     pub(super) primary: &'a Task,
+    /// The newest canary, start-first successor or copy on another node, live or not.
     pub(super) surge: Option<&'a Task>,
+    /// The former primary task whose node went down, while it is still wanted.
     pub(super) displaced: Option<&'a Task>,
     /// Whether the primary or the surge task is ready.
     pub(super) ready: bool,
@@ -23,60 +24,6 @@ pub(super) struct Replica<'a> {
     pub(super) change: Option<Box<SlotChange>>,
 }
 
-/// Why a slot counts against the deployment.
-#[derive(Clone, Copy)]
-pub(super) enum Failure<'a> {
-    Crashed(&'a Task),
-    CrashLoop(&'a Task),
-    Overdue(&'a Task),
-}
-
-pub(super) fn survey<'a>(cx: &Context<'_>, slots: &'a [SlotTasks<'a>]) -> Vec<Replica<'a>> {
-    let limit = cx.spec.placement.max_per_node;
-    let mut copies: BTreeMap<NodeId, u32> = BTreeMap::new();
-    let mut neighbors = cx.spec.required_rules().next().map(|_| quorate_state::Neighbors::default());
-    let replica = |slot: &'a SlotTasks<'a>| {
-        let heads = slot.heads();
-        let primary = heads.primary;
-        let surge = heads.surge;
-        let node = cx.view.node_of(primary).filter(|_| primary.is_live());
-        let limited = node.filter(|_| limit > 0 && cx.is_current(primary));
-        let crowded =
-            limited.is_some_and(|node| *copies.entry(node.id).and_modify(|n| *n += 1).or_insert(1) > limit);
-        let mut breaks_rule = |node: &quorate_model::Node| {
-            let rules = neighbors.as_mut().filter(|_| cx.is_current(primary));
-            violates(cx, primary, node)
-                || rules.is_some_and(|all| all.must_leave(cx.view, primary, cx.spec, node))
-        };
-        Replica {
-            slot,
-            primary,
-            surge,
-            displaced: heads.displaced,
-            ready: cx.is_ready(primary) || surge.is_some_and(|surge| cx.is_ready(surge)),
-            draining: node.is_some_and(|node| node.drain.is_some()),
-            // A refresh imposes no new rules.
-            misplaced: cx.refresh.is_none() && (crowded || node.is_some_and(|node| breaks_rule(node))),
-            change: None,
-        }
-    };
-    slots.iter().map(replica).collect()
-}
-
-/// Whether the task's node breaks the constraints by which the task was or would be placed.
-pub(super) fn breaks_constraint(cx: &Context<'_>, task: &Task) -> bool {
-    let placement = cx.view.placement_spec(task).zip(cx.view.node_of(task));
-    placement.is_some_and(|(spec, node)| spec.placement.violated_by(node).is_some())
-}
-
-fn violates(cx: &Context<'_>, task: &Task, node: &quorate_model::Node) -> bool {
-    if cx.is_current(task) {
-        cx.spec.placement.violated_by(node).is_some()
-    } else {
-        breaks_constraint(cx, task)
-    }
-}
-
 /// A change that creates no task.
 pub(super) fn change(action: SlotAction, task: &Task) -> SlotChange {
     SlotChange { action: action.into(), task: task.id.0, ..SlotChange::default() }
@@ -85,79 +32,121 @@ pub(super) fn change(action: SlotAction, task: &Task) -> SlotChange {
 impl<'a> Replica<'a> {
     /// A change that creates a task without backoff.
     pub(super) fn start(&self, action: SlotAction, version: JobVersion) -> SlotChange {
-        let task = self.surge.filter(|_| action == SlotAction::Surge).unwrap_or(self.primary);
-        SlotChange { version: version.0, ..change(action, task) }
+        // A change names the task that it follows, so that a repeated plan has no second effect.
+        let predecessor = match self.surge {
+            Some(surge) if action == SlotAction::Surge => surge,
+            _ => self.primary,
+        };
+        SlotChange { version: version.0, ..change(action, predecessor) }
+    }
+
+    /// Like [`Self::start`], for a primary task that is not to blame: its version stays, and no attempt is used.
+    pub(super) fn start_without_blame(&self, context: &Context<'_>, action: SlotAction) -> SlotChange {
+        SlotChange { attempt: self.primary.attempt, ..self.start(action, context.same_version(self.primary)) }
+    }
+
+    /// The action that this pass has chosen for the slot so far.
+    pub(super) fn planned_action(&self) -> Option<SlotAction> {
+        self.change.as_ref().map(|change| change.action())
     }
 
     /// Whether the primary task should leave its node, and can.
-    pub(super) fn must_move(&self, cx: &Context<'_>) -> bool {
-        (self.draining || self.misplaced) && !is_pinned(cx.view, cx.spec, self.primary)
+    pub(super) fn must_move(&self, context: &Context<'_>) -> bool {
+        let should_leave = self.draining || self.misplaced;
+        should_leave && !is_pinned(context.view, context.spec, self.primary)
     }
 
     /// The surge task, if it is a canary or a start-first successor.
-    pub(super) fn incoming(&self, cx: &Context<'_>) -> Option<&'a Task> {
-        let is_successor = |surge: &&Task| match cx.refresh {
+    pub(super) fn incoming(&self, context: &Context<'_>) -> Option<&'a Task> {
+        let surge = self.surge?;
+        if context.is_current(self.primary) {
+            return None;
+        }
+        let is_successor = match context.refresh {
             // A canary of the held version is not what a refresh is for.
-            Some(_) => surge.version == cx.next_version(self.primary),
-            None => cx.is_current(surge),
+            Some(_) => surge.version == context.next_version(self.primary),
+            None => context.is_current(surge),
         };
-        self.surge.filter(|surge| !cx.is_current(self.primary) && is_successor(surge))
+        is_successor.then_some(surge)
     }
 
     /// Whether the primary task should run, but its node is down.
-    pub(super) fn is_lost(&self, cx: &Context<'_>) -> bool {
-        self.primary.is_live() && cx.view.is_lost(self.primary)
+    pub(super) fn is_lost(&self, context: &Context<'_>) -> bool {
+        self.primary.is_live() && context.view.is_lost(self.primary)
     }
 
-    /// Whether the slot says nothing about a refresh, because it was failing before or is not affected.
-    pub(super) fn is_excused(&self, cx: &Context<'_>) -> bool {
-        cx.refresh.is_some_and(|refresh| {
-            let is_unaffected = cx.is_current(self.primary) && !cx.is_new(self.primary);
-            is_unaffected || refresh.broken_slots.binary_search(&self.slot.id.0).is_ok()
-        })
+    /// Whether the slot serves nobody. A lost task is not ready either, but it may be serving.
+    pub(super) fn is_idle(&self, context: &Context<'_>) -> bool {
+        !self.ready && !self.is_lost(context)
+    }
+
+    /// Whether the slot says nothing about a refresh, because it is not affected or was failing before.
+    pub(super) fn is_excused(&self, context: &Context<'_>) -> bool {
+        let Some(refresh) = context.refresh else { return false };
+        let was_failing = || refresh.broken_slots.binary_search(&self.slot.id.0).is_ok();
+        context.is_carried_over(self.primary) || was_failing()
     }
 
     /// Whether the primary task is what the newest version asks for.
-    pub(super) fn is_updated(&self, cx: &Context<'_>) -> bool {
-        cx.is_current(self.primary) && !self.misplaced
+    pub(super) fn is_updated(&self, context: &Context<'_>) -> bool {
+        context.is_current(self.primary) && !self.misplaced
     }
 
     /// The task by which the deployment judges the slot.
-    pub(super) fn candidate(&self, cx: &Context<'_>) -> Option<&'a Task> {
-        if self.is_updated(cx) {
+    pub(super) fn candidate(&self, context: &Context<'_>) -> Option<&'a Task> {
+        if self.is_updated(context) {
             Some(self.primary)
-        } else if cx.refresh.is_some() {
-            self.incoming(cx)
+        } else if context.refresh.is_some() {
+            self.incoming(context)
         } else {
-            self.surge.filter(|surge| cx.is_current(surge))
+            // This includes the copy of a misplaced task, which `incoming` does not.
+            self.surge.filter(|surge| context.is_current(surge))
         }
     }
 
-    pub(super) fn is_healthy(&self, cx: &Context<'_>) -> bool {
-        self.candidate(cx).is_some_and(|task| cx.is_healthy(task))
+    pub(super) fn is_healthy(&self, context: &Context<'_>) -> bool {
+        self.candidate(context).is_some_and(|task| context.is_healthy(task))
     }
 
-    pub(super) fn failure(&self, cx: &Context<'_>) -> Option<Failure<'a>> {
-        let since = cx.deployment.filter(|_| !self.is_excused(cx))?.attempt_revision;
-        let crashed = self.slot.tasks.iter().find(|t| cx.is_new(t) && t.tracking.crashed.0 > since);
-        crashed.copied().map(Failure::Crashed).or_else(|| self.overdue(cx).map(Failure::Overdue))
+    /// Why the slot counts against the deployment, if it does.
+    pub(super) fn failure(&self, context: &Context<'_>) -> Option<Failure<'a>> {
+        let deployment = context.deployment?;
+        if self.is_excused(context) {
+            return None;
+        }
+        let crashed_in_this_attempt =
+            |task: &&Task| context.is_new(task) && task.tracking.crashed.0 > deployment.attempt_revision;
+        match self.slot.tasks.iter().copied().find(crashed_in_this_attempt) {
+            Some(task) => Some(Failure::Crashed(task)),
+            None => self.overdue(context).map(Failure::Overdue),
+        }
     }
 
     /// The new task, if it still crashes although the job has had time to find what it needs.
-    pub(super) fn crash_loop(&self, cx: &Context<'_>) -> Option<&'a Task> {
-        let task = self.candidate(cx).filter(|task| cx.is_new(task))?;
+    pub(super) fn crash_loop(&self, context: &Context<'_>) -> Option<&'a Task> {
+        let task = self.candidate(context).filter(|task| context.is_new(task))?;
         let streak = task.tracking.crash_streak().filter(|streak| streak.is_loop())?;
+        let patience_ends = context.deadlines_from.saturating_add(context.spec.crash_patience());
         // Judging by the time of a crash, not by the clock, lets the attempt after a long backoff take place.
-        (streak.at >= cx.deadlines_from.saturating_add(cx.spec.crash_patience())).then_some(task)
+        (streak.at >= patience_ends).then_some(task)
     }
 
     /// The new task, if it has missed the healthy deadline through its own fault.
-    pub(super) fn overdue(&self, cx: &Context<'_>) -> Option<&'a Task> {
-        let task = self.candidate(cx).filter(|task| cx.is_new(task) && !cx.is_ready(task))?;
-        let is_reachable = task.node.is_some() && !cx.view.is_lost(task) && !cx.tick.suspects(task);
-        let tried = task.explanation.is_some() || is_reachable;
-        let due =
-            cx.readiness_changed(task).max(cx.deadlines_from).saturating_add(cx.update.healthy_deadline);
-        (tried && !task.status.unknown && cx.reached(due)).then_some(task)
+    pub(super) fn overdue(&self, context: &Context<'_>) -> Option<&'a Task> {
+        let task = self.candidate(context).filter(|task| context.is_new(task) && !context.is_ready(task))?;
+        let found_no_node = task.explanation.is_some();
+        let is_reachable = task.node.is_some() && !context.view.is_lost(task) && !context.tick.suspects(task);
+        let had_its_chance = (found_no_node || is_reachable) && !task.status.unknown;
+        let waiting_since = context.readiness_changed(task).max(context.deadlines_from);
+        let deadline = waiting_since.saturating_add(context.update.healthy_deadline);
+        (had_its_chance && context.reached(deadline)).then_some(task)
     }
+}
+
+/// Why a slot counts against the deployment.
+#[derive(Clone, Copy)]
+pub(super) enum Failure<'a> {
+    Crashed(&'a Task),
+    CrashLoop(&'a Task),
+    Overdue(&'a Task),
 }

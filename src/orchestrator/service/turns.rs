@@ -1,7 +1,10 @@
-//! The disruption budget that updates and moves share.
+//! The disruption budget that updates and moves share. The state machine checks it again when it applies a step (ADR 0015).
 
-use quorate_model::{JobSpec, JobVersion};
-use quorate_state::pb::{DeploymentStatus, SlotAction, SlotChange};
+use quorate_model::{JobSpec, JobVersion, Node, Task};
+use quorate_state::{
+    Neighbors, State,
+    pb::{SlotAction, SlotChange},
+};
 
 use super::{Context, moves, replica::Replica, updates};
 use crate::slot::is_pinned;
@@ -15,20 +18,23 @@ pub(super) struct Obstacle {
 }
 
 /// Sets the change of each slot whose turn it is. Returns what holds up the deployment, if anything does.
-pub(super) fn take(cx: &Context<'_>, replicas: &mut [Replica<'_>]) -> Option<Obstacle> {
-    if replicas.iter().all(|replica| replica.is_updated(cx) && !replica.draining) {
+pub(super) fn take(context: &Context<'_>, replicas: &mut [Replica<'_>]) -> Option<Obstacle> {
+    let needs_turn = |replica: &Replica<'_>| !replica.is_updated(context) || replica.draining;
+    if !replicas.iter().any(needs_turn) {
         return None;
     }
-    let serving = replicas.iter().filter(|replica| is_serving(cx, replica)).count();
-    let minimum = cx.desired.saturating_sub(cx.update.budget(cx.desired));
-    let mut turns = Turns { cx, spare: serving.saturating_sub(minimum as usize), obstacle: None };
-    if !cx.confirmed() {
-        if cx.has_suspects {
+    let serving = replicas.iter().filter(|replica| is_serving(context, replica)).count();
+    let must_serve = context.desired.saturating_sub(context.update.budget(context.desired));
+    let mut turns = Turns { context, spare: serving.saturating_sub(must_serve as usize), obstacle: None };
+    // Stopping a task cannot be undone, so nothing begins on statuses that may be out of date.
+    if !context.confirmed() {
+        if context.has_suspects {
             turns.wait("waiting for silent nodes to return or be marked down".to_owned());
         }
         return turns.obstacle;
     }
-    if cx.advances() || cx.has_status(DeploymentStatus::AwaitingPromotion) {
+    // Updates go first, because an update takes a slot off its node too.
+    if context.starts_successors() {
         updates::take(&mut turns, replicas);
     }
     moves::take(&mut turns, replicas);
@@ -36,33 +42,37 @@ pub(super) fn take(cx: &Context<'_>, replicas: &mut [Replica<'_>]) -> Option<Obs
 }
 
 /// Whether the slot can be relied on. A new task cannot until it is healthy.
-fn is_serving(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
-    let unproven = cx.deployment.is_some() && cx.is_new(replica.primary);
-    let evicted = replica.draining && replica.change.is_some();
-    replica.ready && !evicted && (!unproven || cx.is_healthy(replica.primary))
+fn is_serving(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    let is_being_evicted = replica.draining && replica.change.is_some();
+    if !replica.ready || is_being_evicted {
+        return false;
+    }
+    let must_prove_itself = context.deployment.is_some() && context.is_new(replica.primary);
+    !must_prove_itself || context.is_healthy(replica.primary)
 }
 
 /// The budget of one pass.
 #[derive(Clone)]
 pub(super) struct Turns<'a> {
-    pub(super) cx: &'a Context<'a>,
+    pub(super) context: &'a Context<'a>,
     /// How many more ready slots may be stopped.
     spare: usize,
     obstacle: Option<Obstacle>,
 }
 
 impl Turns<'_> {
-    /// The change that stops a slot before its successor starts, if the budget allows that.
+    /// The change that stops a slot before its successor starts, if the budget allows that. A slot that is not ready is free.
     pub(super) fn stop_first(&mut self, replica: &Replica<'_>, version: JobVersion) -> Option<SlotChange> {
-        let Some(spare) = self.spare.checked_sub(usize::from(replica.ready)) else {
-            let desired = self.cx.desired;
-            let budget = self.cx.update.budget(desired);
+        let cost = usize::from(replica.ready);
+        if cost > self.spare {
+            let desired = self.context.desired;
+            let budget = self.context.update.budget(desired);
             self.wait(format!(
                 "waiting for replicas to be ready: at most {budget} of {desired} may be unavailable"
             ));
             return None;
-        };
-        self.spare = spare;
+        }
+        self.spare -= cost;
         Some(replica.start(SlotAction::Replace, version))
     }
 
@@ -73,29 +83,39 @@ impl Turns<'_> {
 
     /// Records that a successor fits on no node, which matters more than any wait.
     pub(super) fn no_room(&mut self, reason: String) {
-        if self.obstacle.as_ref().is_none_or(|known| !known.unplaceable) {
+        let is_recorded = self.obstacle.as_ref().is_some_and(|known| known.unplaceable);
+        if !is_recorded {
             self.obstacle = Some(Obstacle { reason, unplaceable: true });
         }
     }
 
-    /// Whether the slot is bound to a node that would not take a successor of `spec`.
-    pub(super) fn is_stranded(&mut self, replica: &Replica<'_>, spec: &JobSpec) -> bool {
-        let view = self.cx.view;
+    /// Whether a ready slot is bound to a node that would not take a successor of `spec`. If so, records that as the obstacle.
+    pub(super) fn report_if_stranded(&mut self, replica: &Replica<'_>, spec: &JobSpec) -> bool {
+        let view = self.context.view;
         let task = replica.primary;
-        let stays = spec.stays_on_node() || view.has_undeclared_data(task);
-        let pinned = replica.ready && stays && is_pinned(view, spec, task);
-        let Some(node) = view.node_of(task).filter(|_| pinned) else { return false };
-        let why = match spec.placement.violated_by(node) {
-            Some(constraint) => format!("does not satisfy {constraint}"),
-            None if !node.takes_pinned_task(spec.kind.is_global()) => "accepts no new tasks".to_owned(),
-            None if !node.facts.supports(spec.agent_version()) => "needs a newer agent".to_owned(),
-            None => match quorate_state::Neighbors::default().violation(view, task, spec, node) {
-                Some(rule) => format!("is excluded because {rule}"),
-                None => return false,
-            },
-        };
+        let successor_stays = spec.stays_on_node() || view.has_undeclared_data(task);
+        let is_bound = replica.ready && successor_stays && is_pinned(view, spec, task);
+        if !is_bound {
+            return false;
+        }
+        let Some(node) = view.node_of(task) else { return false };
+        let Some(why) = refusal(view, node, task, spec) else { return false };
         let bound = if spec.kind.is_global() { "belongs" } else { "has its volume" };
         self.no_room(format!("task {} {bound} on node {}, which {why}", task.id, node.name));
         true
     }
+}
+
+/// Why `node` would not take a successor of `task` that has `spec`.
+fn refusal(view: &State, node: &Node, task: &Task, spec: &JobSpec) -> Option<String> {
+    if let Some(constraint) = spec.placement.violated_by(node) {
+        return Some(format!("does not satisfy {constraint}"));
+    }
+    if !node.takes_pinned_task(spec.kind.is_global()) {
+        return Some("accepts no new tasks".to_owned());
+    }
+    if !node.facts.supports(spec.agent_version()) {
+        return Some("needs a newer agent".to_owned());
+    }
+    Neighbors::default().violation(view, task, spec, node).map(|rule| format!("is excluded because {rule}"))
 }

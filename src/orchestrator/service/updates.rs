@@ -11,160 +11,239 @@ use crate::successors::{self, RECHECK_INTERVAL};
 /// How often a pass tries other slots after finding successors that do not fit. Each trial costs a placement pass.
 const MAX_TRIALS: usize = 32;
 
-/// A change, and the position of its replica.
-type Choice = (usize, SlotChange);
+/// The change that would begin a slot's update.
+struct Choice {
+    /// The slot's position among the replicas.
+    position: usize,
+    change: SlotChange,
+}
 
 /// Sets the change of each slot whose update begins now.
 pub(super) fn take(turns: &mut Turns<'_>, replicas: &mut [Replica<'_>]) {
-    let cx = turns.cx;
-    let openings = openings(cx, replicas);
-    let mut queue = queue(cx, replicas);
+    let context = turns.context;
+    let openings = openings(context, replicas);
+    let mut queue = queue(context, replicas);
     for trial in 1.. {
-        let mut attempt = turns.clone();
-        let choices = choose(&mut attempt, replicas, &queue, openings);
+        // A trial spends a copy of the budget, which is kept only if all its successors fit.
+        let mut trial_turns = turns.clone();
+        let choices = choose(&mut trial_turns, replicas, &queue, openings);
         let misfits = misfits(turns, replicas, &choices);
         if misfits.is_empty() {
-            *turns = attempt;
-            for (at, change) in choices {
-                replicas[at].change = Some(Box::new(change));
+            *turns = trial_turns;
+            for choice in choices {
+                replicas[choice.position].change = Some(Box::new(choice.change));
             }
             return;
         }
-        cx.reached(cx.now.saturating_add(RECHECK_INTERVAL));
+        context.recheck_after(RECHECK_INTERVAL);
         // Dropping a slot also drops the room that it would have freed, so the others are tried again. The queue shrinks each
         // time, which ends the loop.
         if trial >= MAX_TRIALS {
-            queue = choices.iter().map(|(at, _)| *at).collect();
+            queue = choices.iter().map(|choice| choice.position).collect();
         }
-        queue.retain(|at| !misfits.contains(&footprint(&replicas[*at])));
+        queue.retain(|position| !misfits.contains(&Footprint::of(&replicas[*position])));
     }
 }
 
 /// How many canaries promotion requires.
-pub(super) fn canaries(cx: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
-    let outdated = replicas.iter().filter(|replica| !cx.is_current(replica.primary));
-    if cx.is_promoted() { 0 } else { outdated.count().min(cx.update.canary.of(cx.desired) as usize) }
+pub(super) fn canaries(context: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
+    if context.is_promoted() {
+        return 0;
+    }
+    let outdated = replicas.iter().filter(|replica| !context.is_current(replica.primary)).count();
+    outdated.min(context.update.canary.of(context.desired) as usize)
 }
 
 /// How many more slots may begin their update.
-fn openings(cx: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
-    if !cx.is_promoted() {
-        let started = replicas.iter().filter(|replica| replica.incoming(cx).is_some());
-        return canaries(cx, replicas).saturating_sub(started.count());
+fn openings(context: &Context<'_>, replicas: &[Replica<'_>]) -> usize {
+    if !context.is_promoted() {
+        let started = replicas.iter().filter(|replica| replica.incoming(context).is_some()).count();
+        return canaries(context, replicas).saturating_sub(started);
     }
-    let in_transition = |replica: &&Replica<'_>| {
-        let settled = || {
-            cx.is_ready_for(replica.primary, cx.min_healthy + cx.update.delay)
-                && !replica.slot.is_stopping(cx.view)
-        };
-        let replaced = replica.change.as_ref().is_some_and(|change| change.action() == SlotAction::Replace);
-        let begun = replaced || replica.incoming(cx).is_some() || (cx.is_new(replica.primary) && !settled());
-        // A tolerated failure gives up its turn, but still counts against the budget.
-        begun && replica.failure(cx).is_none() && !replica.is_excused(cx)
-    };
-    (cx.update.budget(cx.desired) as usize).saturating_sub(replicas.iter().filter(in_transition).count())
+    let parallelism = context.update.budget(context.desired) as usize;
+    let in_transition = replicas.iter().filter(|replica| is_in_transition(context, replica)).count();
+    parallelism.saturating_sub(in_transition)
 }
 
-/// The positions of the slots that wait for their update, in order.
-fn queue(cx: &Context<'_>, replicas: &[Replica<'_>]) -> Vec<usize> {
-    let waits = |replica: &Replica<'_>| !cx.is_current(replica.primary) && replica.incoming(cx).is_none();
-    let mut queue: Vec<usize> = (0..replicas.len()).filter(|at| waits(&replicas[*at])).collect();
-    queue.sort_by_key(|at| {
-        let replica = &replicas[*at];
-        // An update takes a slot off its node anyway, whereas a canary would be in the way of the move.
-        let suits_order = replica.must_move(cx) == cx.is_promoted();
-        // First what serves nobody, then what a superseded deployment left.
-        (replica.ready, Reverse(replica.primary.version), !suits_order)
-    });
+/// Whether the slot counts against `update.parallelism`.
+fn is_in_transition(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    let is_replaced_now = replica.planned_action() == Some(SlotAction::Replace);
+    let has_successor = replica.incoming(context).is_some();
+    let has_settled = || {
+        context.is_ready_for(replica.primary, context.min_healthy + context.update.delay)
+            && !replica.slot.is_stopping(context.view)
+    };
+    let is_settling = || context.is_new(replica.primary) && !has_settled();
+    let is_under_way = is_replaced_now || has_successor || is_settling();
+    // A tolerated failure gives up its turn, but still counts against the budget.
+    is_under_way && replica.failure(context).is_none() && !replica.is_excused(context)
+}
+
+/// A slot's place in the queue. The fields are compared in order, and the least goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct UpdateOrder {
+    readiness: Readiness,
+    /// The newest of the outdated versions is what a superseded deployment left.
+    version: Reverse<JobVersion>,
+    move_preference: MovePreference,
+}
+
+/// A slot that serves nobody goes first, because stopping it costs no budget.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Readiness {
+    NotReady,
+    Ready,
+}
+
+/// How a slot's update suits the moves that are due.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum MovePreference {
+    /// The slot must move, and an update takes it off its node anyway.
+    SavesMove,
+    Neutral,
+    /// The slot must move, and a canary would be in the way.
+    BlocksMove,
+}
+
+impl UpdateOrder {
+    fn of(context: &Context<'_>, replica: &Replica<'_>) -> Self {
+        let move_preference = if !replica.must_move(context) {
+            MovePreference::Neutral
+        } else if context.is_promoted() {
+            MovePreference::SavesMove
+        } else {
+            MovePreference::BlocksMove
+        };
+        Self {
+            readiness: if replica.ready { Readiness::Ready } else { Readiness::NotReady },
+            version: Reverse(replica.primary.version),
+            move_preference,
+        }
+    }
+}
+
+/// The positions of the slots that wait for their update, in order. Among equals, the lowest slot goes first.
+fn queue(context: &Context<'_>, replicas: &[Replica<'_>]) -> Vec<usize> {
+    let awaits_update =
+        |replica: &Replica<'_>| !context.is_current(replica.primary) && replica.incoming(context).is_none();
+    let mut queue: Vec<usize> =
+        (0..replicas.len()).filter(|position| awaits_update(&replicas[*position])).collect();
+    queue.sort_by_key(|position| UpdateOrder::of(context, &replicas[*position]));
     queue
 }
 
 /// The changes of the first slots of `queue` that can begin, assuming that their successors fit.
 fn choose(turns: &mut Turns<'_>, replicas: &[Replica<'_>], queue: &[usize], openings: usize) -> Vec<Choice> {
-    let cx = turns.cx;
     let mut choices = Vec::new();
-    for &at in queue {
+    for &position in queue {
         if choices.len() == openings {
             break;
         }
-        let replica = &replicas[at];
-        let version = cx.next_version(replica.primary);
-        let Some(spec) = cx.job.specs.get(&version) else { continue };
-        let overlaps = !spec.single_instance() && starts_first(cx, replica);
-        // A stop-first update can stand in for a repair, because that also creates a new primary task.
-        let is_repair =
-            |change: &SlotChange| matches!(change.action(), SlotAction::Refill | SlotAction::Displace);
-        let busy = replica.change.as_ref().is_some_and(|change| overlaps || !is_repair(change));
-        let moving = replica.surge.is_some_and(|surge| surge.holds_resources());
-        if busy || moving || (replica.draining && !cx.advances()) || turns.is_stranded(replica, spec) {
-            continue;
+        if let Some(change) = begin(turns, &replicas[position]) {
+            choices.push(Choice { position, change });
         }
-        let change = if replica.is_lost(cx) && !replica.draining {
-            on_down_node(turns, replica, version, overlaps)
-        } else if overlaps {
-            Some(replica.start(SlotAction::Surge, version))
-        } else {
-            turns.stop_first(replica, version)
-        };
-        choices.extend(change.map(|change| (at, change)));
     }
     choices
 }
 
+/// The change that begins a slot's update, unless the slot must wait.
+fn begin(turns: &mut Turns<'_>, replica: &Replica<'_>) -> Option<SlotChange> {
+    let context = turns.context;
+    let version = context.next_version(replica.primary);
+    let spec = context.job.specs.get(&version)?;
+    let overlaps = !spec.single_instance() && starts_first(context, replica);
+
+    let has_other_change = match replica.planned_action() {
+        None => false,
+        // A stop-first update can stand in for a repair, because that also creates a new primary task.
+        Some(SlotAction::Refill | SlotAction::Displace) => overlaps,
+        Some(_) => true,
+    };
+    let is_moving = replica.surge.is_some_and(|surge| surge.holds_resources());
+    // A canary that awaits promotion would occupy the surge role that the drain needs.
+    let would_block_drain = replica.draining && !context.advances();
+    if has_other_change || is_moving || would_block_drain {
+        return None;
+    }
+    if turns.report_if_stranded(replica, spec) {
+        return None;
+    }
+
+    // Draining a down node is the operator's order to stop waiting for it.
+    let may_serve_on_down_node = replica.is_lost(context) && !replica.draining;
+    if may_serve_on_down_node {
+        begin_on_down_node(turns, replica, version, overlaps)
+    } else if overlaps {
+        Some(replica.start(SlotAction::Surge, version))
+    } else {
+        turns.stop_first(replica, version)
+    }
+}
+
 /// Whether the slot's successor starts beside its task.
-fn starts_first(cx: &Context<'_>, replica: &Replica<'_>) -> bool {
+fn starts_first(context: &Context<'_>, replica: &Replica<'_>) -> bool {
+    let is_canary = !context.is_promoted();
     // Slots that were failing before a refresh may have used up the budget for good.
-    let lacks_budget = cx.refresh.is_some_and(|refresh| !refresh.broken_slots.is_empty());
-    let can_move = || replica.ready && !replica.is_excused(cx) && !cx.view.is_bound_to_node(replica.primary);
-    cx.update.start_first || !cx.is_promoted() || (lacks_budget && can_move())
+    let lacks_budget = context.refresh.is_some_and(|refresh| !refresh.broken_slots.is_empty());
+    let can_move =
+        || replica.ready && !replica.is_excused(context) && !context.view.is_bound_to_node(replica.primary);
+    context.update.start_first || is_canary || (lacks_budget && can_move())
 }
 
 /// Updates a slot whose task may still be serving on a down node, without stopping that task for nothing.
-fn on_down_node(
+fn begin_on_down_node(
     turns: &mut Turns<'_>,
     replica: &Replica<'_>,
     version: JobVersion,
     overlaps: bool,
 ) -> Option<SlotChange> {
-    let cx = turns.cx;
+    let context = turns.context;
     let task = replica.primary;
-    if cx.view.is_bound_to_node(task) || cx.view.fencing_delay(task).is_some() {
-        let node = cx.view.node_of(task)?;
+    let is_single_instance = context.view.fencing_delay(task).is_some();
+    if context.view.is_bound_to_node(task) || is_single_instance {
+        let node = context.view.node_of(task)?;
         turns.wait(format!("task {} is on node {}, which is down", task.id, node.name));
         return None;
     }
-    Some(replica.start(if overlaps { SlotAction::Surge } else { node_loss::action(cx, replica) }, version))
+    let action = if overlaps { SlotAction::Surge } else { node_loss::action(context, replica) };
+    Some(replica.start(action, version))
 }
 
 /// Slots that agree in this free the same room, so their successors fit or fail alike.
-fn footprint(replica: &Replica<'_>) -> (Option<NodeId>, JobVersion) {
-    (replica.primary.node, replica.primary.version)
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Footprint {
+    node: Option<NodeId>,
+    version: JobVersion,
 }
 
-/// The footprints of the choices that would stop a task for a successor without a node.
-fn misfits(
-    turns: &mut Turns<'_>,
-    replicas: &[Replica<'_>],
-    choices: &[Choice],
-) -> BTreeSet<(Option<NodeId>, JobVersion)> {
-    let cx = turns.cx;
-    let stops_task = |(at, change): &&Choice| {
-        let task = replicas[*at].primary;
-        change.action() == SlotAction::Replace && task.is_live() && task.node.is_some()
-    };
-    if !choices.iter().any(|choice| stops_task(&choice)) {
-        return BTreeSet::new();
+impl Footprint {
+    fn of(replica: &Replica<'_>) -> Self {
+        Self { node: replica.primary.node, version: replica.primary.version }
     }
-    let changes: Vec<SlotChange> = choices.iter().map(|(_, change)| *change).collect();
-    let unplaceable = successors::unplaceable(cx.view, cx.tick, cx.job.id, &changes);
+}
+
+/// The footprints of the choices that would stop a task for a successor without a node. Records the first as the obstacle.
+fn misfits(turns: &mut Turns<'_>, replicas: &[Replica<'_>], choices: &[Choice]) -> BTreeSet<Footprint> {
+    let context = turns.context;
+    let stops_task = |choice: &Choice| {
+        let task = replicas[choice.position].primary;
+        choice.change.action() == SlotAction::Replace && task.is_live() && task.node.is_some()
+    };
     let mut misfits = BTreeSet::new();
-    for replica in choices.iter().filter(stops_task).map(|(at, _)| &replicas[*at]) {
+    if !choices.iter().any(stops_task) {
+        return misfits;
+    }
+    // The trial includes the choices that stop nothing, because their successors need room too.
+    let changes: Vec<SlotChange> = choices.iter().map(|choice| choice.change).collect();
+    let unplaceable = successors::unplaceable(context.view, context.tick, context.job.id, &changes);
+    for choice in choices.iter().filter(|choice| stops_task(choice)) {
+        let replica = &replicas[choice.position];
         if let Some(why) = unplaceable.get(&replica.slot.id) {
             turns.no_room(format!(
                 "task {} keeps running, because its successor fits on no node: {why}",
                 replica.primary.id
             ));
-            misfits.insert(footprint(replica));
+            misfits.insert(Footprint::of(replica));
         }
     }
     misfits

@@ -20,8 +20,11 @@ use crate::{
 pub(super) fn reconcile(view: &State, job: &Job, spec: &JobSpec, now: Timestamp, outcome: &mut Outcome) {
     let tasks = slot::tasks(view, job.id);
     let mut plan = Plan::new(view, job, spec, now);
-    plan.make(&slot::slots(&tasks).collect::<Vec<_>>(), spec.kind.width());
-    plan.wake.into_iter().for_each(|at| outcome.wake_job(job.id, at));
+    let slots: Vec<SlotTasks<'_>> = slot::slots(&tasks).collect();
+    plan.make(&slots, spec.kind.width());
+    if let Some(at) = plan.wake {
+        outcome.wake_job(job.id, at);
+    }
     outcome.commands.extend(plan.commands());
 }
 
@@ -40,19 +43,17 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     fn new(view: &'a State, job: &'a Job, spec: &'a JobSpec, now: Timestamp) -> Self {
-        let close = Vec::new();
-        let stop = Vec::new();
-        let new_tasks = Vec::new();
-        Self { view, job, spec, now, close, stop, new_tasks, wake: None }
+        Self { view, job, spec, now, close: Vec::new(), stop: Vec::new(), new_tasks: Vec::new(), wake: None }
     }
 
     fn make(&mut self, slots: &[SlotTasks<'_>], replicas: u32) {
-        let open: Vec<SlotTasks<'_>> = slots.iter().filter(|s| s.is_open()).copied().collect();
+        let open: Vec<SlotTasks<'_>> = slots.iter().filter(|slot| slot.is_open()).copied().collect();
         let surplus = open.len().saturating_sub(replicas as usize);
         let closing = victims(self.view, &Tick::full(self.now), &open, surplus, true);
-        let (closed, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|s| closing.contains(&s.id));
+        let (closed, kept): (Vec<_>, Vec<_>) = open.into_iter().partition(|slot| closing.contains(&slot.id));
         for slot in closed {
-            self.close.extend(slot.tasks.iter().filter(|t| t.desired < TaskState::Remove).map(|t| t.id));
+            let remaining = slot.tasks.iter().filter(|task| task.desired < TaskState::Remove);
+            self.close.extend(remaining.map(|task| task.id));
         }
         self.keep(&kept, replicas);
         let missing = (replicas as usize).saturating_sub(kept.len());
@@ -71,19 +72,22 @@ impl<'a> Plan<'a> {
             }
             let Some(live) = slot.live() else { continue };
             self.stop_duplicates(slot, live);
-            let current = is_current(self.job, live);
+            let is_outdated = !is_current(self.job, live);
             if is_lost(self.view, live) {
-                self.replace(slot, live, if current { live.attempt } else { 0 });
-            } else if !current && !live.is_up() {
+                // Losing a node uses no attempt, and a new version starts its own count.
+                let attempt = if is_outdated { 0 } else { live.attempt };
+                self.replace(slot, live, attempt);
+            } else if is_outdated && !live.is_up() {
                 // It is not serving, so replacing it early costs no availability.
                 self.replace(slot, live, 0);
-            } else if !current {
+            } else if is_outdated {
                 stale.push(live.id);
             }
         }
-        let next = rollout::stop_next(&stale, unavailable.slots, replicas);
-        self.wake = unavailable.settles_at.filter(|_| next.len() < stale.len());
-        self.stop.extend(next);
+        let stopping = rollout::stop_next(&stale, unavailable.slots, replicas);
+        let some_must_wait = stopping.len() < stale.len();
+        self.wake = unavailable.settles_at.filter(|_| some_must_wait);
+        self.stop.extend(stopping);
     }
 
     /// The next step if the slot is empty.
@@ -103,17 +107,16 @@ impl<'a> Plan<'a> {
     }
 
     fn stop_duplicates(&mut self, slot: &SlotTasks<'_>, keep: &Task) {
-        self.stop.extend(slot.tasks.iter().filter(|t| t.is_live() && t.id != keep.id).map(|t| t.id));
+        let duplicates = slot.tasks.iter().filter(|task| task.is_live() && task.id != keep.id);
+        self.stop.extend(duplicates.map(|task| task.id));
     }
 
     /// Opens the lowest slots that are neither open nor still stopping.
     fn open(&mut self, slots: &[SlotTasks<'_>], count: usize) {
-        let used: BTreeSet<Slot> =
-            slots.iter().filter(|s| s.is_open() || s.is_stopping(self.view)).map(|s| s.id).collect();
-        let free = (0..=u32::MAX).map(Slot).filter(|slot| !used.contains(slot));
-        let new_tasks =
-            free.take(count).map(|slot| NewTask { slot, attempt: 0, not_before: Timestamp::EPOCH });
-        self.new_tasks.extend(new_tasks);
+        let taken = slots.iter().filter(|slot| slot.is_open() || slot.is_stopping(self.view));
+        let taken: BTreeSet<Slot> = taken.map(|slot| slot.id).collect();
+        let free = (0..=u32::MAX).map(Slot).filter(|slot| !taken.contains(slot));
+        self.new_tasks.extend(free.take(count).map(NewTask::first));
     }
 
     fn commands(self) -> impl Iterator<Item = Command> {

@@ -28,12 +28,22 @@ pub(crate) struct Unavailable {
     pub(crate) settles_at: Option<Timestamp>,
 }
 
+/// What the rollout has done to a slot's availability.
 enum SlotStatus {
-    Lost,
+    /// It could have a running task, but has none.
+    Unavailable,
     /// Running, and reaches the minimum uptime at this time.
     Fresh(Timestamp),
+    /// It had no node before the rollout, and runs now.
     Gained,
-    Neither,
+    /// It is as available as it was.
+    Unchanged,
+}
+
+impl SlotStatus {
+    fn unavailable_if(condition: bool) -> Self {
+        if condition { Self::Unavailable } else { Self::Unchanged }
+    }
 }
 
 /// Evaluates a job's rollout at a point in time.
@@ -58,43 +68,49 @@ impl RolloutProgress<'_> {
         let mut settles_at = None::<Timestamp>;
         for (slot, next) in slots {
             match self.slot_status(slot, next) {
-                SlotStatus::Lost => lost += 1,
+                SlotStatus::Unavailable => lost += 1,
                 SlotStatus::Fresh(until) => {
                     lost += 1;
                     settles_at = Some(settles_at.map_or(until, |known| known.min(until)));
                 }
                 SlotStatus::Gained => gained += 1,
-                SlotStatus::Neither => {}
+                SlotStatus::Unchanged => {}
             }
         }
         Unavailable { slots: lost.saturating_sub(gained), settles_at }
     }
 
     fn slot_status(&self, slot: &SlotTasks<'_>, next: Option<Next>) -> SlotStatus {
-        let lost = |yes: bool| if yes { SlotStatus::Lost } else { SlotStatus::Neither };
         let Some(live) = slot.live() else {
             return match next {
-                Some(Next::Wait) => SlotStatus::Lost,
-                Some(Next::Start(_)) => lost(slot.newest.node.is_some()),
-                Some(Next::GivenUp) | None => lost(slot.newest.status.state.is_failure()),
+                Some(Next::Wait) => SlotStatus::Unavailable,
+                Some(Next::Start(_)) => SlotStatus::unavailable_if(slot.newest.node.is_some()),
+                Some(Next::GivenUp) | None => {
+                    SlotStatus::unavailable_if(slot.newest.status.state.is_failure())
+                }
             };
         };
         if is_lost(self.view, live) {
-            return SlotStatus::Lost;
+            return SlotStatus::Unavailable;
         }
-        let waits = !live.is_up();
+        let is_up = live.is_up();
+        let is_starting = !is_up && live.node.is_some();
         if !is_current(self.job, live) {
-            return lost(waits && live.node.is_some());
+            return SlotStatus::unavailable_if(is_starting);
         }
         if let Some(until) = self.fresh_until(live) {
             return SlotStatus::Fresh(until);
         }
-        match slot.predecessor() {
-            None => lost(waits && live.node.is_some()),
-            Some(before) if before.node.is_some() => lost(waits),
-            Some(_) if live.node.is_none() => SlotStatus::Neither,
-            Some(before) if !waits && !is_current(self.job, before) => SlotStatus::Gained,
-            Some(_) => lost(waits),
+        let Some(predecessor) = slot.predecessor() else { return SlotStatus::unavailable_if(is_starting) };
+        let was_placed = predecessor.node.is_some();
+        if was_placed {
+            SlotStatus::unavailable_if(!is_up)
+        } else if live.node.is_none() {
+            SlotStatus::Unchanged
+        } else if is_up && !is_current(self.job, predecessor) {
+            SlotStatus::Gained
+        } else {
+            SlotStatus::unavailable_if(!is_up)
         }
     }
 
@@ -103,7 +119,8 @@ impl RolloutProgress<'_> {
     fn fresh_until(&self, task: &Task) -> Option<Timestamp> {
         let since = task.status.running_since.filter(|_| task.is_up())?;
         let until = since.saturating_add(MIN_UP);
-        (until > self.now && since.since(self.now) <= MIN_UP).then_some(until)
+        let is_clock_skew = since.since(self.now) > MIN_UP;
+        (until > self.now && !is_clock_skew).then_some(until)
     }
 }
 

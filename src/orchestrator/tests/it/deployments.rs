@@ -25,7 +25,9 @@ fn an_update_takes_exactly_its_configured_waits() {
         let mut s = Scenario::new(3, service(6));
         s.run(
             apply(release(service(6), "app:2", |u| {
-                (u.order, u.parallelism, u.delay) = (order.into(), "2".into(), "5s".into())
+                u.order = order.into();
+                u.parallelism = "2".into();
+                u.delay = "5s".into();
             })),
             39,
         );
@@ -46,7 +48,9 @@ fn a_bad_version_is_rolled_back_without_touching_the_other_slots() {
             let before = s.ids();
             s.run(
                 apply(release(service(4), image, |u| {
-                    (u.order, u.canary, u.on_failure) = (order.into(), canary.into(), "rollback".into())
+                    u.order = order.into();
+                    u.canary = canary.into();
+                    u.on_failure = "rollback".into();
                 })),
                 320,
             );

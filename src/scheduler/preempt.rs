@@ -59,14 +59,19 @@ pub fn preempt(
     let forecast = Forecast::new(view, &scheduled.placed);
     let survey = Survey::new(view, vacated);
     let mut planner = Planner { view, ledger: Ledger::new(view), forecast, survey };
-    groups.iter().for_each(|group| planner.replay(group));
+    for group in &groups {
+        planner.replay(group);
+    }
+    // Tasks of the same priority and needs find the same costs, so they share a queue.
     let mut queues = BTreeMap::new();
     let mut size = 0;
     for group in &groups {
         let need = Need::of(view, &planner.ledger, group);
         let queue = queues.entry((group.priority, need.clone())).or_default();
         for task in group.tasks.iter().filter_map(|id| view.task(*id)) {
-            if !planner.forecast.state().task(task.id).is_some_and(|task| task.is_unplaced()) {
+            let still_needs_room =
+                planner.forecast.state().task(task.id).is_some_and(|task| task.is_unplaced());
+            if !still_needs_room {
                 continue;
             }
             if size >= MAX_PLAN_TASKS {
@@ -74,7 +79,8 @@ pub fn preempt(
                 break;
             }
             let nomination = planner.nominate(group, task, &need, queue);
-            if nomination.node != nomination.previous || !nomination.victims.is_empty() {
+            let changes_something = nomination.node != nomination.previous || !nomination.victims.is_empty();
+            if changes_something {
                 size += 1 + nomination.victims.len();
                 plan.nominations.push(nomination);
             }
@@ -85,20 +91,20 @@ pub fn preempt(
 
 /// All nominees, and the unplaced tasks of changed jobs that outrank some other job.
 fn contenders(view: &State, scheduled: &Scheduled, changed: Option<&BTreeSet<JobId>>) -> Vec<TaskId> {
-    let lowest = std::cell::LazyCell::new(|| {
+    let lowest_priority = std::cell::LazyCell::new(|| {
         let active = view.jobs().filter(|job| job.status.wants_tasks());
         active.filter_map(|job| Some(job.spec()?.priority)).min().unwrap_or(u8::MAX)
     });
     let unplaced = scheduled.unplaced.iter().flat_map(|(_, tasks)| tasks).filter_map(|id| view.task(*id));
     let new = unplaced.filter(|task| {
         changed.is_none_or(|jobs| jobs.contains(&task.job))
-            && outranks(view.priority_of(task), *lowest)
+            && outranks(view.priority_of(task), *lowest_priority)
             && view.may_take_victims(task)
     });
     new.chain(view.nominees()).map(|task| task.id).collect()
 }
 
-/// Positions of nodes, cheapest first. A cost is checked again when it comes up.
+/// Positions of nodes, cheapest first. A node enters at no cost, and its real cost is computed each time that it comes up.
 type Queue = BTreeSet<(Cost, u32)>;
 
 struct Planner<'a> {
@@ -133,18 +139,19 @@ impl Planner<'_> {
             self.ledger.candidates(&need.class).iter().map(|at| (Cost::default(), *at)).collect()
         });
         // A claim makes its node cheaper for this task than for the others that share the queue.
-        queue.extend(
-            task.tracking.claim().and_then(|node| Some((Cost::default(), self.ledger.position(node)?))),
-        );
+        if let Some(claimed) = task.tracking.claim().and_then(|node| self.ledger.position(node)) {
+            queue.insert((Cost::default(), claimed));
+        }
         let previous = task.tracking.nominated().map(|node| node.0);
         let mut neighbors = Neighbors::default();
-        while let Some((cost, at)) = queue.pop_first() {
+        while let Some((queued_cost, at)) = queue.pop_first() {
             let node = self.ledger.nodes[at as usize];
             if neighbors.violation(self.forecast.state(), task, group.spec, node).is_some() {
                 continue;
             }
             let Some(room) = self.room(task, need, at) else { continue };
-            if room.cost > cost {
+            if room.cost > queued_cost {
+                // Another node may be cheaper after all.
                 queue.insert((room.cost, at));
             } else if self.admit(task, at, &room) {
                 // The victims may leave enough for the next task.
@@ -157,9 +164,10 @@ impl Planner<'_> {
     }
 
     fn room(&mut self, task: &Task, need: &Need, at: u32) -> Option<Room> {
-        if need.volume_obstacles.contains_key(&at)
-            || self.ledger.candidates(&need.class).binary_search(&at).is_err()
-        {
+        // No victim helps on a node that the task's volumes or constraints exclude.
+        let is_excluded = need.volume_obstacles.contains_key(&at)
+            || self.ledger.candidates(&need.class).binary_search(&at).is_err();
+        if is_excluded {
             return None;
         }
         self.survey.room(self.forecast.state(), task, need, self.ledger.nodes[at as usize])
@@ -168,7 +176,9 @@ impl Planner<'_> {
     fn admit(&mut self, task: &Task, at: u32, room: &Room) -> bool {
         let gone = room.leaving.iter().chain(&room.victims).copied();
         let fits = self.forecast.admit(task.id, self.ledger.nodes[at as usize].id, gone);
-        self.survey.admitted.extend(fits.then_some(task.id));
+        if fits {
+            self.survey.admitted.insert(task.id);
+        }
         fits
     }
 }

@@ -1,6 +1,6 @@
 //! What must leave one node before a pending task fits there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_model::{JobSpec, Node, NodeId, Task, TaskId, preemption::outranks};
 use quorate_state::State;
@@ -8,8 +8,24 @@ use quorate_state::State;
 use super::victims::{self, Victim};
 use crate::group::Need;
 
-/// Lower is better: the victims' highest priority, their number, and the sum of their priorities.
-pub(super) type Cost = (u8, usize, u32);
+/// The harm that a set of victims suffers. The fields are compared in order, and lower is better.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Cost {
+    highest_priority: u8,
+    victims: usize,
+    sum_of_priorities: u32,
+}
+
+impl Cost {
+    fn of(victims: &[&Victim]) -> Self {
+        let priorities = || victims.iter().map(|victim| victim.priority);
+        Self {
+            highest_priority: priorities().max().unwrap_or(0),
+            victims: victims.len(),
+            sum_of_priorities: priorities().map(u32::from).sum(),
+        }
+    }
+}
 
 /// A way to make room on a node.
 pub(super) struct Room {
@@ -24,7 +40,7 @@ pub(super) struct Survey<'a> {
     /// The capacity that deployments keep for their slots.
     claims: BTreeMap<NodeId, Vec<(TaskId, &'a JobSpec)>>,
     /// Nominees that run only in the forecast, and so cannot be stopped.
-    pub(super) admitted: std::collections::BTreeSet<TaskId>,
+    pub(super) admitted: BTreeSet<TaskId>,
 }
 
 impl<'a> Survey<'a> {
@@ -35,48 +51,60 @@ impl<'a> Survey<'a> {
                 claims.entry(node).or_default().push((task.id, spec));
             }
         }
-        Self { claims, admitted: [].into() }
+        Self { claims, admitted: BTreeSet::new() }
     }
 
     /// The cheapest way to fit `task` on `node`, as far as capacity goes.
     pub(super) fn room(&self, state: &State, task: &Task, need: &Need, node: &Node) -> Option<Room> {
         let wanted = usage(need, state.placement_spec(task)?, |_| 0);
         let capacity = capacity(need, node);
-        if wanted.iter().zip(&capacity).any(|(wanted, capacity)| wanted > capacity) {
+        let exceeds_empty_node = wanted.iter().zip(&capacity).any(|(wanted, capacity)| wanted > capacity);
+        if exceeds_empty_node {
             return None;
         }
         let priority = state.priority_of(task);
+        // Room that is kept for another task is respected unless this one outranks it.
         let is_peer = |other: &Task| other.id != task.id && !outranks(priority, state.priority_of(other));
-        let mut total = wanted.clone();
+        let mut demand = wanted.clone();
         let mut leaving = Vec::new();
-        let mut open = Vec::new();
-        let mut count =
-            |amount: &[u64]| total.iter_mut().zip(amount).for_each(|(a, b)| *a = a.saturating_add(*b));
+        let mut candidates = Vec::new();
         for other in state.tasks_on(node.id).filter(|other| other.holds_resources()) {
-            let kept = || other.status.unknown || (is_peer(other) && has_successor(state, other));
-            if !other.is_live() && !kept() {
+            // A task whose runtime is unreachable would not stop.
+            let keeps_its_room = || other.status.unknown || (is_peer(other) && has_successor(state, other));
+            if !other.is_live() && !keeps_its_room() {
                 leaving.push(other.id);
                 continue;
             }
             let frees = usage(need, state.spec_of(other)?, |kind| withdrawn(node, other, kind));
-            count(&frees);
+            add(&mut demand, &frees);
             if state.may_preempt(priority, other) && !self.admitted.contains(&other.id) {
-                open.push(Victim { task: other.id, priority: state.priority_of(other), frees });
+                candidates.push(Victim { task: other.id, priority: state.priority_of(other), frees });
             }
         }
         for (id, spec) in self.claims.get(&node.id).into_iter().flatten() {
-            if state
-                .task(*id)
-                .is_some_and(|other| is_peer(other) && (other.is_unplaced() || !other.is_live()))
-            {
-                count(&usage(need, spec, |_| 0));
+            let Some(claimant) = state.task(*id) else { continue };
+            // A claimant that the forecast has placed needs its claim no more.
+            let still_claims = claimant.is_unplaced() || !claimant.is_live();
+            if still_claims && is_peer(claimant) {
+                add(&mut demand, &usage(need, spec, |_| 0));
             }
         }
-        let short = |at: usize| if wanted[at] == 0 { 0 } else { total[at].saturating_sub(capacity[at]) };
-        let chosen = victims::choose(&(0..wanted.len()).map(short).collect::<Vec<_>>(), &open)?;
-        let priorities = || chosen.iter().map(|one| one.priority);
-        let cost = (priorities().max().unwrap_or(0), chosen.len(), priorities().map(u32::from).sum());
-        Some(Room { leaving, victims: chosen.iter().map(|one| one.task).collect(), cost })
+        // A resource that the task does not want needs no victim, even if it is overcommitted.
+        let shortage =
+            |index: usize| if wanted[index] == 0 { 0 } else { demand[index].saturating_sub(capacity[index]) };
+        let deficit: Vec<u64> = (0..wanted.len()).map(shortage).collect();
+        let chosen = victims::choose(&deficit, &candidates)?;
+        Some(Room {
+            leaving,
+            victims: chosen.iter().map(|victim| victim.task).collect(),
+            cost: Cost::of(&chosen),
+        })
+    }
+}
+
+fn add(total: &mut [u64], amounts: &[u64]) {
+    for (sum, amount) in total.iter_mut().zip(amounts) {
+        *sum = sum.saturating_add(*amount);
     }
 }
 

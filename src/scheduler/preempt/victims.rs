@@ -1,6 +1,6 @@
 //! Chooses the victims on one node. An amount has one number for each resource that the pending task needs.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use quorate_model::TaskId;
 
@@ -12,39 +12,59 @@ pub(super) struct Victim {
     pub(super) frees: Vec<u64>,
 }
 
+/// Which victim is taken next. The fields are compared in order, and the least goes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Preference<'a> {
+    most_useful: Reverse<u128>,
+    lowest_priority: u8,
+    smallest: &'a [u64],
+    youngest: Reverse<TaskId>,
+}
+
+impl<'a> Preference<'a> {
+    fn of(victim: &'a Victim, deficit: &[u64]) -> Self {
+        Self {
+            most_useful: Reverse(coverage(deficit, &victim.frees)),
+            lowest_priority: victim.priority,
+            smallest: &victim.frees,
+            youngest: Reverse(victim.task),
+        }
+    }
+}
+
 /// Victims that free `deficit`, or `None` if all of them would not.
 ///
 /// Their highest priority is as low as possible, and none can be spared. With one scarce resource they are also as few
 /// as possible. With several that problem is NP-hard, and the choice is greedy.
 pub(super) fn choose<'a>(deficit: &[u64], all: &'a [Victim]) -> Option<Vec<&'a Victim>> {
-    let mut open: Vec<&Victim> = all.iter().collect();
-    open.sort_by_key(|one| one.priority);
-    let ceiling =
-        open.iter().map(|one| one.priority).collect::<std::collections::BTreeSet<_>>().into_iter().find(
-            |ceiling| {
-                is_met(&remainder(deficit, open.iter().copied().take_while(|one| one.priority <= *ceiling)))
-            },
-        );
-    open.retain(|one| Some(one.priority) <= ceiling);
+    let mut candidates = of_lowest_sufficient_priority(deficit, all);
     let mut chosen = Vec::new();
     let mut left = deficit.to_vec();
     while !is_met(&left) {
-        // Among equally useful tasks: the lowest priority, the smallest, then the youngest.
-        let (best, _) = open.iter().enumerate().min_by_key(|(_, one)| {
-            (Reverse(coverage(&left, &one.frees)), one.priority, &one.frees, Reverse(one.task))
-        })?;
-        let victim = open.swap_remove(best);
+        let best = (0..candidates.len()).min_by_key(|index| Preference::of(candidates[*index], &left))?;
+        let victim = candidates.swap_remove(best);
         left = remainder(&left, [victim]);
         chosen.push(victim);
     }
-    chosen.sort_by_key(|one| one.priority);
-    for at in (0..chosen.len()).rev() {
-        let spared = chosen.remove(at);
+    // Later choices can make an earlier one needless. The highest priority is spared first.
+    chosen.sort_by_key(|victim| victim.priority);
+    for index in (0..chosen.len()).rev() {
+        let spared = chosen.remove(index);
         if !is_met(&remainder(deficit, chosen.iter().copied())) {
-            chosen.insert(at, spared);
+            chosen.insert(index, spared);
         }
     }
     Some(chosen)
+}
+
+/// The tasks up to the lowest priority at which they together free `deficit`. Empty if all of them would not.
+fn of_lowest_sufficient_priority<'a>(deficit: &[u64], all: &'a [Victim]) -> Vec<&'a Victim> {
+    let up_to = |ceiling: u8| all.iter().filter(move |victim| victim.priority <= ceiling);
+    let priorities: BTreeSet<u8> = all.iter().map(|victim| victim.priority).collect();
+    match priorities.into_iter().find(|ceiling| is_met(&remainder(deficit, up_to(*ceiling)))) {
+        Some(ceiling) => up_to(ceiling).collect(),
+        None => Vec::new(),
+    }
 }
 
 fn is_met(deficit: &[u64]) -> bool {

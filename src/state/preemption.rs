@@ -64,10 +64,9 @@ impl State {
     /// runtime is unreachable would not stop.
     #[must_use]
     pub fn may_preempt(&self, priority: u8, victim: &Task) -> bool {
-        let spec = self.job(victim.job).and_then(|job| job.spec());
-        victim.is_live()
-            && !victim.status.unknown
-            && spec.is_some_and(|spec| outranks(priority, spec.priority) && !spec.runs_at_most_once())
+        let Some(spec) = self.job(victim.job).and_then(|job| job.spec()) else { return false };
+        let would_stop = victim.is_live() && !victim.status.unknown;
+        would_stop && outranks(priority, spec.priority) && !spec.runs_at_most_once()
     }
 
     /// Whether tasks may be stopped for a pending one. A slot that failed after its last preemption may not, nor may the next
@@ -126,7 +125,8 @@ pub(crate) fn summary(operation: &PreemptionOperation) -> String {
 fn nominate(tx: &mut Transaction<'_>, nomination: &Nomination) -> Option<()> {
     let state = &*tx.state;
     let task = state.task(TaskId(nomination.task)).filter(|task| task.is_unplaced())?.clone();
-    if !state.preemption_enabled() || task.tracking.nominated() != nomination.previous.map(NodeId) {
+    let was_renominated = task.tracking.nominated() != nomination.previous.map(NodeId);
+    if !state.preemption_enabled() || was_renominated {
         return None;
     }
     let Some(node) = nomination.node.map(NodeId) else {
@@ -134,21 +134,25 @@ fn nominate(tx: &mut Transaction<'_>, nomination: &Nomination) -> Option<()> {
         return Some(());
     };
     let spec = state.job(task.job).filter(|job| job.status.wants_tasks())?.spec()?;
-    state.node(node).filter(|node| match state.pinned_node(&task) {
-        Some(pinned) => pinned == node.id && node.takes_pinned_task(spec.kind.is_global()),
-        None => node.takes_tasks(),
-    })?;
+    let target = state.node(node)?;
+    let takes_task = match state.pinned_node(&task) {
+        Some(pinned) => pinned == target.id && target.takes_pinned_task(spec.kind.is_global()),
+        None => target.takes_tasks(),
+    };
+    if !takes_task {
+        return None;
+    }
     let by = Preemptor {
         task: task.id,
         job: format!("{}/{}", spec.namespace, spec.name),
         priority: spec.priority,
     };
     let victim = |id: &u64| {
-        state
-            .task(TaskId(*id))
-            .filter(|one| one.node == Some(node) && state.may_preempt(by.priority, one))
-            .cloned()
+        let victim = state.task(TaskId(*id))?;
+        let is_preemptible = victim.node == Some(node) && state.may_preempt(by.priority, victim);
+        is_preemptible.then(|| victim.clone())
     };
+    // All or none: without one of them, the others might stop for too little room.
     let victims: Vec<_> = nomination.victims.iter().map(victim).collect::<Option<_>>()?;
     let edit = tx.edit.of_tasks(state);
     let by = Arc::new(by);

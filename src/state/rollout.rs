@@ -1,5 +1,6 @@
 //! Deployments, job versions and node maintenance. None of it applies at cluster version 1.
 
+mod budget;
 pub(crate) mod dependencies;
 pub(crate) mod deployment;
 mod node;

@@ -1,4 +1,7 @@
 //! Refuses writes that raise a namespace's usage above a limit.
+//!
+//! Only a rise is refused, so a namespace whose limit was lowered can still update and shrink its jobs. A write must fit
+//! beside what the other jobs declare (ADR 0028), and beside what their tasks still hold beyond that.
 
 use quorate_model::{
     Job, JobSpec,
@@ -8,29 +11,46 @@ use quorate_model::{
 use super::charges::{active_demand, charge_of, replaced};
 use crate::{ErrorKind, Rejection, State, apply::Transaction, pb::QuotaRecord};
 
+/// How much more of a resource the namespace uses with a usage of `after`. 0 if it uses less.
+fn increase(quota: &QuotaRecord, after: &Amounts, resource: &str) -> u64 {
+    amount(after, resource).saturating_sub(amount(&quota.used, resource))
+}
+
+/// The limits on the resources of which `after` uses more.
+fn limits_on_increases<'a>(
+    quota: &'a QuotaRecord,
+    after: &'a Amounts,
+) -> impl Iterator<Item = (&'a str, u64)> {
+    let limits = quota.limits.iter().map(|(resource, limit)| (resource.as_str(), *limit));
+    limits.filter(move |(resource, _)| increase(quota, after, resource) > 0)
+}
+
 /// The limits that a usage of `after` breaks. Usage that is already above a limit may stay or fall.
 pub(super) fn exceeded<'a>(
     quota: &'a QuotaRecord,
     after: &'a Amounts,
 ) -> impl Iterator<Item = (&'a str, u64)> {
-    let limits = quota.limits.iter().map(|(resource, limit)| (resource.as_str(), *limit));
-    limits
-        .filter(move |(resource, limit)| amount(after, resource) > amount(&quota.used, resource).max(*limit))
+    limits_on_increases(quota, after).filter(move |(resource, limit)| amount(after, resource) > *limit)
 }
 
-fn check(quota: &QuotaRecord, after: &Amounts, spec: &JobSpec) -> Result<(), Rejection> {
-    let details = exceeded(quota, after).map(|(resource, limit)| {
-        let used = amount(&quota.used, resource);
-        let [more, used, limit] =
-            [amount(after, resource) - used, used, limit].map(|one| display(resource, one));
-        format!("{resource}: needs {more} more, with {used} of {limit} in use")
-    });
-    let details = details.collect::<Vec<_>>().join("; ");
-    if details.is_empty() {
-        return Ok(());
-    }
+fn describe_shortage(quota: &QuotaRecord, after: &Amounts, resource: &str, limit: u64) -> String {
+    let more = display(resource, increase(quota, after, resource));
+    let used = display(resource, amount(&quota.used, resource));
+    let limit = display(resource, limit);
+    format!("{resource}: needs {more} more, with {used} of {limit} in use")
+}
+
+fn rejection(spec: &JobSpec, details: &str) -> Rejection {
     let message = format!("job {} exceeds the quota of namespace {} ({details})", spec.name, spec.namespace);
-    Err(Rejection::new(ErrorKind::QuotaExceeded, message))
+    Rejection::new(ErrorKind::QuotaExceeded, message)
+}
+
+/// Checks that a write fits beside what the other jobs declare.
+fn check_declared(quota: &QuotaRecord, after: &Amounts, spec: &JobSpec) -> Result<(), Rejection> {
+    let shortages: Vec<String> = exceeded(quota, after)
+        .map(|(resource, limit)| describe_shortage(quota, after, resource, limit))
+        .collect();
+    if shortages.is_empty() { Ok(()) } else { Err(rejection(spec, &shortages.join("; "))) }
 }
 
 /// Checks that a write fits beside what other jobs' tasks hold beyond their jobs' charges.
@@ -40,34 +60,35 @@ fn check_lingering(
     after: &Amounts,
     spec: &JobSpec,
 ) -> Result<(), Rejection> {
-    let raise = |resource: &str| amount(after, resource).saturating_sub(amount(&quota.used, resource));
-    let raised = || quota.limits.iter().filter(|(resource, _)| raise(resource) > 0);
-    let surely_fits = |(resource, limit): (&String, &u64)| {
-        state.held_at_most(&spec.namespace, resource).saturating_add(raise(resource)) <= *limit
-    };
-    if raised().all(surely_fits) {
+    // An upper bound usually settles it, without a pass over the namespace's tasks.
+    let surely_fits = limits_on_increases(quota, after).all(|(resource, limit)| {
+        let held = state.held_at_most(&spec.namespace, resource);
+        held.saturating_add(increase(quota, after, resource)) <= limit
+    });
+    if surely_fits {
         return Ok(());
     }
-    // The jobs of a stack are replaced together, so they may take each other's place.
+    let lingering = state.lingering(&spec.namespace, |job| !is_replaced_by(job, spec));
+    for (resource, limit) in limits_on_increases(quota, after) {
+        let held = amount(&lingering, resource);
+        if amount(after, resource).saturating_add(held) > limit {
+            let shortage = describe_shortage(quota, after, resource, limit);
+            let held = display(resource, held);
+            let details = format!(
+                "{shortage} and {held} still held by tasks that are stopping or await their replacement"
+            );
+            return Err(rejection(spec, &details));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the job of `spec` may take the place of `job`. The jobs of a stack are replaced together, so they may take each
+/// other's.
+fn is_replaced_by(job: &Job, spec: &JobSpec) -> bool {
     let stack = &spec.job_options.stack;
-    let is_replaced = |job: &Job| {
-        job.name == spec.name
-            || (!stack.is_empty() && job.spec().is_some_and(|own| own.job_options.stack == *stack))
-    };
-    let lingering = state.lingering(&spec.namespace, |job| !is_replaced(job));
-    let broken = raised().find(|(resource, limit)| {
-        amount(after, resource).saturating_add(amount(&lingering, resource)) > **limit
-    });
-    let Some((resource, limit)) = broken else { return Ok(()) };
-    let [more, used, held, limit] =
-        [raise(resource), amount(&quota.used, resource), amount(&lingering, resource), *limit]
-            .map(|one| display(resource, one));
-    let message = format!(
-        "job {} exceeds the quota of namespace {} ({resource}: needs {more} more, with {used} of {limit} in use and \
-         {held} still held by tasks that are stopping or await their replacement)",
-        spec.name, spec.namespace
-    );
-    Err(Rejection::new(ErrorKind::QuotaExceeded, message))
+    let shares_stack = !stack.is_empty() && job.spec().is_some_and(|other| other.job_options.stack == *stack);
+    job.name == spec.name || shares_stack
 }
 
 /// Runs `write`, which stores the job of `spec`, if the caps and the quota of its namespace have room.
@@ -92,22 +113,31 @@ fn within_quota<T>(
     let mut trial = State::clone(tx.state);
     let mut events = Vec::new();
     let written = write(&mut Transaction { state: &mut trial, edit: tx.edit, events: &mut events })?;
-    if let Some(job) = trial.job_named(&spec.namespace, &spec.name).filter(|_| spec.kind.is_global()).cloned()
-    {
-        // The nodes that the job was already waiting for do not stand in the way of an update.
-        let waited = tx.state.job(job.id).map(|old| tx.state.split_wanted_nodes(old).1).unwrap_or_default();
-        let (waiting, nodes): (Vec<u32>, Vec<u32>) =
-            trial.wanted_nodes(&job).into_iter().partition(|node| waited.binary_search(node).is_ok());
-        trial.put_charge(charge_of(&job, nodes, waiting.len()));
+    if spec.kind.is_global() {
+        charge_wanted_nodes(tx.state, &mut trial, spec);
     }
+
     let after = &trial.quota(&quota.namespace).unwrap_or(&quota).used;
-    check(&quota, after, spec)?;
-    if tx.state.has_safeguards() && !tx.edit.is_launch {
+    check_declared(&quota, after, spec)?;
+    // A run may replace earlier ones that are still stopping.
+    let counts_lingering = tx.state.has_safeguards() && !tx.edit.is_launch;
+    if counts_lingering {
         check_lingering(tx.state, &quota, after, spec)?;
     }
     *tx.state = trial;
     tx.events.append(&mut events);
     Ok(written)
+}
+
+/// A global job declares no size, so the write is charged for the nodes that the job wants in `trial`.
+fn charge_wanted_nodes(before: &State, trial: &mut State, spec: &JobSpec) {
+    let Some(job) = trial.job_named(&spec.namespace, &spec.name).cloned() else { return };
+    // The nodes that the job was already waiting for do not stand in the way of an update.
+    let (_, already_waiting) =
+        before.job(job.id).map(|old| before.split_wanted_nodes(old)).unwrap_or_default();
+    let (waiting, charged): (Vec<u32>, Vec<u32>) =
+        trial.wanted_nodes(&job).into_iter().partition(|node| already_waiting.binary_search(node).is_ok());
+    trial.put_charge(charge_of(&job, charged, waiting.len()));
 }
 
 impl State {
@@ -116,21 +146,20 @@ impl State {
     /// # Errors
     /// A rejection that names each exceeded limit.
     pub fn check_quota(&self, spec: &JobSpec) -> Result<(), Rejection> {
-        self.usage_with(spec).map_or(Ok(()), |(quota, after)| check(quota, &after, spec))
+        let Some((quota, after)) = self.usage_with(spec) else { return Ok(()) };
+        check_declared(quota, &after, spec)
     }
 
     /// Whether applying `spec` would start a job, or use more of a resource that its namespace's quota limits.
     #[must_use]
     pub fn raises_quota_usage(&self, spec: &JobSpec) -> bool {
-        self.usage_with(spec).is_some_and(|(quota, after)| {
-            let new = amount(&after, JOBS) > amount(&quota.used, JOBS);
-            new || quota
-                .limits
-                .keys()
-                .any(|resource| amount(&after, resource) > amount(&quota.used, resource))
-        })
+        let Some((quota, after)) = self.usage_with(spec) else { return false };
+        let starts_job = increase(quota, &after, JOBS) > 0;
+        let uses_more = limits_on_increases(quota, &after).next().is_some();
+        starts_job || uses_more
     }
 
+    /// The quota of the spec's namespace, and its usage with `spec` as an active job.
     fn usage_with(&self, spec: &JobSpec) -> Option<(&QuotaRecord, Amounts)> {
         let quota = self.quota(spec.namespace.as_str())?;
         let old = self.job_named(&spec.namespace, &spec.name).and_then(|job| self.quota_charge(job));

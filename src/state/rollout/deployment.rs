@@ -343,7 +343,8 @@ pub(super) fn assess(tx: &mut Transaction<'_>, assessment: &RolloutAssessment) -
             version::put(tx, job);
         }
         Status::AwaitingPromotion if policy.auto_promote => {
-            (deployment.promoted, status) = (true, Status::Running)
+            deployment.promoted = true;
+            status = Status::Running;
         }
         Status::AwaitingPromotion => {}
         Status::Failed => {

@@ -1,14 +1,12 @@
-//! Applies the leader's changes to slots. A plan can be stale, so the disruption budget is checked again here.
+//! Applies the leader's changes to slots. A plan can be stale, so each change is checked against its slot and the
+//! [`Budget`], and refused on its own.
 
 use std::sync::Arc;
 
 use quorate_base::time::Timestamp;
-use quorate_model::{
-    Job, JobId, JobSpec, JobVersion, NodeId, SlotRole, Task, TaskId, TaskState, TaskStatus,
-    update::UpdatePolicy,
-};
+use quorate_model::{Job, JobId, JobVersion, SlotRole, Task, TaskId, TaskState, TaskStatus};
 
-use super::{SlotHeads, dependencies, deployment, stale_plan, tracking};
+use super::{SlotHeads, budget::Budget, dependencies, deployment, stale_plan, tracking};
 use crate::{
     Change, NewTasks, Object, Receipt, Rejection, State,
     apply::{Edit, Transaction, task},
@@ -19,24 +17,25 @@ use crate::{
 pub(super) fn apply(tx: &mut Transaction<'_>, step: &RolloutStep) -> Result<Receipt, Rejection> {
     let job = deployment::job_as_seen(tx.state, step.job, step.seen)?;
     let spec = job.spec().ok_or_else(stale_plan)?;
-    let policy = tx.state.update_policy(&job, spec);
-    let desired = tx.state.desired_count(&job);
-    let mut budget = Budget { job: &job, spec, policy, desired, changes: step.changes.len(), ready: None };
+    let mut budget = Budget::new(tx.state, &job, spec, step.changes.len());
     let mut changed = 0;
     let mut refused = Vec::new();
     for change in &step.changes {
         let id = TaskId(change.task);
+        // A task that has changed since the plan was made has no slot here, which refuses the change.
         let slot = tx.state.task(id).filter(|task| task.changed.0 <= step.seen).map(|task| task.slot);
         let owned: Vec<Arc<Task>> =
             slot.into_iter().flat_map(|slot| tx.state.tasks_of_slot(job.id, slot)).cloned().collect();
         let tasks: Vec<&Task> = owned.iter().map(AsRef::as_ref).collect();
-        let heads = SlotHeads::of(&tasks).filter(|heads| is_valid(&job, *heads, change));
-        match heads.filter(|heads| budget.take(tx.state, *heads, change.action())) {
-            Some(heads) => {
-                write(tx, &tasks, heads, change);
-                changed += 1;
-            }
-            None => refused.push(id),
+        // The budget comes last, so that an invalid change spends none of it.
+        if let Some(heads) = SlotHeads::of(&tasks)
+            && is_valid(&job, heads, change)
+            && budget.take(tx.state, heads, change.action())
+        {
+            write(tx, &tasks, heads, change);
+            changed += 1;
+        } else {
+            refused.push(id);
         }
     }
     Ok(Receipt::Changed { changed, refused })
@@ -98,69 +97,11 @@ fn is_valid(job: &Job, heads: SlotHeads<'_>, change: &SlotChange) -> bool {
         | SlotAction::Displace
         | SlotAction::ConfirmStable => Some(heads.primary),
     };
-    expected.is_some_and(|task| task.id.0 == change.task)
-        && heads.primary.desired < TaskState::Remove
-        && (creates(change.action()).is_none() || job.specs.contains_key(&JobVersion(change.version)))
-}
-
-/// The ready slots that one step may take away.
-struct Budget<'a> {
-    job: &'a Job,
-    spec: &'a JobSpec,
-    policy: UpdatePolicy,
-    desired: u32,
-    changes: usize,
-    /// A lower bound of the ready slots, counted on first use.
-    ready: Option<usize>,
-}
-
-impl Budget<'_> {
-    /// Returns whether the action is allowed, and accounts for it.
-    fn take(&mut self, state: &State, heads: SlotHeads<'_>, action: SlotAction) -> bool {
-        let checks = self.policy.checks;
-        let available = |task: &Task| state.is_available(task, checks);
-        let primary = available(heads.primary);
-        let surge = heads.surge.is_some_and(available);
-        let forced =
-            !self.spec.kind.is_global() && state.node_of(heads.primary).is_some_and(|n| n.drain_expired());
-        let minimum = match action {
-            SlotAction::Unspecified => return false,
-            SlotAction::Refill => return !primary,
-            SlotAction::Displace => return heads.primary.is_live() && state.is_lost(heads.primary),
-            SlotAction::Adopt => return !primary && heads.displaced.is_some_and(|old| !state.is_lost(old)),
-            SlotAction::Release => return primary || !heads.displaced.is_some_and(available),
-            SlotAction::ConfirmStable => return primary,
-            SlotAction::Evict | SlotAction::Promote if forced => {
-                self.ready = None;
-                return true;
-            }
-            SlotAction::Evict => return false,
-            SlotAction::Promote => return surge || !primary,
-            SlotAction::Surge | SlotAction::Cancel => return primary || !surge,
-            _ if !primary && !surge => return true,
-            SlotAction::Close if self.spec.kind.is_global() => {
-                return state
-                    .node(NodeId(heads.primary.slot.0))
-                    .is_none_or(|node| !state.hosts(self.job, node));
-            }
-            SlotAction::Close => self.desired,
-            SlotAction::Replace
-                if self.policy.start_first && state.fencing_delay(heads.primary).is_none() =>
-            {
-                self.desired
-            }
-            SlotAction::Replace => self.desired.saturating_sub(self.policy.budget(self.desired)),
-        };
-        let job = self.job;
-        let limit = self.desired as usize + self.changes;
-        let global = self.spec.kind.is_global();
-        let wanted = |task: &Task| !global || state.node_of(task).is_some_and(|node| state.hosts(job, node));
-        let ready =
-            self.ready.get_or_insert_with(|| state.count_slots(job, limit, |t| available(t) && wanted(t)));
-        let allowed = *ready > minimum as usize;
-        *ready -= usize::from(allowed);
-        allowed
-    }
+    let names_expected_task = expected.is_some_and(|task| task.id.0 == change.task);
+    let slot_is_open = heads.primary.desired < TaskState::Remove;
+    let lacks_version =
+        creates(change.action()).is_some() && !job.specs.contains_key(&JobVersion(change.version));
+    names_expected_task && slot_is_open && !lacks_version
 }
 
 /// What a change does to one of the slot's existing tasks.
@@ -170,6 +111,7 @@ struct Effect {
     role: SlotRole,
 }
 
+/// The first arm that matches decides.
 fn effect(change: &SlotChange, task: &Task) -> Effect {
     use SlotRole::{Displaced, Primary, Retired, Surge};
     let role = task.tracking.role;

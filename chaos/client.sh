@@ -11,7 +11,7 @@ client=(--locked --package quorate --no-default-features)
 check_here() {
     local crates
     crates=$(cargo tree "${client[@]}" --edges normal --prefix none --format '{p}')
-    if grep -E '^(quorate-(manager|agent|network|gateway|raft)|bollard|openraft|metrics-exporter-prometheus|nix|sd-notify) ' <<<"$crates" >&2; then
+    if grep -E '^(quorate-(daemon|manager|agent|runtime|network|gateway|raft)|bollard|openraft|metrics-exporter-prometheus|nix|sd-notify) ' <<<"$crates" >&2; then
         fail "the client depends on these crates of a node; make them part of the feature 'server'"
     fi
     cargo clippy "${client[@]}" -- -D warnings

@@ -2,17 +2,17 @@
 //!
 //! `docs/reference/configuration.md` describes the keys and their syntax in each source.
 
-pub(crate) mod agent;
+pub mod agent;
 mod backup;
 mod devices;
-pub(crate) mod flags;
+pub mod flags;
 mod layers;
-pub(crate) mod manager;
-pub(crate) mod network;
+pub mod manager;
+mod network;
 mod storage;
 #[cfg(test)]
 mod tests;
-pub(crate) mod tls;
+pub mod tls;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,7 +21,6 @@ use quorate_jobfile::document::Node;
 use quorate_jobfile::document::fields;
 use quorate_telemetry::logging::{Format, Identity, LogConfig};
 
-pub(crate) use crate::addresses::{host, with_port};
 use layers::Layers;
 
 /// Settings of the log: `log.level`, `log.format`.
@@ -32,7 +31,7 @@ const LOG_KEYS: [&str; 2] = ["log.level", "log.format"];
 const LOG_FILTER: &str = "info,openraft=off,h2=error";
 
 /// The process environment. Unlike `std::env::vars`, does not panic on a variable that is not UTF-8.
-pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
+pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
 }

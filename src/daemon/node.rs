@@ -1,27 +1,16 @@
 //! A node: an agent and, depending on its role, a manager, in one process with one identity.
 
-#[cfg(feature = "server")]
-pub(crate) mod address;
-pub(crate) mod args;
-#[cfg(feature = "server")]
-pub(crate) mod checks;
-#[cfg(feature = "server")]
-pub(crate) mod daemon;
-#[cfg(feature = "server")]
-pub(crate) mod detect;
-#[cfg(feature = "server")]
-pub(crate) mod dir;
-#[cfg(feature = "server")]
-pub(crate) mod kept_volumes;
-#[cfg(feature = "server")]
-pub(crate) mod leftovers;
-#[cfg(feature = "server")]
-pub(crate) mod local;
-#[cfg(feature = "server")]
-pub(crate) mod options;
-#[cfg(feature = "server")]
-pub(crate) mod readdress;
-#[cfg(feature = "server")]
-pub(crate) mod setup;
-#[cfg(feature = "server")]
-pub(crate) mod systemd;
+pub mod address;
+mod checks;
+pub mod detect;
+pub mod dir;
+pub mod doctor;
+pub mod kept_volumes;
+pub mod leftovers;
+pub mod options;
+pub mod preflight;
+pub mod readdress;
+mod run;
+pub mod systemd;
+
+pub use run::{Startup, run};

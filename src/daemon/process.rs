@@ -1,8 +1,4 @@
-//! Logging, runtime and signal handling shared by the long-running commands.
-
-pub(crate) mod notify;
-pub(crate) mod services;
-mod shutdown;
+//! Logging, runtime and signal handling of a long-running process.
 
 use std::future::Future;
 use std::io;
@@ -15,11 +11,11 @@ use quorate_telemetry::trace;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Initializes logging and warns about an insecure transport mode.
-pub(crate) fn init_logging(log: LogConfig, security: &Security) -> Result<LogHandle, Failure> {
-    let handle = logging::init(log).map_err(|error| Failure::new(5, error.to_string()))?;
+pub(crate) fn init_logging(log: LogConfig, security: &Security) -> Result<LogHandle, Error> {
+    let handle = logging::init(log).map_err(|error| Error::invalid(error.to_string()))?;
     if let Some(warning) = security.warning() {
         tracing::warn!("{warning}");
     }
@@ -45,27 +41,27 @@ pub(crate) fn group(name: &str) -> TaskGroup {
 }
 
 /// A runtime with one worker thread per CPU.
-pub(crate) fn runtime() -> Result<Runtime, Failure> {
+pub(crate) fn runtime() -> Result<Runtime, Error> {
     quorate_base::threads::runtime_builder().build().map_err(|error| {
-        Failure::new(1, format!("cannot start worker threads: {error}; raise the limit (ulimit -u)"))
+        Error::failed(format!("cannot start worker threads: {error}; raise the limit (ulimit -u)"))
     })
 }
 
 /// Handles SIGTERM, SIGINT and SIGPWR from construction onwards.
-pub(crate) struct Signals {
+pub struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
     power: tokio::signal::unix::Signal,
     hangup: Option<tokio::signal::unix::Signal>,
 }
 
-fn listen(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Failure> {
-    signal(kind)
-        .map_err(|error: io::Error| Failure::new(1, format!("cannot install signal handlers: {error}")))
+fn listen(kind: SignalKind) -> Result<tokio::signal::unix::Signal, Error> {
+    signal(kind).map_err(|error: io::Error| Error::failed(format!("cannot install signal handlers: {error}")))
 }
 
 impl Signals {
-    pub(crate) fn new() -> Result<Self, Failure> {
+    /// Installs the handlers. Must be called within a runtime.
+    pub fn new() -> Result<Self, Error> {
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
@@ -75,7 +71,7 @@ impl Signals {
     }
 
     /// Also handles SIGHUP, sent when the terminal closes, unless it is ignored as under `nohup`.
-    pub(crate) fn with_hangup(mut self) -> Result<Self, Failure> {
+    pub(crate) fn with_hangup(mut self) -> Result<Self, Error> {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         let ignored = status
             .lines()
@@ -88,7 +84,7 @@ impl Signals {
     }
 
     /// Waits for a signal and returns its name.
-    pub(crate) async fn next(&mut self) -> &'static str {
+    pub async fn next(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
@@ -110,7 +106,7 @@ impl Signals {
 }
 
 /// The command that starts this executable as a process supervisor.
-pub(crate) fn shim_command() -> Result<ShimCommand, Failure> {
+pub(crate) fn shim_command() -> Result<ShimCommand, Error> {
     ShimCommand::current_exe()
-        .map_err(|error| Failure::new(1, format!("cannot determine the path of this executable: {error}")))
+        .map_err(|error| Error::failed(format!("cannot determine the path of this executable: {error}")))
 }

@@ -1,5 +1,8 @@
 //! The manager and the agent of a daemon process: startup, health and shutdown.
 
+pub(crate) mod notify;
+mod shutdown;
+
 use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::pending;
@@ -17,9 +20,9 @@ use quorate_pki::{Profile, Security};
 use quorate_telemetry::logging::LogHandle;
 use quorate_telemetry::metrics;
 
-use super::notify::{self, Health, Notifier};
-use super::{Signals, group, shutdown};
-use crate::failure::Failure;
+use self::notify::{Health, Notifier};
+use crate::error::Error;
+use crate::process::{Signals, group};
 
 /// Intervals between health checks.
 const WHILE_UNREADY: Duration = Duration::from_millis(100);
@@ -60,9 +63,9 @@ impl Services {
         }
     }
 
-    pub(crate) async fn start_manager(&mut self, config: ManagerConfig) -> Result<(), Failure> {
-        require_mounted(&config.data_dir).map_err(|why| self.start_failure("manager", &why))?;
-        self.try_start_manager(config).await.map_err(|error| self.start_failure("manager", &error))
+    pub(crate) async fn start_manager(&mut self, config: ManagerConfig) -> Result<(), Error> {
+        require_mounted(&config.data_dir).map_err(|why| self.start_error("manager", &why))?;
+        self.try_start_manager(config).await.map_err(|error| self.start_error("manager", &error))
     }
 
     pub(crate) async fn try_start_manager(&mut self, config: ManagerConfig) -> Result<(), StartError> {
@@ -71,8 +74,8 @@ impl Services {
         Ok(())
     }
 
-    pub(crate) fn start_failure(&self, part: &str, error: &dyn Display) -> Failure {
-        Failure::new(1, format!("{part} {} failed to start: {error}", self.name))
+    pub(crate) fn start_error(&self, part: &str, error: &dyn Display) -> Error {
+        Error::failed(format!("{part} {} failed to start: {error}", self.name))
     }
 
     /// Opens the admin port of an agent that was started without one.
@@ -88,9 +91,9 @@ impl Services {
         config: AgentConfig,
         admin: Option<SocketAddr>,
         log: LogHandle,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let failed =
-            |error: &dyn Display| Failure::new(1, format!("agent {} failed to start: {error}", self.name));
+            |error: &dyn Display| Error::failed(format!("agent {} failed to start: {error}", self.name));
         // Bind first, so that a port conflict is reported before any task starts.
         let listener = match admin {
             Some(address) => {
@@ -102,7 +105,7 @@ impl Services {
             require_mounted(dir).map_err(|why| failed(&why))?;
             self.network_dir = Some(dir.join(quorate_network::daemon::DIRECTORY));
         }
-        quorate_agent::systemd::prepare().await;
+        quorate_runtime::systemd::prepare().await;
         let started = Agent::start(config, Clock::system(), self.agent_tasks.clone()).await;
         let agent = started.map_err(|error| failed(&error))?;
         match listener {
@@ -115,18 +118,18 @@ impl Services {
     }
 
     /// Runs until a signal or a fatal error.
-    pub(crate) async fn serve(self, mut signals: Signals) -> Result<(), Failure> {
+    pub(crate) async fn serve(self, mut signals: Signals) -> Result<(), Error> {
         let mut notifier = Notifier::start(&self.background);
         let signal = tokio::select! {
             signal = signals.next() => signal,
-            failure = self.supervise(|health| _ = notifier.report(health)) => return Err(failure),
+            error = self.supervise(|health| _ = notifier.report(health)) => return Err(error),
         };
         signals.unless_interrupted(self.stop(Some(signal))).await;
         Ok(())
     }
 
     /// Reports health periodically until a fatal error.
-    pub(crate) async fn supervise(&self, mut report: impl FnMut(&Health)) -> Failure {
+    pub(crate) async fn supervise(&self, mut report: impl FnMut(&Health)) -> Error {
         let reporting = async {
             loop {
                 for (certificate, at) in self.security.tls().iter().flat_map(|tls| tls.expiries()) {
@@ -145,12 +148,12 @@ impl Services {
         };
         let (part, reason) = tokio::select! {
             reason = manager => ("manager", reason),
-            failure = self.agent_tasks.failed() => ("agent", failure.to_string()),
-            failure = self.background.failed() => ("node", failure.to_string()),
+            error = self.agent_tasks.failed() => ("agent", error.to_string()),
+            error = self.background.failed() => ("node", error.to_string()),
             never = reporting => never,
         };
         tracing::error!(reason, "the {part} failed");
-        Failure::new(1, format!("{part} {} stopped: {reason}", self.name))
+        Error::failed(format!("{part} {} stopped: {reason}", self.name))
     }
 
     fn health(&self) -> Health {

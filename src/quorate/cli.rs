@@ -1,12 +1,16 @@
-//! Infrastructure shared by commands: global options, the client context, output and waiting.
+//! Infrastructure shared by commands: global options, the client context, errors, output and waiting.
 
 pub(crate) mod complete;
 pub(crate) mod connection;
 pub(crate) mod context;
 pub(crate) mod contexts_file;
+pub(crate) mod failure;
 pub(crate) mod global;
 pub(crate) mod help;
 pub(crate) mod list;
+#[cfg(feature = "server")]
+pub(crate) mod local_node;
+pub(crate) mod node_flags;
 pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod print;
@@ -21,9 +25,9 @@ use futures::future::LocalBoxFuture;
 use quorate_telemetry::logging::{self, Format, Identity, LogConfig};
 
 use self::context::Context;
+use self::failure::Failure;
 use self::global::{Consistency, Global};
 use self::output::Output;
-use crate::failure::Failure;
 
 /// Prints the error, if any, and returns the exit code (see `quorate help exit-codes`).
 pub(crate) fn exit_code(global: &Global, result: Result<(), Failure>) -> ExitCode {

@@ -37,7 +37,7 @@ mod status;
 mod task;
 #[cfg(test)]
 #[cfg(feature = "server")]
-pub(crate) mod tests;
+mod tests;
 mod top;
 mod ui;
 mod version;
@@ -47,9 +47,9 @@ use clap::{Parser, Subcommand};
 
 use self::job::JobCommand;
 use self::task::TaskCommand;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::with_client;
-use crate::failure::Failure;
 
 #[cfg(feature = "server")]
 const EXAMPLES: &str = "\

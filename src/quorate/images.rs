@@ -11,7 +11,7 @@ use quorate_model::image::{PREFIX, check_blobs};
 use quorate_wire::api::{CheckImageRequest, CreateImageRequest, UploadImageBlobRequest};
 
 use self::archive::Archive;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 /// A new leader lacks what the old one received, so an upload may have to start again.
 pub(crate) const ATTEMPTS: usize = 3;

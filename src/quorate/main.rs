@@ -7,17 +7,9 @@
     reason = "argument docs are help text, where JOB[SLOT] is not a link"
 )]
 
-mod addresses;
 mod cli;
 mod commands;
-#[cfg(feature = "server")]
-mod config;
-#[cfg(feature = "server")]
-mod daemon;
-mod failure;
-mod files;
 mod images;
-mod node;
 mod project_files;
 mod render;
 

@@ -7,16 +7,17 @@ use quorate_agent::config::{
     AgentConfig, DEFAULT_MAX_TASKS, DockerConfig, LogLimits, MAX_TASKS, ORPHAN_GRACE, Pressure,
     ProcessConfig, RuntimeConfig, STANDBY_AFTER, ShimCommand, Storage,
 };
-use quorate_agent::runtime::fake::FakeStore;
+use quorate_daemon_shared::plaintext;
 use quorate_jobfile::document::Problems;
 use quorate_jobfile::document::fields;
 use quorate_model::{Name, Resources, RuntimeKind};
 use quorate_pki::Mode;
+use quorate_runtime::fake::FakeStore;
 use quorate_telemetry::logging::{Identity, LogConfig};
 
 use super::flags::AgentRunArgs;
 use super::layers::{Layers, Schema, list, number};
-use super::tls::{TlsSettings, plaintext};
+use super::tls::TlsSettings;
 use super::{LOG_KEYS, files, log, socket};
 
 /// Read when no file is given.
@@ -65,8 +66,9 @@ pub(super) const SCHEMA: Schema = Schema {
 
 /// Resolved agent configuration.
 #[derive(Debug)]
-pub(crate) struct Loaded {
-    pub(crate) config: AgentConfig,
+pub struct Loaded {
+    /// What an agent is started with.
+    pub config: AgentConfig,
     pub(crate) log: LogConfig,
     /// In a TLS mode, `config.security` is plaintext-loopback until it is replaced by opening this.
     pub(crate) tls: TlsSettings,

@@ -1,8 +1,8 @@
 //! The `[devices]` table of an agent.
 
-use quorate_agent::devices::nvidia;
 use quorate_jobfile::document::{Entry, Node, Value, fields};
 use quorate_model::device::{self, Device, MAX_DEVICES};
+use quorate_runtime::devices::nvidia;
 
 use super::layers::{Layers, list, number};
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_daemon_shared::plaintext;
 use quorate_jobfile::document::{Node, Problems, fields};
 use quorate_manager::{Address, ManagerConfig, WatchLimits};
 use quorate_model::{Name, Settings, Strategy};
@@ -14,11 +15,11 @@ use quorate_telemetry::logging::{Identity, LogConfig};
 
 use super::flags::ManagerRunArgs;
 use super::layers::{Layers, Schema, list, number};
-use super::tls::{TlsSettings, plaintext};
+use super::tls::TlsSettings;
 use super::{LOG_KEYS, files, host_port, log, socket};
 
 /// Read when no file is given.
-pub(crate) const DEFAULT_FILE: &str = "/etc/quorate/manager.toml";
+pub const DEFAULT_FILE: &str = "/etc/quorate/manager.toml";
 
 /// The default of `node.disk_reserve`.
 const DISK_RESERVE: u64 = 256 << 20;
@@ -66,17 +67,18 @@ pub(super) const SCHEMA: Schema = Schema {
 
 /// Resolved manager configuration.
 #[derive(Debug)]
-pub(crate) struct Loaded {
-    pub(crate) config: ManagerConfig,
+pub struct Loaded {
+    /// What a manager is started with.
+    pub config: ManagerConfig,
     pub(crate) log: LogConfig,
     /// In a TLS mode, `config.security` is plaintext-loopback until it is replaced by opening this.
-    pub(crate) tls: TlsSettings,
+    pub tls: TlsSettings,
     /// Whether `node run` starts no agent.
-    pub(crate) dedicated: bool,
+    pub dedicated: bool,
 }
 
 /// Merges files, environment and flags. Reports every error with its origin.
-pub(crate) fn load(
+pub fn load(
     args: &ManagerRunArgs,
     environment: impl IntoIterator<Item = (String, String)>,
     security: Option<Mode>,

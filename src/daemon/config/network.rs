@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use quorate_agent::config::{NetworkConfig, ShimCommand};
+use quorate_daemon_shared::addresses::{data_address, interface, ip_address};
 use quorate_jobfile::document::fields;
 use quorate_wire::agent::MapScope;
 
 use super::layers::{Layers, list};
-use crate::addresses::{data_address, interface, ip_address};
 
 pub(super) fn read(layers: &mut Layers, shim: ShimCommand, admin: Option<SocketAddr>) -> NetworkConfig {
     let range = |text: String| quorate_network::parse_range(&text).map(|range| range.to_string());

@@ -2,9 +2,26 @@
 
 use std::collections::BTreeSet;
 
+use clap::{Args, Command, FromArgMatches};
+
+use super::flags::{AgentRunArgs, ManagerRunArgs};
 use super::layers::Schema;
 use super::{agent, manager};
-use crate::commands::tests::{agent_run, manager_run};
+
+fn parse<A: Args + FromArgMatches>(flags: &str) -> A {
+    let command = A::augment_args(Command::new("run")).no_binary_name(true);
+    A::from_arg_matches(&command.try_get_matches_from(flags.split_whitespace()).unwrap()).unwrap()
+}
+
+/// The arguments of `manager run`.
+pub(super) fn manager_run(flags: &str) -> ManagerRunArgs {
+    parse(flags)
+}
+
+/// The arguments of `agent run`.
+pub(super) fn agent_run(flags: &str) -> AgentRunArgs {
+    parse(flags)
+}
 
 /// Loads configuration files and variables, and formats the result for comparison.
 type Load = fn(Vec<String>, Vec<(String, String)>) -> String;
@@ -130,7 +147,7 @@ fn every_agent_key_works_from_the_environment() {
     check_every_key(agent::SCHEMA, base, samples, |files, variables| {
         let mut args = agent_run("");
         args.config = files;
-        let shim = crate::daemon::shim_command().unwrap();
+        let shim = crate::process::shim_command().unwrap();
         format!("{:?}", agent::load(&args, variables, None, shim).unwrap())
     });
 }

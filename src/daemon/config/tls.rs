@@ -3,19 +3,21 @@
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
+use quorate_daemon_shared::addresses;
 use quorate_jobfile::document::fields;
 use quorate_model::Name;
 use quorate_pki::{Mode, Security};
 
 use super::layers::{Layers, list};
-pub(crate) use crate::cli::connection::plaintext;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Parsed without touching the files, which may not exist yet.
 #[derive(Debug)]
-pub(crate) struct TlsSettings {
-    pub(crate) mode: Mode,
-    pub(crate) dir: PathBuf,
+pub struct TlsSettings {
+    /// The security mode.
+    pub mode: Mode,
+    /// The directory with the key and the certificates.
+    pub dir: PathBuf,
     api_names: Vec<String>,
     /// The operator's certificate and key.
     api_certificate: Option<(PathBuf, PathBuf)>,
@@ -32,8 +34,8 @@ impl TlsSettings {
             (None, Some(_)) => layers.refuse("tls.api_key", "tls.api_cert must also be set"),
             _ => {}
         }
-        let api_names =
-            layers.get("tls.api_names", |node| list(node)?.iter().map(|name| super::host(name)).collect());
+        let api_names = layers
+            .get("tls.api_names", |node| list(node)?.iter().map(|name| addresses::host(name)).collect());
         Self {
             mode: mode.unwrap_or_default(),
             dir: dir.or_else(|| Some(data_dir?.join("tls"))).unwrap_or_default(),
@@ -43,8 +45,8 @@ impl TlsSettings {
     }
 
     /// Loads the credentials of the daemon called `name`.
-    pub(crate) fn open(&self, name: &Name) -> Result<Security, Failure> {
-        let invalid = |error: &dyn Display| Failure::new(5, error.to_string());
+    pub(crate) fn open(&self, name: &Name) -> Result<Security, Error> {
+        let invalid = |error: &dyn Display| Error::invalid(error.to_string());
         let security = self.mode.load(&self.dir).map_err(|error| invalid(&error))?;
         let Some(tls) = security.tls() else {
             return match self.api_certificate {

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use quorate_agent::config::LogLimits;
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::runtime::process::ProcessRuntime;
-use quorate_agent::runtime::{Owner, Runtime};
 use quorate_base::Clock;
 use quorate_client::{Client, ClientError, Options};
 use quorate_model::RuntimeKind;
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::process::ProcessRuntime;
+use quorate_runtime::{Owner, Runtime};
 use quorate_wire::api::DeleteJobRequest;
 
 use super::cluster::DevCluster;
-use crate::daemon::group;
 use crate::node::leftovers::Leftovers;
+use crate::process::group;
 
 /// Time limit for the graceful phase.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -10,25 +10,23 @@ use quorate_agent::config::{
     DEFAULT_MAX_TASKS, DockerConfig, LogLimits, ORPHAN_GRACE, Pressure, ProcessConfig, RuntimeConfig,
     STANDBY_AFTER, ShimCommand, Storage,
 };
-use quorate_agent::runtime::Runtime as _;
-use quorate_agent::runtime::docker::DockerRuntime;
 use quorate_agent::{Agent, AgentConfig};
 use quorate_base::{Clock, TaskGroup, format_duration};
 use quorate_client::{Client, Options};
 use quorate_manager::{Listeners, Manager, ManagerConfig, StartError};
 use quorate_model::{ClusterVersion, Name, NodeStatus, Resources, TaskState, capability};
 use quorate_pki::{ListenError, Security};
+use quorate_runtime::Runtime as _;
+use quorate_runtime::docker::DockerRuntime;
 use quorate_storage::OpenError;
 use quorate_telemetry::logging::LogHandle;
 use quorate_wire::api::UpdateNetworkSettingsRequest;
 use quorate_wire::common::NetworkSettings;
 
-use super::DevArgs;
-use crate::daemon::{group, shim_command};
-use crate::failure::Failure;
+use super::options::{DEFAULT_API, DevOptions};
+use crate::error::Error;
+use crate::process::{group, shim_command};
 
-/// The address that clients use by default.
-pub(super) const DEFAULT_API: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7420);
 /// The gateway's ports need no root, and leave 8080 and 8443 to applications.
 const HTTP_PORT: u32 = 7480;
 const HTTPS_PORT: u32 = 7443;
@@ -40,8 +38,23 @@ const NODE_LEASE: Duration = Duration::from_secs(60);
 const PRESSURE: Pressure =
     Pressure { disk_used_percent: 100, disk_free_bytes: 64 << 20, memory_available_percent: 1 };
 
+/// Where a running development cluster can be reached, and what it can run.
+#[derive(Debug)]
+pub struct Summary {
+    /// The address of the API and the web UI.
+    pub api: SocketAddr,
+    /// The address of the metrics.
+    pub admin: SocketAddr,
+    /// The gateway's port for HTTP.
+    pub http_port: u32,
+    /// The data directory.
+    pub dir: PathBuf,
+    /// The Docker engine's version at startup, or why it was unavailable.
+    pub docker: Result<String, String>,
+}
+
 pub(super) struct DevCluster {
-    pub(super) dir: PathBuf,
+    dir: PathBuf,
     pub(super) manager: Manager,
     /// `None` until [`DevCluster::start_node`] has started it.
     pub(super) agent: Option<Agent>,
@@ -60,7 +73,7 @@ impl DevCluster {
         listen: Option<SocketAddr>,
         docker_config: DockerConfig,
         log: LogHandle,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, Error> {
         let name = Name::parse("name", "dev").map_err(cannot_start)?;
         let shim = shim_command()?;
         let mut config = ManagerConfig::on_loopback(name.clone(), dir.join("manager"));
@@ -93,7 +106,7 @@ impl DevCluster {
     }
 
     /// Starts the agent and waits until its node can run any job that this build supports.
-    pub(super) async fn start_node(&mut self, args: &DevArgs) -> Result<(), Failure> {
+    pub(super) async fn start_node(&mut self, options: &DevOptions) -> Result<(), Error> {
         // Capabilities are only stored at a recent cluster version. After a restart, the stored manager
         // addresses are also outdated until the manager has registered its new ports.
         let addresses = self.manager.addresses();
@@ -106,7 +119,7 @@ impl DevCluster {
                 })
         });
         self.startup_step("manager", registered).await?;
-        Box::pin(self.enable_networking(args)).await?;
+        Box::pin(self.enable_networking(options)).await?;
 
         let started = Agent::start(self.agent_config(), Clock::system(), self.agent_tasks.clone()).await;
         self.agent = Some(started.map_err(cannot_start)?);
@@ -123,13 +136,13 @@ impl DevCluster {
     }
 
     /// Turns on bridge mode. A persistent cluster keeps its gateway ports unless the flags change them.
-    async fn enable_networking(&self, args: &DevArgs) -> Result<(), Failure> {
+    async fn enable_networking(&self, options: &DevOptions) -> Result<(), Error> {
         let enabled = self.manager.node().view().network_settings().is_enabled();
         let port = |flag: Option<u16>, default| flag.map_or(if enabled { 0 } else { default }, u32::from);
         let settings = NetworkSettings {
             mode: "bridge".to_owned(),
-            http_port: port(args.http_port, HTTP_PORT),
-            https_port: port(args.https_port, HTTPS_PORT),
+            http_port: port(options.http_port, HTTP_PORT),
+            https_port: port(options.https_port, HTTPS_PORT),
             ..NetworkSettings::default()
         };
         let client = Client::new(&[self.manager.addresses().api.to_string()], Options::default())
@@ -152,9 +165,9 @@ impl DevCluster {
         }
     }
 
-    async fn startup_step(&self, part: &str, step: impl Future<Output = ()>) -> Result<(), Failure> {
+    async fn startup_step(&self, part: &str, step: impl Future<Output = ()>) -> Result<(), Error> {
         tokio::select! {
-            failure = self.failed() => Err(failure),
+            error = self.failed() => Err(error),
             done = tokio::time::timeout(STARTUP_TIMEOUT, step) => done.map_err(|_| {
                 cannot_start(format!("the {part} was not ready within {}", format_duration(STARTUP_TIMEOUT)))
                     .hint("add --log-level info to see why")
@@ -163,10 +176,21 @@ impl DevCluster {
     }
 
     /// Waits for a fatal error in the manager or the agent.
-    pub(super) async fn failed(&self) -> Failure {
+    pub(super) async fn failed(&self) -> Error {
         tokio::select! {
-            reason = self.manager.failed() => Failure::new(1, format!("the manager failed: {reason}")),
-            reason = self.agent_tasks.failed() => Failure::new(1, format!("the agent failed: {reason}")),
+            reason = self.manager.failed() => Error::failed(format!("the manager failed: {reason}")),
+            reason = self.agent_tasks.failed() => Error::failed(format!("the agent failed: {reason}")),
+        }
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        let addresses = self.manager.addresses();
+        Summary {
+            api: addresses.api,
+            admin: addresses.admin,
+            http_port: self.manager.node().view().network_settings().http_port,
+            dir: self.dir.clone(),
+            docker: self.docker.clone(),
         }
     }
 
@@ -202,7 +226,7 @@ impl DevCluster {
                 docker: Some(self.docker_config.clone()),
                 process: Some(ProcessConfig { shim: self.shim.clone(), logs: LogLimits::default() }),
                 fake: None,
-                devices: quorate_agent::devices::nvidia::discover(),
+                devices: quorate_runtime::devices::nvidia::discover(),
             },
             orphan_grace: ORPHAN_GRACE,
             standby_after: STANDBY_AFTER,
@@ -232,8 +256,8 @@ async fn probe_docker(config: DockerConfig) -> Result<String, String> {
     }
 }
 
-fn cannot_start(error: impl Display) -> Failure {
-    Failure::new(1, format!("cannot start the development cluster: {error}"))
+fn cannot_start(error: impl Display) -> Error {
+    Error::failed(format!("cannot start the development cluster: {error}"))
 }
 
 #[cfg(test)]

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 use nix::net::if_::InterfaceFlags;
 use quorate_model::Name;
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Name prefixes of container and VM bridges, which other machines cannot reach.
 const LOCAL_BRIDGES: [&str; 8] = ["qr-", "docker", "br-", "virbr", "cni", "podman", "lxcbr", "lxdbr"];
 
 /// The first label of the host name.
-pub(crate) fn name() -> Result<Name, Failure> {
+pub fn name() -> Result<Name, Error> {
     let host = nix::unistd::gethostname().unwrap_or_default();
     name_of(&host.to_string_lossy()).ok_or_else(|| {
-        Failure::new(2, format!("cannot derive a unique node name from the host name {host:?}"))
+        Error::usage(format!("cannot derive a unique node name from the host name {host:?}"))
             .hint("add --name NAME")
     })
 }
@@ -34,14 +34,13 @@ struct Interface {
 
 /// The address at which other nodes can reach this machine: the source address for traffic to `manager`, else that of
 /// the default route's interface, else the only one.
-pub(crate) fn address(manager: Option<&str>) -> Result<IpAddr, Failure> {
+pub fn address(manager: Option<&str>) -> Result<IpAddr, Error> {
     if let Some(source) = manager.and_then(source_towards) {
         return Ok(source);
     }
     let routes = std::fs::read_to_string("/proc/net/route").unwrap_or_default();
-    choose(interfaces(), default_interface(&routes)).map_err(|why| {
-        Failure::new(2, why).hint("add --advertise with the address that other nodes should use")
-    })
+    choose(interfaces(), default_interface(&routes))
+        .map_err(|why| Error::usage(why).hint("add --advertise with the address that other nodes should use"))
 }
 
 /// Connecting a UDP socket only consults the routing table.

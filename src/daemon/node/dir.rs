@@ -7,21 +7,21 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::Pid;
-use quorate_client::{Client, Options};
-use quorate_pki::{Membership, Mode};
+use quorate_daemon_shared::{NodeOptions, quoted, user_files};
+use quorate_pki::{Membership, Mode, PkiError};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use super::args::DirArgs;
-use super::args::NodeOptions;
-use crate::cli::print::quoted;
 use crate::config::flags::{AgentRunArgs, LogArgs, ManagerRunArgs};
-use crate::daemon::notify::Health;
-use crate::failure::Failure;
+use crate::error::Error;
+use crate::services::notify::Health;
 use crate::{config, files};
 
-pub(super) const SYSTEM_DIR: &str = "/var/lib/quorate/node";
-pub(crate) const MANAGER_FILE: &str = "manager.toml";
-pub(crate) const AGENT_FILE: &str = "agent.toml";
+/// The default directory of root's node.
+pub const SYSTEM_DIR: &str = "/var/lib/quorate/node";
+/// The name of the manager's configuration file.
+pub const MANAGER_FILE: &str = "manager.toml";
+/// The name of the agent's configuration file.
+pub const AGENT_FILE: &str = "agent.toml";
 const RECORD: &str = "setup.json";
 const HEALTH: &str = "health.json";
 const LOCK: &str = "lock";
@@ -31,93 +31,98 @@ pub(super) const VOLUMES: &str = "volumes";
 pub(super) const ENTRIES: [&str; 8] =
     ["manager", "agent", "tls", HEALTH, MANAGER_FILE, AGENT_FILE, RECORD, LOCK];
 
-impl DirArgs {
-    pub(crate) fn locate(&self) -> Result<NodeDir, Failure> {
-        NodeDir::locate(self.data_dir.as_deref())
-    }
-}
-
 /// How a node was set up, so that repeating the command is recognized and leaving undoes it.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Record {
-    pub(crate) options: NodeOptions,
+pub struct Record {
+    /// The flags that it was set up with.
+    pub options: NodeOptions,
     /// The public ID of the token that it joined with.
-    pub(crate) token_id: Option<String>,
+    pub token_id: Option<String>,
     /// The path of its systemd unit.
-    pub(crate) unit: Option<PathBuf>,
+    pub unit: Option<PathBuf>,
 }
 
 /// The configuration of both halves of a node.
-pub(crate) struct NodeConfig {
-    pub(crate) manager: config::manager::Loaded,
-    pub(crate) agent: config::agent::Loaded,
+pub struct NodeConfig {
+    /// Present on an agent too, which may be promoted.
+    pub manager: config::manager::Loaded,
+    /// Present on a dedicated manager too, which starts no agent.
+    pub agent: config::agent::Loaded,
 }
 
+/// The absolute path of a node's directory, which need not exist.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeDir(PathBuf);
+pub struct NodeDir(PathBuf);
 
 impl NodeDir {
-    pub(crate) fn locate(given: Option<&Path>) -> Result<Self, Failure> {
+    /// The given directory, or this user's default one.
+    pub fn locate(given: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = given.map(Path::to_owned).or_else(default_path) else {
-            return Err(Failure::new(2, "cannot choose a data directory: set HOME or add --data-dir"));
+            return Err(Error::usage("cannot choose a data directory: set HOME or add --data-dir"));
         };
         let absolute = fs::canonicalize(&path).or_else(|_| std::path::absolute(&path));
         match absolute.ok().filter(|path| path.to_str().is_some_and(|text| !text.contains(char::is_control)))
         {
             Some(path) => Ok(Self(path)),
             None => {
-                Err(Failure::new(5, format!("invalid data directory {path:?}: use a printable UTF-8 path")))
+                Err(Error::invalid(format!("invalid data directory {path:?}: use a printable UTF-8 path")))
             }
         }
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// The directory itself.
+    pub fn path(&self) -> &Path {
         &self.0
     }
 
-    pub(crate) fn tls(&self) -> PathBuf {
+    /// The directory of the key and the certificates.
+    pub fn tls(&self) -> PathBuf {
         self.0.join("tls")
     }
 
-    pub(crate) fn manager(&self) -> PathBuf {
+    /// The manager's data directory.
+    pub fn manager(&self) -> PathBuf {
         self.0.join("manager")
     }
 
-    pub(crate) fn agent(&self) -> PathBuf {
+    /// The agent's data directory.
+    pub fn agent(&self) -> PathBuf {
         self.0.join("agent")
     }
 
     /// `command` for a hint, with `--data-dir` unless this is the default directory.
-    pub(crate) fn command(&self, command: &str) -> String {
+    pub fn command(&self, command: &str) -> String {
         if default_path().as_ref() == Some(&self.0) {
             return format!("quorate {command}");
         }
         format!("quorate {command} --data-dir {}", quoted(&self.0.to_string_lossy()))
     }
 
-    pub(crate) fn is_enrolled(&self) -> bool {
+    /// Whether the node has a certificate.
+    pub fn is_enrolled(&self) -> bool {
         quorate_pki::is_enrolled(&self.tls())
     }
 
     /// The cluster's root certificates in PEM, or an empty string.
-    pub(crate) fn roots(&self) -> String {
+    pub fn roots(&self) -> String {
         fs::read_to_string(self.tls().join("ca.pem")).unwrap_or_default()
     }
 
     /// The node's certificate and private key in PEM.
-    pub(super) fn identity(&self) -> Option<(String, String)> {
+    pub fn identity(&self) -> Option<(String, String)> {
         let read = |name: &str| fs::read_to_string(self.tls().join(name)).ok();
         read("node.pem").zip(read("node-key.pem"))
     }
 
     /// The node's role and managers as last stored.
-    pub(crate) fn membership(&self) -> Option<Membership> {
+    pub fn membership(&self) -> Option<Membership> {
         let membership = Mode::Mtls.load(&self.tls()).ok()?.tls()?.membership();
         Some(membership.borrow().clone())
     }
 
-    pub(crate) fn record(&self) -> Result<Option<Record>, Failure> {
+    /// How the node was set up, or `None` if there is no node.
+    pub fn record(&self) -> Result<Option<Record>, Error> {
         let path = self.0.join(RECORD);
         match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -126,30 +131,33 @@ impl NodeDir {
     }
 
     /// Fails if the directory only seems empty, because its file system is not mounted.
-    pub(crate) fn require_mounted(&self) -> Result<(), Failure> {
-        quorate_agent::volumes::require_mounted(&self.0).map_err(|why| Failure::new(1, why))
+    pub fn require_mounted(&self) -> Result<(), Error> {
+        quorate_agent::volumes::require_mounted(&self.0).map_err(Error::failed)
     }
 
-    pub(crate) fn require_record(&self) -> Result<Record, Failure> {
+    /// Like [`NodeDir::record`], but fails if there is no node.
+    pub fn require_record(&self) -> Result<Record, Error> {
         self.require_mounted()?;
         self.record()?.ok_or_else(|| {
-            Failure::new(6, format!("there is no node in {}", self.0.display()))
+            Error::not_found(format!("there is no node in {}", self.0.display()))
                 .hint("pass the node's --data-dir, as the user that set it up")
                 .hint("quorate cluster init, or quorate cluster join    set up a node")
         })
     }
 
-    pub(super) fn save_record(&self, record: &Record) -> Result<(), Failure> {
+    /// Stores how the node was set up.
+    pub fn save_record(&self, record: &Record) -> Result<(), Error> {
         self.write(RECORD, &format!("{:#}\n", serde_json::json!(record)))
     }
 
-    pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+    /// Replaces a file in the directory atomically and durably.
+    pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
         let path = self.0.join(name);
-        files::write_private(&path, text).map_err(files::cannot("write", &path))
+        user_files::write_private(&path, text).map_err(files::cannot("write", &path))
     }
 
     /// The last health report of the running daemon.
-    pub(crate) fn health(&self) -> Option<Health> {
+    pub fn health(&self) -> Option<Health> {
         serde_json::from_slice(&fs::read(self.0.join(HEALTH)).ok()?).ok()
     }
 
@@ -159,7 +167,7 @@ impl NodeDir {
     }
 
     /// Reads both configuration files and the environment.
-    pub(crate) fn config(&self, log: &LogArgs) -> Result<NodeConfig, Failure> {
+    pub fn config(&self, log: &LogArgs) -> Result<NodeConfig, Error> {
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let args = ManagerRunArgs {
             config: vec![text(self.0.join(MANAGER_FILE))],
@@ -180,7 +188,7 @@ impl NodeDir {
             &args,
             config::environment(),
             Some(Mode::Mtls),
-            crate::daemon::shim_command()?,
+            crate::process::shim_command()?,
         )?;
         // Outside the agent's directory, which leaving the cluster deletes.
         if let Some(docker) = &mut agent.config.runtimes.docker {
@@ -189,36 +197,24 @@ impl NodeDir {
         Ok(NodeConfig { manager, agent })
     }
 
-    /// A client that uses the node's own certificate.
-    pub(crate) fn client(&self, options: Options) -> Result<Client, Failure> {
-        let security = Mode::Mtls.load(&self.tls()).map_err(|error| Failure::new(5, error.to_string()))?;
-        let known = self.membership().into_iter().flat_map(|membership| membership.managers);
-        let mut managers: Vec<String> = known.map(|manager| manager.api).collect();
-        if managers.is_empty() {
-            let api = self.config(&LogArgs::default())?.manager.config.api;
-            managers.push(api.advertised(api.listen));
-        }
-        Ok(Client::new(&managers, Options { security, ..options })?)
-    }
-
     /// Asks the cluster to forget this agent's key.
-    pub(crate) async fn revoke_key(&self) -> Result<(), Failure> {
+    pub async fn revoke_key(&self) -> Result<(), PkiError> {
         match Mode::Mtls.load(&self.tls())?.tls() {
-            Some(tls) => Ok(Box::pin(tls.leave(&[])).await?),
+            Some(tls) => Box::pin(tls.leave(&[])).await,
             None => Ok(()),
         }
     }
 
     /// Locks the directory until the file is closed. This is a POSIX lock, because those identify their owner.
-    pub(crate) fn lock(&self) -> Result<File, Failure> {
+    pub fn lock(&self) -> Result<File, Error> {
         let path = self.0.join(LOCK);
         let file = File::create(&path).map_err(files::cannot("create", &path))?;
         if let Err(error) = fcntl(&file, FcntlArg::F_SETLK(&whole_file())) {
             return Err(match self.owner() {
-                Some(pid) => Failure::new(
-                    7,
-                    format!("the node in {} is running as process {pid}; stop it first", self.0.display()),
-                ),
+                Some(pid) => Error::conflict(format!(
+                    "the node in {} is running as process {pid}; stop it first",
+                    self.0.display()
+                )),
                 None => files::cannot("lock", &path)(error.into()),
             });
         }
@@ -227,14 +223,14 @@ impl NodeDir {
     }
 
     /// The process that has the lock; 0 if it is in another PID namespace. Calling this releases the caller's own lock.
-    pub(crate) fn owner(&self) -> Option<Pid> {
+    pub fn owner(&self) -> Option<Pid> {
         let mut lock = whole_file();
         fcntl(File::open(self.0.join(LOCK)).ok()?, FcntlArg::F_GETLK(&mut lock)).ok()?;
         (i32::from(lock.l_type) != libc::F_UNLCK).then(|| Pid::from_raw(lock.l_pid))
     }
 
     /// Deletes the node's files and no others.
-    pub(crate) fn clear(&self) -> Result<(), Failure> {
+    pub fn clear(&self) -> Result<(), Error> {
         ENTRIES.iter().try_for_each(|name| files::remove(&self.0.join(name)))
     }
 }
@@ -243,7 +239,7 @@ fn default_path() -> Option<PathBuf> {
     if nix::unistd::geteuid().is_root() {
         return Some(SYSTEM_DIR.into());
     }
-    Some(files::user_dir("XDG_DATA_HOME", ".local/share")?.join("node"))
+    Some(user_files::user_dir("XDG_DATA_HOME", ".local/share")?.join("node"))
 }
 
 const fn whole_file() -> libc::flock {

@@ -1,16 +1,15 @@
 //! The volumes that stay on a machine between `cluster leave` and its next cluster.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use quorate_agent::config::DockerConfig;
 use quorate_agent::volumes::{self, Kept};
+use quorate_daemon_shared::user_files;
 use quorate_pki::{Certificate, JoinToken, Role};
 use serde::{Deserialize, Serialize};
 
 use super::dir::{AGENT_FILE, ENTRIES, NodeConfig, NodeDir, VOLUMES};
-use crate::cli::global::Global;
-use crate::cli::print::{confirm, say};
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::files;
 
 const ORIGIN: &str = "origin.json";
@@ -45,17 +44,17 @@ fn storage(config: &NodeConfig) -> Option<(&DockerConfig, &Path)> {
 }
 
 /// Fails if leaving would delete a volume along with the node's own files.
-pub(crate) fn check_before_leave(dir: &NodeDir, config: &NodeConfig) -> Result<(), Failure> {
+pub fn check_before_leave(dir: &NodeDir, config: &NodeConfig) -> Result<(), Error> {
     let Some((_, records)) = storage(config) else { return Ok(()) };
     for Kept { name, dir: data, .. } in volumes::kept(records) {
         let data = data.and_then(|data| data.canonicalize().ok());
         if let Some(data) =
             data.filter(|data| ENTRIES.iter().any(|entry| data.starts_with(dir.path().join(entry))))
         {
-            return Err(Failure::new(
-                7,
-                format!("volume {name} is in {}, which leaving deletes", data.display()),
-            )
+            return Err(Error::conflict(format!(
+                "volume {name} is in {}, which leaving deletes",
+                data.display()
+            ))
             .hint("stop its tasks and move that directory elsewhere first"));
         }
     }
@@ -63,8 +62,13 @@ pub(crate) fn check_before_leave(dir: &NodeDir, config: &NodeConfig) -> Result<(
 }
 
 /// Unmounts the volumes of a stopped node, and records where they came from. `cluster_lives_on` is false when its last
-/// manager leaves.
-pub(crate) async fn keep(dir: &NodeDir, config: &NodeConfig, cluster_lives_on: bool) -> Result<(), Failure> {
+/// manager leaves. `note` receives what the operator needs to know to get them back.
+pub async fn keep(
+    dir: &NodeDir,
+    config: &NodeConfig,
+    cluster_lives_on: bool,
+    note: fn(&str),
+) -> Result<(), Error> {
     let Some((docker, records)) = storage(config) else { return Ok(()) };
     if volumes::kept(records).is_empty() {
         return Ok(());
@@ -75,7 +79,7 @@ pub(crate) async fn keep(dir: &NodeDir, config: &NodeConfig, cluster_lives_on: b
     }
     let write = |name: &str, text: &str| {
         let path = records.join(name);
-        files::write_private(&path, text).map_err(files::cannot("write", &path))
+        user_files::write_private(&path, text).map_err(files::cannot("write", &path))
     };
     // Leaving does not revoke the key of a manager, so that must not stay behind.
     let is_agent = dir.membership().is_some_and(|membership| membership.role == Role::Agent);
@@ -85,56 +89,62 @@ pub(crate) async fn keep(dir: &NodeDir, config: &NodeConfig, cluster_lives_on: b
     if !origin.roots.is_empty() {
         write(ORIGIN, &serde_json::json!(origin).to_string())?;
     }
-    say(&format!(
-        "note: the volumes recorded in {} are kept, and return if the node joins again as {}",
+    note(&format!(
+        "the volumes recorded in {} are kept, and return if the node joins again as {}",
         records.display(),
         origin.node
     ));
     let has_storage_settings = !docker.storage.is_empty() || records != dir.path().join(VOLUMES);
     if has_storage_settings && let Ok(settings) = std::fs::read_to_string(dir.path().join(AGENT_FILE)) {
         write(OLD_SETTINGS, &settings)?;
-        say(&format!(
-            "note: it then needs its storage settings again, which are in {}",
+        note(&format!(
+            "it then needs its storage settings again, which are in {}",
             records.join(OLD_SETTINGS).display()
         ));
     }
     Ok(())
 }
 
-/// Asks before a node takes its volumes into another cluster, or leaves them behind under another name.
-pub(crate) fn confirm_join(global: &Global, config: &NodeConfig, token: &JoinToken) -> Result<(), Failure> {
-    let Some((_, records)) = storage(config) else { return Ok(()) };
-    let (Some(origin), Some(names)) = (Origin::read(records), reported_names(records)) else { return Ok(()) };
+/// What joining would do to the kept volumes, which the operator may not intend.
+#[derive(Debug)]
+pub enum JoinRisk {
+    /// The volumes come from a cluster with another CA, and the new cluster could use and delete them.
+    OtherCluster {
+        /// Their names, for a message.
+        volumes: String,
+        /// The directory with their records.
+        records: PathBuf,
+    },
+    /// The node would join under another name, and leave the volumes behind.
+    OtherName {
+        /// Their names, for a message.
+        volumes: String,
+        /// The name under which they return.
+        former_name: String,
+    },
+}
+
+/// The risk of joining with `token`, if there is one.
+pub fn join_risk(config: &NodeConfig, token: &JoinToken) -> Option<JoinRisk> {
+    let (_, records) = storage(config)?;
+    let origin = Origin::read(records)?;
+    let volumes = reported_names(records)?;
     if !origin.is_cluster_of(token) {
-        let question = format!(
-            "This machine has volumes of a cluster with another CA ({names}). The jobs of the new cluster will be able \
-             to use and delete them. Join?"
-        );
-        let hint = format!("to keep them out of the new cluster, move {} elsewhere", records.display());
-        return confirm(global, &question).map_err(|failure| failure.hint(hint));
+        return Some(JoinRisk::OtherCluster { volumes, records: records.to_owned() });
     }
-    let name = &config.manager.config.name;
-    if origin.node != name.as_str() {
-        let question = format!(
-            "The volumes of this machine ({names}) return only to node {}. Join as {name}?",
-            origin.node
-        );
-        return confirm(global, &question)
-            .map_err(|failure| failure.first_hint(format!("add --name {}", origin.node)));
-    }
-    Ok(())
+    let is_renamed = origin.node != config.manager.config.name.as_str();
+    is_renamed.then_some(JoinRisk::OtherName { volumes, former_name: origin.node })
 }
 
 /// The certificate and key with which this machine left the token's cluster.
-pub(crate) fn former_identity(config: &NodeConfig, token: &JoinToken) -> Option<(String, String)> {
+pub fn former_identity(config: &NodeConfig, token: &JoinToken) -> Option<(String, String)> {
     Origin::read(storage(config)?.1).filter(|origin| origin.is_cluster_of(token))?.identity
 }
 
-/// Says which volumes a new cluster takes over from this machine.
-pub(crate) fn note_init(config: &NodeConfig) {
-    if let Some(names) = storage(config).and_then(|(_, records)| reported_names(records)) {
-        say(&format!("note: the new cluster takes over the volumes on this machine: {names}"));
-    }
+/// The volumes that a new cluster takes over from this machine, for a message.
+pub fn inherited(config: &NodeConfig) -> Option<String> {
+    let (_, records) = storage(config)?;
+    reported_names(records)
 }
 
 fn reported_names(records: &Path) -> Option<String> {

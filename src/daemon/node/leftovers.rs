@@ -5,30 +5,29 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_agent::AgentConfig;
-use quorate_agent::runtime::docker::DockerRuntime;
-use quorate_agent::runtime::process::ProcessRuntime;
-use quorate_agent::runtime::{Owner, Runtime};
-use quorate_agent::step::Fault;
 use quorate_base::Clock;
 use quorate_model::{RuntimeKind, StopPolicy};
+use quorate_runtime::docker::DockerRuntime;
+use quorate_runtime::process::ProcessRuntime;
+use quorate_runtime::{Fault, Owner, Runtime};
 
-use crate::cli::print::say;
-use crate::daemon::group;
-use crate::failure::Failure;
+use crate::error::Error;
+use crate::process::group;
 
 /// Time limit for the graceful phase, and for the forced phase of each runtime.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The runtimes that may still have processes or containers of a node.
-pub(crate) struct Leftovers {
+pub struct Leftovers {
     pub(crate) owner: Owner,
     pub(crate) secrets_dir: Option<PathBuf>,
     pub(crate) runtimes: Vec<Box<dyn Runtime>>,
 }
 
 impl Leftovers {
-    /// Returns `None` if the agent never joined a cluster, and so never ran a task.
-    pub(crate) async fn of_agent(config: &AgentConfig, data_dir: &Path) -> Option<Self> {
+    /// Returns `None` if the agent never joined a cluster, and so never ran a task. `warn` receives what
+    /// cannot be cleaned up.
+    pub async fn of_agent(config: &AgentConfig, data_dir: &Path, warn: fn(&str)) -> Option<Self> {
         let owner = Owner { cluster: quorate_agent::stored_cluster(data_dir)?, node: config.node.clone() };
         let mut runtimes: Vec<Box<dyn Runtime>> = Vec::new();
         if let Some(process) = config.runtimes.process.clone() {
@@ -45,16 +44,14 @@ impl Leftovers {
             let docker = DockerRuntime::new(docker.in_data_dir(data_dir), Clock::system());
             match docker.probe().await {
                 Ok(_) => runtimes.push(Box::new(docker)),
-                Err(error) => {
-                    say(&format!("warning: containers, if there are any, were not removed: {error}"))
-                }
+                Err(error) => warn(&format!("containers, if there are any, were not removed: {error}")),
             }
         }
         Some(Self { owner, runtimes, secrets_dir: config.secrets_dir.clone() })
     }
 
     /// Gives every task its stop signal and grace period. Best effort.
-    pub(crate) async fn stop(&self) {
+    pub async fn stop(&self) {
         let stops = self.runtimes.iter().map(async |runtime| {
             let units = runtime.list(&self.owner).await.unwrap_or_default();
             join_all(units.iter().map(|unit| runtime.stop(unit, None))).await;
@@ -63,8 +60,8 @@ impl Leftovers {
     }
 
     /// Kills and removes everything that belongs to the node.
-    pub(crate) async fn remove(self) -> Result<(), Failure> {
-        let mut failures = Vec::new();
+    pub async fn remove(self) -> Result<(), Error> {
+        let mut errors = Vec::new();
         for runtime in &self.runtimes {
             let removed = tokio::time::timeout(TIMEOUT, self.remove_from(runtime.as_ref())).await;
             if let Err(error) = removed.unwrap_or_else(|_| Err(Fault::unavailable("timed out"))) {
@@ -74,12 +71,11 @@ impl Leftovers {
                     }
                     _ => "pgrep -af agent-shim    list the remaining processes",
                 };
-                failures
-                    .push(Failure::new(1, format!("some tasks may still be running: {error}")).hint(hint));
+                errors.push(Error::failed(format!("some tasks may still be running: {error}")).hint(hint));
             }
         }
         quorate_agent::secrets::release_node(self.secrets_dir.as_deref(), &self.owner);
-        Failure::of_all(failures).map_or(Ok(()), Err)
+        Error::of_all(errors).map_or(Ok(()), Err)
     }
 
     async fn remove_from(&self, runtime: &dyn Runtime) -> Result<(), Fault> {

@@ -3,102 +3,95 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use quorate_daemon_shared::{NodeOptions, addresses};
+use quorate_model::Name;
 use toml::{Table, Value};
 
-pub(crate) use super::args::NodeOptions;
 use super::detect;
-use crate::config;
-use crate::failure::Failure;
+use crate::error::Error;
 
 const DEFAULT_PORT: u16 = 7420;
 /// Keys that a node derives from its directory and its certificate.
 const DERIVED: [&str; 6] =
     ["node.name", "node.data_dir", "tls.mode", "tls.dir", "cluster.managers", "cluster.join"];
 
-impl NodeOptions {
-    /// The manager's and the agent's configuration files. `seeds` are the addresses to join at, if any.
-    pub(super) fn render(&self, seeds: &[String]) -> Result<[String; 2], Failure> {
-        let name =
-            self.name.as_ref().map_or_else(detect::name, |name| crate::cli::context::name("--name", name))?;
-        let host = match (&self.advertise, self.listen.filter(|ip| !ip.is_unspecified())) {
-            (Some(host), _) => host.clone(),
-            (None, Some(ip)) => ip.to_string(),
-            (None, None) => detect::address(seeds.first().map(String::as_str))?.to_string(),
-        };
-        let listen = self.listen.or(host.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        let admin = self.admin_listen.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        let port = self.port.unwrap_or(DEFAULT_PORT);
-        let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
+/// The manager's and the agent's configuration files. `seeds` are the addresses to join at, if any.
+pub fn render(options: &NodeOptions, seeds: &[String]) -> Result<[String; 2], Error> {
+    let name = match &options.name {
+        Some(name) => Name::parse("--name", name).map_err(|invalid| Error::invalid(invalid.to_string()))?,
+        None => detect::name()?,
+    };
+    let host = match (&options.advertise, options.listen.filter(|ip| !ip.is_unspecified())) {
+        (Some(host), _) => host.clone(),
+        (None, Some(ip)) => ip.to_string(),
+        (None, None) => detect::address(seeds.first().map(String::as_str))?.to_string(),
+    };
+    let listen = options.listen.or(host.parse().ok()).unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let admin = options.admin_listen.unwrap_or(Ipv4Addr::LOCALHOST.into());
+    let port = options.port.unwrap_or(DEFAULT_PORT);
+    let at = |ip, offset: u16| SocketAddr::new(ip, port + offset).to_string();
 
-        let mut manager = Table::new();
-        let mut agent = Table::new();
-        set(&mut manager, "node.name", name.as_str());
-        set(&mut manager, "node.dedicated", self.dedicated);
-        for (table, offset) in [("api", 0), ("agents", 1), ("raft", 2)] {
-            set(&mut manager, &format!("{table}.listen"), at(listen, offset));
-            if host.parse() != Ok(listen) {
-                set(&mut manager, &format!("{table}.advertise"), config::with_port(&host, port + offset));
-            }
+    let mut manager = Table::new();
+    let mut agent = Table::new();
+    set(&mut manager, "node.name", name.as_str());
+    set(&mut manager, "node.dedicated", options.dedicated);
+    for (table, offset) in [("api", 0), ("agents", 1), ("raft", 2)] {
+        set(&mut manager, &format!("{table}.listen"), at(listen, offset));
+        if host.parse() != Ok(listen) {
+            set(&mut manager, &format!("{table}.advertise"), addresses::with_port(&host, port + offset));
         }
-        set(&mut manager, "admin.listen", at(admin, 60));
-        set(&mut manager, "tls.api_names", self.api_names.clone());
-        set(&mut agent, "admin.listen", at(admin, 61));
-        // The node learns the managers with its certificate.
-        set(&mut agent, "managers", Vec::<String>::new());
-        for (key, value) in &self.labels {
-            if self.dedicated && key == "zone" {
-                set(&mut manager, "node.zone", value.as_str());
-            }
-            set(&mut agent, &format!("node.labels.{key}"), value.as_str());
-        }
-        self.render_network(&mut agent)?;
-        if !self.runtimes.is_empty() {
-            set(&mut agent, "runtimes", self.runtimes.clone());
-        }
-        if let Some(socket) = &self.docker_socket {
-            // A service has another working directory.
-            let path = PathBuf::from(socket.strip_prefix("unix://").unwrap_or(socket));
-            let path = std::path::absolute(&path).unwrap_or(path);
-            set(&mut agent, "docker.socket", path.to_string_lossy().into_owned());
-        }
-        for (key, value) in &self.settings {
-            match key.split_once('.') {
-                Some((_, path)) if DERIVED.iter().any(|derived| path.starts_with(derived)) => {
-                    return Err(Failure::new(
-                        5,
-                        format!("--set {key:?}: a node manages this setting itself"),
-                    ));
-                }
-                Some(("manager", path)) => set(&mut manager, path, value.as_str()),
-                Some(("agent", path)) => set(&mut agent, path, value.as_str()),
-                _ => {
-                    return Err(Failure::new(
-                        5,
-                        format!("--set {key:?}: start the key with manager. or agent."),
-                    ));
-                }
-            }
-        }
-        Ok([manager, agent].map(|table| {
-            format!("# Restart the node after editing. See docs/reference/configuration.md.\n{table}")
-        }))
     }
+    set(&mut manager, "admin.listen", at(admin, 60));
+    set(&mut manager, "tls.api_names", options.api_names.clone());
+    set(&mut agent, "admin.listen", at(admin, 61));
+    // The node learns the managers with its certificate.
+    set(&mut agent, "managers", Vec::<String>::new());
+    for (key, value) in &options.labels {
+        if options.dedicated && key == "zone" {
+            set(&mut manager, "node.zone", value.as_str());
+        }
+        set(&mut agent, &format!("node.labels.{key}"), value.as_str());
+    }
+    render_network(options, &mut agent)?;
+    if !options.runtimes.is_empty() {
+        set(&mut agent, "runtimes", options.runtimes.clone());
+    }
+    if let Some(socket) = &options.docker_socket {
+        // A service has another working directory.
+        let path = PathBuf::from(socket.strip_prefix("unix://").unwrap_or(socket));
+        let path = std::path::absolute(&path).unwrap_or(path);
+        set(&mut agent, "docker.socket", path.to_string_lossy().into_owned());
+    }
+    for (key, value) in &options.settings {
+        match key.split_once('.') {
+            Some((_, path)) if DERIVED.iter().any(|derived| path.starts_with(derived)) => {
+                return Err(Error::invalid(format!("--set {key:?}: a node manages this setting itself")));
+            }
+            Some(("manager", path)) => set(&mut manager, path, value.as_str()),
+            Some(("agent", path)) => set(&mut agent, path, value.as_str()),
+            _ => {
+                return Err(Error::invalid(format!("--set {key:?}: start the key with manager. or agent.")));
+            }
+        }
+    }
+    Ok([manager, agent].map(|table| {
+        format!("# Restart the node after editing. See docs/reference/configuration.md.\n{table}")
+    }))
+}
 
-    fn render_network(&self, agent: &mut Table) -> Result<(), Failure> {
-        if let Some(name) = &self.data_interface {
-            nix::net::if_::if_nametoindex(name.as_str()).map_err(|_| {
-                Failure::new(5, format!("--data-interface: this machine has no interface {name:?}"))
-                    .hint("ip -brief address    list its interfaces")
-            })?;
-            set(agent, "network.interface", name.as_str());
-        }
-        let advertised = self.advertise.as_deref().filter(|_| self.data_interface.is_none());
-        if let Some(address) = self.data_address.or_else(|| crate::addresses::data_address(advertised?).ok())
-        {
-            set(agent, "network.address", address.to_string());
-        }
-        Ok(())
+fn render_network(options: &NodeOptions, agent: &mut Table) -> Result<(), Error> {
+    if let Some(name) = &options.data_interface {
+        nix::net::if_::if_nametoindex(name.as_str()).map_err(|_| {
+            Error::invalid(format!("--data-interface: this machine has no interface {name:?}"))
+                .hint("ip -brief address    list its interfaces")
+        })?;
+        set(agent, "network.interface", name.as_str());
     }
+    let advertised = options.advertise.as_deref().filter(|_| options.data_interface.is_none());
+    if let Some(address) = options.data_address.or_else(|| addresses::data_address(advertised?).ok()) {
+        set(agent, "network.address", address.to_string());
+    }
+    Ok(())
 }
 
 /// Sets a dotted key. It has at most three parts, because the name of a label may contain dots.
@@ -126,11 +119,8 @@ mod tests {
         let words = shlex::split(&format!("init --name m1 {flags}")).unwrap();
         let matches =
             NodeOptions::augment_args(clap::Command::new("init")).try_get_matches_from(words).unwrap();
-        NodeOptions::from_arg_matches(&matches)
-            .unwrap()
-            .render(&[])
-            .unwrap()
-            .map(|text| text.parse().unwrap())
+        let options = NodeOptions::from_arg_matches(&matches).unwrap();
+        super::render(&options, &[]).unwrap().map(|text| text.parse().unwrap())
     }
 
     #[test]

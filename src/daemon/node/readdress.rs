@@ -2,24 +2,26 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use quorate_daemon_shared::addresses::with_port;
 use quorate_manager::{Address, ManagerConfig};
 use quorate_pki::ManagerAddresses;
 use toml_edit::{DocumentMut, Item, TableLike};
 
 use super::dir::NodeConfig;
-use crate::addresses::with_port;
-use crate::failure::Failure;
+use crate::error::Error;
 
 /// Where a node listens, and the host that others connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Endpoint {
-    pub(crate) listen: IpAddr,
-    pub(crate) host: String,
+pub struct Endpoint {
+    /// The address that it binds.
+    pub listen: IpAddr,
+    /// The advertised host name or IP address.
+    pub host: String,
 }
 
 /// The new value of a key, or `None` to remove it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Edit {
+pub struct Edit {
     table: &'static str,
     key: &'static str,
     value: Option<String>,
@@ -27,25 +29,28 @@ pub(crate) struct Edit {
 
 /// A node's move from one endpoint to another.
 #[derive(Debug)]
-pub(crate) struct Move {
-    pub(crate) from: Endpoint,
-    pub(crate) to: Endpoint,
+pub struct Move {
+    /// The endpoint in its configuration.
+    pub from: Endpoint,
+    /// The new endpoint.
+    pub to: Endpoint,
 }
 
 impl Endpoint {
-    pub(crate) fn of(config: &ManagerConfig) -> Self {
+    /// The endpoint at which agents reach this manager.
+    pub fn of(config: &ManagerConfig) -> Self {
         let advertised = config.agents.advertised(config.agents.listen);
         Self { listen: config.agents.listen.ip(), host: host_of(&advertised).to_owned() }
     }
 
     /// The endpoint for the given flags. `detect` is asked only if the machine has lost the address to listen on.
-    pub(crate) fn moved(
+    pub fn moved(
         &self,
         host: Option<String>,
         listen: Option<IpAddr>,
         is_local: impl Fn(IpAddr) -> bool,
-        detect: impl FnOnce() -> Result<IpAddr, Failure>,
-    ) -> Result<Self, Failure> {
+        detect: impl FnOnce() -> Result<IpAddr, Error>,
+    ) -> Result<Self, Error> {
         // Otherwise it is behind NAT or has a host name, and the two change separately.
         let is_direct = self.ip() == Some(self.listen);
         let listen = match (listen, &host) {
@@ -67,7 +72,7 @@ impl Endpoint {
 
 impl Move {
     /// The changes to `manager.toml`.
-    pub(crate) fn manager_edits(&self, config: &ManagerConfig) -> Vec<Edit> {
+    pub fn manager_edits(&self, config: &ManagerConfig) -> Vec<Edit> {
         let mut edits = Vec::new();
         for (table, old) in [("api", &config.api), ("agents", &config.agents), ("raft", &config.raft)] {
             let new = self.address(old);
@@ -81,7 +86,7 @@ impl Move {
     }
 
     /// The changes to `agent.toml`. `data_address` replaces `network.address`.
-    pub(crate) fn agent_edits(&self, config: &NodeConfig, data_address: Option<IpAddr>) -> Vec<Edit> {
+    pub fn agent_edits(&self, config: &NodeConfig, data_address: Option<IpAddr>) -> Vec<Edit> {
         let network = &config.agent.config.network.node;
         let announced = match network.address {
             _ if data_address.is_some() => data_address,
@@ -124,7 +129,7 @@ impl Move {
 }
 
 /// A manager's addresses on another host, with the same ports.
-pub(crate) fn manager_at(manager: &ManagerAddresses, host: &str) -> ManagerAddresses {
+pub fn manager_at(manager: &ManagerAddresses, host: &str) -> ManagerAddresses {
     let moved = |address: &str| with_host(address, host_of(&manager.agents), host);
     ManagerAddresses {
         name: manager.name.clone(),
@@ -145,7 +150,7 @@ fn with_host(address: &str, old: &str, new: &str) -> String {
 }
 
 /// Applies edits to the text of a configuration file.
-pub(crate) fn apply(text: &str, edits: &[Edit]) -> Result<String, String> {
+pub fn apply(text: &str, edits: &[Edit]) -> Result<String, String> {
     let mut document: DocumentMut =
         text.parse().map_err(|error: toml_edit::TomlError| error.message().to_owned())?;
     for Edit { table, key, value } in edits {

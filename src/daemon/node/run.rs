@@ -4,6 +4,7 @@
 
 use std::future::pending;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
@@ -15,11 +16,11 @@ use tokio::sync::watch;
 
 use super::address;
 use super::dir::{NodeConfig, NodeDir};
-use crate::daemon::notify::{Health, Notifier};
-use crate::daemon::services::Services;
-use crate::daemon::{Signals, init_logging, runtime, traced};
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::files;
+use crate::process::{Signals, init_logging, runtime, traced};
+use crate::services::Services;
+use crate::services::notify::{Health, Notifier};
 
 /// Delay before a promoted node tries again to start its manager.
 const RETRY: Duration = Duration::from_secs(5);
@@ -31,16 +32,16 @@ const DEMOTION_GRACE: Duration = Duration::from_secs(2);
 /// How long a manager must be refused before it is stopped. A restored manager is refused until it registers its key.
 const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
-/// Work that runs alongside a starting node. An error stops the node.
-pub(crate) type Startup<'a> = LocalBoxFuture<'a, Result<(), Failure>>;
+/// Work that runs alongside a starting node. `Break` stops the node.
+pub type Startup<'a> = LocalBoxFuture<'a, ControlFlow<()>>;
 
-/// Runs the node until a signal or a fatal error. The caller must have locked `dir`.
-pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Result<(), Failure> {
+/// Runs the node until a signal or a fatal error, or until `startup` stops it. The caller must have locked `dir`.
+pub fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Result<(), Error> {
     let NodeConfig { mut manager, mut agent } = config;
     let name = manager.config.name.clone();
     let security = manager.tls.open(&name)?;
     let Some(membership) = security.tls().map(|tls| tls.membership()) else {
-        return Err(Failure::new(5, "a node needs tls.mode mtls"));
+        return Err(Error::invalid("a node needs tls.mode mtls"));
     };
     let log = init_logging(agent.log.clone(), &security)?;
     super::systemd::update_own_unit(dir);
@@ -75,10 +76,10 @@ pub(crate) fn run(dir: &NodeDir, config: NodeConfig, startup: Startup<'_>) -> Re
             node.start_manager().await?;
         }
         if !manager.dedicated
-            && let Err(failure) = node.services.start_agent(agent.config, admin, log).await
+            && let Err(error) = node.services.start_agent(agent.config, admin, log).await
         {
             node.services.stop(None).await;
-            return Err(failure);
+            return Err(error);
         }
         node.serve(signals, startup).await
     };
@@ -107,16 +108,17 @@ enum Event {
 }
 
 impl Node<'_> {
-    async fn serve(mut self, mut signals: Signals, startup: Startup<'_>) -> Result<(), Failure> {
+    async fn serve(mut self, mut signals: Signals, startup: Startup<'_>) -> Result<(), Error> {
         let mut notifier = Notifier::start(&self.services.background);
+        // Resolves to the signal that stops the node, if it is one.
         let mut end = Box::pin(async {
             tokio::select! {
-                signal = signals.next() => Ok(signal),
-                Err(failure) = startup => Err(failure),
+                signal = signals.next() => Some(signal),
+                ControlFlow::Break(()) = startup => None,
             }
         });
         let mut delay = Duration::ZERO;
-        let ended = loop {
+        let signal = loop {
             let is_manager = self.services.manager.is_some();
             let report = |health: &Health| {
                 let health = self.with_address_advice(health);
@@ -125,12 +127,12 @@ impl Node<'_> {
                 }
             };
             let event = tokio::select! {
-                ended = &mut end => break ended,
+                signal = &mut end => break signal,
                 event = self.next_event(delay) => event,
-                failure = self.services.supervise(report) => {
+                error = self.services.supervise(report) => {
                     let demoted = tokio::time::timeout(DEMOTION_GRACE, self.role_changed(Duration::ZERO));
                     if !is_manager || demoted.await.is_err() {
-                        return Err(failure);
+                        return Err(error);
                     }
                     Event::RoleChanged
                 }
@@ -138,15 +140,15 @@ impl Node<'_> {
             // A failure here must not stop the agent.
             delay = match self.handle(event).await {
                 Ok(()) => Duration::ZERO,
-                Err(failure) => {
-                    tracing::error!("cannot complete the role change: {}", failure.message());
+                Err(error) => {
+                    tracing::error!("cannot complete the role change: {error}");
                     RETRY
                 }
             };
         };
         drop(end);
-        signals.unless_interrupted(self.services.stop(ended.as_ref().ok().copied())).await;
-        ended.map(drop)
+        signals.unless_interrupted(self.services.stop(signal)).await;
+        Ok(())
     }
 
     async fn next_event(&self, role_delay: Duration) -> Event {
@@ -171,7 +173,7 @@ impl Node<'_> {
         }
     }
 
-    async fn handle(&mut self, event: Event) -> Result<(), Failure> {
+    async fn handle(&mut self, event: Event) -> Result<(), Error> {
         match event {
             Event::RoleChanged => return self.change_role().await,
             Event::ManagerRemoved => {
@@ -185,8 +187,8 @@ impl Node<'_> {
                 self.wait(self.obstacle().unwrap_or_else(|| "restarting".to_owned()));
             }
             Event::RetryDue => {
-                if let Err(failure) = self.start_manager().await {
-                    self.wait(failure.message().to_owned());
+                if let Err(error) = self.start_manager().await {
+                    self.wait(error.message);
                 }
             }
             Event::AdminAddressAppeared => {
@@ -252,7 +254,7 @@ impl Node<'_> {
 
     /// Promotion and demotion delete the manager's directory: an agent must not keep the cluster's state and keys, and
     /// a new manager must not reuse a Raft ID.
-    async fn change_role(&mut self) -> Result<(), Failure> {
+    async fn change_role(&mut self) -> Result<(), Error> {
         let discard = || if self.suspended { Ok(()) } else { files::remove(&self.dir.manager()) };
         if let Some(manager) = self.services.manager.take() {
             tracing::info!(keeps_data = self.suspended, "this node is no longer a manager");
@@ -271,7 +273,7 @@ impl Node<'_> {
     }
 
     /// Starts the manager, or lets it wait for what the machine lacks.
-    async fn start_manager(&mut self) -> Result<(), Failure> {
+    async fn start_manager(&mut self) -> Result<(), Error> {
         if let Some(obstacle) = self.obstacle() {
             self.wait(obstacle);
             return Ok(());
@@ -285,7 +287,7 @@ impl Node<'_> {
             config.managers.clear();
         } else if !known.is_empty() && !config.data_dir.exists() {
             let message = format!("{} is missing, and this is the only manager", config.data_dir.display());
-            return Err(Failure::new(1, message).hint("quorate snapshot restore    restore a backup"));
+            return Err(Error::failed(message).hint("quorate snapshot restore    restore a backup"));
         }
         match self.services.try_start_manager(config).await {
             Err(error) if error.is_disk_full() => {
@@ -295,7 +297,7 @@ impl Node<'_> {
                 ));
                 Ok(())
             }
-            started => started.map_err(|error| self.services.start_failure("manager", &error)),
+            started => started.map_err(|error| self.services.start_error("manager", &error)),
         }
     }
 }

@@ -9,13 +9,15 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_base::durable;
+
 use super::dir::NodeDir;
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::files;
 use text::{arguments, render};
 
 /// The directory for units, if systemd runs this machine and this user may add services.
-pub(super) fn unit_dir() -> Option<PathBuf> {
+pub fn unit_dir() -> Option<PathBuf> {
     (nix::unistd::geteuid().is_root() && sd_notify::booted().unwrap_or(false))
         .then(|| "/etc/systemd/system".into())
 }
@@ -24,49 +26,51 @@ pub(super) fn unit_dir() -> Option<PathBuf> {
 /// that, because the unit belongs to none.
 pub(super) fn update_own_unit(dir: &NodeDir) {
     let unit = dir.record().ok().flatten().and_then(|record| record.unit).map(Unit);
-    let Some(unit) = unit.filter(|unit| quorate_agent::systemd::own_service() == Some(unit.name())) else {
+    let Some(unit) = unit.filter(|unit| quorate_runtime::systemd::own_service() == Some(unit.name())) else {
         return;
     };
-    if let Err(failure) = unit.update(dir.path()) {
-        tracing::warn!("cannot update {}: {}", unit.name(), failure.message());
+    if let Err(error) = unit.update(dir.path()) {
+        tracing::warn!("cannot update {}: {error}", unit.name());
     }
 }
 
 /// The path of a unit file.
-pub(crate) struct Unit(pub(crate) PathBuf);
+pub struct Unit(pub PathBuf);
 
 impl Unit {
     /// Chooses `quorate.service`, or `quorate-node-NAME.service` if another node has that.
-    pub(super) fn choose(unit_dir: &Path, node: &str, data_dir: &Path) -> Result<Self, Failure> {
+    pub fn choose(unit_dir: &Path, node: &str, data_dir: &Path) -> Result<Self, Error> {
         let unit_dir = fs::canonicalize(unit_dir).map_err(files::cannot("use", unit_dir))?;
         let ours =
             |path: &Path| fs::read_to_string(path).is_ok_and(|text| text.contains(&arguments(data_dir)));
         let names = ["quorate.service".to_owned(), format!("quorate-node-{node}.service")];
         let free = names.iter().map(|name| unit_dir.join(name)).find(|path| !path.exists() || ours(path));
         free.map(Self).ok_or_else(|| {
-            Failure::new(
-                7,
-                format!("{} in {} belong to other nodes", names.join(" and "), unit_dir.display()),
-            )
+            Error::conflict(format!(
+                "{} in {} belong to other nodes",
+                names.join(" and "),
+                unit_dir.display()
+            ))
             .hint("choose another --name")
         })
     }
 
-    pub(crate) fn name(&self) -> String {
+    /// The unit's name, such as `quorate.service`.
+    pub fn name(&self) -> String {
         self.0.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     /// Writes the unit unless it exists, and loads it.
-    pub(super) fn install(&self, data_dir: &Path) -> Result<(), Failure> {
+    pub fn install(&self, data_dir: &Path) -> Result<(), Error> {
         if !self.0.exists() {
-            let text = render(&crate::daemon::shim_command()?.program, data_dir)?;
+            let text = render(&crate::process::shim_command()?.program, data_dir)?;
             write(&self.0, &text)?;
         }
         host_files::install(&self.0)?;
         systemctl(&["daemon-reload"])
     }
 
-    fn update(&self, data_dir: &Path) -> Result<(), Failure> {
+    fn update(&self, data_dir: &Path) -> Result<(), Error> {
         let old = fs::read_to_string(&self.0).map_err(files::cannot("read", &self.0))?;
         let Some(new) = text::update(&old, data_dir) else { return Ok(()) };
         // First, so that a failure is retried at the next start.
@@ -82,26 +86,26 @@ impl Unit {
     }
 
     /// Stops the service. Its tasks keep running.
-    pub(crate) fn stop(&self) -> Result<(), Failure> {
+    pub fn stop(&self) -> Result<(), Error> {
         systemctl(&["stop", &self.name()])
     }
 
     /// Enables and starts the service.
-    pub(crate) fn start(&self) -> Result<(), Failure> {
-        systemctl(&["enable", "--now", &self.name()]).map_err(|failure| self.with_log_hint(failure))
+    pub fn start(&self) -> Result<(), Error> {
+        systemctl(&["enable", "--now", &self.name()]).map_err(|error| self.with_log_hint(error))
     }
 
     /// Starts the service after [`Unit::stop`]. Enabling it would reload systemd while the node's lease runs out.
-    pub(crate) fn resume(&self) -> Result<(), Failure> {
-        systemctl(&["start", &self.name()]).map_err(|failure| self.with_log_hint(failure))
+    pub fn resume(&self) -> Result<(), Error> {
+        systemctl(&["start", &self.name()]).map_err(|error| self.with_log_hint(error))
     }
 
-    fn with_log_hint(&self, failure: Failure) -> Failure {
-        failure.first_hint(format!("journalctl -u {}    show the node's log", self.name()))
+    fn with_log_hint(&self, error: Error) -> Error {
+        error.first_hint(format!("journalctl -u {}    show the node's log", self.name()))
     }
 
     /// Stops the service, and deletes the unit and the files that were installed with it.
-    pub(crate) fn remove(&self) -> Result<(), Failure> {
+    pub fn remove(&self) -> Result<(), Error> {
         if !self.0.exists() {
             return host_files::remove(&self.0);
         }
@@ -113,27 +117,26 @@ impl Unit {
 }
 
 /// Replaces a file atomically and durably, keeping its mode. systemd takes an empty unit for a masked one.
-fn write(path: &Path, text: &str) -> Result<(), Failure> {
+fn write(path: &Path, text: &str) -> Result<(), Error> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let dir = target.parent().unwrap_or(&target);
     let mode = fs::metadata(&target).map_or(0o644, |old| old.permissions().mode());
+    let temporary = target.with_extension(format!("{}.tmp", std::process::id()));
     let replace = || {
         fs::create_dir_all(dir)?;
-        let mut file = tempfile::NamedTempFile::new_in(dir)?;
-        file.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(&target)?;
-        fs::File::open(dir)?.sync_all()
+        durable::replace_private_via(&target, &temporary, |file| {
+            file.set_permissions(fs::Permissions::from_mode(mode))?;
+            file.write_all(text.as_bytes())
+        })
     };
     replace().map_err(files::cannot("write", path))
 }
 
-fn systemctl(args: &[&str]) -> Result<(), Failure> {
+fn systemctl(args: &[&str]) -> Result<(), Error> {
     systemctl_output(args).map(drop)
 }
 
-fn systemctl_output(args: &[&str]) -> Result<String, Failure> {
+fn systemctl_output(args: &[&str]) -> Result<String, Error> {
     let why = match Command::new("systemctl").args(args).env_remove("NOTIFY_SOCKET").output() {
         Ok(output) if output.status.success() => {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
@@ -141,7 +144,7 @@ fn systemctl_output(args: &[&str]) -> Result<String, Failure> {
         Ok(output) => format!("{} ({})", String::from_utf8_lossy(&output.stderr).trim(), output.status),
         Err(error) => error.to_string(),
     };
-    Err(Failure::new(1, format!("systemctl {} failed: {why}", args.join(" "))))
+    Err(Error::failed(format!("systemctl {} failed: {why}", args.join(" "))))
 }
 
 #[cfg(test)]

@@ -12,9 +12,11 @@ const READY_ANYWAY: Duration = Duration::from_secs(20);
 
 /// Whether a daemon is taking part in its cluster, with a one-line description.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Health {
-    pub(crate) ready: bool,
-    pub(crate) status: String,
+pub struct Health {
+    /// Whether every part has reached its cluster.
+    pub ready: bool,
+    /// The description.
+    pub status: String,
 }
 
 pub(crate) struct Notifier {

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 /// Validates a host name or an IP address that others can dial.
-pub(crate) fn host(text: &str) -> Result<String, String> {
+pub fn host(text: &str) -> Result<String, String> {
     let label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
@@ -19,11 +19,13 @@ pub(crate) fn host(text: &str) -> Result<String, String> {
     }
 }
 
-pub(crate) fn with_port(host: &str, port: u16) -> String {
+/// Formats `HOST:PORT`, with brackets around an IPv6 address.
+pub fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-pub(crate) fn interface(text: &str) -> Result<String, String> {
+/// Validates the name of a network interface.
+pub fn interface(text: &str) -> Result<String, String> {
     let name = text.trim();
     let valid =
         (1..=15).contains(&name.len()) && !name.contains(|c: char| c.is_whitespace() || "/:".contains(c));
@@ -33,11 +35,13 @@ pub(crate) fn interface(text: &str) -> Result<String, String> {
     Err(format!("invalid interface name {text:?}; use a name that ip link lists, such as eth1"))
 }
 
-pub(crate) fn ip_address(text: &str) -> Result<IpAddr, String> {
+/// Parses an IP address, with or without brackets.
+pub fn ip_address(text: &str) -> Result<IpAddr, String> {
     text.trim().trim_matches(['[', ']']).parse().map_err(|_| format!("invalid IP address {text:?}"))
 }
 
-pub(crate) fn data_address(text: &str) -> Result<IpAddr, String> {
+/// Parses an address to which other nodes can send tasks' traffic.
+pub fn data_address(text: &str) -> Result<IpAddr, String> {
     let reachable = |ip: &IpAddr| !(ip.is_loopback() || ip.is_unspecified() || ip.is_multicast());
     Some(ip_address(text)?)
         .filter(reachable)

@@ -1,81 +1,55 @@
 //! The flags that describe a node. The client has them too, because it sets up nodes over SSH.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
 
 use clap::Args;
-use clap::builder::FalseyValueParser;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses;
 
-#[derive(Debug, Args)]
-pub(crate) struct SetupArgs {
-    #[command(flatten)]
-    pub(crate) options: NodeOptions,
-    #[command(flatten)]
-    pub(crate) dir: DirArgs,
-    /// Run the node in this process instead of installing a systemd service
-    #[arg(long, env = "QUORATE_FOREGROUND", value_parser = FalseyValueParser::new())]
-    pub(crate) foreground: bool,
-    /// Directory for the systemd unit [default: /etc/systemd/system]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) unit_dir: Option<PathBuf>,
-    #[cfg(feature = "server")]
-    #[command(flatten)]
-    pub(crate) log: crate::config::flags::LogArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DirArgs {
-    /// Directory for the node's configuration, keys and state [default: /var/lib/quorate/node for root, else
-    /// ~/.local/share/quorate/node]
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: Option<PathBuf>,
-}
-
+/// How a node is to be set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct NodeOptions {
+pub struct NodeOptions {
     /// Name of this node, unique in the cluster [default: the host name]
     #[arg(long)]
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// IP address or host name at which other nodes reach this one [default: detected from the routing table]
     #[arg(long, value_name = "HOST", value_parser = addresses::host)]
-    pub(crate) advertise: Option<String>,
+    pub advertise: Option<String>,
     /// IP address to listen on [default: the advertised IP address, or 0.0.0.0 for a host name]
     #[arg(long, value_name = "IP")]
-    pub(crate) listen: Option<IpAddr>,
+    pub listen: Option<IpAddr>,
     /// Network interface for traffic between tasks [default: the one with the advertised address]
     #[arg(long, value_name = "NAME", value_parser = addresses::interface)]
-    pub(crate) data_interface: Option<String>,
+    pub data_interface: Option<String>,
     /// IP address at which other nodes send traffic to this node's tasks [default: that of the data interface]
     #[arg(long, value_name = "IP", value_parser = addresses::data_address)]
-    pub(crate) data_address: Option<IpAddr>,
+    pub data_address: Option<IpAddr>,
     /// API port; agents use PORT+1, Raft PORT+2, and health checks and metrics PORT+60 and PORT+61 [default: 7420]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=65_474))]
-    pub(crate) port: Option<u16>,
+    pub port: Option<u16>,
     /// IP address for health checks and metrics [default: 127.0.0.1]
     #[arg(long, value_name = "IP")]
-    pub(crate) admin_listen: Option<IpAddr>,
+    pub admin_listen: Option<IpAddr>,
     /// Extra name for the API certificate, such as that of a load balancer; repeatable
     #[arg(long = "api-name", value_name = "HOST", value_parser = addresses::host)]
-    pub(crate) api_names: Vec<String>,
+    pub api_names: Vec<String>,
     /// Run no tasks on this manager
     #[arg(long)]
-    pub(crate) dedicated: bool,
+    pub dedicated: bool,
     /// Node label; repeatable
     #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = pair)]
-    pub(crate) labels: Vec<(String, String)>,
+    pub labels: Vec<(String, String)>,
     /// Runtimes to enable: docker, process, fake [default: docker,process]
     #[arg(long = "runtime", value_name = "NAME,…", value_delimiter = ',')]
-    pub(crate) runtimes: Vec<String>,
+    pub runtimes: Vec<String>,
     /// Path of the Docker engine's socket
     #[arg(long, value_name = "PATH")]
-    pub(crate) docker_socket: Option<String>,
+    pub docker_socket: Option<String>,
     /// Any other setting, such as manager.raft.profile=wan or agent.node.max_tasks=50; repeatable
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
-    pub(crate) settings: Vec<(String, String)>,
+    pub settings: Vec<(String, String)>,
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_client::{Client, Options};
+use quorate_daemon_shared::plaintext;
 use quorate_pki::{Mode, Security, Tls};
 use quorate_wire::api::{GetCaRequest, ListManagersRequest};
 
 use super::contexts_file::{Contexts, MAX_BYTES, Saved};
+use super::failure::Failure;
 use super::global::Global;
-use crate::failure::Failure;
 
 pub(crate) const DEFAULT_MANAGER: &str = "127.0.0.1:7420";
 /// The longest that refreshing a context may delay a command.
@@ -23,11 +24,11 @@ pub(crate) fn resolve(global: &Global) -> Result<(Option<String>, Saved), Failur
     let mut saved = contexts.choose(name.as_deref())?;
     #[cfg(feature = "server")]
     if name.is_none() && global.managers.is_empty() && global.security.is_none_or(|mode| mode == Mode::Mtls) {
-        saved = crate::node::local::manager_context().unwrap_or(saved);
+        saved = super::local_node::manager_context().unwrap_or(saved);
     }
-    if !global.managers.is_empty()
-        && (global.tls_ca.is_some() || saved.ca.is_none() && saved.managers != global.managers)
-    {
+    let has_other_roots = global.tls_ca.is_some();
+    let has_unverified_managers = saved.ca.is_none() && saved.managers != global.managers;
+    if !global.managers.is_empty() && (has_other_roots || has_unverified_managers) {
         // Nothing proves that this is the context's cluster, so it must not get the context's token.
         saved.token = None;
         saved.cert = None;
@@ -61,15 +62,6 @@ pub(crate) fn overridden(global: &Global, mut saved: Saved) -> Result<Saved, Fai
     let implied = (global.tls_ca.is_some() || global.tls_cert.is_some()).then_some(Mode::Mtls);
     saved.security = global.security.or(implied).map(|mode| mode.to_string()).or(saved.security);
     Ok(saved)
-}
-
-/// The transport of a mode that needs no credentials.
-pub(crate) fn plaintext(mode: Mode) -> Option<Security> {
-    match mode {
-        Mode::PlaintextLoopback => Some(Security::PlaintextLoopback),
-        Mode::PlaintextAnywhere => Some(Security::PlaintextAnywhere),
-        Mode::Mtls | Mode::MtlsPermissive => None,
-    }
 }
 
 /// The transport for `saved`. Credentials and `https://` addresses imply TLS, and a client never falls back from it.

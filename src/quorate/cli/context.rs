@@ -14,10 +14,10 @@ use serde::Serialize;
 
 use super::connection;
 use super::contexts_file::{Contexts, Saved};
+use super::failure::Failure;
 use super::global::{Consistency, Global};
 use super::output::Output;
 use super::print::{Printer, print};
-use crate::failure::Failure;
 
 /// Default timeout of commands that wait for tasks.
 const DEFAULT_WAIT: Duration = Duration::from_secs(300);

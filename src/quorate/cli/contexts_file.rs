@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_daemon_shared::user_files;
 use quorate_jobfile::document::did_you_mean;
 use quorate_model::Name;
 use quorate_pki::Mode;
 use serde::{Deserialize, Serialize};
 
-use crate::failure::Failure;
-use crate::files;
+use super::failure::Failure;
 
 pub(super) const MAX_BYTES: u64 = 1 << 20;
 
@@ -60,7 +60,7 @@ pub(crate) struct Saved {
 
 /// Path of the contexts file, or `None` if the user has no home directory.
 fn path() -> Option<PathBuf> {
-    Some(files::user_dir("XDG_CONFIG_HOME", ".config")?.join("contexts.toml"))
+    Some(user_files::user_dir("XDG_CONFIG_HOME", ".config")?.join("contexts.toml"))
 }
 
 /// Parses TOML. An error does not quote the line, which may contain a credential.
@@ -106,7 +106,7 @@ impl Contexts {
         };
         let failed = |error| Failure::new(1, format!("{}: cannot be written: {error}", path.display()));
         let dir = path.parent().unwrap_or(&path);
-        let lock = files::create_private_dir(dir).and_then(|()| fs::File::open(dir)).map_err(failed)?;
+        let lock = user_files::create_private_dir(dir).and_then(|()| fs::File::open(dir)).map_err(failed)?;
         // Some network file systems cannot lock a directory. The write is still atomic there.
         let _ = lock.lock();
         let mut contexts = Self::read(&path)?;
@@ -120,7 +120,7 @@ impl Contexts {
         if text.len() as u64 > MAX_BYTES {
             return Err(std::io::Error::other("it would be larger than 1 MiB"));
         }
-        files::write_private(path, &text)
+        user_files::write_private(path, &text)
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -169,7 +169,8 @@ impl Saved {
 
 #[cfg(feature = "server")]
 fn managers_of_node(dir: &Path) -> Vec<String> {
-    let membership = crate::node::dir::NodeDir::locate(Some(dir)).ok().and_then(|dir| dir.membership());
+    let membership =
+        quorate_daemon::node::dir::NodeDir::locate(Some(dir)).ok().and_then(|dir| dir.membership());
     membership.into_iter().flat_map(|membership| membership.managers).map(|manager| manager.api).collect()
 }
 

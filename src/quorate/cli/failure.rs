@@ -19,7 +19,7 @@ const CODE_COLUMN: usize = 60;
 /// Suggested when no manager can be reached.
 #[cfg(feature = "server")]
 pub(crate) fn no_cluster_hint() -> &'static str {
-    crate::node::local::unreachable_hint().unwrap_or("quorate dev    start a local development cluster")
+    super::local_node::unreachable_hint().unwrap_or("quorate dev    start a local development cluster")
 }
 
 /// Suggested when no manager can be reached.
@@ -110,13 +110,15 @@ impl Failure {
         };
         let exit = failures.iter().min_by_key(|failure| rank(failure))?.exit;
         let mut all = failures.into_iter();
-        let mut first = all.next()?;
-        for other in all {
-            first.report.details.push(other.report.message);
-            first.report.details.extend(other.report.details.into_iter().map(|line| format!("  {line}")));
-        }
-        first.exit = exit;
-        Some(first)
+        let first = all.next()?;
+        Some(Self { exit, ..all.fold(first, Self::merge) })
+    }
+
+    /// Appends another failure's message and details to the details of this one.
+    fn merge(mut self, other: Self) -> Self {
+        self.report.details.push(other.report.message);
+        self.report.details.extend(other.report.details.into_iter().map(|line| format!("  {line}")));
+        self
     }
 
     /// Standard output cannot be written to.
@@ -215,6 +217,24 @@ impl Failure {
 impl From<Problems> for Failure {
     fn from(problems: Problems) -> Self {
         Self::new(5, "").with_problems(problems.0)
+    }
+}
+
+#[cfg(feature = "server")]
+impl From<quorate_daemon::Error> for Failure {
+    fn from(error: quorate_daemon::Error) -> Self {
+        use quorate_daemon::{Error, ErrorKind};
+        let Error { kind, message, hints, problems, others } = error;
+        let exit = match kind {
+            ErrorKind::Failed => 1,
+            ErrorKind::Usage => 2,
+            ErrorKind::Invalid => 5,
+            ErrorKind::NotFound => 6,
+            ErrorKind::Conflict => 7,
+        };
+        let report = Report { message, hints, problems, ..Report::default() };
+        let first = Self { exit, report: Box::new(report), ..Self::default() };
+        others.into_iter().map(Self::from).fold(first, Self::merge)
     }
 }
 

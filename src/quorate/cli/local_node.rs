@@ -1,18 +1,32 @@
-//! What a command without a context can make of the node on this machine.
+//! Reaches the cluster through the node on this machine, without a context.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_client::{Client, Options};
+use quorate_daemon::config::flags::LogArgs;
+use quorate_daemon::node::dir::{NodeDir, SYSTEM_DIR};
 use quorate_pki::{Mode, Role};
 
-use super::dir::{NodeDir, SYSTEM_DIR};
-use crate::cli::connection::DEFAULT_MANAGER;
-use crate::cli::contexts_file::{Contexts, Saved};
-use crate::config::flags::LogArgs;
+use super::connection::DEFAULT_MANAGER;
+use super::contexts_file::{Contexts, Saved};
+use super::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// A client that uses the node's own certificate.
+pub(crate) fn client(dir: &NodeDir, options: Options) -> Result<Client, Failure> {
+    let security = Mode::Mtls.load(&dir.tls()).map_err(|error| Failure::new(5, error.to_string()))?;
+    let known = dir.membership().into_iter().flat_map(|membership| membership.managers);
+    let mut managers: Vec<String> = known.map(|manager| manager.api).collect();
+    if managers.is_empty() {
+        let api = dir.config(&LogArgs::default())?.manager.config.api;
+        managers.push(api.advertised(api.listen));
+    }
+    Ok(Client::new(&managers, Options { security, ..options })?)
+}
 
 /// The managers and credentials of this machine's node, if it is a manager. Whoever can read its key is an admin already.
 pub(crate) fn manager_context() -> Option<Saved> {

@@ -4,8 +4,8 @@ use quorate_wire::api;
 use quorate_wire::status::Reason;
 
 use super::context::Context;
+use super::failure::Failure;
 use super::wait::has_reason;
-use crate::failure::Failure;
 
 /// The largest page size that managers accept.
 const PAGE: u32 = 1000;

@@ -6,10 +6,10 @@ use quorate_base::{Clock, Timestamp};
 use quorate_wire::api::{FieldDiff, hide_diff_values};
 use serde::Serialize;
 
+use super::failure::Failure;
 use super::global::Global;
 use super::list::ListArgs;
 use super::output::Output;
-use crate::failure::Failure;
 use crate::render::Style;
 use crate::render::style::Color;
 use crate::render::table::{self, Column, Layout};
@@ -170,16 +170,6 @@ pub(super) fn print_raw(text: &str) -> Result<(), Failure> {
 /// Prints a line to standard error.
 pub(crate) fn say(text: &str) {
     let _ = writeln!(io::stderr(), "{}", sanitize(text));
-}
-
-/// Quotes a word for a POSIX shell.
-pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,=@%+".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', "'\\''"))
-    }
 }
 
 #[cfg(test)]

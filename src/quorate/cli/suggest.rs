@@ -6,7 +6,7 @@ use quorate_wire::status::Reason;
 
 use super::complete::{budget, known_jobs, known_managers, known_nodes};
 use super::context::Context;
-use crate::failure::Failure;
+use super::failure::Failure;
 use crate::render::words::job_name;
 
 /// Adds a suggestion to a not-found error, if a manager returns the known names within [`budget`].

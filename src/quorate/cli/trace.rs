@@ -4,7 +4,7 @@ use quorate_base::Clock;
 use quorate_model::TraceContext;
 use quorate_telemetry::trace::{Span, start};
 
-use crate::failure::Failure;
+use super::failure::Failure;
 
 /// Runs `work` in a new trace if a collector is configured.
 pub(crate) async fn command(

@@ -25,12 +25,14 @@ use self::errors::{failed, interrupted, key, timed_out};
 use self::pulls::Pulls;
 use self::verdict::{Judge, Verdict};
 use super::context::{Context, JobKey, stale};
+use super::failure::Failure;
 use super::watch::feed::{Feed, FeedEvent};
-use crate::failure::Failure;
 use crate::render::progress::Observation;
 
-/// Minimum and maximum polling interval.
-const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// Polling interval after a change.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Polling interval after backing off.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Polling interval while a watch is active.
 const WATCHED_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval for re-evaluating the last observation, since some verdicts depend on time.
@@ -112,14 +114,14 @@ async fn watch(
     mut judge: Judge,
 ) -> Result<Option<Job>, Failure> {
     let mut feed = Feed::new(&context.client, watch_request(waiting));
-    let mut pause = POLL_INTERVAL.0;
+    let mut pause = MIN_POLL_INTERVAL;
     let mut last = None;
     let mut pulls = Pulls::new(context.clock.monotonic());
     loop {
         // Read first: the goal may already be met.
         let seen = poll(context, waiting, &mut feed, display).await?;
         let polled = context.clock.monotonic();
-        let complete = !matches!(seen, Seen::Nothing);
+        let has_response = !matches!(seen, Seen::Nothing);
         match seen {
             Seen::Gone if waiting.goal == Goal::Purged => return Ok(None),
             Seen::Gone => {
@@ -134,15 +136,16 @@ async fn watch(
             Seen::Observation(observed) => {
                 Box::pin(follower.observe(context, &observed, display)).await?;
                 pause = if last.as_ref() == Some(&observed) {
-                    (pause * 3 / 2).min(POLL_INTERVAL.1)
+                    (pause * 3 / 2).min(MAX_POLL_INTERVAL)
                 } else {
-                    POLL_INTERVAL.0
+                    MIN_POLL_INTERVAL
                 };
                 last = Some(observed);
             }
         }
-        let mut again = false;
-        while !again {
+        // Some verdicts depend on time, so the last observation is evaluated until the next read is due.
+        let mut is_read_due = false;
+        while !is_read_due {
             let now = context.clock.monotonic();
             let mut rest = waiting.deadline.get().since(now);
             if let Some(observed) = &last {
@@ -151,7 +154,7 @@ async fn watch(
                 }
                 match show(context, waiting, display, &mut judge, (observed, &pulls))? {
                     // Confirm success with a fresh read.
-                    Step::Done if now.since(polled) >= POLL_INTERVAL.0 => break,
+                    Step::Done if now.since(polled) >= MIN_POLL_INTERVAL => break,
                     Step::Done => return Ok(last.map(|observed| observed.job)),
                     Step::After(delay) => rest = rest.min(delay),
                 }
@@ -159,24 +162,24 @@ async fn watch(
             if now >= waiting.deadline.get() {
                 return Err(timed_out(context, waiting, last.as_deref()));
             }
-            let next = polled.saturating_add(if feed.is_active() && complete {
-                WATCHED_POLL_INTERVAL
-            } else {
-                pause
-            });
-            again = now >= next;
+            // No event would repeat a read that failed, so that one is retried soon.
+            let can_rely_on_watch = feed.is_active() && has_response;
+            let interval = if can_rely_on_watch { WATCHED_POLL_INTERVAL } else { pause };
+            let next = polled.saturating_add(interval);
+            is_read_due = now >= next;
             rest = rest.min(next.since(now)).max(Duration::from_millis(1));
             tokio::select! {
-                heard = feed.next(), if !again => match heard {
+                heard = feed.next(), if !is_read_due => match heard {
                     // Coalesce bursts of changes.
                     FeedEvent::Change => {
-                        context.clock.sleep_until(polled.saturating_add(POLL_INTERVAL.0).min(waiting.deadline.get())).await;
-                        again = true;
+                        let earliest = polled.saturating_add(MIN_POLL_INTERVAL);
+                        context.clock.sleep_until(earliest.min(waiting.deadline.get())).await;
+                        is_read_due = true;
                     }
                     FeedEvent::Leader(words) => display.note(context, &words),
                     FeedEvent::Lost => {}
                 },
-                () = context.clock.sleep(rest), if !again => {}
+                () = context.clock.sleep(rest), if !is_read_due => {}
                 else => {}
             }
         }
@@ -266,13 +269,12 @@ async fn poll(
         let request = ListTasksRequest { states: vec![TaskState::Pending.into()], ..request };
         observed.tasks.extend(context.client.list_tasks(request).await.unwrap_or_default().tasks);
     }
-    // The leader enforces the deployment's own deadlines.
-    let deploying = observed.deployment().is_some_and(|one| one.status() == DeploymentStatus::Running);
-    if deploying
-        && observed.job.waiting_for.is_empty()
-        && !meta.leader.is_empty()
-        && context.global.timeout.is_none()
-    {
+    // While the leader enforces the deployment's own deadlines, only `--timeout` limits the wait.
+    let is_deploying = observed.deployment().is_some_and(|one| one.status() == DeploymentStatus::Running);
+    let is_blocked = !observed.job.waiting_for.is_empty();
+    let has_leader = !meta.leader.is_empty();
+    let leader_will_end_it = is_deploying && !is_blocked && has_leader;
+    if leader_will_end_it && context.global.timeout.is_none() {
         waiting.deadline.set(context.clock.monotonic().saturating_add(context.wait_timeout()));
     }
     Ok(Seen::Observation(Box::new(observed)))

@@ -12,10 +12,10 @@ use quorate_wire::api::{Change, ObjectKind, WatchRequest};
 
 use self::redraw::note;
 use super::context::Context;
+use super::failure::Failure;
 use super::list::ListArgs;
 use super::print::print;
 use super::wait::interruptible;
-use crate::failure::Failure;
 use crate::render::{self, change};
 
 /// Refresh interval for the ages in a watched list.

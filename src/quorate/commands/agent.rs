@@ -1,19 +1,25 @@
 //! `agent`
 
 mod fleet;
-mod run;
 
 use clap::Subcommand;
+use quorate_daemon::config::flags::AgentRunArgs;
 
 use self::fleet::FleetArgs;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
-use crate::config::flags::AgentRunArgs;
-use crate::failure::Failure;
+
+const RUN_EXAMPLES: &str = "\
+Examples:
+  # Connect to a manager on this machine
+  quorate agent run --name n1 --data-dir ./n1 --label zone=a
+  # Read the settings from a file (see docs/reference/configuration.md)
+  quorate agent run -c agent.toml";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgentCommand {
     /// Run an agent until SIGTERM or SIGINT; its tasks keep running after it exits
-    #[command(after_help = run::EXAMPLES)]
+    #[command(after_help = RUN_EXAMPLES)]
     Run(Box<AgentRunArgs>),
     /// Run many agents with simulated tasks in one process, for load testing
     #[command(hide = true)]
@@ -22,7 +28,7 @@ pub(crate) enum AgentCommand {
 
 pub(super) fn dispatch(global: Global, command: AgentCommand) -> Result<(), Failure> {
     match command {
-        AgentCommand::Run(args) => run::run(&args, global.security),
+        AgentCommand::Run(args) => Ok(quorate_daemon::run_agent(&args, global.security)?),
         AgentCommand::Fleet(args) => fleet::run(&args, global.security),
     }
 }

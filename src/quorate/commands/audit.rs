@@ -6,10 +6,10 @@ use quorate_wire::api::{AuditResult, ListAuditEventsRequest, ListAuditEventsResp
 use quorate_wire::common::{moment, timestamp};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::output::Output;
 use crate::cli::print::say;
-use crate::failure::Failure;
 use crate::render::access::EVENTS;
 use crate::render::table::draw;
 

@@ -11,11 +11,11 @@ use quorate_wire::api::{CheckAccessRequest, WhoAmIRequest};
 #[cfg(feature = "server")]
 pub(crate) use self::token::create_admin_token;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
-use crate::cli::with_client;
-use crate::failure::Failure;
 #[cfg(feature = "server")]
-use crate::node::dir::DirArgs;
+use crate::cli::node_flags::DirArgs;
+use crate::cli::with_client;
 use crate::render;
 
 /// The exit code of a denial.

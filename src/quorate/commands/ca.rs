@@ -11,7 +11,7 @@ use clap::Subcommand;
 use quorate_pki::PkiError;
 
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -7,6 +7,8 @@ mod join;
 mod keyring;
 #[cfg(feature = "server")]
 mod leave;
+#[cfg(feature = "server")]
+mod local_setup;
 mod members;
 #[cfg(feature = "server")]
 pub(super) mod offline_key;
@@ -27,9 +29,9 @@ use quorate_wire::api::{GetClusterStatusRequest, ManagerRole};
 
 use self::members::{AddArgs, MembersArgs, ReplaceArgs, TransferArgs};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::with_client;
-use crate::failure::Failure;
 
 /// Exit code: manager states have diverged.
 pub(super) const DIFFERENT: u8 = 1;
@@ -127,5 +129,5 @@ pub(super) async fn check_credentials(context: &Context) -> Result<(), Failure> 
 pub(super) fn no_manager() -> Failure {
     Failure::new(NO_LEADER, "no manager is reachable")
         .hint("start the managers, or pass their addresses with --manager HOST:PORT,…")
-        .hint(crate::failure::no_cluster_hint())
+        .hint(crate::cli::failure::no_cluster_hint())
 }

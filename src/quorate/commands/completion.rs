@@ -4,8 +4,8 @@ use clap::Args;
 use clap_complete::env::Shells;
 
 use crate::cli::complete;
+use crate::cli::failure::Failure;
 use crate::cli::print::print;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

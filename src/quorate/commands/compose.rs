@@ -20,9 +20,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 
 use self::project::ProjectArgs;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::with_client;
-use crate::failure::Failure;
 use crate::render::style::Color;
 
 #[derive(Debug, Args)]

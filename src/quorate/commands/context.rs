@@ -6,11 +6,11 @@ use quorate_model::Name;
 use serde::Serialize;
 
 use crate::cli::contexts_file::{self, Contexts, Saved};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{Printer, confirm, print, say};
 use crate::cli::{complete, connection};
-use crate::failure::Failure;
 use crate::render::table::{Align, Column, Keep, column};
 
 const LS_EXAMPLES: &str = "\

@@ -12,7 +12,7 @@ use quorate_wire::api::ListManagersRequest;
 use self::bundle::BundleArgs;
 use self::log_level::LogLevelArgs;
 use crate::cli::context::{Context, stale};
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 /// The default admin port of a manager.
 const DEFAULT_PORT: u16 = 7480;

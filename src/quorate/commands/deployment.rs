@@ -11,11 +11,11 @@ use quorate_wire::api::{
 use super::job::write::{Accepted, settle};
 use super::job::{get_request, version_arg};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{complete, pages, watch};
-use crate::failure::Failure;
 use crate::render::deployment::{COLUMNS, details, name, table};
 
 const LS_EXAMPLES: &str = "\

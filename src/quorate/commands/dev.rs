@@ -1,22 +1,15 @@
 //! `dev`: a manager and an agent in one process, for local development.
 
 mod banner;
-mod cleanup;
-mod cluster;
-mod docker_context;
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, ValueHint};
-use quorate_agent::config::DockerConfig;
-use quorate_pki::Security;
-use quorate_telemetry::logging::{Format, Identity, LogConfig, LogHandle};
+use quorate_daemon::dev::{self, DevOptions, Event};
 
-use self::cluster::DevCluster;
+use crate::cli::failure::Failure;
 use crate::cli::print::{print, say};
-use crate::daemon::{Signals, init_logging, runtime};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Needs no configuration and no root access. Runs processes, and containers if a Docker engine is reachable.
@@ -61,89 +54,29 @@ fn loopback_address(text: &str) -> Result<SocketAddr, &'static str> {
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<(), Failure> {
-    let log =
-        LogConfig { filter: args.log_level.clone(), format: Format::Text, identity: Identity::Anonymous };
-    let log = init_logging(log, &Security::PlaintextLoopback)?;
-    let docker = docker_config();
-    let runtime = runtime()?;
-    // Installed before anything is created, so that an early Ctrl-C cleans up too.
-    let signals = runtime.block_on(async { Signals::new()?.with_hangup() })?;
-    if let Some(dir) = &args.data_dir {
-        return runtime.block_on(Box::pin(serve(args, &prepare(dir)?, docker, log, signals)));
-    }
-    let dir = tempfile::Builder::new().prefix("quorate-dev-").tempdir().map_err(|error| {
-        Failure::new(1, format!("cannot create a temporary directory: {error}"))
-            .hint("set TMPDIR to a writable directory, or use --data-dir")
-    })?;
-    let served = runtime.block_on(Box::pin(serve(args, dir.path(), docker.clone(), log, signals)));
-    let volumes = dir.path().join("agent/volumes");
-    runtime.block_on(Box::pin(quorate_agent::volumes::release(&volumes, docker)));
-    // Wait for pending file writes before deleting the directory.
-    drop(runtime);
-    served?;
-    dir.close().map_err(|error| Failure::new(1, format!("cannot delete the temporary state: {error}")))?;
-    say("Stopped. All tasks and the temporary state were removed.");
-    Ok(())
+    let options = DevOptions {
+        data_dir: args.data_dir.clone(),
+        listen: args.listen,
+        http_port: args.http_port,
+        https_port: args.https_port,
+        log_filter: args.log_level.clone(),
+    };
+    Ok(dev::run(&options, &|event| report(args, event))?)
 }
 
-/// The engine that the user's `docker` command talks to, if it is on this machine.
-fn docker_config() -> DockerConfig {
-    let socket = docker_context::socket().unwrap_or_else(|why| {
-        say(&format!("warning: {why}, so containers use the standard socket"));
-        None
-    });
-    DockerConfig { socket, ..DockerConfig::default() }
-}
-
-/// Creates the data directory, checks that it is writable and returns its absolute path.
-fn prepare(dir: &Path) -> Result<PathBuf, Failure> {
-    let prepared = if dir.is_file() {
-        Err(std::io::ErrorKind::NotADirectory.into())
-    } else {
-        std::fs::create_dir_all(dir)
-            .and_then(|()| tempfile::tempfile_in(dir))
-            .and_then(|_| dir.canonicalize())
-    };
-    prepared.map_err(|error| {
-        Failure::new(1, format!("cannot write to the data directory {}: {error}", dir.display()))
-            .hint("choose a writable --data-dir, or omit the flag to use a temporary directory")
-    })
-}
-
-async fn serve(
-    args: &DevArgs,
-    dir: &Path,
-    docker: DockerConfig,
-    log: LogHandle,
-    mut signals: Signals,
-) -> Result<(), Failure> {
-    let mut cluster = DevCluster::start(dir, args.listen, docker, log).await?;
-    let work = async {
-        cluster.start_node(args).await?;
-        // A closed standard output is no reason to stop the cluster.
-        let _ = print(&banner::ready(&cluster, args));
-        Err(cluster.failed().await)
-    };
-    let result = tokio::select! {
-        result = work => result,
-        _ = signals.next() => Ok(()),
-    };
-    if args.data_dir.is_some() {
-        let tasks = cluster.running_tasks();
-        signals.unless_interrupted(cluster.shutdown()).await;
-        return result.inspect(|()| say(&banner::stopped(dir, tasks)));
+fn report(args: &DevArgs, event: Event) {
+    match event {
+        Event::DockerContextIgnored { reason } => {
+            say(&format!("warning: {reason}, so containers use the standard socket"));
+        }
+        Event::Ready(cluster) => {
+            // A closed standard output is no reason to stop the cluster.
+            let _ = print(&banner::ready(&cluster, args));
+        }
+        Event::StoppingTasks => say("Stopping tasks (press Ctrl-C again to kill them)..."),
+        Event::StateKept { dir, running_tasks } => say(&banner::stopped(&dir, running_tasks)),
+        Event::StateRemoved => say("Stopped. All tasks and the temporary state were removed."),
     }
-    if result.is_ok() {
-        say("Stopping tasks (press Ctrl-C again to kill them)...");
-        signals.unless_interrupted(Box::pin(cleanup::purge_jobs(&cluster))).await;
-    }
-    let leftovers = cleanup::leftovers(&cluster);
-    cluster.shutdown().await;
-    let removed = match leftovers {
-        Some(leftovers) => leftovers.remove().await,
-        None => Ok(()),
-    };
-    Failure::of_all(result.err().into_iter().chain(removed.err()).collect()).map_or(Ok(()), Err)
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use quorate_wire::api::{ListManagersRequest, ObjectKind, WatchRequest};
 use quorate_wire::status::Reason;
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::{complete, watch};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

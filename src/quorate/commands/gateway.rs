@@ -8,8 +8,8 @@ use clap::{Args, Subcommand, ValueHint};
 use quorate_wire::api::{AcmeDirectory, GetGatewayRequest, GetGatewayResponse, UpdateGatewayRequest};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::failure::Failure;
 use crate::render::gateway::certificates;
 
 const CERTIFICATES_EXAMPLES: &str = "\

@@ -24,11 +24,11 @@ use clap::Subcommand;
 use quorate_wire::api::GetJobRequest;
 
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
 use crate::cli::with_client;
-use crate::failure::Failure;
 use crate::render::style::Tint;
 
 #[derive(Debug, Subcommand)]

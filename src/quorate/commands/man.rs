@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::{Args, CommandFactory as _, ValueHint};
 
 use super::Cli;
+use crate::cli::failure::Failure;
 use crate::cli::help;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,13 +1,10 @@
 //! `manager run`
 
 use clap::Subcommand;
+use quorate_daemon::config::flags::ManagerRunArgs;
 use quorate_pki::Mode;
 
-use crate::config;
-use crate::config::flags::ManagerRunArgs;
-use crate::daemon::services::Services;
-use crate::daemon::{Signals, init_logging, runtime, traced};
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const RUN_EXAMPLES: &str = "\
 Examples:
@@ -23,19 +20,6 @@ pub(crate) enum ManagerCommand {
     Run(Box<ManagerRunArgs>),
 }
 
-/// Runs a manager until a signal or a fatal error.
-pub(crate) fn run(args: &ManagerRunArgs, mode: Option<Mode>) -> Result<(), Failure> {
-    let config::manager::Loaded { mut config, log, tls, .. } =
-        config::manager::load(args, config::environment(), mode)?;
-    let name = config.name.clone();
-    config.security = tls.open(&name)?;
-    config.log = Some(init_logging(log, &config.security)?);
-    let serve = async {
-        let signals = Signals::new()?;
-        let own = config.agents.advertised(config.agents.listen);
-        let mut services = Services::new(name.clone(), config.security.clone(), vec![own]);
-        services.start_manager(config).await?;
-        services.serve(signals).await
-    };
-    runtime()?.block_on(traced("quorate-manager", name.as_str(), Box::pin(serve)))
+pub(super) fn run(args: &ManagerRunArgs, mode: Option<Mode>) -> Result<(), Failure> {
+    Ok(quorate_daemon::run_manager(args, mode)?)
 }

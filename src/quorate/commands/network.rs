@@ -6,10 +6,10 @@ use clap::Subcommand;
 use quorate_wire::api::{self, ObjectKind, change::Object};
 
 use crate::cli::context::{Context, JobKey, name};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{pages, watch};
-use crate::failure::Failure;
 use crate::render::network::{NETWORKS, network_details};
 use crate::render::table::draw;
 

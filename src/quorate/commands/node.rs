@@ -14,11 +14,11 @@ use quorate_wire::api::{GetNodeRequest, ListNodesRequest, ListNodesResponse, Nod
 
 use super::ca::role;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{complete, pages, watch, with_client};
-use crate::failure::Failure;
 use crate::render;
 
 const LS_EXAMPLES: &str = "\

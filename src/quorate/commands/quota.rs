@@ -8,8 +8,8 @@ use quorate_model::quota::{CPU, DEVICE_PREFIX, JOBS, MEMORY, TASKS, check_resour
 use quorate_wire::api::{self, Quota};
 
 use crate::cli::context::{Context, name};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::failure::Failure;
 use crate::render::caps::{self, Shown};
 use crate::render::quota::{details, table};
 

@@ -5,8 +5,8 @@ use quorate_wire::api::{ListLogEntriesRequest, ListLogEntriesResponse, LogEntry,
 
 use super::cluster::{DIFFERENT, NO_LEADER, no_manager};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::failure::Failure;
 use crate::render::raft::{self, Comparison};
 
 const STATUS_EXAMPLES: &str = "\

@@ -13,11 +13,11 @@ use quorate_wire::api::{
 
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::wait::display::{Display, succeeded};
 use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
-use crate::failure::Failure;
 use crate::render::scheduling::{MOVES, REBALANCES, job, progress, slot};
 use crate::render::table::draw;
 use crate::render::words::{job_name, task_count};

@@ -16,13 +16,13 @@ pub(crate) use self::args::{ConfigCommand, SecretCommand};
 use self::args::{RemoveArgs, RotateArgs, ValueArgs};
 use super::job::write::{Accepted, settle};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{confirm, print};
 use crate::cli::wait::has_reason;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{pages, watch, with_client};
-use crate::failure::Failure;
 use crate::render::secret::{COLUMNS, details};
 use crate::render::table::draw;
 

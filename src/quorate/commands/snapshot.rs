@@ -3,24 +3,24 @@
 #[cfg(feature = "server")]
 mod restore;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{Subcommand, ValueHint};
-use quorate_base::{ClusterId, Timestamp};
+use quorate_base::{ClusterId, Timestamp, durable};
 use quorate_snapshot::BackupFile;
 use quorate_storage::StorageError;
 use quorate_wire::api::SaveSnapshotRequest;
 
 use super::cluster::CONFLICT;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print};
 use crate::cli::with_client;
-use crate::failure::Failure;
 use crate::render::backup::Contents;
 
 const SAVE_EXAMPLES: &str = "\
@@ -92,7 +92,7 @@ pub(super) async fn save(context: &Context, file: Option<PathBuf>) -> Result<(),
             .hint("check that --manager or the context points to the right cluster: quorate cluster status")
             .hint("or choose another file: quorate snapshot save FILE"));
     }
-    fs::rename(&part, &path).and_then(|()| File::open(dir(&path))?.sync_all()).map_err(failed)?;
+    fs::rename(&part, &path).and_then(|()| durable::sync_directory(dir(&path))).map_err(failed)?;
     show(&context.printer, &context.global, &backup, &path)
 }
 

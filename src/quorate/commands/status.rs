@@ -6,10 +6,10 @@ use quorate_wire::api::ListNodesRequest;
 
 use super::job;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::{complete, pages};
-use crate::failure::Failure;
 use crate::render::cluster::View;
 
 const EXAMPLES: &str = "\

@@ -9,9 +9,9 @@ pub(super) mod ls;
 
 use clap::Subcommand;
 
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::with_client;
-use crate::failure::Failure;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TaskCommand {

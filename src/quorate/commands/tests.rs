@@ -4,35 +4,16 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser as _};
 
-use super::agent::AgentCommand;
 use super::job::JobCommand;
-use super::manager::ManagerCommand;
 use super::node::NodeCommand;
 use super::parse::usage;
 use super::{Cli, Command};
 use crate::cli::global::Consistency;
 use crate::cli::help;
 use crate::cli::output::Output;
-use crate::config::flags::{AgentRunArgs, ManagerRunArgs};
 
 fn parse(line: &str) -> Cli {
     Cli::try_parse_from(line.split_whitespace()).unwrap()
-}
-
-/// The arguments of `manager run`.
-pub(crate) fn manager_run(flags: &str) -> ManagerRunArgs {
-    match parse(&format!("quorate manager run {flags}")).command {
-        Command::Manager(ManagerCommand::Run(args)) => *args,
-        other => panic!("{other:?}"),
-    }
-}
-
-/// The arguments of `agent run`.
-pub(crate) fn agent_run(flags: &str) -> AgentRunArgs {
-    match parse(&format!("quorate agent run {flags}")).command {
-        Command::Agent(AgentCommand::Run(args)) => *args,
-        other => panic!("{other:?}"),
-    }
 }
 
 #[test]

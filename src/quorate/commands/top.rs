@@ -8,12 +8,12 @@ use quorate_wire::api::{ListNodesRequest, ListTasksRequest, ListUsageRequest, Li
 use serde::Serialize;
 
 use crate::cli::context::{Context, stale};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::pages;
 use crate::cli::print::{document, print, say};
 use crate::cli::wait::interruptible;
 use crate::cli::watch::redraw::{Refresh, clear, is_transient, note, redraw, redraws};
-use crate::failure::Failure;
 use crate::render::table::{Column, draw};
 use crate::render::usage;
 

@@ -14,7 +14,7 @@ use quorate_wire::api::ListManagersRequest;
 use self::proxy::Proxy;
 use crate::cli::connection;
 use crate::cli::context::{Context, stale};
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

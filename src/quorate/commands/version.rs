@@ -1,9 +1,9 @@
 //! `version`
 
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print};
-use crate::failure::Failure;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -8,12 +8,12 @@ use quorate_wire::api::change::Object;
 use quorate_wire::api::{self, ObjectKind, StorageClass, Volume, VolumeState};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{pages, watch, with_client};
-use crate::failure::Failure;
 use crate::render::table::draw;
 use crate::render::volume::{CLASSES, COLUMNS, details, summary};
 

@@ -55,7 +55,7 @@ impl Cache {
         for (stamp, Known { digest, is_secret }) in self.seen {
             let _infallible = writeln!(text, "{stamp} {digest} {is_secret}");
         }
-        if let Err(error) = crate::files::write_private(&file, &text) {
+        if let Err(error) = quorate_daemon_shared::user_files::write_private(&file, &text) {
             tracing::debug!(%error, "cannot save the digests of project files");
         }
     }

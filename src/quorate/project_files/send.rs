@@ -14,7 +14,7 @@ use quorate_wire::common::ImageBlob;
 use super::Tree;
 use super::pack::{self, Blobs, LARGE_BYTES};
 use super::scan::changed;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 use crate::images::{ATTEMPTS, is_stored};
 
 /// The exit code for a project that cannot be deployed as it is.

@@ -5,7 +5,7 @@ use super::*;
 fn load_all(file: Option<&str>, environment: &[(&str, &str)], flags: &str) -> Result<Loaded, String> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("agent.toml");
-    let mut args = crate::commands::tests::agent_run(flags);
+    let mut args = crate::config::tests::agent_run(flags);
     if let Some(text) = file {
         std::fs::write(&path, text).unwrap();
         args.config.push(path.to_string_lossy().into_owned());
@@ -65,7 +65,7 @@ fn a_complete_file_is_loaded() {
 fn the_example_file_is_valid() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../config/agent.toml");
     let shim = ShimCommand { program: "quorate".into(), args: Vec::new() };
-    let args = crate::commands::tests::agent_run(&format!("-c {path}"));
+    let args = crate::config::tests::agent_run(&format!("-c {path}"));
     assert_eq!(load(&args, [], None, shim).unwrap().config.node.as_str(), "n1");
 }
 

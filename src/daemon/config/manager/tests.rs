@@ -5,7 +5,7 @@ use quorate_pki::Security;
 use super::*;
 
 fn args(line: &str) -> ManagerRunArgs {
-    crate::commands::tests::manager_run(line)
+    crate::config::tests::manager_run(line)
 }
 
 /// Loads a file's text (if any) with an environment and flags.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::failure::Failure;
+use crate::error::Error;
 use crate::files;
 
 const SLICE: &str = include_str!("../../../../config/systemd/system.slice.d/10-quorate.conf");
@@ -23,14 +23,14 @@ fn of_unit(unit: &Path) -> Vec<(PathBuf, &'static str)> {
 }
 
 /// Writes the files that do not exist.
-pub(super) fn install(unit: &Path) -> Result<(), Failure> {
+pub(super) fn install(unit: &Path) -> Result<(), Error> {
     for (path, text) in of_unit(unit).into_iter().filter(|(path, _)| !path.exists()) {
         super::write(&path, text)?;
     }
     Ok(())
 }
 
-pub(super) fn remove(unit: &Path) -> Result<(), Failure> {
+pub(super) fn remove(unit: &Path) -> Result<(), Error> {
     for (path, _) in of_unit(unit) {
         files::remove(&path)?;
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::failure::Failure;
+use crate::error::Error;
 
 const TEMPLATE: &str = include_str!("../../../../config/systemd/quorate.service");
 /// The key that marks a unit as up to date.
@@ -16,10 +16,10 @@ const ADDED: [(&str, &str); 5] = [
     ("[Service]", "CPUWeight"),
 ];
 
-pub(super) fn render(program: &Path, data_dir: &Path) -> Result<String, Failure> {
+pub(super) fn render(program: &Path, data_dir: &Path) -> Result<String, Error> {
     // systemd refuses these in the path of an executable, even if they are escaped.
     if program.to_str().is_none_or(|text| text.contains(|c: char| c.is_control() || "\"'\\$".contains(c))) {
-        return Err(Failure::new(5, format!("systemd cannot run {program:?}: move it to /usr/local/bin")));
+        return Err(Error::invalid(format!("systemd cannot run {program:?}: move it to /usr/local/bin")));
     }
     let condition = format!("Executable={}\n", program.to_string_lossy().replace('%', "%%"));
     Ok(template_for(data_dir)
@@ -80,7 +80,10 @@ mod tests {
         let expected = r#"ExecStart="/opt/my tools/quorate" node run --data-dir "/a \"b\" %%h $$HOME\\""#;
         assert!(unit.lines().any(|line| line == expected), "{unit}");
         assert!(unit.contains("\nConditionFileIsExecutable=/opt/my tools/quorate\n"), "{unit}");
-        assert_eq!(render(Path::new("/a\nb"), Path::new("/d")).unwrap_err().exit, 5);
+        assert_eq!(
+            render(Path::new("/a\nb"), Path::new("/d")).unwrap_err().kind,
+            crate::error::ErrorKind::Invalid
+        );
     }
 
     #[test]

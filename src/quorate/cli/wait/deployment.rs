@@ -10,7 +10,7 @@ use quorate_wire::api::{
 use super::display::Display;
 use super::{FAILED, Goal, Waiting};
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 use crate::render::deployment::{name, next_steps, reason, status, strategy};
 use crate::render::job::tasks;
 use crate::render::progress::Observation;
@@ -60,30 +60,14 @@ impl Follower {
         };
         let job = &observed.job;
         let own = *self.version.get_or_insert(latest.version);
-        let missed = self.joined_late && latest.automatic && latest.version == job.version;
-        if (latest.version > own || missed) && self.rolled_back.is_none() {
-            let is_rollback = latest.rollback_of > 0 && latest.rollback_of <= own;
-            let earlier = fetch(context, latest, if is_rollback { latest.rollback_of } else { own }).await;
-            match earlier.status() {
-                _ if is_rollback => {
-                    display.note(
-                        context,
-                        &format!("deployment {} is being rolled back: {}", name(&earlier), reason(&earlier)),
-                    );
-                    self.rolled_back = Some(explain(context, &earlier, "was rolled back").await);
-                }
-                DeploymentStatus::Successful => {}
-                _ => {
-                    return Err(explain(
-                        context,
-                        &earlier,
-                        &format!("was superseded by version {}", latest.version),
-                    )
-                    .await);
-                }
-            }
+        let was_replaced = latest.version > own;
+        // A command that only waits may first see the automatic rollback, and must still report the failure.
+        let missed_failure = self.joined_late && latest.automatic && latest.version == job.version;
+        if (was_replaced || missed_failure) && self.rolled_back.is_none() {
+            self.account_for_earlier(context, latest, own, display).await?;
             self.version = Some(latest.version);
         }
+        let is_new_update = observed.update().is_some() && latest.rollback_of == 0;
         match latest.status() {
             DeploymentStatus::Failed if !job.converged => {
                 let failure =
@@ -94,15 +78,37 @@ impl Follower {
                 let failure = Failure::new(1, format!("deployment {} is paused", name(latest)));
                 Err(next_steps(latest).into_iter().fold(failure, Failure::hint))
             }
-            DeploymentStatus::Running
-                if observed.update().is_some() && latest.rollback_of == 0 && !self.announced =>
-            {
+            DeploymentStatus::Running if is_new_update && !self.announced => {
                 self.announced = true;
                 display.note(context, &format!("deployment {}: {}", name(latest), strategy(job, latest)));
                 Ok(())
             }
             _ => Ok(()),
         }
+    }
+
+    /// Finds out how the deployment before `latest` ended. Fails if it was superseded before it succeeded.
+    async fn account_for_earlier(
+        &mut self,
+        context: &Context,
+        latest: &Deployment,
+        own_version: u32,
+        display: &mut Display,
+    ) -> Result<(), Failure> {
+        // The rollback of a later version undoes somebody else's change.
+        let is_own_rollback = (1..=own_version).contains(&latest.rollback_of);
+        if is_own_rollback {
+            let failed = fetch(context, latest, latest.rollback_of).await;
+            let note = format!("deployment {} is being rolled back: {}", name(&failed), reason(&failed));
+            display.note(context, &note);
+            self.rolled_back = Some(explain(context, &failed, "was rolled back").await);
+            return Ok(());
+        }
+        let own = fetch(context, latest, own_version).await;
+        if own.status() == DeploymentStatus::Successful {
+            return Ok(());
+        }
+        Err(explain(context, &own, &format!("was superseded by version {}", latest.version)).await)
     }
 
     /// The result of the wait. After a rollback it is a failure, however the rollback ended.

@@ -5,7 +5,7 @@ use quorate_wire::api::Task;
 
 use super::{Goal, Waiting};
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 use crate::render::progress::Observation;
 use crate::render::task::{name, summary};
 

@@ -13,7 +13,7 @@ use super::display::Display;
 use super::verdict::{Judge, STABLE};
 use super::{FAILED, Goal, INTERRUPTED, Waiting, watch};
 use crate::cli::context::{Context, JobKey};
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 use crate::render::progress::{Observation, ended_badly};
 use crate::render::style::Tint;
 use crate::render::{job, task, words};
@@ -109,24 +109,24 @@ pub(crate) async fn wait(context: &Context, members: &[Member], revision: u64) -
 /// Resolves once further waiting is pointless: the job is unhealthy or keeps failing, or it waits for one that has failed.
 async fn hopeless(context: &Context, row: &Row<'_>, all: &[Row<'_>], revision: u64) -> Failure {
     let name = format!("{}/{}", row.member.key.namespace, row.member.key.name);
-    let blocks = |other: &&Row<'_>| {
-        row.member.after.contains(&other.member.key.name)
-            && matches!(*other.end.borrow(), Some(Err(_)))
-            // A job that was rolled back is healthy again.
-            && !is_serving(&other.observed.borrow().job)
+    let is_failed_dependency = |other: &&Row<'_>| {
+        let is_dependency = row.member.after.contains(&other.member.key.name);
+        let has_failed = matches!(*other.end.borrow(), Some(Err(_)));
+        // A job that was rolled back is healthy again.
+        is_dependency && has_failed && !is_serving(&other.observed.borrow().job)
     };
+    let must_become_healthy = row.member.goal == Goal::Settled;
     let began = context.clock.monotonic();
     let mut restarts = Restarts::default();
     loop {
         context.clock.sleep(TICK).await;
         let observed = row.observed.borrow();
         let looping = restarts.looping(&observed, context.clock.monotonic().since(began));
-        if let Some(failed) = all.iter().find(blocks).filter(|_| !observed.job.waiting_for.is_empty()) {
+        let is_blocked = !observed.job.waiting_for.is_empty();
+        if is_blocked && let Some(failed) = all.iter().find(is_failed_dependency) {
             return Failure::new(FAILED, format!("job {name} is waiting for {}", failed.member.key.name));
         }
-        if let Some(one) =
-            broken(&observed, revision).or(looping).filter(|_| row.member.goal == Goal::Settled)
-        {
+        if must_become_healthy && let Some(one) = broken(&observed, revision).or(looping) {
             return Failure::new(
                 FAILED,
                 format!("job {name} did not become healthy; the cluster keeps trying"),
@@ -152,7 +152,9 @@ impl Restarts {
         let mut looping = None;
         for one in &observed.tasks {
             let (first, last) = self.0.entry(one.id.clone()).or_insert((one.restarts, one.restarts));
-            if one.restarts > *last && one.restarts >= *first + MAX_FAILURES {
+            let has_just_restarted = one.restarts > *last;
+            let has_failed_too_often = one.restarts >= *first + MAX_FAILURES;
+            if has_just_restarted && has_failed_too_often {
                 looping = Some(one);
             }
             *last = one.restarts;
@@ -166,20 +168,24 @@ fn broken(observed: &Observation, revision: u64) -> Option<&Task> {
     if gives_up_by_itself(observed) {
         return None;
     }
-    let version = observed.deployment().filter(|one| one.previous_version == 0).map_or(0, |one| one.version);
-    observed.unsettled().into_iter().filter(|live| live.job_version >= version).find_map(|live| {
-        let failed = observed.tasks.iter().filter(|one| {
-            one.slot == live.slot
-                && one.job_version == live.job_version
-                && one.revision > revision
-                && ended_badly(one)
-        });
-        if live.health() == TaskHealth::Unhealthy {
-            return Some(live);
-        }
-        let failures: u32 = failed.clone().map(|one| one.restarts + 1).sum();
-        failed.max_by_key(|one| one.revision).filter(|_| failures >= MAX_FAILURES)
+    // A first deployment replaces nothing, so older tasks are left over from an earlier run of the job.
+    let first_deployment = observed.deployment().filter(|one| one.previous_version == 0);
+    let min_version = first_deployment.map_or(0, |one| one.version);
+    let mut unsettled = observed.unsettled().into_iter().filter(|live| live.job_version >= min_version);
+    unsettled.find_map(|live| match live.health() {
+        TaskHealth::Unhealthy => Some(live),
+        _ => repeated_failure(observed, live, revision),
     })
+}
+
+/// The latest failure of the replica that `live` belongs to, if it has failed too often since `revision`.
+fn repeated_failure<'o>(observed: &'o Observation, live: &Task, revision: u64) -> Option<&'o Task> {
+    let is_same_replica = |one: &&Task| one.slot == live.slot && one.job_version == live.job_version;
+    let failed_during_wait = |one: &&Task| one.revision > revision && ended_badly(one);
+    let failed = observed.tasks.iter().filter(is_same_replica).filter(failed_during_wait);
+    // Each restart in place was a failure too.
+    let failures: u32 = failed.clone().map(|one| one.restarts + 1).sum();
+    failed.max_by_key(|one| one.revision).filter(|_| failures >= MAX_FAILURES)
 }
 
 fn is_serving(job: &Job) -> bool {

@@ -8,9 +8,9 @@ use quorate_wire::api::WatchRequest;
 
 use super::feed::{Feed, FeedEvent};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::print::{print_raw, say};
 use crate::cli::wait::interruptible;
-use crate::failure::Failure;
 use crate::render::style::dumb;
 
 /// A terminal is redrawn at most this often.

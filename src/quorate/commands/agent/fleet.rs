@@ -1,16 +1,14 @@
 //! `agent fleet`: simulated agents for load testing.
 
 use clap::{Args, ValueEnum};
-use quorate_agent::fleet::{FakeFleet, FleetConfig};
-use quorate_base::Clock;
+use quorate_agent::fleet::FleetConfig;
+use quorate_daemon::config::flags::LogArgs;
 use quorate_model::{Invalid, Resources, quantity};
 use quorate_pki::{Mode, Security};
 use quorate_telemetry::logging::{Format, Identity, LogConfig};
 use quorate_wire::agent::MapScope;
 
-use crate::config::flags::LogArgs;
-use crate::daemon::{Signals, group, init_logging, runtime};
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -59,11 +57,11 @@ pub(crate) fn run(args: &FleetArgs, mode: Option<Mode>) -> Result<(), Failure> {
         Some(text) => text.parse::<Format>().map_err(|error| Failure::new(5, error.to_string()))?,
         None => Format::Auto,
     };
-    let security = crate::cli::connection::plaintext(mode.unwrap_or_default())
+    let security = quorate_daemon_shared::plaintext(mode.unwrap_or_default())
         .ok_or_else(|| Failure::new(2, "simulated agents have no certificates: use a plaintext cluster"))?;
     let config = config(args, security)?;
-    init_logging(LogConfig { filter, format, identity: Identity::Anonymous }, &config.security)?;
-    runtime()?.block_on(serve(&config))
+    let log = LogConfig { filter, format, identity: Identity::Anonymous };
+    Ok(quorate_daemon::run_fleet(&config, log)?)
 }
 
 fn config(args: &FleetArgs, security: Security) -> Result<FleetConfig, Failure> {
@@ -84,17 +82,4 @@ fn config(args: &FleetArgs, security: Security) -> Result<FleetConfig, Failure> 
             MapPart::Used => Some(MapScope::Used),
         },
     })
-}
-
-async fn serve(config: &FleetConfig) -> Result<(), Failure> {
-    let mut signals = Signals::new()?;
-    let tasks = group("fleet");
-    let started = FakeFleet::start(config, &Clock::system(), &tasks).await;
-    let fleet = started.map_err(|error| Failure::new(1, error.to_string()))?;
-    tokio::select! {
-        signal = signals.next() => tracing::info!(signal, "shutting down"),
-        failure = tasks.failed() => return Err(Failure::new(1, format!("the fleet stopped: {failure}"))),
-    }
-    signals.unless_interrupted(fleet.shutdown()).await;
-    Ok(())
 }

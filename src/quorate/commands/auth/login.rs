@@ -11,13 +11,13 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, 
 #[cfg(feature = "server")]
 use super::create_admin_token;
 use crate::cli::contexts_file::{Contexts, Saved, numbered};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
+#[cfg(feature = "server")]
+use crate::cli::node_flags::DirArgs;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
 use crate::cli::{connection, context, runtime};
-use crate::failure::Failure;
-#[cfg(feature = "server")]
-use crate::node::dir::DirArgs;
 
 pub(super) const LOGIN: &str = "\
 Takes the token from --auth-token-file, QUORATE_TOKEN, standard input or a prompt; or a client certificate from
@@ -76,7 +76,7 @@ pub(super) fn login(global: &Global) -> Result<(), Failure> {
 pub(super) fn recover(global: &Global, dir: &DirArgs) -> Result<(), Failure> {
     let dir = dir.locate()?;
     runtime()?.block_on(async {
-        let client = dir.client(options(global))?;
+        let client = crate::cli::local_node::client(&dir, options(global))?;
         let saved = Saved {
             managers: client.managers(),
             security: Some(Mode::Mtls.to_string()),

@@ -6,8 +6,8 @@ use quorate_wire::api::{ApplyPolicyRequest, DeletePolicyRequest, ListPoliciesReq
 
 use super::policy_file;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::failure::Failure;
 use crate::render::access::{POLICIES, policy};
 use crate::render::table::draw;
 

@@ -13,10 +13,10 @@ use quorate_wire::status::Reason;
 use crate::cli::context::Context;
 #[cfg(feature = "server")]
 use crate::cli::contexts_file::numbered;
+use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
-use crate::failure::Failure;
 use crate::render::access::{TOKENS, expiry};
 use crate::render::table::draw;
 

@@ -8,9 +8,9 @@ use quorate_wire::api::{CertificateAuthority, GetCaRequest, RotateCaRequest};
 use quorate_wire::common::{duration, moment};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::positive_duration;
 use crate::cli::print::{confirm, say};
-use crate::failure::Failure;
 use crate::render::words::{shortened, span};
 
 const EXAMPLES: &str = "\

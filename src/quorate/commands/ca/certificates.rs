@@ -14,10 +14,10 @@ use quorate_wire::common::{duration, moment};
 use super::failure;
 use crate::cli::connection::read_secret;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::positive_duration;
 use crate::cli::list::ListArgs;
 use crate::cli::print::confirm;
-use crate::failure::Failure;
 use crate::render::table::{Align, Column, Keep, column, draw};
 use crate::render::words::{age, ago, or_none, word};
 
@@ -111,7 +111,7 @@ pub(super) async fn issue(context: &Context, args: IssueArgs) -> Result<(), Fail
 /// The flags that select credential files.
 pub(super) fn flags(paths: &[PathBuf]) -> String {
     let flag = |(flag, path): (&str, &PathBuf)| {
-        format!("{flag} {}", crate::cli::print::quoted(&path.to_string_lossy()))
+        format!("{flag} {}", quorate_daemon_shared::quoted(&path.to_string_lossy()))
     };
     ["--tls-ca", "--tls-cert", "--tls-key"].into_iter().zip(paths).map(flag).collect::<Vec<_>>().join(" ")
 }

@@ -10,7 +10,7 @@ use super::certificates::flags;
 use super::failure;
 use crate::cli::connection::read_secret;
 use crate::cli::context::{Context, name};
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const INIT_EXAMPLES: &str = "\
 Examples:

@@ -8,8 +8,8 @@ use quorate_wire::api::{
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::print::say;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,6 +1,7 @@
 //! `cluster init` on this machine
 
 use quorate_client::{Client, Options};
+use quorate_daemon::node::kept_volumes;
 use quorate_pki::{Mode, Role};
 use quorate_wire::api::{
     CertificateRole, CreateJoinTokenRequest, GetCaRequest, GetUnlockKeyRequest, ListCertificatesRequest,
@@ -8,15 +9,15 @@ use quorate_wire::api::{
 };
 use quorate_wire::common::NetworkSettings;
 
+use super::local_setup::Setup;
 use super::setup::{InitArgs, context_name, founded_as, unlock_key_note};
 use super::token::join_command;
-use crate::cli::connection;
 use crate::cli::contexts_file::{Contexts, Saved, numbered};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
+use crate::cli::print::say;
+use crate::cli::{connection, local_node};
 use crate::commands::auth::create_admin_token;
-use crate::failure::Failure;
-use crate::node::kept_volumes;
-use crate::node::setup::Setup;
 
 pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
     let context = context_name(global)?;
@@ -34,7 +35,9 @@ pub(super) fn run(global: &Global, args: &InitArgs) -> Result<(), Failure> {
     } else {
         let name = setup.configure(Role::Manager, &[])?;
         if is_new {
-            kept_volumes::note_init(&setup.config()?);
+            if let Some(volumes) = kept_volumes::inherited(&setup.config()?) {
+                say(&format!("note: the new cluster takes over the volumes on this machine: {volumes}"));
+            }
             let lifetime = args.cert_lifetime.unwrap_or(quorate_pki::DEFAULT_LIFETIME);
             quorate_pki::init(&setup.dir.tls(), name.as_str(), lifetime)
                 .map_err(|error| Failure::new(5, error.to_string()))?;
@@ -57,7 +60,7 @@ async fn finish(
     is_new: bool,
     network: Option<NetworkSettings>,
 ) -> Result<(), Failure> {
-    let client = setup.dir.client(Options { deadline: setup.timeout, ..Options::default() })?;
+    let client = local_node::client(&setup.dir, Options { deadline: setup.timeout, ..Options::default() })?;
     if network.is_some() {
         client
             .update_network_settings(UpdateNetworkSettingsRequest { settings: network, ..Default::default() })

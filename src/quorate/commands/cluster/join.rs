@@ -1,18 +1,18 @@
 //! `cluster join` on this machine
 
 use quorate_base::format_duration;
+use quorate_daemon::node::dir::NodeConfig;
+use quorate_daemon::node::kept_volumes::{self, JoinRisk};
+use quorate_daemon::{Signals, files};
 use quorate_pki::{Certificate, JoinToken, Role};
 use serde_json::{Value, json};
 
+use super::local_setup::{Setup, interrupted};
 use super::setup::{JoinArgs, parse_token};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, confirm, print};
-use crate::daemon::Signals;
-use crate::failure::Failure;
-use crate::files;
-use crate::node::kept_volumes;
-use crate::node::setup::{Setup, interrupted};
 
 pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
     let token = parse_token(&args.given_token()?.unwrap_or_default())?;
@@ -24,7 +24,7 @@ pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
     } else {
         let name = setup.configure(token.role(), &args.addresses)?;
         if !setup.exists {
-            kept_volumes::confirm_join(global, &setup.config()?, &token)?;
+            confirm_kept_volumes(global, &setup.config()?, &token)?;
         }
         if setup.dir.manager().exists() {
             confirm(global, &format!("Discard the manager's data in {}?", setup.dir.manager().display()))?;
@@ -42,13 +42,36 @@ pub(super) fn run(global: &Global, args: &JoinArgs) -> Result<(), Failure> {
         Ok(())
     };
     setup.start(Box::pin(finish)).map_err(|failure| {
-        let withdraw = || crate::cli::runtime()?.block_on(setup.dir.revoke_key());
+        let withdraw = || crate::cli::runtime()?.block_on(setup.dir.revoke_key()).map_err(Failure::from);
         if !setup.exists && !setup.has_state() && withdraw().is_ok() {
             setup.abandon();
             return failure;
         }
         failure.detail("the node has joined; repeat this command to start it")
     })
+}
+
+/// Asks before a node takes its volumes into another cluster, or leaves them behind under another name.
+fn confirm_kept_volumes(global: &Global, config: &NodeConfig, token: &JoinToken) -> Result<(), Failure> {
+    match kept_volumes::join_risk(config, token) {
+        None => Ok(()),
+        Some(JoinRisk::OtherCluster { volumes, records }) => {
+            let question = format!(
+                "This machine has volumes of a cluster with another CA ({volumes}). The jobs of the new cluster will be \
+                 able to use and delete them. Join?"
+            );
+            let hint = format!("to keep them out of the new cluster, move {} elsewhere", records.display());
+            confirm(global, &question).map_err(|failure| failure.hint(hint))
+        }
+        Some(JoinRisk::OtherName { volumes, former_name }) => {
+            let name = &config.manager.config.name;
+            let question = format!(
+                "The volumes of this machine ({volumes}) return only to node {former_name}. Join as {name}?"
+            );
+            confirm(global, &question)
+                .map_err(|failure| failure.first_hint(format!("add --name {former_name}")))
+        }
+    }
 }
 
 /// Accepts the original token, or another for the same cluster and role.

@@ -6,11 +6,11 @@ use clap::{Subcommand, ValueEnum, ValueHint};
 use quorate_wire::api::{GetKeyringRequest, GetUnlockKeyRequest, UnlockKeyringRequest, UpdateKeyringRequest};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
 use crate::cli::with_client;
 use crate::commands::secret::input;
-use crate::failure::Failure;
 
 const AUTOLOCK_EXAMPLES: &str = "\
 Examples:

@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
+use quorate_daemon::config::flags::LogArgs;
+use quorate_daemon::node::dir::NodeDir;
+use quorate_daemon::node::kept_volumes;
+use quorate_daemon::node::leftovers::Leftovers;
+use quorate_daemon::node::systemd::Unit;
 use quorate_pki::Role;
 
 use crate::cli::contexts_file::Contexts;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
+use crate::cli::node_flags::DirArgs;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, confirm, print, say};
-use crate::config::flags::LogArgs;
-use crate::failure::Failure;
-use crate::node::dir::{DirArgs, NodeDir};
-use crate::node::kept_volumes;
-use crate::node::leftovers::Leftovers;
-use crate::node::systemd::Unit;
 
 const EXAMPLES: &str = "\
 Stops the node and its tasks, and deletes its service, network, keys and state. Volumes and images are kept.
@@ -73,17 +74,18 @@ pub(super) async fn run(global: &Global, args: &LeaveArgs) -> Result<(), Failure
     record.unit.map_or(Ok(()), |path| Unit(path).remove())?;
     stop(&dir, global.timeout.unwrap_or(STOP_TIMEOUT)).await?;
     let _lock = dir.lock()?;
-    if let Some(leftovers) = Leftovers::of_agent(&config.agent.config, &dir.agent()).await {
+    let warn = |text: &str| say(&format!("warning: {text}"));
+    if let Some(leftovers) = Leftovers::of_agent(&config.agent.config, &dir.agent(), warn).await {
         leftovers.stop().await;
         leftovers.remove().await?;
     }
-    kept_volumes::keep(&dir, &config, !is_last).await?;
+    kept_volumes::keep(&dir, &config, !is_last, |text| say(&format!("note: {text}"))).await?;
     remove_network(&dir).await?;
     if !is_manager
         && dir.is_enrolled()
-        && let Err(failure) = dir.revoke_key().await
+        && let Err(error) = dir.revoke_key().await
     {
-        say(&format!("warning: the cluster was not notified: {}", failure.message()));
+        warn(&format!("the cluster was not notified: {error}"));
     }
     if linked {
         unlink_contexts(&dir)?;

@@ -1,27 +1,33 @@
 //! The steps that `cluster init` and `cluster join` share: configure a node, start it, and undo a failed attempt.
 
 use std::cell::Cell;
-use std::ffi::OsString;
 use std::fs::{self, File};
+use std::ops::ControlFlow;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use quorate_base::{Clock, format_duration};
-use quorate_model::{Name, NodeFacts, Resources};
-use quorate_pki::{Mode, Role, Security};
+use quorate_daemon::files;
+use quorate_daemon::node::dir::{AGENT_FILE, MANAGER_FILE, NodeConfig, NodeDir, Record};
+use quorate_daemon::node::options::render;
+use quorate_daemon::node::systemd::{self, Unit};
+use quorate_daemon::node::{self, preflight};
+use quorate_daemon_shared::NodeOptions;
+use quorate_model::Name;
+use quorate_pki::{Mode, Role};
 
-use super::args::{NodeOptions, SetupArgs};
-use super::daemon::{self, Startup};
-use super::dir::{AGENT_FILE, ENTRIES, MANAGER_FILE, NodeConfig, NodeDir, Record, VOLUMES};
-use super::systemd::{self, Unit};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
+use crate::cli::node_flags::SetupArgs;
 use crate::cli::print::say;
-use crate::failure::Failure;
-use crate::files;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The rest of a command's work, which needs the node to be ready.
+type Finish<'a> = LocalBoxFuture<'a, Result<(), Failure>>;
 
 /// A node that is being set up. Dropping it removes a new node again, unless [`Setup::commit`] was called.
 pub(crate) struct Setup<'a> {
@@ -55,7 +61,7 @@ impl<'a> Setup<'a> {
         dir.require_mounted()?;
         let record = dir.record()?;
         if !dir.is_enrolled() && record.is_none() {
-            require_empty(dir.path())?;
+            preflight::require_empty(dir.path())?;
         }
         Ok(Self {
             args,
@@ -103,7 +109,7 @@ impl<'a> Setup<'a> {
         {
             return Err(self.conflict(&format!("is named {name} and cannot be renamed")));
         }
-        let texts = if keep_files { Vec::new() } else { options.render(seeds)?.to_vec() };
+        let texts = if keep_files { Vec::new() } else { render(&options, seeds)?.to_vec() };
 
         let path = self.dir.path().to_owned();
         self.created = path.ancestors().take_while(|dir| !dir.exists()).map(Path::to_owned).collect();
@@ -123,7 +129,7 @@ impl<'a> Setup<'a> {
             self.record.options = self.args.options.clone();
         }
         let config = self.config()?;
-        check(&config, role)?;
+        preflight::check(&config, role)?;
         self.install(&config.manager.config.name)?;
         Ok(config.manager.config.name)
     }
@@ -134,7 +140,7 @@ impl<'a> Setup<'a> {
     }
 
     pub(crate) fn config(&self) -> Result<NodeConfig, Failure> {
-        self.dir.config(&self.args.log)
+        Ok(self.dir.config(&self.args.log)?)
     }
 
     fn install(&mut self, name: &Name) -> Result<(), Failure> {
@@ -145,7 +151,7 @@ impl<'a> Setup<'a> {
             self.record.unit = Some(Unit::choose(&unit_dir, name.as_str(), self.dir.path())?.0);
         }
         let installed = self.unit().map_or(Ok(()), |unit| unit.install(self.dir.path()));
-        installed.map_err(|failure| failure.hint("add --foreground to run without systemd"))
+        installed.map_err(|error| Failure::from(error).hint("add --foreground to run without systemd"))
     }
 
     fn unit(&self) -> Option<Unit> {
@@ -164,7 +170,7 @@ impl<'a> Setup<'a> {
     }
 
     /// Starts the node and runs `finish` once it is ready. In the foreground, returns when the node stops.
-    pub(crate) fn start(&self, finish: Startup<'_>) -> Result<(), Failure> {
+    pub(crate) fn start(&self, finish: Finish<'_>) -> Result<(), Failure> {
         self.dir.save_record(&self.record)?;
         self.replaced.take();
         if !self.running {
@@ -178,7 +184,8 @@ impl<'a> Setup<'a> {
         })
     }
 
-    fn run_here(&self, finish: Startup<'_>) -> Result<(), Failure> {
+    fn run_here(&self, finish: Finish<'_>) -> Result<(), Failure> {
+        let fatal = Cell::new(None);
         let startup = async {
             let done = async {
                 self.ready().await?;
@@ -188,12 +195,19 @@ impl<'a> Setup<'a> {
                 // An established node keeps running, because its cluster may need it to regain a quorum.
                 Err(failure) if !self.undo.get() => {
                     tracing::warn!("{}", failure.message());
-                    Ok(())
+                    ControlFlow::Continue(())
                 }
-                result => result,
+                Err(failure) => {
+                    fatal.set(Some(failure));
+                    ControlFlow::Break(())
+                }
+                Ok(()) => ControlFlow::Continue(()),
             }
         };
-        daemon::run(&self.dir, self.config()?, Box::pin(startup))?;
+        node::run(&self.dir, self.config()?, Box::pin(startup))?;
+        if let Some(failure) = fatal.take() {
+            return Err(failure);
+        }
         if self.undo.get() { Err(interrupted()) } else { Ok(()) }
     }
 
@@ -235,8 +249,8 @@ impl<'a> Setup<'a> {
         }
         if let Some(unit) = self.unit() {
             // systemctl may be what failed. That only matters if the service is running.
-            unit.remove().or_else(|failure| match self.dir.owner() {
-                Some(_) => Err(failure),
+            unit.remove().or_else(|error| match self.dir.owner() {
+                Some(_) => Err(error),
                 None => files::remove(&unit.0),
             })?;
         }
@@ -262,45 +276,4 @@ impl Drop for Setup<'_> {
 
 pub(crate) fn interrupted() -> Failure {
     Failure::new(130, "interrupted before the node was set up")
-}
-
-/// Accepts what `cluster leave` leaves behind: the volumes, and beside them any files of the operator.
-fn require_empty(dir: &Path) -> Result<(), Failure> {
-    let is_of_a_node = |name: &OsString| ENTRIES.iter().any(|entry| name == entry);
-    let has_volumes = !quorate_agent::volumes::kept(&dir.join(VOLUMES)).is_empty();
-    let is_in_the_way =
-        |name: &OsString| is_of_a_node(name) || !(has_volumes || name == "lost+found" || name == VOLUMES);
-    let mut names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let Some(name) = names.find(is_in_the_way) else { return Ok(()) };
-    let failure = Failure::new(7, format!("{} is not empty: it contains {name:?}", dir.display()))
-        .hint("choose an empty --data-dir");
-    if is_of_a_node(&name) {
-        return Err(failure.hint("to move a plaintext cluster to mutual TLS, see docs/operate/security.md"));
-    }
-    Err(failure)
-}
-
-/// Finds what would keep the node from starting, before the cluster learns of it.
-fn check(NodeConfig { manager, agent }: &NodeConfig, role: Role) -> Result<(), Failure> {
-    let own = &manager.config;
-    let ports = [&own.api, &own.agents, &own.raft, &own.admin].map(|address| address.listen);
-    let ports = ports.into_iter().filter(|_| role == Role::Manager);
-    for address in ports.chain(agent.admin.filter(|_| !manager.dedicated)) {
-        std::net::TcpListener::bind(address).map_err(|error| {
-            Failure::new(1, format!("cannot listen on {address}: {error}")).hint(match error.kind() {
-                std::io::ErrorKind::AddrNotAvailable => {
-                    "correct --advertise or, behind NAT, add --listen 0.0.0.0"
-                }
-                _ => "choose another --port",
-            })
-        })?;
-    }
-    let mut agent = agent.config.clone();
-    // There is no certificate yet, and validation opens no connection.
-    agent.security = Security::PlaintextAnywhere;
-    agent.managers.push(own.agents.advertised(own.agents.listen));
-    let capacity =
-        agent.capacity.unwrap_or(agent.reserved.plus(Resources { cpu_millis: 1, memory_bytes: 1 }));
-    let facts = NodeFacts { labels: agent.labels.clone(), capacity, ..NodeFacts::default() };
-    agent.validate(&facts).map_err(|error| Failure::new(5, error.to_string()))
 }

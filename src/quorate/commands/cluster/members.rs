@@ -12,10 +12,10 @@ use quorate_wire::api::{
 use super::no_manager;
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::wait::INTERRUPTED;
 use crate::cli::wait::display::Display;
-use crate::failure::Failure;
 use crate::render::manager::{Row, table};
 
 pub(super) const LIST_EXAMPLES: &str = "\

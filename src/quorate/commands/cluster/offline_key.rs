@@ -7,10 +7,10 @@ use quorate_raft::OfflineStore;
 use serde_json::json;
 
 use super::recover::{manager_dir, refused};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::{Printer, print};
 use crate::commands::secret::input;
-use crate::failure::Failure;
 
 pub(super) fn unlock(global: &Global, file: Option<&Path>, dir: &Path) -> Result<(), Failure> {
     let dir = &manager_dir(dir);

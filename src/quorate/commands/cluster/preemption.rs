@@ -5,7 +5,7 @@ use quorate_model::preemption::PRIORITY_GAP;
 use quorate_wire::api::{GetPreemptionRequest, UpdatePreemptionRequest};
 
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

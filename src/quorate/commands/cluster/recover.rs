@@ -13,11 +13,11 @@ use serde_json::Value;
 use super::CONFLICT;
 use crate::cli::connection::{self, plaintext};
 use crate::cli::contexts_file::Contexts;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::list::ListArgs;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, confirm, print};
-use crate::failure::Failure;
 use crate::render::recovery::{Findings, founded, founded_json};
 
 const EXAMPLES: &str = "\

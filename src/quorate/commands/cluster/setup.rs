@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgMatches, Args};
+use quorate_daemon_shared::addresses;
 use quorate_pki::{JoinToken, Role};
 
 use super::remote::{self, SshArgs};
 use super::{ClusterCommand, token};
-use crate::addresses;
 use crate::cli::connection::read_secret;
 use crate::cli::contexts_file::Contexts;
+use crate::cli::failure::Failure;
 use crate::cli::global::{Global, duration_arg};
+use crate::cli::node_flags::SetupArgs;
 use crate::commands::network::settings::InitNetworkArgs;
-use crate::failure::Failure;
-use crate::node::args::SetupArgs;
 
 const INIT_EXAMPLES: &str = "\
 Creates a certificate authority and an admin context (named by --context, default admin), starts the node and prints

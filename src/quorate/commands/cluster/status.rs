@@ -2,8 +2,8 @@
 
 use super::{DIFFERENT, NO_LEADER, no_manager};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::failure::Failure;
 use crate::render::cluster::{Health, View};
 
 pub(super) const EXAMPLES: &str = "\

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use quorate_daemon_shared::quoted;
 use quorate_wire::api::{
     CertificateRole, CreateJoinTokenRequest, CreateJoinTokenResponse, JoinToken, ListJoinTokensRequest,
     RevokeJoinTokenRequest,
@@ -10,10 +11,9 @@ use quorate_wire::api::{
 use quorate_wire::common::{duration, moment};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::positive_duration;
 use crate::cli::list::ListArgs;
-use crate::cli::print::quoted;
-use crate::failure::Failure;
 use crate::render::table::{Align, Column, Keep, column, draw};
 use crate::render::words::{age, or_none, word};
 

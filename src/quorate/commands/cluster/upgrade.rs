@@ -14,10 +14,10 @@ use semver::Version;
 
 use self::plan::{Action, Member, Plan, Role};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::pages;
 use crate::cli::print::print;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use super::project::{self, ProjectArgs};
 use crate::cli::context::name;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Needs no cluster. Keys that are not supported are listed on standard error, each with its line and the consequence.

@@ -8,8 +8,8 @@ use quorate_wire::api::{Job, ListJobsRequest, ListServicesRequest, ListVolumesRe
 
 use super::project::ProjectArgs;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::pages;
-use crate::failure::Failure;
 use crate::render::stack::{published, service_name, volume_location};
 
 /// The name of a stack.

@@ -10,12 +10,12 @@ use serde_json::json;
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::print::print;
 use crate::cli::wait::group::{self, Member};
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
-use crate::failure::Failure;
 use crate::render::stack::volume_location;
 
 const EXAMPLES: &str = "\
@@ -139,10 +139,12 @@ async fn remove_jobs(context: &Context, stack: &Stack, mut jobs: Vec<Job>) -> Re
         let options = jobs.iter().filter_map(|job| job.spec.as_ref()?.job_options.as_ref());
         let needed: Vec<String> =
             options.flat_map(|options| &options.depends_on).map(|one| one.job.clone()).collect();
-        let cycle = jobs.iter().all(|job| needed.contains(&job.name));
+        // In a cycle no job can go first, so all go together.
+        let is_cycle = jobs.iter().all(|job| needed.contains(&job.name));
         let mut wave = Vec::new();
         let mut revision = 0;
-        for Job { namespace, name, .. } in jobs.extract_if(.., |job| cycle || !needed.contains(&job.name)) {
+        let can_go = |job: &mut Job| is_cycle || !needed.contains(&job.name);
+        for Job { namespace, name, .. } in jobs.extract_if(.., can_go) {
             wave.push(Member::purged(stack.key(&name)));
             let request = api::DeleteJobRequest { namespace, name, purge: true, ..Default::default() };
             match context.client.delete_job(request).await {

@@ -12,11 +12,11 @@ use quorate_wire::api::{CheckImageRequest, ListTasksRequest, TaskEventKind};
 use super::deployed::Deployed;
 use super::plan;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::print::say;
 use crate::cli::wait::display::Display;
 use crate::commands::job::warn;
-use crate::failure::Failure;
 use crate::project_files::{self, Tree, has_same_content};
 use crate::render::style::Tint;
 use crate::render::words::printable;
@@ -41,7 +41,8 @@ pub(super) async fn read(context: &Context, project: &Project) -> Result<Vec<Rea
         .collect();
     let uploads: Vec<Upload> =
         project.uploads.iter().filter(|upload| mounted.contains(upload.source.as_str())).cloned().collect();
-    let cache = crate::files::user_dir("XDG_CACHE_HOME", ".cache").map(|directory| directory.join("files"));
+    let cache = quorate_daemon_shared::user_files::user_dir("XDG_CACHE_HOME", ".cache")
+        .map(|directory| directory.join("files"));
     let now = context.now();
     let scan = move || {
         let scan_one = |upload: Upload| {

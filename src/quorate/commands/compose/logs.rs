@@ -8,10 +8,10 @@ use futures::future::try_join_all;
 use super::deployed::Stack;
 use super::project::ProjectArgs;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::print::say;
 use crate::commands::{job, task};
-use crate::failure::Failure;
 use crate::render::stack::service_name;
 
 const EXAMPLES: &str = "\

@@ -12,11 +12,11 @@ use quorate_wire::status::Reason;
 use super::prepare::{Prepared, prepare};
 use super::up::UpArgs;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::wait::has_reason;
 use crate::commands::job::warn;
-use crate::failure::Failure;
 use crate::render;
 
 /// The limit on all secrets and configs together, which leaves room for the jobs in one request.

@@ -13,8 +13,8 @@ use super::released::is_released;
 use super::up::{Pull, UpArgs};
 use super::{build, files, plan, released};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::commands::job::warn;
-use crate::failure::Failure;
 
 /// A stack that is ready to be applied, once its images and files are sent.
 pub(super) struct Prepared {

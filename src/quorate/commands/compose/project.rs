@@ -8,9 +8,9 @@ use quorate_jobfile::Variables;
 use quorate_jobfile::document::{Problem, Problems, Source};
 use quorate_model::Name;
 
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::say;
-use crate::failure::Failure;
 use crate::render::style::Tint;
 use crate::render::words::printable;
 

@@ -11,7 +11,7 @@ use quorate_wire::api::{PlanStackRequest, StackAction, StackChange, StackSpec};
 
 use super::plan;
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 /// Whether release 0.2.0 made the job, or this one in that release's form.
 pub(super) fn is_released(spec: &JobSpec) -> bool {

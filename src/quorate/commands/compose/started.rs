@@ -1,15 +1,17 @@
 //! The wait of `compose up -d`: until the containers have started, as Docker Compose waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_wire::api::{DeploymentStatus, Job, JobStatus, ListTasksRequest, Task, TaskHealth, TaskState};
+use quorate_wire::api::{
+    Deployment, DeploymentStatus, Job, JobStatus, ListTasksRequest, Task, TaskHealth, TaskState,
+};
 
 use super::deployed::Stack;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::commands::job::warn;
-use crate::failure::Failure;
 use crate::render::task;
 use crate::render::words::printable;
 
@@ -29,51 +31,72 @@ enum Progress {
     Failed(String),
 }
 
-/// `version` is the first one whose tasks count.
+/// `version` is the first one whose tasks count. The first rule that applies decides.
 fn progress(job: &Job, version: u32, tasks: &[Task]) -> Progress {
-    let current = || tasks.iter().filter(|one| one.job_version >= version);
-    let has_run = |one: &&Task| one.running_since.is_some() || one.exit_code.is_some();
+    let current: Vec<&Task> = tasks.iter().filter(|one| one.job_version >= version).collect();
     let deployment = job.deployment.as_ref().filter(|deployment| deployment.version >= version);
-    let never_started =
-        current().find(|one| matches!(one.state(), TaskState::Rejected | TaskState::Failed) && !has_run(one));
-    let desired = job.counts.map_or(0, |counts| counts.desired);
-    let mut slots: Vec<u32> = current().filter(has_run).map(|one| one.slot).collect();
-    slots.sort_unstable();
-    slots.dedup();
-    let is_rolled_back =
-        version > 0 && deployment.is_some_and(|deployment| deployment.rollback_of >= version);
-    if let Some(deployment) = deployment.filter(|_| is_rolled_back) {
-        return Progress::Failed(format!("version {} was rolled back", deployment.rollback_of));
+    let has_failed = job.status() == JobStatus::Failed;
+
+    // First, because a job converges again after its rollback.
+    let rollback = deployment.filter(|deployment| version > 0 && deployment.rollback_of >= version);
+    if let Some(rollback) = rollback {
+        return Progress::Failed(format!("version {} was rolled back", rollback.rollback_of));
     }
-    if job.converged || (desired > 0 && slots.len() >= desired as usize) {
-        let is_unhealthy =
-            current().any(|one| one.state() == TaskState::Running && one.health() == TaskHealth::Unhealthy);
-        return if is_unhealthy || job.status() == JobStatus::Failed {
-            Progress::Unhealthy
-        } else {
-            Progress::Started
-        };
+    // As for Docker Compose, a container that has exited since has started all the same.
+    if job.converged || has_every_replica_run(job, &current) {
+        let is_unhealthy = current
+            .iter()
+            .any(|one| one.state() == TaskState::Running && one.health() == TaskHealth::Unhealthy);
+        return if is_unhealthy || has_failed { Progress::Unhealthy } else { Progress::Started };
     }
-    if let Some(one) = never_started {
+    if let Some(one) = current.iter().find(|one| could_not_start(one)) {
         return Progress::Failed(format!("{}: {}", task::name(one), one.reason));
     }
-    if let Some(failure) = current().find_map(|one| one.placement_failure.as_ref()) {
+    if let Some(failure) = current.iter().find_map(|one| one.placement_failure.as_ref()) {
         return Progress::Stalled(failure.summary.clone());
     }
-    match deployment.map(|deployment| (deployment.status(), deployment)) {
-        _ if job.status() == JobStatus::Failed => Progress::Unhealthy,
-        Some((DeploymentStatus::Failed, deployment)) => Progress::Failed(deployment.reason.clone()),
-        Some((DeploymentStatus::AwaitingPromotion, _)) => Progress::Stalled("it awaits promotion".to_owned()),
-        Some((DeploymentStatus::Paused, _)) => Progress::Stalled("its deployment is paused".to_owned()),
-        Some((_, deployment)) if deployment.unplaceable => {
-            Progress::Stalled("its new tasks fit on no node".to_owned())
-        }
-        _ if job.status() != JobStatus::Active || job.settled => Progress::Started,
-        _ if tasks.iter().any(|one| one.node_down && one.state() <= TaskState::Running) => {
-            Progress::Stalled("a node with its tasks is down".to_owned())
-        }
-        _ => Progress::Starting,
+    if has_failed {
+        return Progress::Unhealthy;
     }
+    if let Some(progress) = deployment.and_then(deployment_obstacle) {
+        return progress;
+    }
+    let has_nothing_to_start = job.status() != JobStatus::Active || job.settled;
+    if has_nothing_to_start {
+        return Progress::Started;
+    }
+    // Earlier versions count here, because their tasks are the ones to be replaced.
+    let is_on_down_node = tasks.iter().any(|one| one.node_down && one.state() <= TaskState::Running);
+    if is_on_down_node {
+        return Progress::Stalled("a node with its tasks is down".to_owned());
+    }
+    Progress::Starting
+}
+
+fn has_run(task: &Task) -> bool {
+    task.running_since.is_some() || task.exit_code.is_some()
+}
+
+fn could_not_start(task: &Task) -> bool {
+    matches!(task.state(), TaskState::Rejected | TaskState::Failed) && !has_run(task)
+}
+
+fn has_every_replica_run(job: &Job, tasks: &[&Task]) -> bool {
+    let desired = job.counts.map_or(0, |counts| counts.desired);
+    let slots: BTreeSet<u32> = tasks.iter().filter(|one| has_run(one)).map(|one| one.slot).collect();
+    desired > 0 && slots.len() >= desired as usize
+}
+
+/// What keeps a deployment from starting more tasks, if anything.
+fn deployment_obstacle(deployment: &Deployment) -> Option<Progress> {
+    let why = match deployment.status() {
+        DeploymentStatus::Failed => return Some(Progress::Failed(deployment.reason.clone())),
+        DeploymentStatus::AwaitingPromotion => "it awaits promotion",
+        DeploymentStatus::Paused => "its deployment is paused",
+        _ if deployment.unplaceable => "its new tasks fit on no node",
+        _ => return None,
+    };
+    Some(Progress::Stalled(why.to_owned()))
 }
 
 /// Lets a job that waits for another one share that one's fate.
@@ -82,12 +105,11 @@ fn follow_dependencies(jobs: &[Job], all: &mut BTreeMap<String, Progress>) {
         let options = job.spec.as_ref().and_then(|spec| spec.job_options.as_ref());
         let fate = options.into_iter().flat_map(|options| &options.depends_on).find_map(|dependency| {
             let why = format!("it waits for {}", dependency.job);
+            let needs_only_a_start = matches!(dependency.condition.as_str(), "" | "running");
             match all.get(&dependency.job) {
                 // Nothing in this stack will bring it up.
                 Some(Progress::Stalled(_)) | None => Some(Progress::Stalled(why)),
-                Some(Progress::Unhealthy) if !matches!(dependency.condition.as_str(), "" | "running") => {
-                    Some(Progress::Failed(why))
-                }
+                Some(Progress::Unhealthy) if !needs_only_a_start => Some(Progress::Failed(why)),
                 Some(Progress::Failed(_)) => Some(Progress::Failed(why)),
                 Some(_) => None,
             }

@@ -16,12 +16,12 @@ use super::prepare::{Prepared, prepare};
 use super::project::{ProjectArgs, report};
 use super::{build, down, files, plan, started};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::print::{confirm, print, say};
 use crate::cli::wait::display::succeeded;
 use crate::cli::wait::group::{self, Member};
 use crate::commands::job::warn;
 use crate::commands::job::write::deployed_version;
-use crate::failure::Failure;
 use crate::render;
 
 /// How long a service without health checks must stay up. One that crashes on start is briefly running too.

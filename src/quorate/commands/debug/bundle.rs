@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 
 use super::{AdminArgs, admin, reachable};
 use crate::cli::context::{Context, stale};
+use crate::cli::failure::Failure;
 use crate::cli::pages;
 use crate::cli::print::print;
-use crate::failure::Failure;
 use crate::render::Style;
 use crate::render::cluster::View;
 use crate::render::style::Color;

@@ -7,9 +7,9 @@ use serde_json::json;
 
 use super::{AdminArgs, admin};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::print::print;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

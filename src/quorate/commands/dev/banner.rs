@@ -2,19 +2,20 @@
 
 use std::path::Path;
 
+use quorate_daemon::dev::{DEFAULT_API, Summary};
+use quorate_daemon_shared::quoted;
+
 use super::DevArgs;
-use super::cluster::{DEFAULT_API, DevCluster};
-use crate::cli::print::quoted;
 
 /// Describes the cluster and suggests first commands.
 ///
 /// The commands always pass `-m`, so that a saved context cannot send them to another cluster.
-pub(super) fn ready(cluster: &DevCluster, args: &DevArgs) -> String {
-    let api = cluster.manager.addresses().api;
-    let admin = cluster.manager.addresses().admin;
+pub(super) fn ready(cluster: &Summary, args: &DevArgs) -> String {
+    let api = cluster.api;
+    let admin = cluster.admin;
     let quorate = program();
     let dir = cluster.dir.display();
-    let gateway = cluster.manager.node().view().network_settings().http_port;
+    let gateway = cluster.http_port;
     let moved = match args.listen {
         None if api != DEFAULT_API => format!(" ({DEFAULT_API} is in use)"),
         _ => String::new(),

@@ -8,9 +8,9 @@ use quorate_jobfile::{JobFiles, LoadOptions, Loaded, Variables};
 use quorate_model::Name;
 
 use super::warn;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::commands::compose::project;
-use crate::failure::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct JobFileArgs {

@@ -7,8 +7,8 @@ use quorate_wire::api::{DiffJobVersionsRequest, ListJobVersionsRequest};
 use super::{full_name, version_arg};
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::failure::Failure;
 use crate::render;
 
 pub(super) const HISTORY_EXAMPLES: &str = "\

@@ -6,10 +6,10 @@ use std::io::{self, Write as _};
 use clap::{Args, ValueEnum, ValueHint};
 use quorate_jobfile::{TemplateKind, TemplateRuntime};
 
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

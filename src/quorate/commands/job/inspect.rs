@@ -6,11 +6,11 @@ use quorate_wire::api::ListTasksRequest;
 
 use super::{full_name, get_request};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::{complete, pages, wait};
 use crate::commands::task::ls::with_history;
-use crate::failure::Failure;
 use crate::render;
 use crate::render::progress::Observation;
 use crate::render::task::Show;

@@ -14,8 +14,8 @@ use super::warn;
 use super::write::{Accepted, report, settle};
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::wait::Goal;
-use crate::failure::Failure;
 
 pub(super) const DISPATCH_EXAMPLES: &str = "\
 Examples:

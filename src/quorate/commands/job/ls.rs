@@ -4,10 +4,10 @@ use quorate_wire::api::change::Object;
 use quorate_wire::api::{Job, ListJobsRequest, ListJobsResponse, ObjectKind, WatchRequest};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{pages, watch};
-use crate::failure::Failure;
 use crate::render;
 
 pub(super) const EXAMPLES: &str = "\

@@ -8,8 +8,8 @@ use quorate_wire::status::Reason;
 
 use super::get_request;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::wait::has_reason;
-use crate::failure::Failure;
 
 /// The direct dependencies of each job.
 type Graph = BTreeMap<JobKey, Vec<JobKey>>;

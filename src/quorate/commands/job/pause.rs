@@ -7,7 +7,7 @@ use quorate_wire::api::PauseJobRequest;
 use super::write::report;
 use crate::cli::complete;
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 use crate::render;
 
 pub(super) const PAUSE_EXAMPLES: &str = "\

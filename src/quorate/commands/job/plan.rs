@@ -1,15 +1,16 @@
 //! `job plan`, its shortcut `plan`, and the confirmation step of `run --plan-first`
 
 use clap::Args;
+use quorate_daemon_shared::quoted;
 use quorate_jobfile::Loaded;
 use quorate_wire::api::{PlanJobRequest, PlanJobResponse};
 
 use super::files::{Input, JobFileArgs, refused};
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
-use crate::cli::print::{confirm, print, quoted};
+use crate::cli::print::{confirm, print};
 use crate::commands::compose;
-use crate::failure::Failure;
 use crate::render::plan::{is_empty, text};
 
 const EXAMPLES: &str = "\

@@ -8,7 +8,7 @@ use super::write::{Accepted, WriteArgs, deployed_version, finish, report};
 use super::{version_arg, warn};
 use crate::cli::complete;
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const REVERT_EXAMPLES: &str = "\
 Examples:

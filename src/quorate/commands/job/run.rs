@@ -8,8 +8,8 @@ use super::files::{Input, JobFileArgs, check_uploads, refused};
 use super::write::{Accepted, WriteArgs, deployed_version, finish, one_etag};
 use super::{full_name, order, warn};
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::commands::compose::up::{self, UpArgs};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

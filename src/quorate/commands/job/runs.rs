@@ -5,10 +5,10 @@ use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{ListRunsRequest, ListRunsResponse, ObjectKind, Run, WatchRequest};
 
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{complete, pages, watch};
-use crate::failure::Failure;
 use crate::render;
 
 const EXAMPLES: &str = "\

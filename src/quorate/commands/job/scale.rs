@@ -9,8 +9,8 @@ use quorate_wire::api::ScaleJobRequest;
 use super::write::{Accepted, WriteArgs, finish, one_etag, report};
 use crate::cli::complete;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::wait::Goal;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,8 +1,8 @@
 //! `job schema`
 
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::Printer;
-use crate::failure::Failure;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -9,9 +9,9 @@ use super::full_name;
 use super::write::{Accepted, WriteArgs, finish, one_etag, report};
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::print::confirm;
 use crate::cli::wait::{self, Goal};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

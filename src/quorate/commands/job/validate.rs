@@ -5,9 +5,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::files::{Input, JobFileArgs};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::print::Printer;
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Exits with 5 if a file is invalid. To also check a job against a cluster, use quorate plan.

@@ -8,8 +8,8 @@ use super::get_request;
 use super::write::{Accepted, settle};
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::wait::{self, Goal};
-use crate::failure::Failure;
 
 const EXAMPLES: &str = "\
 Examples:

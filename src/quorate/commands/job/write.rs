@@ -9,9 +9,9 @@ use quorate_wire::api::{DeploymentStatus, Job};
 
 use super::full_name;
 use crate::cli::context::{Context, JobKey};
+use crate::cli::failure::Failure;
 use crate::cli::wait::display::succeeded;
 use crate::cli::wait::{self, Goal, Waiting};
-use crate::failure::Failure;
 use crate::render;
 
 /// Flags shared by the commands that modify jobs.

@@ -8,10 +8,10 @@ use quorate_wire::api::{GetNetworkSettingsRequest, UpdateNetworkSettingsRequest}
 use quorate_wire::common::NetworkSettings;
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 #[cfg(feature = "server")]
 use crate::cli::print::say;
-use crate::failure::Failure;
 use crate::render::network as render;
 
 const MODES: [&str; 3] = ["overlay", "bridge", "off"];

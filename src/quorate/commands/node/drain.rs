@@ -10,12 +10,12 @@ use quorate_wire::common::duration;
 
 use super::edit::NodeArgs;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::list::ListArgs;
 use crate::cli::print::{confirm, print};
 use crate::cli::wait::display::{Display, succeeded};
 use crate::cli::wait::{INTERRUPTED, TIMED_OUT};
-use crate::failure::Failure;
 use crate::render::drain::{COLUMNS, frame, left, line};
 use crate::render::table::draw;
 use crate::render::words::task_count;

@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::print::confirm;
-use crate::failure::Failure;
 
 pub(super) const CORDON_EXAMPLES: &str = "\
 Examples:

@@ -1,11 +1,13 @@
 //! `node run`
 
-use clap::Args;
+use std::ops::ControlFlow;
 
-use crate::config::flags::LogArgs;
-use crate::failure::Failure;
-use crate::node::daemon;
-use crate::node::dir::DirArgs;
+use clap::Args;
+use quorate_daemon::config::flags::LogArgs;
+use quorate_daemon::node;
+
+use crate::cli::failure::Failure;
+use crate::cli::node_flags::DirArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,5 +27,6 @@ pub(crate) fn run(args: &RunArgs) -> Result<(), Failure> {
     let dir = args.dir.locate()?;
     dir.require_record()?;
     let _lock = dir.lock()?;
-    daemon::run(&dir, dir.config(&args.log)?, Box::pin(async { Ok(()) }))
+    let no_startup = Box::pin(async { ControlFlow::Continue(()) });
+    Ok(node::run(&dir, dir.config(&args.log)?, no_startup)?)
 }

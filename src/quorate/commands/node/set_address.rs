@@ -4,22 +4,22 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_daemon::config::flags::LogArgs;
+use quorate_daemon::node::dir::{AGENT_FILE, MANAGER_FILE, NodeConfig, NodeDir};
+use quorate_daemon::node::readdress::{self, Endpoint, Move};
+use quorate_daemon::node::systemd::Unit;
+use quorate_daemon::node::{address, detect};
+use quorate_daemon::{Health, files};
+use quorate_daemon_shared::addresses;
 use quorate_pki::ManagerAddresses;
 use quorate_pki::keyring::KEY_FILE;
 
-use crate::addresses;
 use crate::cli::contexts_file::Contexts;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
+use crate::cli::node_flags::DirArgs;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print};
-use crate::config::flags::LogArgs;
-use crate::daemon::notify::Health;
-use crate::failure::Failure;
-use crate::files;
-use crate::node::dir::{AGENT_FILE, DirArgs, MANAGER_FILE, NodeConfig, NodeDir};
-use crate::node::readdress::{self, Endpoint, Move};
-use crate::node::systemd::Unit;
-use crate::node::{address, detect};
 
 const EXAMPLES: &str = "\
 Run it on a machine after its address has changed. It edits the node's settings and restarts its service. Tasks keep
@@ -83,7 +83,8 @@ pub(super) fn run(global: &Global, args: &SetAddressArgs) -> Result<(), Failure>
     let written = if has_changes { write(&dir, &plan) } else { Ok(()) };
     // Whatever was written, the node's tasks need their agent.
     let started = unit.as_ref().map_or(Ok(()), Unit::resume);
-    written.and(started)?;
+    written?;
+    started?;
     update_contexts(&dir, &known, &plan.managers)?;
     report(global, &dir, config.manager.config.name.as_str(), &plan.change)
 }
@@ -156,7 +157,9 @@ fn check_names(args: &SetAddressArgs, own_name: &str, known: &[ManagerAddresses]
 
 /// Needs the node stopped, because a running one rewrites its list of managers.
 fn write(dir: &NodeDir, plan: &Plan) -> Result<(), Failure> {
-    let _lock = dir.lock().map_err(|failure| failure.hint("its tasks keep running while it is stopped"))?;
+    let _lock = dir
+        .lock()
+        .map_err(|error| Failure::from(error).hint("its tasks keep running while it is stopped"))?;
     plan.files.iter().try_for_each(|(name, text)| dir.write(name, text))?;
     Ok(quorate_pki::write_managers(&dir.tls(), &plan.managers)?)
 }

@@ -10,8 +10,8 @@ use quorate_pki::{Mode, Profile, Security};
 use rustix::termios::{LocalModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcsetattr};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
-use crate::failure::Failure;
 
 /// Reads a file or standard input, up to one byte beyond the size limit. Without a file, a terminal is asked for one
 /// hidden line.

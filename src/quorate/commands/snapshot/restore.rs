@@ -7,21 +7,22 @@ use std::{fs, io};
 
 use clap::{Args, ValueHint};
 use quorate_base::{Clock, Rng};
+use quorate_daemon::config::flags::ManagerRunArgs;
+use quorate_daemon::config::manager::Loaded;
+use quorate_daemon::node::detect;
+use quorate_daemon::node::dir::NodeDir;
+use quorate_daemon::{config, files};
+use quorate_daemon_shared::plaintext;
 use quorate_manager::ManagerConfig;
 use quorate_pki::keyring::DataKey;
 use quorate_raft::{Backup, RestoreTarget};
 
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
 use crate::commands::cluster::{CONFLICT, offline_key, recover};
-use crate::config::flags::ManagerRunArgs;
-use crate::config::manager::Loaded;
-use crate::failure::Failure;
-use crate::node::detect;
-use crate::node::dir::NodeDir;
 use crate::render::recovery::{founded, founded_json};
-use crate::{config, files};
 
 const EXAMPLES: &str = "\
 The manager must have no data. Jobs, tasks and nodes keep their IDs, and running tasks keep running. A backup of
@@ -56,7 +57,7 @@ pub(super) async fn run(global: &Global, args: &RestoreArgs) -> Result<(), Failu
     let backup = Backup::read(&args.file).map_err(|error| super::unreadable(&error))?;
     let state = backup.state().clone();
     let (Loaded { mut config, tls, .. }, node) = target(global, &args.manager, state.authority().is_some())?;
-    let authority = state.authority().filter(|_| config::tls::plaintext(tls.mode).is_none());
+    let authority = state.authority().filter(|_| plaintext(tls.mode).is_none());
     let key = data_key(global, args, &backup, authority.is_some())?;
     if let Some(authority) = authority {
         config.security = recover::trusting(&authority.root)?;
@@ -83,7 +84,7 @@ pub(super) async fn run(global: &Global, args: &RestoreArgs) -> Result<(), Failu
         None => {}
     }
     if let (Some(key), Some(_)) = (&key, authority) {
-        quorate_manager::ca::restore_identity(&state, key, &tls.dir, &new.manager).map_err(|why| {
+        quorate_manager::restore_identity(&state, key, &tls.dir, &new.manager).map_err(|why| {
             Failure::new(1, why)
                 .hint(format!("fix the cause, empty {} and restore again", config.data_dir.display()))
         })?;

@@ -6,7 +6,7 @@ use quorate_wire::api::{RestartTaskRequest, SignalTaskRequest, StopTaskRequest};
 
 use crate::cli::complete;
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 pub(super) const STOP_EXAMPLES: &str = "\
 Examples:

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::cli::complete;
 use crate::cli::context::Context;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 const EXAMPLES: &str = "\
 Exits with the command's exit code, or with 126 or 127 if it could not be started.

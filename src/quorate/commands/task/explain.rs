@@ -6,9 +6,9 @@ use quorate_wire::api::ExplainTaskRequest;
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
-use crate::failure::Failure;
 use crate::render::scheduling::VERDICTS;
 use crate::render::table::draw;
 use crate::render::task::name;

@@ -5,10 +5,10 @@ use clap_complete::ArgValueCandidates;
 use quorate_wire::api::{GetTaskRequest, ListTasksRequest};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::print;
 use crate::cli::{complete, pages};
-use crate::failure::Failure;
 use crate::render;
 
 const EXAMPLES: &str = "\

@@ -12,9 +12,9 @@ use quorate_wire::common::{moment, timestamp};
 
 use crate::cli::complete;
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::global::duration_arg;
 use crate::cli::print::say;
-use crate::failure::Failure;
 use crate::render::style::{Style, Tint};
 use crate::render::terminal;
 

@@ -8,12 +8,12 @@ use quorate_wire::api::change::Object;
 use quorate_wire::api::{ListTasksRequest, ListTasksResponse, ObjectKind, Task, WatchRequest};
 
 use crate::cli::context::Context;
+use crate::cli::failure::Failure;
 use crate::cli::list::ListArgs;
 use crate::cli::print::say;
 use crate::cli::watch::redraw::{Refresh, clear, redraw, redraws};
 use crate::cli::{complete, pages, watch};
 use crate::commands::job::get_request;
-use crate::failure::Failure;
 use crate::render;
 use crate::render::task::Show;
 

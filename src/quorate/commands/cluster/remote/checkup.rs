@@ -9,8 +9,8 @@ use serde::Deserialize;
 
 use super::args::SshArgs;
 use super::machine::{Machine, remote_failure};
-use crate::failure::Failure;
-use crate::node::args::SetupArgs;
+use crate::cli::failure::Failure;
+use crate::cli::node_flags::SetupArgs;
 
 /// How long a new node may take to connect to the others.
 const SETTLE: Duration = Duration::from_secs(20);

@@ -1,5 +1,6 @@
 //! `cluster init --ssh`
 
+use quorate_daemon_shared::quoted;
 use quorate_wire::api::merge_settings;
 use serde_json::{Value, json};
 
@@ -7,11 +8,11 @@ use super::checkup::{self, Needs};
 use super::machine::Machine;
 use super::route;
 use crate::cli::contexts_file::{self, Contexts, Saved, numbered};
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
-use crate::cli::print::{Printer, print, quoted};
+use crate::cli::print::{Printer, print};
 use crate::commands::cluster::setup::{InitArgs, context_name, founded_as, parse_token, unlock_key_note};
-use crate::failure::Failure;
 
 pub(crate) async fn run(global: &Global, destination: &str, args: &InitArgs) -> Result<(), Failure> {
     let wanted = context_name(global)?;

@@ -17,11 +17,11 @@ use super::route;
 use crate::cli::connection;
 use crate::cli::context::Context;
 use crate::cli::contexts_file::Contexts;
+use crate::cli::failure::Failure;
 use crate::cli::global::Global;
 use crate::cli::output::Output;
 use crate::cli::print::{Printer, print, say};
 use crate::commands::cluster::setup::{JoinArgs, parse_token};
-use crate::failure::Failure;
 
 /// Long enough for a slow installation. The token is revoked as soon as the command ends.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(3600);

@@ -6,10 +6,10 @@ use serde_json::Value;
 use super::args::SshArgs;
 use super::package::{self, Kind, Package};
 use super::ssh::{Printed, Ssh};
+use crate::cli::failure::Failure;
 use crate::cli::global::{Global, Progress};
+use crate::cli::node_flags::SetupArgs;
 use crate::cli::print::say;
-use crate::failure::Failure;
-use crate::node::args::SetupArgs;
 
 /// Makes a step wait for one whose connection was dropped, but which is still running.
 const TAKE_TURN: &str = r#"exec 9>/run/quorate-setup.lock

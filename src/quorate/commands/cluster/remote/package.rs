@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
 
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 pub(super) const HINT: &str = "add --package with the .deb or .tar.gz that make dist builds";
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_client::Options;
+use quorate_daemon_shared::addresses::with_port;
 use quorate_wire::api::GetCaRequest;
 
 use super::machine::Machine;
-use crate::addresses::with_port;
 use crate::cli::connection;
 use crate::cli::contexts_file::Saved;
 

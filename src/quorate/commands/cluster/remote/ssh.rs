@@ -5,12 +5,12 @@
 
 use std::process::{Output, Stdio};
 
+use quorate_daemon_shared::quoted;
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::cli::print::quoted;
-use crate::failure::Failure;
+use crate::cli::failure::Failure;
 
 /// The exit code with which `ssh` reports its own failure.
 const CONNECTION_FAILED: i32 = 255;

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use quorate_base::Mono;
 use quorate_model::update::OnFailure;
-use quorate_wire::api::{DeploymentStatus, JobStatus, TaskState};
+use quorate_wire::api::{DeploymentStatus, JobStatus, Task, TaskCounts, TaskState};
 
 use super::Goal;
 use crate::render::deployment::policy;
 use crate::render::job::completions;
 use crate::render::progress::Observation;
+use crate::render::task::{is_restarting, last_of_idle_slots};
 
 /// How long a service's tasks must stay up. A task that crashes on start is briefly running too.
 pub(crate) const STABLE: Duration = Duration::from_secs(1);
@@ -37,18 +38,43 @@ pub(crate) enum Verdict {
 }
 
 /// The fields compared between observations. Excludes reasons, which contain countdowns.
-type Shape = (u32, Option<quorate_wire::api::TaskCounts>, Vec<(String, i32, u32, bool)>);
+#[derive(Debug, PartialEq)]
+struct Fingerprint {
+    version: u32,
+    counts: Option<TaskCounts>,
+    tasks: Vec<TaskFingerprint>,
+}
+
+#[derive(Debug, PartialEq)]
+struct TaskFingerprint {
+    id: String,
+    state: i32,
+    restarts: u32,
+    is_up: bool,
+}
+
+impl Fingerprint {
+    fn of(observed: &Observation) -> Self {
+        let tasks = observed.tasks.iter().map(|task| TaskFingerprint {
+            id: task.id.clone(),
+            state: task.state,
+            restarts: task.restarts,
+            is_up: task.state() == TaskState::Running && task.running_since.is_some(),
+        });
+        Self { version: observed.job.version, counts: observed.job.counts, tasks: tasks.collect() }
+    }
+}
 
 /// Tracks the observations of one wait.
 #[derive(Debug)]
 pub(crate) struct Judge {
     goal: Goal,
     /// The last observation and when it was first seen.
-    same: Option<(Shape, Mono)>,
+    last: Option<(Fingerprint, Mono)>,
     /// Whether the job was active when first observed.
-    wanted: Option<bool>,
+    was_active: Option<bool>,
     /// Whether an unfinished update was observed.
-    updating: bool,
+    saw_update: bool,
     /// How long the tasks of a service must stay up.
     stable: Duration,
     /// Whether a service may end with exit code 0.
@@ -57,7 +83,7 @@ pub(crate) struct Judge {
 
 impl Judge {
     pub(crate) const fn new(goal: Goal) -> Self {
-        Self { goal, same: None, wanted: None, updating: false, stable: STABLE, may_exit: false }
+        Self { goal, last: None, was_active: None, saw_update: false, stable: STABLE, may_exit: false }
     }
 
     pub(crate) fn with(self, stable: Duration, may_exit: bool) -> Self {
@@ -66,101 +92,147 @@ impl Judge {
 
     /// Whether the service may end, and all its replicas have done so successfully.
     pub(crate) fn has_exited(&self, observed: &Observation) -> bool {
-        let since = observed.deployment().map_or(0, |deployment| deployment.version);
-        let mut last = crate::render::task::last_of_idle_slots(&observed.tasks);
-        last.retain(|task| task.state() == TaskState::Complete && task.job_version >= since);
-        self.may_exit && last.len() >= observed.job.counts.map_or(0, |counts| counts.desired).max(1) as usize
+        let deployed_version = observed.deployment().map_or(0, |deployment| deployment.version);
+        let has_completed =
+            |task: &&Task| task.state() == TaskState::Complete && task.job_version >= deployed_version;
+        let completed = last_of_idle_slots(&observed.tasks).into_iter().filter(has_completed).count();
+        let desired = observed.job.counts.map_or(0, |counts| counts.desired);
+        // A service without replicas has not exited: it never ran.
+        self.may_exit && completed >= desired.max(1) as usize
     }
 
-    /// Evaluates an observation made at `now`.
+    /// Evaluates an observation made at `now`. The first rule that applies decides.
     pub(crate) fn judge(&mut self, observed: &Observation, now: Mono) -> Verdict {
-        let shape = shape(observed);
-        let since = match &self.same {
-            Some((before, since)) if *before == shape => *since,
+        let job = &observed.job;
+        let is_active = job.status() == JobStatus::Active;
+        let unchanged_for = self.track_changes(observed, now);
+        let was_active = *self.was_active.get_or_insert(is_active);
+        self.saw_update |= observed.update().is_some();
+
+        // A purge is over only when the job can no longer be observed.
+        if self.goal == Goal::Purged {
+            return Verdict::Pending;
+        }
+        if job.status() == JobStatus::Failed {
+            return Verdict::Failed;
+        }
+        // A job that was stopped from the start is what `stop` waits for, and converges below.
+        if job.status() == JobStatus::Stopped && was_active {
+            return Verdict::Stopped;
+        }
+        // These come before convergence, which such a job may never reach.
+        let awaits_promotion = self.followed_status(observed) == Some(DeploymentStatus::AwaitingPromotion);
+        if awaits_promotion || self.update_tolerated_failures(observed) {
+            return Verdict::Done;
+        }
+        let is_service = completions(job).is_none();
+        if is_active && is_service && self.has_reached_goal(observed) {
+            return self.verify_service(observed, unchanged_for);
+        }
+        // A batch or a stopped job has no tasks that must stay up.
+        if job.converged {
+            return Verdict::Done;
+        }
+        judge_unconverged(observed, unchanged_for)
+    }
+
+    /// Records the observation, and returns for how long the job has looked the same.
+    fn track_changes(&mut self, observed: &Observation, now: Mono) -> Duration {
+        let fingerprint = Fingerprint::of(observed);
+        let since = match &self.last {
+            Some((before, since)) if *before == fingerprint => *since,
             _ => now,
         };
-        self.same = Some((shape, since));
-        let unmoved = now.since(since);
-        let job = &observed.job;
-        let wanted = *self.wanted.get_or_insert(job.status() == JobStatus::Active);
-        let deployment = observed.deployment().map(|deployment| deployment.status());
-        let reached =
-            job.converged || job.settled || (self.goal == Goal::Scaled && scaled_while_held(observed));
-        self.updating |= observed.update().is_some();
-        // The replicas whose failure the update tolerated may never become ready.
-        let tolerated = self.updating
-            && observed
-                .deployment()
-                .is_some_and(|one| one.status() == DeploymentStatus::Successful && one.failed > 0);
-        let awaits_leader = self.goal.follows_deployment()
-            && !self.stable.is_zero()
-            && deployment == Some(DeploymentStatus::Running);
-        match job.status() {
-            _ if self.goal == Goal::Purged => Verdict::Pending,
-            JobStatus::Failed => Verdict::Failed,
-            JobStatus::Stopped if wanted => Verdict::Stopped,
-            _ if self.goal.follows_deployment()
-                && deployment == Some(DeploymentStatus::AwaitingPromotion) =>
-            {
-                Verdict::Done
-            }
-            _ if tolerated => Verdict::Done,
-            JobStatus::Active if completions(job).is_none() && reached => {
-                match self.stable.checked_sub(unmoved) {
-                    _ if job.converged && observed.tasks.iter().any(crate::render::task::is_restarting) => {
-                        Verdict::Pending
-                    }
-                    Some(left) if !left.is_zero() && observed.wants_tasks() => Verdict::Verifying(left),
-                    // The leader watches a new job for longer, to catch a program that fails after a moment.
-                    _ if awaits_leader && observed.wants_tasks() => Verdict::Verifying(self.stable),
-                    _ => Verdict::Done,
-                }
-            }
-            _ if job.converged => Verdict::Done,
-            _ if moving(observed) || leader_decides(observed) => Verdict::Pending,
-            _ if observed.gave_up() && unmoved >= STABLE => Verdict::GivenUp,
-            _ if !observed.gave_up() && observed.lacks_room() && unmoved >= UNPLACEABLE => Verdict::Unplaced,
-            _ => Verdict::Pending,
-        }
+        self.last = Some((fingerprint, since));
+        now.since(since)
     }
+
+    /// The status of the job's deployment, if its outcome decides this wait.
+    fn followed_status(&self, observed: &Observation) -> Option<DeploymentStatus> {
+        let followed = observed.deployment().filter(|_| self.goal.follows_deployment());
+        followed.map(|deployment| deployment.status())
+    }
+
+    /// Whether an update that this wait saw has succeeded although replicas failed. Those may never become ready.
+    fn update_tolerated_failures(&self, observed: &Observation) -> bool {
+        let Some(deployment) = observed.deployment() else { return false };
+        self.saw_update && deployment.status() == DeploymentStatus::Successful && deployment.failed > 0
+    }
+
+    fn has_reached_goal(&self, observed: &Observation) -> bool {
+        let is_scaled = self.goal == Goal::Scaled && is_scaled_while_blocked(observed);
+        observed.job.converged || observed.job.settled || is_scaled
+    }
+
+    /// Decides whether a service that has reached its goal has also stayed there for long enough.
+    fn verify_service(&self, observed: &Observation, unchanged_for: Duration) -> Verdict {
+        // A container that restarts in place leaves its task running, and so its job converged.
+        if observed.job.converged && observed.tasks.iter().any(is_restarting) {
+            return Verdict::Pending;
+        }
+        let has_nothing_to_verify = !observed.wants_tasks() || self.stable.is_zero();
+        if has_nothing_to_verify {
+            return Verdict::Done;
+        }
+        if unchanged_for < self.stable {
+            return Verdict::Verifying(self.stable - unchanged_for);
+        }
+        // The leader watches a new job for longer, to catch a program that fails after a moment.
+        if self.followed_status(observed) == Some(DeploymentStatus::Running) {
+            return Verdict::Verifying(self.stable);
+        }
+        Verdict::Done
+    }
+}
+
+/// Decides whether waiting can still help a job that has not converged.
+fn judge_unconverged(observed: &Observation, unchanged_for: Duration) -> Verdict {
+    if is_progressing(observed) || leader_will_act(observed) {
+        return Verdict::Pending;
+    }
+    // Exhausted retries outweigh a lack of room, because no new node would fix them.
+    if observed.gave_up() {
+        return if unchanged_for >= STABLE { Verdict::GivenUp } else { Verdict::Pending };
+    }
+    if observed.lacks_room() && unchanged_for >= UNPLACEABLE {
+        return Verdict::Unplaced;
+    }
+    Verdict::Pending
 }
 
 /// Whether the job has the right number of tasks, while a deployment that waits for a user keeps it from converging.
-fn scaled_while_held(observed: &Observation) -> bool {
+fn is_scaled_while_blocked(observed: &Observation) -> bool {
     use DeploymentStatus::{AwaitingPromotion, Failed, Paused};
+    let Some(update) = observed.update() else { return false };
+    if !matches!(update.status(), AwaitingPromotion | Failed | Paused) {
+        return false;
+    }
     let counts = observed.job.counts.unwrap_or_default();
-    observed.update().is_some_and(|update| {
-        matches!(update.status(), AwaitingPromotion | Failed | Paused)
-            && counts.stopping == 0
-            && counts.outdated <= counts.desired
-            && counts.running + counts.outdated + update.failed >= counts.desired
-    })
+    let has_no_surplus = counts.stopping == 0 && counts.outdated <= counts.desired;
+    // The replicas that failed in the update count, because they may never run.
+    let has_every_replica = counts.running + counts.outdated + update.failed >= counts.desired;
+    has_no_surplus && has_every_replica
 }
 
-/// Whether a running update is going to act without any task changing first: new tasks are still within `minHealthy`,
-/// or a deadline will roll it back.
-fn leader_decides(observed: &Observation) -> bool {
+/// Whether a running update is going to act without any task changing first.
+fn leader_will_act(observed: &Observation) -> bool {
+    let Some(update) = observed.update().filter(|update| update.status() == DeploymentStatus::Running) else {
+        return false;
+    };
     let running = observed.job.counts.map_or(0, |counts| counts.running);
-    observed.update().is_some_and(|update| {
-        let rolls_back = policy(&observed.job).is_some_and(|policy| policy.on_failure == OnFailure::Rollback);
-        update.status() == DeploymentStatus::Running
-            && ((running > update.healthy && !update.unplaceable) || rolls_back || observed.gave_up())
-    })
+    let is_within_min_healthy = running > update.healthy && !update.unplaceable;
+    let rolls_back_at_deadline =
+        policy(&observed.job).is_some_and(|policy| policy.on_failure == OnFailure::Rollback);
+    // The update's own policy decides what becomes of replicas that have exhausted their retries.
+    is_within_min_healthy || rolls_back_at_deadline || observed.gave_up()
 }
 
 /// Whether any task is making progress.
-fn moving(observed: &Observation) -> bool {
+fn is_progressing(observed: &Observation) -> bool {
     let counts = observed.job.counts.unwrap_or_default();
-    counts.starting + counts.stopping > 0
-        || observed.unsettled().iter().any(|task| task.placement_failure.is_none())
-}
-
-fn shape(observed: &Observation) -> Shape {
-    let tasks = observed.tasks.iter().map(|task| {
-        let up = task.state() == TaskState::Running && task.running_since.is_some();
-        (task.id.clone(), task.state, task.restarts, up)
-    });
-    (observed.job.version, observed.job.counts, tasks.collect())
+    let is_starting_or_stopping = counts.starting + counts.stopping > 0;
+    let has_placeable_task = observed.unsettled().iter().any(|task| task.placement_failure.is_none());
+    is_starting_or_stopping || has_placeable_task
 }
 
 #[cfg(test)]
@@ -169,7 +241,7 @@ mod tests {
     use crate::render::job::tests::service;
     use crate::render::task::tests::task;
     use quorate_base::{Clock, Timestamp};
-    use quorate_wire::api::{Job, PlacementFailure, Task, TaskCounts};
+    use quorate_wire::api::{Job, PlacementFailure};
 
     fn observed(counts: TaskCounts, tasks: Vec<Task>) -> Observation {
         Observation { job: service("web", counts), tasks }
